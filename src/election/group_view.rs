@@ -386,6 +386,8 @@ impl GroupView {
             (HandoverStage::Open(plan), _) if plan.fallback == Some(source) => {
                 RouteDecision::Filter(HandoverSide::Old)
             }
+            // If the suspicion is cleared the fallback goes on, and would leave out what was held meanwhile.
+            (HandoverStage::Suspect { .. }, _) if self.forwards_from(source) => RouteDecision::Park,
             _ => RouteDecision::Hold,
         }
     }

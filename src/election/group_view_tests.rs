@@ -316,3 +316,14 @@ fn a_lead_that_was_lost_for_a_moment_goes_on_and_a_hand_over_that_was_cut_off_is
     let known = Event::LeadTaken(PriorLead::Known(elsewhere.epoch, Some(source)));
     assert_eq!(replays(&after(elsewhere, known)), Some(ReplayFrom::Successor));
 }
+
+#[test]
+fn the_fallback_waits_while_the_new_source_is_under_suspicion() {
+    let step = |view: GroupView, event| view.step(event, Millis(0)).expect("a change");
+    let closed = step(writing(1, 10), Event::Outweighed { at: SourceId(1), by: writes(2, 50) });
+    for view in [closed, step(closed, Event::HandoverOpened(closed.epoch))] {
+        let view = step(view, Event::HoleSuspected(SourceId(2)));
+        assert_eq!(view.judge(SourceId(1), Weight(10), WRITE), RouteDecision::Park);
+        assert_eq!(view.judge(SourceId(3), Weight(10), WRITE), RouteDecision::Hold);
+    }
+}
