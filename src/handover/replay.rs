@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::limits::{REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX};
 use crate::base::time::{Millis, Nanos};
-use crate::election::group_view::{Cause, HandoverPlan, HandoverSide};
+use crate::election::group_view::{HandoverPlan, HandoverSide};
 use crate::election::source::SourceId;
 use crate::handover::kept_requests::{GatheredRequests, KeptRequest};
 use crate::handover::spells::{SampleTimes, Spell, spells};
@@ -46,11 +46,16 @@ pub fn replay_order(
     let doubted = doubted(plan, former_sources);
     let mut ordered: VecDeque<_> =
         doubts.into_iter().map(|kept| (HandoverSide::Old, doubted, kept)).collect();
-    // In a seat that never had a source nothing is delivered, and any of them may have been away.
-    let is_vacant = plan.is_some_and(|plan| plan.cause == Cause::Empty && from.is_none());
-    let mut spells = spells(held, is_vacant, times_of);
+    held.retain(|(_, kept)| !kept.is_empty());
+    let mut spells = spells(held, times_of);
     let new = to.and_then(|to| spells.iter().rposition(|spell| spell.source == to));
     let new = new.map(|place| spells.remove(place));
+    // A former source goes on where it was: another leader may have delivered more of it than is known here.
+    for of_source in spells.chunk_by_mut(|one, other| one.source == other.source) {
+        if former_sources.contains_key(&of_source[0].source) {
+            of_source[0].since_ms = i64::MIN;
+        }
+    }
     spells.sort_by_key(|spell| {
         let is_former = former_sources.contains_key(&spell.source);
         (Some(spell.source) == fallback, !is_former, spell.since_ms, spell.source)
@@ -102,7 +107,7 @@ impl ReplayAttempt {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::group_view::{Epoch, ReplayFrom};
+    use crate::election::group_view::{Cause, Epoch, ReplayFrom};
     use crate::wire::remote_write::protocol::Protocol;
 
     const A: SourceId = SourceId(1);
@@ -170,5 +175,19 @@ mod tests {
         }
         (0..10).for_each(|_| sending.retry_later(Millis(0)));
         assert_eq!(sending.due, Some(REPLAY_BACKOFF_MAX));
+    }
+
+    #[test]
+    fn a_standby_that_was_away_does_not_cover_that_time_for_the_new_source() {
+        let held = [(B, &[1, 2, 3, 4, 5, 6, 7, 8, 9][..]), (C, &[0, 1, 2, 8, 9])];
+        let held = held.map(|(source, all)| (source, all.iter().copied().map(kept).collect()));
+        let gathered = GatheredRequests { held: held.into(), ..GatheredRequests::default() };
+        let times_of = |request: &WriteRequest| {
+            let at_ms = i64::from(request.body()[0] - b'0') * 1000;
+            Some(SampleTimes { oldest_ms: at_ms, newest_ms: at_ms })
+        };
+        let ordered = replay_order(gathered, Some(PLAN), &FormerSources::new(), times_of);
+        let seconds: Vec<u64> = ordered.iter().map(|(.., kept)| kept.arrived.0).collect();
+        assert_eq!(seconds, [0, 1, 2, 1, 2, 3, 4, 5, 6, 7, 8, 9, 8, 9]);
     }
 }

@@ -33,15 +33,14 @@ const JUMP_MIN_MS: i64 = 2_000;
 const JUMPS_MAX: usize = 2;
 
 /// The spells of each source come in a row. `times_of` reads a request. A single source is not parted, and
-/// none unless `is_parted` says so: then no request is read.
+/// no request of it is read.
 pub fn spells(
     mut held: Vec<(SourceId, Vec<KeptRequest>)>,
-    is_parted: bool,
     mut times_of: impl FnMut(&WriteRequest) -> Option<SampleTimes>,
 ) -> Vec<Spell> {
     held.sort_by_key(|(source, _)| *source);
     let mut sources = held.chunk_by(|one, other| one.0 == other.0);
-    let is_whole = !is_parted || sources.clone().nth(1).is_none();
+    let is_whole = sources.clone().nth(1).is_none();
     let of_source = |parts: &[(SourceId, Vec<KeptRequest>)]| {
         let source = parts[0].0;
         let mut all: Vec<KeptRequest> = parts.iter().flat_map(|(_, kept)| kept).cloned().collect();
@@ -120,7 +119,7 @@ mod tests {
 
     /// Source, first second and number of requests of each spell.
     fn parted(held: Vec<(SourceId, Vec<KeptRequest>)>) -> Vec<(u64, i64, usize)> {
-        let spells = spells(held, true, times_of);
+        let spells = spells(held, times_of);
         let tell = |it: &Spell| (it.source.0, it.since_ms / 1000, it.requests.len());
         spells.iter().map(tell).collect()
     }
@@ -148,7 +147,7 @@ mod tests {
     #[test]
     fn a_source_alone_is_not_read() {
         let away = held(1, &[(0, 4), (5, 9), (100, 104)]);
-        let all = spells(vec![away], true, |_| unreachable!("nobody else has that time"));
+        let all = spells(vec![away], |_| unreachable!("nobody else has that time"));
         assert_eq!(all.len(), 1);
     }
 }
