@@ -128,6 +128,7 @@ impl Core {
             // The listeners of all nodes are alike.
             nodes_tls: nodes_tls.filter(|_| listeners_speak_tls()),
             decoded_bytes_max: config.decoded_bytes_max,
+            timeout: None,
         }
     }
 

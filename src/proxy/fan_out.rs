@@ -16,6 +16,7 @@ use std::task::Poll;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
 use crate::base::limits::SALVAGE_MAX;
+use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::handover::kept_requests::DeliveryOutcome;
 use crate::proxy::core::{ConfigSnapshot, Core, CoreSettings};
@@ -86,7 +87,7 @@ fn failed_try(answer: &EndpointAnswer) -> Option<FailedTry> {
         Err(Refusal::EndpointUnreachable | Refusal::EndpointUnreadable) => {
             Some(FailedTry::Unavailable)
         }
-        // An endpoint that hangs would let each piece wait as long as the whole.
+        Err(Refusal::EndpointTimedOut) => Some(FailedTry::TimedOut),
         Err(_) => None,
     }
 }
@@ -109,7 +110,8 @@ pub async fn send(
     request: &WriteRequest,
     origin: Origin,
 ) -> FanOutResult {
-    let result = send_whole(core, slot, group, request, SendTo::All).await;
+    let timeout = core.stuck.timeout(request, || core.config().decoded_bytes_max, core.clock);
+    let result = send_whole(core, slot, group, request, SendTo::All, timeout).await;
     if result.outcome == DeliveryOutcome::Acknowledged {
         core.stuck.on_taken(request);
     }
@@ -209,18 +211,17 @@ async fn send_in_pieces(
     id: EndpointId,
     origin: Origin,
 ) -> Result<u64, Undecided> {
-    let words = RefCell::new("an endpoint closed the connection and".to_owned());
-    let send = async |piece: &WriteRequest| {
+    let words = RefCell::new("an endpoint gave no answer and".to_owned());
+    let send = async |piece: &WriteRequest, timeout| {
         // This may have taken long: another node may lead by now, or a hand-over wait for what is under way.
         let is_awaited = origin == Origin::Source && group.view().closed_plan().is_some();
         if is_awaited || !group.may_send(|| core.now()) {
             return None;
         }
-        let result = send_whole(core, slot, group, piece, SendTo::Only(id)).await;
+        let result = send_whole(core, slot, group, piece, SendTo::Only(id), timeout).await;
         let piece_answer = match result.outcome {
             DeliveryOutcome::Unsent => return None,
             DeliveryOutcome::Doubtful if result.status() == Some(429) => PieceAnswer::Busy,
-            // One that hangs gets the whole request later.
             DeliveryOutcome::Doubtful => result.refused_by.first()?.1.of_piece(),
             DeliveryOutcome::Rejected => PieceAnswer::Rejected,
             DeliveryOutcome::Acknowledged => PieceAnswer::Taken,
@@ -283,18 +284,19 @@ async fn send_whole(
     group: &GroupState,
     request: &WriteRequest,
     to: SendTo,
+    timeout: Option<Millis>,
 ) -> FanOutResult {
     // The configuration of now: the request may have been kept for long.
     let config = core.config();
     let only = config.only_endpoint().filter(|(_, own)| request.form() == HeadForm::Own(*own));
     let Some((endpoint, _)) = only else {
         // Boxed: the way to one endpoint must not get longer for it.
-        return Box::pin(send_to_each(core, &config, group, request, to)).await;
+        return Box::pin(send_to_each(core, &config, group, request, to, timeout)).await;
     };
     let (bytes, range) = request.bytes();
     let outgoing = OutgoingRequest::whole(bytes, range, RequestMethod::Other);
     let may_send = || group.may_send(|| core.now());
-    let context = core.send_context(&config);
+    let context = SendContext { timeout, ..core.send_context(&config) };
     let sent = match request.encoding() {
         Encoding::Snappy => {
             redirect::send_write(&context, slot, endpoint, may_send, outgoing).await
@@ -321,8 +323,9 @@ async fn send_to_each(
     group: &GroupState,
     request: &WriteRequest,
     to: SendTo,
+    timeout: Option<Millis>,
 ) -> FanOutResult {
-    let out = core.send_context(config);
+    let out = SendContext { timeout, ..core.send_context(config) };
     let common = config.with_common_head(request);
     let written = common
         .and_then(|request| Ok((pending_sends(core, config, &out, group, &request, to)?, request)));

@@ -152,6 +152,8 @@ pub struct SendContext<'o> {
     pub nodes_tls: Option<&'o ClientTls>,
     /// The largest message that a body may decode to.
     pub decoded_bytes_max: usize,
+    /// A shorter wait than the configured one, for a request over which the endpoint may hang.
+    pub timeout: Option<Millis>,
 }
 
 impl SendContext<'_> {
@@ -180,7 +182,8 @@ impl SendContext<'_> {
             Destination::Node(..) => None,
         };
         let all = || self.endpoints.all().iter().map(|endpoint| endpoint.remote_timeout).max();
-        known.map_or_else(|| all().unwrap_or_default(), |endpoint| endpoint.remote_timeout)
+        let configured = known.map_or_else(|| all().unwrap_or_default(), |it| it.remote_timeout);
+        self.timeout.map_or(configured, |shorter| shorter.min(configured))
     }
 }
 

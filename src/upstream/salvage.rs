@@ -12,7 +12,7 @@ use std::hash::BuildHasher as _;
 use crate::base::limits::{REFUSED_SERIES_KNOWN_MAX, SALVAGE_MAX, STUCK_REQUESTS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::runtime::clock::Clock;
-use crate::wire::remote_write::salvage::{PieceAnswer, Salvage, SalvageStep, Salvaged};
+use crate::wire::remote_write::salvage::{HANG_MIN, PieceAnswer, Salvage, SalvageStep, Salvaged};
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -55,6 +55,8 @@ pub struct StuckRequests {
     was_late: Cell<Option<Millis>>,
     /// Time of the last log line about series that were rejected for good.
     rejected_told: Cell<Option<Millis>>,
+    /// The endpoint has hung over some of the dropped series.
+    has_hung: Cell<bool>,
 }
 
 /// A try of a whole request that its sender will repeat, though the endpoint may take others.
@@ -65,6 +67,7 @@ pub enum FailedTry {
     /// The endpoint can't be reached, or has closed the connection in place of an answer, or a proxy in
     /// front says so. Some do that over a request that they can't handle.
     Unavailable,
+    TimedOut,
 }
 
 impl FailedTry {
@@ -80,6 +83,7 @@ impl FailedTry {
         match self {
             FailedTry::Refused => PieceAnswer::Refused,
             FailedTry::Unavailable => PieceAnswer::Unavailable,
+            FailedTry::TimedOut => PieceAnswer::TimedOut,
         }
     }
 }
@@ -103,6 +107,7 @@ impl Default for StuckRequests {
             held: Cell::default(),
             was_late: Cell::default(),
             rejected_told: Cell::default(),
+            has_hung: Cell::new(false),
         }
     }
 }
@@ -143,8 +148,43 @@ impl StuckRequests {
         let digest = request.digest();
         let has_known = !self.known.borrow().is_empty();
         failed.iter().find(|it| it.digest == digest).is_some_and(|it| {
-            has_known || it.tries >= TRIES_MIN && now.since(it.first) >= FAILED_FOR
+            match it.last_try {
+                // After the first timeout its source has given up too, and would not get the answer.
+                FailedTry::TimedOut => it.tries > 1 || self.has_hung.get(),
+                FailedTry::Refused | FailedTry::Unavailable => {
+                    has_known || it.tries >= TRIES_MIN && now.since(it.first) >= FAILED_FOR
+                }
+            }
         })
+    }
+
+    /// A short wait for a request that has hung before, or has a series that has: its sender waits as long as
+    /// we do, and could not wait for the pieces after that. `None`: as configured.
+    #[inline]
+    pub fn timeout(
+        &self,
+        request: &WriteRequest,
+        decoded_bytes_max: impl FnOnce() -> usize,
+        clock: Clock,
+    ) -> Option<Millis> {
+        let is_well = self.failed.borrow().is_empty() && !self.has_hung.get();
+        (!is_well && self.may_hang(request, decoded_bytes_max(), clock)).then_some(HANG_MIN)
+    }
+
+    fn may_hang(&self, request: &WriteRequest, decoded_bytes_max: usize, clock: Clock) -> bool {
+        let (now, digest) = (clock.now(), request.digest());
+        let has_hung =
+            |it: &FailedRequest| it.digest == digest && it.last_try == FailedTry::TimedOut;
+        let has_known_series = || {
+            let times = (now, clock.unix_now());
+            let search =
+                self.search(request, decoded_bytes_max, Patience::Sender(Millis(0)), times);
+            self.has_hung.set(!self.known.borrow().is_empty());
+            search.is_some_and(|it| it.has_known_series())
+        };
+        now >= self.closed_until.get()
+            && (self.failed.borrow().iter().any(has_hung)
+                || self.has_hung.get() && has_known_series())
     }
 
     fn search(
@@ -179,6 +219,7 @@ impl StuckRequests {
         Some(match failed.last_try {
             FailedTry::Refused => salvage,
             FailedTry::Unavailable => salvage.greeting_first(),
+            FailedTry::TimedOut => salvage.after_timeout(),
         })
     }
 
@@ -248,8 +289,8 @@ pub enum Undecided {
     Unreadable,
 }
 
-/// Sends a request in pieces until all of it is stored or given up. `send` returns `None` if this
-/// node may not send any more, or the endpoint hangs, and `pause` false if nobody may wait any longer. The
+/// Sends a request in pieces until all of it is stored or given up. `send` gets a piece and its timeout, and
+/// returns `None` if this node may not send any more; `pause` returns false if nobody may wait any longer. The
 /// second value is a text for the log, if a series was dropped for the first time.
 pub async fn take_apart(
     stuck: &StuckRequests,
@@ -258,7 +299,7 @@ pub async fn take_apart(
     patience: Patience,
     clock: Clock,
     pause: impl AsyncFn(Millis) -> bool,
-    send: impl AsyncFn(&WriteRequest) -> Option<PieceAnswer>,
+    send: impl AsyncFn(&WriteRequest, Option<Millis>) -> Option<PieceAnswer>,
 ) -> Result<(Salvaged, Option<String>), Undecided> {
     let times = (clock.now(), clock.unix_now());
     let salvage = stuck.search(request, decoded_bytes_max, patience, times);
@@ -266,7 +307,7 @@ pub async fn take_apart(
     loop {
         match salvage.poll(clock.now()) {
             SalvageStep::Send(piece) => {
-                salvage.on_answer(send(&piece).await.ok_or(Undecided::Later)?);
+                salvage.on_answer(send(&piece, salvage.timeout()).await.ok_or(Undecided::Later)?);
             }
             SalvageStep::Wait(Millis(0)) => {}
             SalvageStep::Wait(time) => {
@@ -275,14 +316,16 @@ pub async fn take_apart(
                 }
             }
             SalvageStep::Done(salvaged) => {
+                if salvage.timeout().is_some() && !salvaged.dropped.is_empty() {
+                    stuck.has_hung.set(true);
+                }
                 let is_news = stuck.on_found(&salvaged, clock.now());
                 stuck.on_taken(request);
                 let text = is_news.then(|| text_of(&salvaged));
                 return Ok((salvaged, text));
             }
             SalvageStep::Down => {
-                // A search in a small request costs next to nothing.
-                if !salvage.has_few_series() {
+                if !salvage.is_cheap() {
                     stuck.on_down(clock.now());
                 }
                 return Err(Undecided::Later);

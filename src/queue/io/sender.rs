@@ -383,7 +383,12 @@ impl SenderHandle {
                 let slot = state.deadlines.slot();
                 let endpoints = state.endpoints.borrow().clone();
                 let id = state.setup.endpoint.id;
-                let context = state.send_context(&endpoints);
+                let timeout = state.stuck.timeout(
+                    &request,
+                    || state.setup.decoded_bytes_max,
+                    state.setup.clock,
+                );
+                let context = SendContext { timeout, ..state.send_context(&endpoints) };
                 let mut result = send_once(&context, &slot, id, &request).await;
                 if let Some(failed) = failed_try(&result) {
                     state.stuck.on_failed(&request, failed, state.now());
@@ -443,6 +448,7 @@ impl QueueSenderState {
             nodes_tls: None,
             thread_name: &self.thread_name,
             decoded_bytes_max: self.setup.decoded_bytes_max,
+            timeout: None,
         }
     }
 
@@ -455,9 +461,9 @@ impl QueueSenderState {
         request: &WriteRequest,
     ) -> Option<AttemptResult> {
         let id = self.setup.endpoint.id;
-        let words = RefCell::new("closed the connection".to_owned());
-        let send = async |piece: &WriteRequest| {
-            let result = send_once(out, slot, id, piece).await;
+        let words = RefCell::new("gave no answer".to_owned());
+        let send = async |piece: &WriteRequest, timeout| {
+            let result = send_once(&SendContext { timeout, ..*out }, slot, id, piece).await;
             if let AttemptResult::RetryLater(EndpointReply { status, text }, _)
             | AttemptResult::Rejected(EndpointReply { status, text }) = &result
             {
@@ -471,7 +477,6 @@ impl QueueSenderState {
                 AttemptResult::RetryLater(EndpointReply { status: 429, .. }, _) => {
                     Some(PieceAnswer::Busy)
                 }
-                // One that hangs gets the whole request later.
                 failed => failed_try(&failed).map(FailedTry::of_piece),
             }
         };
@@ -594,6 +599,7 @@ fn failed_try(result: &AttemptResult) -> Option<FailedTry> {
         AttemptResult::Unanswered(SendError::Unreachable | SendError::Unreadable) => {
             Some(FailedTry::Unavailable)
         }
+        AttemptResult::Unanswered(SendError::TimedOut) => Some(FailedTry::TimedOut),
         AttemptResult::Taken
         | AttemptResult::Rejected(_)
         | AttemptResult::Unsendable(_)

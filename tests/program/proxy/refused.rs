@@ -1,4 +1,4 @@
-//! An endpoint that answers 500, for ever, to one series, or breaks over it: everything else arrives.
+//! An endpoint that answers 500, for ever, to one series, or breaks or hangs over it: everything else arrives.
 
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ fn has(got: &Got, series: &str) -> bool {
 const REFUSAL: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 9\r\n\r\nnot twice";
 /// As a server whose handler panics. Nothing else tells it from one that is down.
 const CLOSED: &[u8] = b"";
+/// The rest of this answer never comes.
+const HUNG: &[u8] = b"HTTP/1.1 ";
 
 fn refusing() -> Endpoint {
     refusing_with(REFUSAL)
@@ -117,12 +119,13 @@ fn what_lies_behind_arrives(endpoint: Endpoint) {
     std::fs::write(&path, config).expect("it is ours");
     let proxy = Proxy::with("auto", endpoint.address, |cli| {
         (cli.remote, cli.config) = (None, Some(path.display().to_string()));
+        cli.remote_timeout = Some("3s".into());
     });
     let mut source = proxy.connect();
     for series in [&["first", "bad"][..], &["behind"]] {
         assert_eq!(source.ask(&request("a", 1, series)).status, 204);
     }
-    until("what is behind arrives", || arrived(&endpoint, "behind") == 1);
+    await_arrival(&endpoint, "behind");
     assert_eq!(arrived(&endpoint, "first"), 1);
     proxy.running.stop();
 }
@@ -159,4 +162,37 @@ fn lose_only_the_bad_part(proxy: Proxy, endpoint: &Endpoint) {
     }
     assert_eq!(proxy.running.count(Counter::SamplesLost), 1);
     proxy.running.stop();
+}
+
+/// Waits for longer than [`until`]: a timeout and a whole search come first.
+fn await_arrival(endpoint: &Endpoint, series: &str) {
+    until("the search begins", || arrived(endpoint, "highlander_probe") > 0);
+    until("its first round ends", || arrived(endpoint, "highlander_probe") > 1);
+    until(series, || arrived(endpoint, series) == 1);
+}
+
+#[test]
+fn a_series_over_which_the_endpoint_hangs_stops_neither_a_hand_over_nor_its_source() {
+    let endpoint = refusing_with(HUNG);
+    let proxy = Proxy::with("auto", endpoint.address, |cli| {
+        quick(cli);
+        (cli.remote_timeout, cli.cores) = (Some("3s".into()), Some("1".into()));
+    });
+    let (mut old, mut new) = (proxy.connect(), proxy.connect());
+    assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
+    for series in [&["first"][..], &["second", "bad", "third"], &["behind"]] {
+        assert_eq!(new.ask(&request("new", 1, series)).status, 204, "it is held");
+    }
+    drop(old);
+    await_arrival(&endpoint, "behind");
+    await_hand_overs(&proxy, 1);
+    assert_eq!(proxy.running.count(Counter::SamplesLost), 1);
+    assert_eq!(new.ask(&request("new", 1, &["bad", "live"])).status, 204, "at its first try");
+    assert_eq!(["second", "third", "live"].map(|it| arrived(&endpoint, it)), [1; 3]);
+    proxy.running.stop();
+}
+
+#[test]
+fn a_series_over_which_the_endpoint_hangs_does_not_stop_its_queue() {
+    what_lies_behind_arrives(refusing_with(HUNG));
 }
