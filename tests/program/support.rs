@@ -349,7 +349,8 @@ pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
         assert!(start.elapsed() < PATIENCE, "never: {what}");
-        std::thread::yield_now();
+        // A loop without a pause would take a whole core from the other tests.
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
