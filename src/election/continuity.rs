@@ -147,7 +147,7 @@ impl Continuity {
     pub fn on_step(&mut self, step: Millis, first: UnixMillis) {
         let jump_max = self.jump_max();
         if step > jump_max && is_within_round(step, self.in_time) {
-            self.steps = self.steps.with_usual(step);
+            self.steps.add_usual(step);
             return;
         }
         if step > jump_max {
@@ -160,12 +160,12 @@ impl Continuity {
         let usual = self.steps.usual().0;
         let is_learned = self.own_jump_max() == Millis(u64::MAX) && step <= jump_max;
         if step.0 <= usual + usual / 2 || is_learned {
-            self.steps = self.steps.with(step);
+            self.steps.add(step);
             return;
         }
         self.on_unusual_step(step, first);
         if self.steps_unusual > HOLES_UNUSUAL_MAX {
-            self.steps = self.steps.with_usual(step);
+            self.steps.add_usual(step);
         }
     }
 

@@ -72,8 +72,9 @@ pub struct PauseHistory {
     /// When it was heard again after its longest pause.
     back_since: Millis,
     last_heard: Millis,
+    /// Pauses of this span and the one before.
     pauses: Rhythm,
-    pauses_before: Rhythm,
+    pauses_of_span: Rhythm,
     span_start: Millis,
     connections: ConnectionHabit,
     /// See [`PauseHistory::on_in_time`].
@@ -147,7 +148,7 @@ impl PauseHistory {
             back_since: now,
             last_heard: now,
             pauses: Rhythm::default(),
-            pauses_before: Rhythm::default(),
+            pauses_of_span: Rhythm::default(),
             span_start: now,
             connections: ConnectionHabit::default(),
             in_time: Millis(0),
@@ -189,7 +190,7 @@ impl PauseHistory {
     pub fn on_look(&mut self, now: Millis, last_heard: Millis) {
         // A silent source keeps its pauses: the present one may be longer than the span.
         if last_heard > self.last_heard && now.since(self.span_start) >= RHYTHM_SPAN {
-            self.pauses_before = std::mem::take(&mut self.pauses);
+            self.pauses = std::mem::take(&mut self.pauses_of_span);
             self.span_start = now;
         }
         if last_heard > self.last_heard {
@@ -197,10 +198,13 @@ impl PauseHistory {
             if pause > self.rhythm().longest {
                 (self.shorter_rounds, self.back_since) = (0, last_heard);
             }
-            self.pauses = match is_within_round(pause, std::mem::take(&mut self.in_time)) {
-                true => self.pauses.with_usual(pause),
-                false => self.pauses.with(pause),
-            };
+            let is_usual = is_within_round(pause, std::mem::take(&mut self.in_time));
+            for pauses in [&mut self.pauses, &mut self.pauses_of_span] {
+                match is_usual {
+                    true => pauses.add_usual(pause),
+                    false => pauses.add(pause),
+                }
+            }
             self.last_heard = last_heard;
         }
     }
@@ -209,7 +213,8 @@ impl PauseHistory {
     pub fn relearn(&mut self, now: Millis, last_heard: Millis) {
         let pause = last_heard.since(self.last_heard);
         self.on_look(now, last_heard);
-        self.pauses = self.pauses.with_usual(pause);
+        self.pauses.add_usual(pause);
+        self.pauses_of_span.add_usual(pause);
     }
 
     /// Takes in that the source was heard after a pause that is not to be remembered.
@@ -223,8 +228,8 @@ impl PauseHistory {
         pauses.longest.min(PAUSE_ONCE_MAX).max(pauses.usual())
     }
 
-    pub fn rhythm(&self) -> Rhythm {
-        self.pauses.and(&self.pauses_before)
+    pub fn rhythm(&self) -> &Rhythm {
+        &self.pauses
     }
 
     /// True if nobody has had time to list the series of this source: it is new, or back.
@@ -537,5 +542,17 @@ mod tests {
         // A source that has gone is lost: its connection is closed, and it did not try again.
         let gone = Presence { connected: false, ..refused };
         assert_eq!(pauses.lost_after(&gone, &EXPIRY), Some(Millis(10_000)));
+    }
+
+    #[test]
+    fn the_pauses_of_two_spans_count_together() {
+        let (mut history, mut now) = (PauseHistory::new(Millis(0)), Millis(0));
+        for long in [5_000, 6_000] {
+            for pause in [1_000; 100].into_iter().chain([long; 2]).chain([1_000; 150]) {
+                now = now.after(Millis(pause));
+                history.on_look(now, now);
+            }
+        }
+        assert_eq!(history.rhythm().usual(), Millis(6_000));
     }
 }

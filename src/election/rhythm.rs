@@ -16,6 +16,8 @@ pub struct Rhythm {
     pub longest: Millis,
     /// The longest of the others: it came twice, or a longer one did.
     pub second: Millis,
+    /// Asked for at every beat, and changed far less often.
+    usual: Millis,
     classes: [LengthClass; CLASSES],
 }
 
@@ -30,6 +32,10 @@ struct LengthClass {
 impl Rhythm {
     /// The longest usual length. Longer ones are up to twice as long, or no part of the rhythm.
     pub fn usual(&self) -> Millis {
+        self.usual
+    }
+
+    fn find_usual(&self) -> Millis {
         let repeated = if self.longest > self.second.times(2) { self.second } else { self.longest };
         let all: u64 = self.classes.iter().map(|class| class.total.0).sum();
         let (mut total, mut count) = (0, 0);
@@ -42,54 +48,27 @@ impl Rhythm {
         if repeated > often.times(2) { often } else { repeated }
     }
 
-    #[must_use]
-    pub fn with(self, length: Millis) -> Rhythm {
-        self.with_times(length, 1)
+    pub fn add(&mut self, length: Millis) {
+        self.add_times(length, 1);
     }
 
-    /// With a length that is known to come again and again.
-    #[must_use]
-    pub fn with_usual(self, length: Millis) -> Rhythm {
-        self.with_times(length, USUAL_TIMES)
+    /// Adds a length that is known to come again and again.
+    pub fn add_usual(&mut self, length: Millis) {
+        self.add_times(length, USUAL_TIMES);
     }
 
-    fn with_times(mut self, length: Millis, times: u32) -> Rhythm {
+    fn add_times(&mut self, length: Millis, times: u32) {
         if length == Millis(0) {
-            return self;
+            return;
         }
         let class = (length.0 / 1000).checked_ilog2().map_or(0, |class| class as usize + 1);
-        self.classes[class.min(CLASSES - 1)].add(LengthClass {
-            longest: length,
-            total: length,
-            count: times,
-        });
-        let again = if times > 1 { length } else { Millis(0) };
-        self.add_longest(length, again)
-    }
-
-    /// The lengths of two times in which a source was watched.
-    #[must_use]
-    pub fn and(mut self, other: &Rhythm) -> Rhythm {
-        for (class, other) in self.classes.iter_mut().zip(&other.classes) {
-            class.add(*other);
-        }
-        self.add_longest(other.longest, other.second)
-    }
-
-    fn add_longest(self, longest: Millis, second: Millis) -> Rhythm {
-        Rhythm {
-            longest: self.longest.max(longest),
-            second: self.second.max(second).max(self.longest.min(longest)),
-            ..self
-        }
-    }
-}
-
-impl LengthClass {
-    fn add(&mut self, other: LengthClass) {
-        self.longest = self.longest.max(other.longest);
-        self.total = self.total.after(other.total);
-        self.count += other.count;
+        let class = &mut self.classes[class.min(CLASSES - 1)];
+        class.longest = class.longest.max(length);
+        class.total = class.total.after(length);
+        class.count += times;
+        self.second = self.second.max(if times > 1 { length } else { self.longest.min(length) });
+        self.longest = self.longest.max(length);
+        self.usual = self.find_usual();
     }
 }
 
@@ -99,7 +78,9 @@ mod tests {
 
     fn rhythm(lengths: &[(u64, usize)]) -> Rhythm {
         let all = lengths.iter().flat_map(|(length, times)| std::iter::repeat_n(*length, *times));
-        all.fold(Rhythm::default(), |rhythm, length| rhythm.with(Millis(length)))
+        let mut rhythm = Rhythm::default();
+        all.for_each(|length| rhythm.add(Millis(length)));
+        rhythm
     }
 
     #[test]
@@ -114,15 +95,8 @@ mod tests {
     fn what_comes_often_is_usual_though_it_takes_little_of_the_time() {
         // Three targets close together, then a gap.
         assert_eq!(rhythm(&[(1_000, 60), (5_000, 4)]).usual(), Millis(5_000));
-        assert_eq!(rhythm(&[(1_000, 60)]).with_usual(Millis(7_000)).usual(), Millis(7_000));
-    }
-
-    #[test]
-    fn two_spans_count_together() {
-        let both = rhythm(&[(1_000, 60), (5_000, 2)]).and(&rhythm(&[(1_000, 60), (6_000, 2)]));
-        assert_eq!(
-            (both.longest, both.second, both.usual()),
-            (Millis(6_000), Millis(6_000), Millis(6_000))
-        );
+        let mut known = rhythm(&[(1_000, 60)]);
+        known.add_usual(Millis(7_000));
+        assert_eq!(known.usual(), Millis(7_000));
     }
 }

@@ -45,7 +45,7 @@ impl RequestLog {
     }
 
     fn release(&mut self, mark: Nanos, released: &mut impl FnMut(KeptRequest)) {
-        while self.requests.front().is_some_and(|kept| kept.arrived < mark) {
+        while self.since().is_some_and(|since| since < mark) {
             self.pop().into_iter().for_each(&mut *released);
         }
         if self.requests.capacity() > 64 && self.requests.len() < self.requests.capacity() / 4 {
@@ -139,6 +139,8 @@ pub struct GroupRequests {
     delivered: RequestLog,
     doubts: Vec<DoubtfulRequest>,
     held: BTreeMap<SourceId, RequestLog>,
+    /// The sum over `held`: each request asks for it several times.
+    held_bytes: usize,
     in_flight: usize,
     gather_request: Option<(Epoch, HeldWanted)>,
     /// Arrival of each source's last held request that a hand-over was given.
@@ -238,6 +240,7 @@ impl GroupRequests {
 
     /// Keeps a standby's request.
     pub fn hold(&mut self, source: SourceId, kept: KeptRequest) {
+        self.held_bytes += bytes_of(&kept);
         self.held.entry(source).or_default().push(kept);
     }
 
@@ -284,7 +287,12 @@ impl GroupRequests {
         if let Some(log) = self.held.get_mut(source) {
             log.release(Nanos(until.0 + 1), &mut drop);
         }
+        self.on_held_released();
+    }
+
+    fn on_held_released(&mut self) {
         self.held.retain(|_, log| !log.requests.is_empty());
+        self.held_bytes = self.held.values().map(|log| log.bytes).sum();
     }
 
     /// True while a source has to send a request again.
@@ -324,10 +332,13 @@ impl GroupRequests {
         mut released: impl FnMut(KeptRequest),
     ) {
         self.delivered.release(mark, &mut released);
+        if self.held_since().is_none_or(|since| since >= mark) {
+            return;
+        }
         for (_, log) in self.held.iter_mut().filter(|(source, _)| !spared.contains(source)) {
             log.release(mark, &mut released);
         }
-        self.held.retain(|_, log| !log.requests.is_empty());
+        self.on_held_released();
     }
 
     /// The latest requests that are kept of a source: the held ones, or the delivered ones if it is promoted.
@@ -348,6 +359,7 @@ impl GroupRequests {
         self.gathered_until.remove(&source);
         let sent = self.sent_until.remove(&source).unwrap_or_default();
         let held = self.held.remove(&source).map(|log| log.requests).unwrap_or_default();
+        self.on_held_released();
         held.into_iter().filter(|kept| kept.arrived > sent).collect()
     }
 
@@ -409,7 +421,7 @@ impl GroupRequests {
 
     /// Allocated bytes.
     pub fn held_bytes(&self) -> usize {
-        self.held.values().map(|log| log.bytes).sum()
+        self.held_bytes
     }
 
     /// Allocated bytes of all requests.

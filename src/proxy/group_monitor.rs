@@ -1,7 +1,7 @@
 //! The ticker's memory of one group from beat to beat: pauses and holes of its sources, and the low
 //! mark.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::limits::{LOW_MARK_SPAN_MAX, PROMOTION_RESERVED};
 use crate::base::time::{Millis, UnixMillis};
@@ -20,7 +20,7 @@ use crate::handover::low_mark::{HoldWindow, LowMarkProgress, MemoryPressure, low
 
 #[derive(Debug, Default)]
 pub struct GroupMonitor {
-    histories: HashMap<SourceId, SourceHistory>,
+    histories: BTreeMap<SourceId, Box<SourceHistory>>,
     candidates: Vec<Candidate>,
     low_mark: LowMarkProgress,
     progress: Option<GroupProgress>,
@@ -56,19 +56,23 @@ impl SourceHistory {
 
 /// Memory of sources that have left one group, and may have their seat in another.
 #[derive(Debug, Default)]
-pub struct MovedSources(HashMap<SourceId, SourceHistory>);
+pub struct MovedSources(BTreeMap<SourceId, Box<SourceHistory>>);
 
 impl GroupMonitor {
     /// Passes on the memory of sources that have gone.
     pub fn give_up_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
         let sources = group.sources();
         let is_there = |id: SourceId| sources.all.iter().any(|source| source.id == id);
-        let gone = self.histories.extract_if(|id, _| !is_there(*id));
-        moved.0.extend(gone);
+        let gone: Vec<SourceId> =
+            self.histories.keys().copied().filter(|id| !is_there(*id)).collect();
+        moved.0.extend(gone.iter().filter_map(|id| self.histories.remove_entry(id)));
     }
 
     /// Takes over the memory of sources that have come.
     pub fn take_in_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
+        if moved.0.is_empty() {
+            return;
+        }
         let mut of = |id| Some((id, moved.0.remove(&id)?));
         self.histories.extend(group.sources().all.iter().filter_map(|it| of(it.id)));
     }
@@ -83,7 +87,7 @@ impl GroupMonitor {
             NodeRole::Leader | NodeRole::Mirror | NodeRole::LeaderGone => false,
         };
         self.is_lead_certain = group.is_lead_certain(now);
-        let mut known = HashMap::with_capacity(self.histories.len());
+
         self.candidates.clear();
         let may_reconnect = group.reconnects(now);
         for source in &group.sources().all {
@@ -92,12 +96,12 @@ impl GroupMonitor {
             if presence.last_heard == Millis(0) {
                 continue;
             }
-            let new = || SourceHistory::new(presence.last_heard, unix_now);
-            let history = self.histories.get(&source.id).copied().unwrap_or_else(new);
-            let SourceHistory { mut pauses, mut continuity, mut clock, .. } = history;
+            let new = || Box::new(SourceHistory::new(presence.last_heard, unix_now));
+            let SourceHistory { pauses, continuity, clock, .. } =
+                &mut **self.histories.entry(source.id).or_insert_with(new);
             if self.is_relayed {
                 source.forget_samples();
-                continuity = Continuity::new(presence.last_heard, unix_now);
+                *continuity = Continuity::new(presence.last_heard, unix_now);
             }
             if let Some(interval) = source.take_in_time() {
                 pauses.on_in_time(interval);
@@ -117,13 +121,13 @@ impl GroupMonitor {
                 source.set_clock_offset_ms(clock.offset_ms());
             }
             source.set_steps_max(continuity.jump_max(), continuity.behind_max());
-            known.insert(source.id, SourceHistory { pauses, continuity, clock, ..history });
+
             source.set_just_heard(pauses.is_just_heard(now));
             self.candidates.push(Candidate {
                 heard: source.heard(),
                 presence,
-                pauses,
-                continuity,
+                pauses: *pauses,
+                continuity: *continuity,
                 newest_sample: source.newest_sample().map(|newest| newest.min(unix_now)),
                 must_retry: presence.refused || source.has_doubts(),
                 late: clock.behind(),
@@ -134,7 +138,11 @@ impl GroupMonitor {
                 is_being_placed: !source.is_placed() && source.will_be_placed(),
             });
         }
-        self.histories = known;
+        if self.histories.len() > self.candidates.len() {
+            let known: BTreeSet<SourceId> =
+                self.candidates.iter().map(|it| it.heard.source).collect();
+            self.histories.retain(|source, _| known.contains(source));
+        }
         self.update_low_mark(group, now, unix_now);
         self.update_seat_history(group, now);
     }
@@ -225,7 +233,7 @@ impl GroupMonitor {
     pub fn publish_silence_limits(&self, group: &GroupState, expiry: &Expiry) {
         let connected = Presence { connected: true, ..Presence::default() };
         for source in &group.sources().all {
-            let Some(SourceHistory { pauses, .. }) = self.histories.get(&source.id) else {
+            let Some(pauses) = self.histories.get(&source.id).map(|it| &it.pauses) else {
                 continue;
             };
             let silence_max = pauses.lost_after(&connected, expiry).unwrap_or(expiry.expiry_max);

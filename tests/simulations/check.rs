@@ -23,6 +23,25 @@ pub struct Acknowledged {
     pub decided: u64,
 }
 
+/// A broken promise.
+pub struct Violation {
+    pub text: String,
+    /// A sample that could have filled a gap.
+    pub missing: Option<Acknowledged>,
+}
+
+impl From<String> for Violation {
+    fn from(text: String) -> Violation {
+        Violation { text, missing: None }
+    }
+}
+
+impl From<Violation> for String {
+    fn from(violation: Violation) -> String {
+        violation.text
+    }
+}
+
 /// Settings and events of a run that the checks look at. Times are in milliseconds.
 pub struct Record<'r> {
     /// Begin and end of each series.
@@ -57,14 +76,14 @@ pub struct Record<'r> {
 
 impl Record<'_> {
     /// See [`HandoverRecord::is_covered`].
-    pub fn check_covered(&self) -> Result<(), String> {
+    pub fn check_covered(&self) -> Result<(), Violation> {
         let is_taken = |number: &usize| Some(*number) != self.endpoint.refused;
         for number in (0..self.series.len()).filter(is_taken) {
             let series = self.endpoint.series.get(&number);
             match series {
                 Some(series) => self.is_covered(number, series)?,
                 None if self.behind.is_empty() => {
-                    return Err(format!("series {number} never arrived"));
+                    return Err(format!("series {number} never arrived").into());
                 }
                 None => {}
             }
@@ -72,7 +91,7 @@ impl Record<'_> {
         Ok(())
     }
 
-    pub fn check_whole(&self) -> Result<(), String> {
+    pub fn check_whole(&self) -> Result<(), Violation> {
         for (number, series) in &self.endpoint.series {
             // A short series may have been there while the endpoint wanted nothing.
             if !series.stored.is_empty() || series.rejected.is_empty() {
@@ -90,15 +109,17 @@ impl Record<'_> {
     /// A clock that is ahead is no excuse: the true times of samples are compared. One that is
     /// behind can't be told from samples that always come late, so their timestamps count too: after
     /// another source it is silent until its clock has come as far. That costs only its own samples.
-    fn is_covered(&self, number: usize, series: &Series) -> Result<(), String> {
+    fn is_covered(&self, number: usize, series: &Series) -> Result<(), Violation> {
         let interval = self.interval as i64;
         let all = series.stored.iter().map(|stored| stored.at);
         let stamps: BTreeSet<i64> = all.chain(series.rejected.iter().copied()).collect();
         let true_time = |at: i64| self.endpoint.true_time(at);
-        let true_times: BTreeSet<i64> = stamps.iter().map(|at| true_time(*at)).collect();
+        let mut true_times: Vec<i64> = stamps.iter().map(|at| true_time(*at)).collect();
+        true_times.sort_unstable();
         let near = |at: i64| at - interval..=at + interval;
         let is_near = |at: i64| {
-            true_times.range(near(true_time(at))).next().is_some()
+            let next = true_times.partition_point(|it| *it < true_time(at) - interval);
+            true_times.get(next).is_some_and(|it| *it <= true_time(at) + interval)
                 || stamps.range(near(at)).any(|at| !self.endpoint.is_ahead(*at))
         };
         let of_series = |it: &&Acknowledged| {
@@ -117,11 +138,14 @@ impl Record<'_> {
             let is_last = newer.is_none() || self.endpoint.overtakes.contains(&true);
             let is_young = is_last && point.at > self.end as i64 - self.under_way_max();
             if !is_late && !is_young {
-                return Err(format!(
-                    "P2: {point:?} of {} was acknowledged at {decided} and is not covered: {:?}",
-                    point.replica(),
-                    around(series, point.at)
-                ));
+                return Err(Violation {
+                    missing: Some(Acknowledged { point: *point, decided: *decided }),
+                    text: format!(
+                        "P2: {point:?} of {} was acknowledged at {decided} and is not covered: {:?}",
+                        point.replica(),
+                        around(series, point.at)
+                    ),
+                });
             }
         }
         Ok(())
@@ -129,7 +153,7 @@ impl Record<'_> {
 
     /// No series has a gap that a replica which was there all the time could have filled. None has
     /// more samples than one replica, apart from one more at each change of its replica.
-    fn is_whole(&self, number: usize, series: &Series) -> Result<(), String> {
+    fn is_whole(&self, number: usize, series: &Series) -> Result<(), Violation> {
         let interval = self.interval as i64;
         let slow = self.slow_max.min(self.interval) as i64;
         // One replica ends, and the next begins in the scrape round after that: within one and a half
@@ -155,7 +179,7 @@ impl Record<'_> {
         }
         let (from, to) = self.series[number];
         let (first, last) = (times.first(), times.last());
-        let (first, last) = first.zip(last).ok_or("nothing is stored")?;
+        let (first, last) = first.zip(last).ok_or("nothing is stored".to_owned())?;
         let expected = ((last - first) / interval) as usize + 1;
         // With a clock that is off, a change repeats samples by their true time or their timestamps.
         let clock_ms = self.endpoint.clock_ms.map(i64::unsigned_abs).into_iter().max();
@@ -167,14 +191,15 @@ impl Record<'_> {
         if found > expected + changes_max + usize::from(to != u64::MAX) {
             return Err(format!(
                 "series {number}: {found} samples, at most {expected}+{changes_max}"
-            ));
+            )
+            .into());
         }
         let last = times.iter().chain(&series.rejected).map(|at| true_time(*at)).max();
         let last = last.unwrap_or_default();
         let age_min = (self.under_way_max() as u64).max(4 * self.interval);
         let has_ended = (last as u64) < to.min(self.end).saturating_sub((to - from).min(age_min));
         if has_ended && self.behind.is_empty() {
-            return Err(format!("series {number} ended at {last}"));
+            return Err(format!("series {number} ended at {last}").into());
         }
         let replica = series.stored.last().map(Stored::replica);
         let is_settled = (self.changed as i64) < self.end as i64 - 2 * self.under_way_max();
@@ -183,7 +208,8 @@ impl Record<'_> {
             return Err(format!(
                 "series {number} is {replica:?}'s in the end, and {:?} is promoted",
                 self.promoted
-            ));
+            )
+            .into());
         }
         Ok(())
     }
@@ -199,7 +225,12 @@ impl Record<'_> {
     /// newer one of another replica is a reason to drop it, or the replica's end as the promoted one.
     /// The endpoint may have rejected what another replica had sent at that time.
     /// `stored` is in the order of time.
-    fn is_unbroken(&self, number: usize, series: &Series, stored: &[Stored]) -> Result<(), String> {
+    fn is_unbroken(
+        &self,
+        number: usize,
+        series: &Series,
+        stored: &[Stored],
+    ) -> Result<(), Violation> {
         let is_known = |at: i64| series.times.contains(&at) || series.rejected.contains(&at);
         let all = self.acknowledged.iter().filter(|it| it.point.series == number);
         for Acknowledged { point, decided } in all.filter(|it| !is_known(it.point.at)) {
@@ -230,7 +261,10 @@ impl Record<'_> {
                 && !is_replaced
                 && !is_rejected
             {
-                return Err(format!("{point:?} of {replica} is missing between {around:?}"));
+                return Err(Violation {
+                    missing: Some(Acknowledged { point: *point, decided: *decided }),
+                    text: format!("{point:?} of {replica} is missing between {around:?}"),
+                });
             }
         }
         Ok(())
@@ -243,7 +277,7 @@ impl Record<'_> {
 
     /// A replica that ran and reached the proxy from before the gap until it was closed could have
     /// filled it.
-    fn is_nobodys(&self, number: usize, series: &Series, pair: &[Stored]) -> Result<(), String> {
+    fn is_nobodys(&self, number: usize, series: &Series, pair: &[Stored]) -> Result<(), Violation> {
         let (from, to) = (pair[0].at, pair[1].at);
         let true_time = |at: i64| self.endpoint.true_time(at);
         if series
@@ -267,11 +301,14 @@ impl Record<'_> {
         });
         match missing {
             None => Ok(()),
-            Some(missing) => Err(format!(
-                "a gap of {} ms in series {number} from {pair:?}, {missing:?} of {} was there",
-                to - from,
-                missing.point.replica()
-            )),
+            Some(missing) => Err(Violation {
+                missing: Some(*missing),
+                text: format!(
+                    "a gap of {} ms in series {number} from {pair:?}, {missing:?} of {} was there",
+                    to - from,
+                    missing.point.replica()
+                ),
+            }),
         }
     }
 

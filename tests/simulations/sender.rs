@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use highlander::wire::remote_write::protobuf::put_bytes;
+use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::snappy;
-use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-use highlander::wire::remote_write::v2::RequestBuilder;
+use highlander::wire::remote_write::v1::Sample;
 use highlander::wire::remote_write::write_request::WriteRequest;
+
+use crate::times::SCRATCH;
 
 /// The most replicas. The time of a sample modulo this is the number of its replica.
 pub const REPLICAS_MAX: usize = 4;
@@ -202,25 +202,57 @@ fn shards(count: usize) -> Vec<Shard> {
     (0..count).map(|_| Shard::default()).collect()
 }
 
+/// Each sample is a series of its own, `m{i="NUMBER"}`. A run has thousands of requests, so they are written
+/// by hand: the builders would take most of its time.
 pub fn encode(points: &[Point], protocol: Protocol) -> WriteRequest {
-    let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
-    for point in points {
-        let number = point.series.to_string();
-        let value = if point.is_stale { f64::from_bits(STALE) } else { point.at as f64 };
-        let sample = [Sample { value, timestamp_ms: point.at }];
-        let labels = [("__name__", "m"), ("i", number.as_str())];
-        match protocol {
-            Protocol::V1 => one.push(&labels, &sample),
-            Protocol::V2 => two.push(&labels, &sample),
+    let mut message = Vec::with_capacity(32 + 48 * points.len());
+    // The symbol of each series in version 2.
+    let (mut symbols, mut next) = ([0; SERIES_MAX], 4);
+    if protocol == Protocol::V2 {
+        message.extend_from_slice(b"\x22\x00\x22\x08__name__\x22\x01m\x22\x01i");
+        for point in points {
+            if symbols[point.series] == 0 {
+                (symbols[point.series], next) = (next, next + 1);
+                put_bytes(&mut message, 4, &[DIGITS[point.series]]);
+            }
         }
     }
-    request(
-        protocol,
+    for point in points {
+        let value = if point.is_stale { f64::from_bits(STALE) } else { point.at as f64 };
+        let sample = Sample { value, timestamp_ms: point.at };
         match protocol {
-            Protocol::V1 => one.finish(),
-            Protocol::V2 => two.finish(),
-        },
-    )
+            Protocol::V1 => {
+                let mut labels = *b"\x0a\x0d\x0a\x08__name__\x12\x01m\x0a\x06\x0a\x01i\x12\x01?";
+                labels[labels.len() - 1] = DIGITS[point.series];
+                put_series(&mut message, 1, &labels, sample);
+            }
+            Protocol::V2 => {
+                put_series(&mut message, 5, &[0x0a, 4, 1, 2, 3, symbols[point.series]], sample);
+            }
+        }
+    }
+    request(protocol, message)
+}
+
+const SERIES_MAX: usize = 10;
+const DIGITS: [u8; SERIES_MAX] = *b"0123456789";
+
+/// Appends a series with one sample, as the field with this number. The labels are encoded already.
+pub fn put_series(message: &mut Vec<u8>, field: u8, labels: &[u8], sample: Sample) {
+    let start = message.len();
+    message.extend_from_slice(&[field << 3 | 2, 0]);
+    message.extend_from_slice(labels);
+    message.extend_from_slice(&[2 << 3 | 2, 0]);
+    let sample_start = message.len();
+    put_double(message, 1, sample.value);
+    put_int64(message, 2, sample.timestamp_ms);
+    message[sample_start - 1] = (message.len() - sample_start) as u8;
+    let length = message.len() - start - 2;
+    message[start + 1] = length as u8;
+    if length >= 0x80 {
+        message[start + 1] |= 0x80;
+        message.insert(start + 2, (length >> 7) as u8);
+    }
 }
 
 /// Metadata comes alone, without a series.
@@ -232,8 +264,28 @@ fn metadata() -> WriteRequest {
 
 /// A request with this message.
 pub fn request(protocol: Protocol, body: Vec<u8>) -> WriteRequest {
-    let body = snappy::encode(&body).expect("it is small");
-    let head = format!("POST /w HTTP/1.1\r\nContent-Length: {}\r\n\r\n", body.len()).into_bytes();
-    let head_bytes = head.len();
-    WriteRequest::new([head, body].concat(), head_bytes, protocol)
+    let body = SCRATCH.with_borrow_mut(|it| it.encoder.encode(&body)).expect("it is small");
+    let length = body.len().to_string();
+    let parts = [b"POST /w HTTP/1.1\r\nContent-Length: ", length.as_bytes(), b"\r\n\r\n", &body];
+    let bytes = parts.concat();
+    let head_bytes = bytes.len() - body.len();
+    WriteRequest::new(bytes, head_bytes, protocol)
+}
+
+#[test]
+fn requests_are_those_of_the_builders() {
+    use highlander::wire::remote_write::{v1::WriteRequestBuilder, v2::RequestBuilder};
+
+    let points =
+        [(3, 0), (0, -7), (3, 70_000)].map(|(series, at)| Point { series, at, is_stale: false });
+    let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
+    for Point { series, at, .. } in points {
+        let labels = [("__name__", "m"), ("i", &*series.to_string())];
+        let sample = [Sample { value: at as f64, timestamp_ms: at }];
+        one.push(&labels, &sample);
+        two.push(&labels, &sample);
+    }
+    for (protocol, message) in [(Protocol::V1, one.finish()), (Protocol::V2, two.finish())] {
+        assert_eq!(encode(&points, protocol).whole(), request(protocol, message).whole());
+    }
 }

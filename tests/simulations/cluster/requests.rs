@@ -10,7 +10,7 @@ use highlander::election::group_state::GroupState;
 use highlander::election::group_view::{Event, HandoverSide, HeardSource, NodeRole, RouteDecision};
 use highlander::election::source::{GroupId, Payload, SourceName, Weight};
 use highlander::election::source_state::{AnswerEffect, SourceState};
-use highlander::election::timestamp_sampler::{SampleDepth, TimestampSampler};
+use highlander::election::timestamp_sampler::TimestampSampler;
 use highlander::handover::kept_requests::{
     DeliveryOutcome, GroupRequests, KeptRequest, SentRequest,
 };
@@ -22,7 +22,7 @@ use crate::cluster::message::Message;
 use crate::cluster::mutation::Mutation;
 use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, group_name};
 use crate::cluster::relay::Relaying;
-use crate::times::{first_of, first_series_of, span_of};
+use crate::times::{first_of, first_sample_of, span_of};
 
 /// A connection: a source's queue and shard, or one from another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -222,12 +222,12 @@ impl Node {
         if !sampler.is_due(now) {
             return None;
         }
-        let Some(first) = first_of(&push) else {
+        let Some((first, series)) = first_sample_of(&push) else {
             sampler.on_undated(now);
             return None;
         };
         let depth = sampler.on_first(first, source.behind_max(), now, unix_now);
-        let span = span_of(&push).filter(|_| depth == SampleDepth::All);
+        let span = span_of(&push, depth);
         let (ends, gap) = match span {
             None => ((first, first), None),
             Some(span) => {
@@ -235,7 +235,7 @@ impl Node {
                 ((UnixMillis(span.oldest_ms), UnixMillis(span.newest_ms)), Some(gap))
             }
         };
-        first_series_of(&push).into_iter().for_each(|it| source.on_first_series(it, first));
+        series.into_iter().for_each(|it| source.on_first_series(it, first));
         if group.on_samples(&source, core, ends, gap) {
             self.publish(&group, Some((Event::HoleSuspected(source.id), Millis(0))));
         }

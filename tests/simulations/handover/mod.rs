@@ -18,6 +18,7 @@
 //! * in 10 none of these: a source stands still in its first twenty seconds, while the endpoint is away, or
 //!   right after it was promoted.
 
+mod cause;
 mod message;
 mod mutation;
 mod plan;
@@ -66,6 +67,14 @@ fn healthy_sources_keep_their_seat_whatever_their_pauses_are() {
         let promotions = world.promotions();
         if promotions == 1 { Ok(()) } else { Err(format!("{promotions} promotions")) }
     });
+}
+
+#[test]
+fn seeds_that_have_found_a_fault_hold() {
+    // A fallback under suspicion; standbys with a hole of their own in a replay.
+    for seed in [3028, 4555, 15_176, 25_062, 28_873] {
+        assert_eq!(run(seed, Mutation::None), Ok(()), "SEED={seed}");
+    }
 }
 
 #[test]

@@ -11,7 +11,6 @@ use highlander::election::group_view::{
 };
 use highlander::election::promotion::WantedSource;
 use highlander::election::source::{Payload, SourceId, Weight};
-use highlander::election::timestamp_sampler::SampleDepth;
 use highlander::handover::kept_requests::{
     DeliveryOutcome, GatheredRequests, GroupRequests, KeptRequest, SentRequest,
 };
@@ -28,7 +27,7 @@ use crate::handover::mutation::{Mutation, without_replayed};
 use crate::handover::plan::Plan;
 use crate::handover::ticker::{Ticker, Traces};
 use crate::handover::world::is_traced;
-use crate::times::{first_of, first_series_of, span_of};
+use crate::times::{first_of, first_sample_of, span_of};
 
 pub type Job = u64;
 /// Replica, shard, number of the attempt.
@@ -73,6 +72,8 @@ pub struct Proxy {
     pub changed: u64,
     /// Begin of each promotion.
     pub terms: Vec<(u64, Option<SourceId>)>,
+    /// Each event that has changed the view, with its time.
+    pub events: Vec<(u64, Event)>,
     /// The number of times that a series may have changed its replica.
     pub changes_max: usize,
     pub costs: Vec<(HandoverPlan, HandoverCost)>,
@@ -107,6 +108,7 @@ impl Proxy {
             thin: UnixMillis::MIN,
             changed: 0,
             terms: Vec::new(),
+            events: Vec::new(),
             changes_max: 0,
             costs: Vec::new(),
             jobs_out: Vec::new(),
@@ -115,6 +117,10 @@ impl Proxy {
             all_gathered: Vec::new(),
             batch_bytes: 0,
         }
+    }
+
+    pub fn has_job(&self, job: Job) -> bool {
+        self.jobs.contains_key(&job)
     }
 
     pub fn push_of(&self, job: Job) -> Option<WriteRequest> {
@@ -180,21 +186,21 @@ impl Proxy {
     ) -> Option<UnixMillis> {
         let others = self.traces.iter().filter(|traces| traces.last_heard > 0).count() > 1;
         let traces = &mut self.traces[replica];
-        let behind_max = traces.behind_max();
+        let behind_max = traces.behind_max;
         let sampler = traces.samplers.entry(shard).or_default();
         if !sampler.is_due(Millis(now)) {
             return None;
         }
-        let Some(first) = first_of(push) else {
+        let Some((first, series)) = first_sample_of(push) else {
             sampler.on_undated(Millis(now));
             return None;
         };
         let unix_now = UnixMillis(now as i64);
         let depth = sampler.on_first(first, behind_max, Millis(now), unix_now);
-        let span = span_of(push).filter(|_| depth == SampleDepth::All);
+        let span = span_of(push, depth);
         let newest = span.as_ref().map_or(first, |span| UnixMillis(span.newest_ms));
         traces.on_clock_reading(newest, unix_now);
-        first_series_of(push).into_iter().for_each(|it| traces.on_first_series(it, first));
+        series.into_iter().for_each(|it| traces.on_first_series(it, first));
         let is_jump = match span {
             None => traces.on_seen(first, first, None),
             Some(span) => {
@@ -564,6 +570,7 @@ impl Proxy {
             self.terms.push((now, source_of(next)));
         }
         self.view = next;
+        self.events.push((now, event));
         if let (Mutation::SilenceOld, HandoverStage::Open(plan)) = (self.mutation, next.stage) {
             self.view.stage = HandoverStage::Open(HandoverPlan { fallback: None, ..plan });
         }

@@ -41,7 +41,12 @@ pub struct Traces {
     rounds: ScrapeRounds,
     /// The interval of the last series, 0 if it was not in time.
     in_time: Option<Millis>,
-    known: Option<(PauseHistory, Continuity)>,
+    /// Limits as of the last beat, see [`Continuity`].
+    pub behind_max: Millis,
+    jump_max: Millis,
+    pause: Millis,
+    /// Each change of `jump_max`, with its time.
+    pub jumps_max: Vec<(u64, Millis)>,
     /// The newest sample of the last request that was read, minus its arrival.
     clock_reading: Option<i64>,
     pub clock: ClockOffset,
@@ -61,15 +66,13 @@ impl Traces {
             step: None,
             rounds: ScrapeRounds::default(),
             in_time: None,
-            known: None,
+            behind_max: Millis(UNUSUAL_PAUSE_MIN.0 / 2),
+            jump_max: Millis(u64::MAX),
+            pause: Millis(0),
+            jumps_max: Vec::new(),
             clock_reading: None,
             clock: ClockOffset::default(),
         }
-    }
-
-    pub fn behind_max(&self) -> Millis {
-        self.known
-            .map_or(Millis(UNUSUAL_PAUSE_MIN.0 / 2), |(_, continuity)| continuity.behind_max())
     }
 
     pub fn on_clock_reading(&mut self, newest: UnixMillis, unix_now: UnixMillis) {
@@ -100,11 +103,9 @@ impl Traces {
         });
         let step = Some((step, oldest)).max(gap);
         self.step = self.step.max(step);
-        let known = self.known.zip(step);
+
         let in_time = self.in_time.unwrap_or(Millis(0));
-        known.is_some_and(|((_, continuity), (step, _))| {
-            step > continuity.jump_max() && !is_within_round(step, in_time)
-        })
+        step.is_some_and(|(step, _)| step > self.jump_max && !is_within_round(step, in_time))
     }
 
     pub fn heard(&self, replica: usize) -> HeardSource {
@@ -132,6 +133,8 @@ pub struct Ticker {
     /// The place of that delivery in the order of arrival.
     dropped: Nanos,
     next_tick: u64,
+    /// The sources that were heard, in the order of their numbers.
+    candidates: Vec<Candidate>,
     /// The source that an operator has chosen.
     pub wanted: Option<WantedSource>,
 }
@@ -149,6 +152,7 @@ impl Ticker {
             reach: UnixMillis::MIN,
             dropped: Nanos(0),
             next_tick: 1000,
+            candidates: Vec::new(),
             wanted: None,
         }
     }
@@ -215,6 +219,7 @@ impl Proxy {
                 self.publish(event, silence, now);
             }
         }
+        self.ticker.candidates = candidates;
         self.release(now);
         self.drop_alone(now);
         self.refuse_late(now);
@@ -222,7 +227,7 @@ impl Proxy {
     }
 
     fn look(&mut self, now: u64, connected: &[bool]) -> Vec<Candidate> {
-        let mut candidates = Vec::with_capacity(connected.len());
+        let mut candidates = std::mem::take(&mut self.ticker.candidates);
         let has_doubts = self.kept.iter().any(|kept| kept.has_doubts(Millis(now)));
         for (replica, connected) in connected.iter().copied().enumerate() {
             let is_waiting = self.is_waiting(replica);
@@ -243,8 +248,14 @@ impl Proxy {
                 refused: traces.refused,
             };
             let unix_now = UnixMillis(now as i64);
-            let new = || (PauseHistory::new(last_heard), Continuity::new(last_heard, unix_now));
-            let (pauses, continuity) = traces.known.get_or_insert_with(new);
+            let heard = traces.heard(replica);
+            let known = candidates.binary_search_by_key(&heard.source, |it| it.heard.source);
+            let place = known.unwrap_or_else(|place| {
+                candidates.insert(place, new_candidate(heard, presence, unix_now));
+                place
+            });
+            let candidate = &mut candidates[place];
+            let Candidate { pauses, continuity, .. } = candidate;
             let before = (continuity.is_missed(), continuity.whole_since());
             if let Some(interval) = traces.in_time.take() {
                 pauses.on_in_time(interval);
@@ -267,20 +278,16 @@ impl Proxy {
             }
             let promoted = self.view.promoted.map(|promoted| promoted.source);
             let is_promoted = promoted == Some(SourceId(replica as u64));
-            candidates.push(Candidate {
-                presence,
-                pauses: *pauses,
-                continuity: *continuity,
-                heard: traces.heard(replica),
-                newest_sample: traces.newest.map(|newest| newest.min(unix_now)),
-                must_retry: traces.refused || is_promoted && has_doubts,
-                late: traces.clock.behind(),
-                is_clock_unsettled: traces.clock.is_unsettled(Millis(now)),
-                lacks_series: false,
-                may_lack_series: false,
-                awaits_place: false,
-                is_being_placed: false,
-            });
+            if traces.jump_max != continuity.jump_max() {
+                traces.jumps_max.push((now, continuity.jump_max()));
+            }
+            (traces.behind_max, traces.jump_max) = (continuity.behind_max(), continuity.jump_max());
+            traces.pause = continuity.pause();
+            (candidate.heard, candidate.presence) = (heard, presence);
+            candidate.newest_sample = traces.newest.map(|newest| newest.min(unix_now));
+            candidate.must_retry = traces.refused || is_promoted && has_doubts;
+            candidate.late = traces.clock.behind();
+            candidate.is_clock_unsettled = traces.clock.is_unsettled(Millis(now));
         }
         candidates
     }
@@ -290,9 +297,7 @@ impl Proxy {
         self.ticker.now = now;
         let Some(promoted) = self.view.promoted else { return };
         let source = promoted.source;
-        let known = self.traces[source.0 as usize].known;
-        let span =
-            low_mark::low_mark_span(known.map_or(Millis(0), |(_, continuity)| continuity.pause()));
+        let span = low_mark::low_mark_span(self.traces[source.0 as usize].pause);
         let marks = self.kept.iter_mut();
         let of_cores = marks.filter_map(|it| it.low_mark(source, Millis(now), span)).min();
         let clock = &self.traces[source.0 as usize].clock;
@@ -340,5 +345,22 @@ impl Proxy {
         if let Some(dropped) = self.kept[core].drop_delivered(self.alone_bytes_max, nanos) {
             self.on_dropped(dropped);
         }
+    }
+}
+
+fn new_candidate(heard: HeardSource, presence: Presence, unix_now: UnixMillis) -> Candidate {
+    Candidate {
+        heard,
+        presence,
+        pauses: PauseHistory::new(presence.last_heard),
+        continuity: Continuity::new(presence.last_heard, unix_now),
+        newest_sample: None,
+        must_retry: false,
+        late: Millis(0),
+        is_clock_unsettled: false,
+        lacks_series: false,
+        may_lack_series: false,
+        awaits_place: false,
+        is_being_placed: false,
     }
 }

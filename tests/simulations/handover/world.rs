@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::agenda::Agenda;
-use crate::check::{self, Acknowledged};
+use crate::check::{self, Acknowledged, Violation};
 use crate::endpoint::{Endpoint, Mood, read};
+use crate::handover::cause::Evidence;
 use crate::handover::message::Message;
 use crate::handover::mutation::Mutation;
 use crate::handover::plan::{Fault, Plan, SLOW_INTERVAL, SLOW_MAX};
@@ -28,7 +29,7 @@ pub enum Happens {
     Answer(usize, usize, u64, u16, u64),
     Reach(u64),
     Returned(u64, DeliveryOutcome),
-    Proxy(Message),
+    Proxy(Box<Message>),
     Beat,
     Fault(usize),
 }
@@ -52,6 +53,7 @@ pub struct World {
     salvage: Salvage,
     /// Begin of the closed hand-over, or of the endpoint's good mood in it.
     closed_since: Option<u64>,
+    scraped: Vec<Point>,
     acknowledged: Vec<Acknowledged>,
     /// Spans in which each replica did not run, or did not reach the proxy.
     absent: Vec<Vec<(u64, u64)>>,
@@ -94,6 +96,7 @@ impl World {
             },
             salvage: Salvage::default(),
             closed_since: None,
+            scraped: Vec::new(),
             acknowledged: Vec::new(),
             absent: plan.sources.iter().map(|source| absent_at_first(source.joins)).collect(),
             violation: None,
@@ -157,8 +160,18 @@ impl World {
         if is_traced() {
             record.print();
         }
-        record.check_covered()?;
-        record.check_whole()?;
+        if let Err(Violation { text, missing }) =
+            record.check_covered().and_then(|()| record.check_whole())
+        {
+            let evidence = Evidence {
+                plan: &self.plan,
+                record: &record,
+                proxy: &self.proxy,
+                scraped: &self.scraped,
+            };
+            let cause = missing.map(|it| format!("\n  cause: {:?}", evidence.cause_of(it)));
+            return Err(text + &cause.unwrap_or_default());
+        }
         self.check_rest()
     }
 
@@ -243,28 +256,42 @@ impl World {
             }
             Happens::Reach(job) => self.reach(job),
             Happens::Returned(job, outcome) => self.proxy.on_returned(job, outcome, self.now),
-            Happens::Proxy(message) => self.proxy.on_message(message, self.now),
+            Happens::Proxy(message) => self.proxy.on_message(*message, self.now),
             Happens::Beat => {
-                let reaches: Vec<bool> = self.replicas.iter().map(|r| r.alive && !r.cut).collect();
-                self.proxy.on_beat(self.now, &reaches);
+                let reaches: [bool; REPLICAS_MAX] = std::array::from_fn(|it| {
+                    self.replicas.get(it).is_some_and(|it| it.alive && !it.cut)
+                });
+                self.proxy.on_beat(self.now, &reaches[..self.replicas.len()]);
+                self.drop_met_limits();
                 self.after(100, Happens::Beat);
             }
             Happens::Fault(number) => self.fault(self.plan.faults[number].1),
         }
     }
 
+    fn drop_met_limits(&mut self) {
+        let is_met = |limit: &Happens| match *limit {
+            Happens::Returned(job, _) => !self.proxy.has_job(job),
+            Happens::Answer(replica, shard, ticket, ..) => {
+                self.replicas[replica].shards.get(shard).and_then(|it| it.awaited) != Some(ticket)
+            }
+            _ => false,
+        };
+        self.agenda.drop_limits(0, is_met);
+        self.agenda.drop_limits(1, is_met);
+    }
+
     /// Carries out the effects of the proxy.
     fn follow_up(&mut self) {
-        for job in std::mem::take(&mut self.proxy.jobs_out) {
-            let delay = self.delay();
-            self.after(delay, Happens::Reach(job));
+        for job in self.proxy.jobs_out.drain(..) {
+            self.agenda.plan(self.now + self.plan.dice.delay(), Happens::Reach(job));
             // The proxy does not wait for ever, whatever the endpoint does.
             let late = Happens::Returned(job, DeliveryOutcome::Doubtful);
             self.agenda.plan_limit(0, self.now + REMOTE_TIMEOUT, late);
         }
-        for ((replica, shard, ticket), status) in std::mem::take(&mut self.proxy.answers_out) {
-            let delay = self.delay();
-            self.after(delay, Happens::Answer(replica, shard, ticket, status, self.now));
+        for ((replica, shard, ticket), status) in self.proxy.answers_out.drain(..) {
+            let answer = Happens::Answer(replica, shard, ticket, status, self.now);
+            self.agenda.plan(self.now + self.plan.dice.delay(), answer);
         }
         for message in std::mem::take(&mut self.proxy.messages_out) {
             // One channel keeps its order; two of them do not.
@@ -273,7 +300,7 @@ impl World {
             let last = self.channels.entry(channel).or_default();
             *last = at.max(*last);
             let at = *last;
-            self.at(at, Happens::Proxy(message));
+            self.at(at, Happens::Proxy(Box::new(message)));
         }
     }
 
@@ -319,6 +346,7 @@ impl World {
             return;
         }
         let shard = source.scrape(point);
+        self.scraped.push(point);
         let delay = self.plan.dice.between(0, self.plan.sources[replica].batch_wait);
         self.after(delay, Happens::Send(replica, shard, generation));
     }
@@ -383,7 +411,7 @@ impl World {
             println!("{}: job {job} {mood:?} {}", self.now, self.proxy.describe(job));
         }
         let is_taking = matches!(mood, Mood::Well | Mood::Mute | Mood::Slow);
-        if is_taking && self.is_refused(&push) {
+        if is_taking && self.endpoint.refused.is_some() && self.is_refused(&push) {
             let delay = self.delay();
             return self.after(delay, Happens::Returned(job, DeliveryOutcome::Doubtful));
         }

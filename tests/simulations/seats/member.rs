@@ -1,12 +1,15 @@
 //! One simulated Prometheus: its targets, its external labels, and its queue.
 
+use std::collections::BTreeMap;
+
+use highlander::wire::remote_write::protobuf::put_bytes;
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+use highlander::wire::remote_write::v1::Sample;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::dice::Dice;
 use crate::seats::plan::{MemberPlan, Naming};
-use crate::sender::{Batch, Point, STALE, Shard, request};
+use crate::sender::{Batch, Point, STALE, Shard, put_series, request};
 
 pub struct Member {
     pub number: usize,
@@ -19,17 +22,12 @@ pub struct Member {
     pub is_cut: bool,
     pub generation: u64,
     pub shards: Vec<Shard>,
-    labels: Vec<(&'static str, String)>,
+    /// The encoded labels of each target.
+    labels: BTreeMap<usize, Vec<u8>>,
 }
 
 impl Member {
     pub fn new(number: usize, plan: &MemberPlan, naming: Naming) -> Member {
-        let replica = match naming {
-            Naming::ReplicaLabels | Naming::UnknownLabels => {
-                vec![("prometheus_replica", format!("prometheus-{number}"))]
-            }
-            Naming::Addresses | Naming::Names => Vec::new(),
-        };
         Member {
             number,
             targets: plan.targets.iter().copied().collect(),
@@ -39,7 +37,7 @@ impl Member {
             is_cut: false,
             generation: 0,
             shards: (0..plan.shards).map(|_| Shard::default()).collect(),
-            labels: [vec![("prometheus", "monitoring/k8s".to_owned())], replica].concat(),
+            labels: plan.targets.iter().map(|it| (*it, labels_of(*it, number, naming))).collect(),
         }
     }
 
@@ -62,17 +60,13 @@ impl Member {
     }
 
     fn encode(&self, points: &[Point]) -> WriteRequest {
-        let mut builder = WriteRequestBuilder::new();
+        let mut message = Vec::with_capacity(140 * points.len());
         for point in points {
-            let instance = point.series.to_string();
-            // Half of the targets are half of the bytes, as with real labels.
-            let name = format!("m{:x}", Dice::new(point.series as u64).next() >> 16);
-            let mut labels = vec![("__name__", name.as_str()), ("instance", &instance)];
-            labels.extend(self.labels.iter().map(|(name, value)| (*name, value.as_str())));
             let value = if point.is_stale { f64::from_bits(STALE) } else { self.number as f64 };
-            builder.push(&labels, &[Sample { value, timestamp_ms: point.at }]);
+            let sample = Sample { value, timestamp_ms: point.at };
+            put_series(&mut message, 1, &self.labels[&point.series], sample);
         }
-        request(Protocol::V1, builder.finish())
+        request(Protocol::V1, message)
     }
 
     /// It ends, and what it has not sent with it.
@@ -81,6 +75,26 @@ impl Member {
         self.generation += 1;
         self.shards.iter_mut().for_each(|shard| *shard = Shard::default());
     }
+}
+
+fn labels_of(target: usize, member: usize, naming: Naming) -> Vec<u8> {
+    let mut labels = vec![
+        // Half of the targets are half of the bytes, as with real labels.
+        ("__name__", format!("m{:x}", Dice::new(target as u64).next() >> 16)),
+        ("instance", target.to_string()),
+        ("prometheus", "monitoring/k8s".to_owned()),
+    ];
+    if matches!(naming, Naming::ReplicaLabels | Naming::UnknownLabels) {
+        labels.push(("prometheus_replica", format!("prometheus-{member}")));
+    }
+    let mut encoded = Vec::new();
+    for (name, value) in labels {
+        let mut label = Vec::new();
+        put_bytes(&mut label, 1, name.as_bytes());
+        put_bytes(&mut label, 2, value.as_bytes());
+        put_bytes(&mut encoded, 1, &label);
+    }
+    encoded
 }
 
 /// Enough for all targets of a scrape round.

@@ -16,7 +16,7 @@ use highlander::election::group_view::{Event, HandoverSide, RouteDecision};
 use highlander::election::source::{GroupId, GroupName, Payload, SourceName, Weight};
 use highlander::election::source_state::{AnswerEffect, SourceState};
 use highlander::election::thread_settings::ThreadSettings;
-use highlander::election::timestamp_sampler::{SampleDepth, TimestampSampler};
+use highlander::election::timestamp_sampler::TimestampSampler;
 use highlander::handover::history::HandoverHistory;
 use highlander::handover::io::census_taker::CensusTaker;
 use highlander::handover::io::coordinator::{GroupHandovers, HandoverCoordinator, channel};
@@ -42,7 +42,7 @@ use crate::seats::lead::Lead;
 use crate::seats::mutation::Mutation;
 use crate::seats::plan::{Naming, Plan};
 use crate::seats::world::is_traced;
-use crate::times::{first_of, first_series_of, span_of};
+use crate::times::{first_of, first_sample_of, span_of};
 
 /// Member, shard, number of the attempt.
 pub type Who = (usize, usize, u64);
@@ -263,6 +263,9 @@ impl Proxy {
 
     /// A member has opened the connection of a shard.
     pub fn connect(&mut self, member: usize, shard: usize, plan: &Plan) {
+        if self.connections.contains_key(&(member, shard)) {
+            return;
+        }
         let name = format!("prometheus-{member}").into_bytes().into();
         let weight = Weight(plan.members[member].weight);
         let name = match plan.naming {
@@ -275,7 +278,7 @@ impl Proxy {
         let core = (member * 7 + shard) % self.cores.len();
         let sampler = TimestampSampler::default();
         let connection = Connection { core, name, weight, resolved: None, sampler };
-        self.connections.entry((member, shard)).or_insert(connection);
+        self.connections.insert((member, shard), connection);
     }
 
     /// All connections of a member have ended.
@@ -391,9 +394,9 @@ impl Proxy {
         if !connection.sampler.is_due(now) {
             return None;
         }
-        let first = first_of(request)?;
+        let (first, series) = first_sample_of(request)?;
         let depth = connection.sampler.on_first(first, to.source.behind_max(), now, unix_now);
-        let span = span_of(request).filter(|_| depth == SampleDepth::All);
+        let span = span_of(request, depth);
         let (ends, gap) = match span {
             Some(span) => {
                 let gap = (Millis(span.gap_ms), UnixMillis(span.gap_to_ms));
@@ -401,7 +404,7 @@ impl Proxy {
             }
             None => ((first, first), None),
         };
-        first_series_of(request).into_iter().for_each(|it| to.source.on_first_series(it, first));
+        series.into_iter().for_each(|it| to.source.on_first_series(it, first));
         let has_hole = to.group.on_samples(&to.source, connection.core, ends, gap);
         to.source.on_clock_reading(connection.core, ends.1, unix_now);
         if has_hole {

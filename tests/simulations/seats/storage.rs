@@ -1,13 +1,13 @@
 //! The simulated storage: each series with its samples in the order in which they came.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::remote_write::{snappy, v1};
 
 use crate::sender::STALE;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub at: i64,
     /// The member that scraped it. `None`: it is a stale marker.
@@ -18,7 +18,8 @@ pub struct Stored {
 pub struct Storage {
     /// By target.
     pub series: BTreeMap<usize, Vec<Stored>>,
-    known: HashSet<(usize, Stored)>,
+    /// The time of the newest sample of each target.
+    newest: BTreeMap<usize, i64>,
     /// A series has come with a replica label.
     pub has_replica_labels: bool,
 }
@@ -41,11 +42,13 @@ impl Storage {
             self.has_replica_labels |= value(b"prometheus_replica").is_some();
             let target = value(b"instance").and_then(|text| std::str::from_utf8(text).ok());
             let target = target.and_then(|text| text.parse().ok()).expect("each has one");
-            let (stored, known) = (self.series.entry(target).or_default(), &mut self.known);
+            let stored = self.series.entry(target).or_default();
+            let newest = self.newest.entry(target).or_default();
             for sample in series.samples() {
                 let by = (sample.value.to_bits() != STALE).then_some(sample.value as usize);
                 let new = Stored { at: sample.timestamp_ms, by };
-                if known.insert((target, new)) {
+                if new.at > *newest || !stored.contains(&new) {
+                    *newest = new.at.max(*newest);
                     stored.push(new);
                 }
             }
