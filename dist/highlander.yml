@@ -32,6 +32,10 @@ admin: 127.0.0.1:9092
 # File that keeps the promoted source over a restart.
 state: /var/lib/highlander/promoted
 
+# Folder in which the requests that are kept for a failover outlive the process.
+hold_dir: /var/lib/highlander/hold
+# hold_dir_size: 2GiB
+
 # Silence after which a source without a connection is lost and another takes over.
 # health_expiry: 5s
 

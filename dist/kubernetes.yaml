@@ -33,6 +33,8 @@ data:
     admin: 0.0.0.0:9092
     # Memory for hand-overs. The memory limit of the pod must hold this and the requests in flight.
     hold_memory: 512MiB
+    # Held requests outlive a crash there, in up to 2 GiB. If the whole pod goes, the other node has copies.
+    hold_dir: /var/lib/highlander/hold
     # The names of all nodes, this one included. They are resolved again and again.
     cluster_bind: 0.0.0.0:6746
     cluster_connect:
@@ -185,10 +187,13 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/highlander, readOnly: true}
             - {name: keys, mountPath: /etc/highlander-keys, readOnly: true}
+            - {name: hold, mountPath: /var/lib/highlander/hold}
       volumes:
         - name: config
           configMap: {name: highlander}
         - name: keys
           secret: {secretName: highlander-keys, defaultMode: 0440}
+        - name: hold
+          emptyDir: {}
       # An endpoint with `delivery: queued` needs a disk that stays: add volumeClaimTemplates, and mount the
       # claim at its `queue.dir`. `state` is not needed, because the other node knows the promoted source.

@@ -132,6 +132,14 @@ pub struct Cli {
     #[argh(option, arg_name = "size")]
     pub hold_memory: Option<String>,
 
+    /// folder in which these requests outlive the process (default: none)
+    #[argh(option, arg_name = "folder")]
+    pub hold_dir: Option<String>,
+
+    /// largest size of that folder, then standbys are answered 503 (default 2GiB)
+    #[argh(option, arg_name = "size")]
+    pub hold_dir_size: Option<String>,
+
     /// largest decompressed size of a body that has to be read (default 64MiB)
     #[argh(option, arg_name = "size")]
     pub max_decoded: Option<String>,
@@ -242,6 +250,11 @@ pub struct Cli {
     /// relay (a source reaches any node) or mirror (it pushes to every node) (default relay)
     #[argh(option, arg_name = "mode")]
     pub cluster_mode: Option<String>,
+
+    /// whether the node that would lead next gets copies of held and delivered requests: true or false
+    /// (default true)
+    #[argh(option, arg_name = "choice")]
+    pub cluster_copies: Option<String>,
 
     /// longest wait for the peers at the start (default 5s)
     #[argh(option, arg_name = "duration")]

@@ -28,8 +28,8 @@ use std::path::PathBuf;
 
 use crate::base::limits::{
     BODY_BYTES_MAX, CONNECTIONS_MAX, CORES_LIMIT, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX,
-    GROUPS_LIMIT, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_WINDOW, LARGE_BODIES_BYTES_MAX, SOURCES_LIMIT,
-    SOURCES_MAX,
+    GROUPS_LIMIT, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_DIR_BYTES_MAX, HOLD_WINDOW,
+    LARGE_BODIES_BYTES_MAX, SOURCES_LIMIT, SOURCES_MAX,
 };
 use crate::base::time::Millis;
 use crate::base::word::plain_word;
@@ -77,6 +77,9 @@ pub struct Config {
     pub hold_window: Millis,
     /// Memory for the requests that are kept.
     pub hold_bytes_max: usize,
+    /// Folder in which they outlive the process.
+    pub hold_dir: Option<PathBuf>,
+    pub hold_dir_bytes_max: usize,
     /// Largest decoded message of a body.
     pub decoded_bytes_max: usize,
     /// Largest age of a promoted source's newest sample, `None` for any.
@@ -149,6 +152,12 @@ impl Config {
             body_bytes_max: faults.size("--max-body", &cli.max_body, BODY_BYTES_MAX),
             hold_window: faults.duration("--hold-window", &cli.hold_window, HOLD_WINDOW.0),
             hold_bytes_max: faults.size("--hold-memory", &cli.hold_memory, HOLD_BYTES_MAX),
+            hold_dir: cli.hold_dir.as_ref().map(PathBuf::from),
+            hold_dir_bytes_max: faults.size(
+                "--hold-dir-size",
+                &cli.hold_dir_size,
+                HOLD_DIR_BYTES_MAX,
+            ),
             decoded_bytes_max: faults.size("--max-decoded", &cli.max_decoded, DECODED_BYTES_MAX),
             lag_max: cli
                 .max_lag
@@ -207,6 +216,7 @@ impl Config {
         }
         let deliveries = config.endpoints.iter().map(|endpoint| &endpoint.delivery);
         queue::refuse_small(deliveries, config.body_bytes_max, &mut faults);
+        refuse_hold_dir(&config, cli, &mut faults);
         let has_no_key = config.cluster.is_some() && cli.cluster_key_file.is_none();
         if config.web.is_some() && has_no_key {
             let what =
@@ -296,6 +306,24 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
             let what = format_args!("'{url}' is this program itself, which listens on {own}");
             faults.add(&url_of(index), what);
         }
+    }
+}
+
+fn refuse_hold_dir(config: &Config, cli: &Cli, faults: &mut Faults) {
+    let Some(dir) = &config.hold_dir else {
+        if cli.hold_dir_size.is_some() {
+            faults.add("--hold-dir-size", "is for a --hold-dir");
+        }
+        return;
+    };
+    if let Err(why) = paths::judge_hold_dir(dir, &config.endpoints) {
+        faults.add("--hold-dir", why);
+    }
+    if config.hold_dir_bytes_max / 2 < config.body_bytes_max {
+        faults.add(
+            "--hold-dir-size",
+            "is less than twice --max-body: a large request would never fit",
+        );
     }
 }
 

@@ -13,7 +13,8 @@
 //!    hand-over is open this holds series by series.
 //! 2. **Nothing acknowledged is lost.** A 2xx is sent only when the endpoint has acknowledged the
 //!    request, or it is kept where a hand-over finds it, or all of its samples are covered by what
-//!    was delivered. What is kept is kept in memory: it is gone when this process dies.
+//!    was delivered. Kept requests outlive this process in the [`journal`]: with `--hold-dir`, or on the
+//!    next leader of a cluster.
 //! 3. **No overlap.** At a hand-over, per series, only samples newer than the newest one delivered go
 //!    out. Samples of two replicas are never interleaved.
 //! 4. **Order.** Per series, timestamps never go back at an endpoint, as long as the source itself
@@ -52,6 +53,7 @@
 //! | fallback | the live old source, which keeps its series in an open hand-over until the new one sends them |
 //! | watermark | newest delivered time of each series |
 //! | low mark | time up to which the promoted source has delivered everything |
+//! | journal, copy, inherited | records of held and sent requests for another process; those sent to the next leader; those taken in |
 //! | endpoint, edition | a remote write receiver; one version of its configuration |
 //! | queue, segment, record | an endpoint's backlog on disk; one of its files; one request in it |
 //! | mark | position up to which a queue has been sent |
@@ -96,6 +98,7 @@ pub mod ctl;
 pub mod demo;
 pub mod election;
 pub mod handover;
+pub mod journal;
 pub mod proxy;
 pub mod queue;
 pub mod runtime;

@@ -10,8 +10,10 @@ mod start_error;
 mod thread_settings;
 
 use std::collections::HashMap;
+use std::fs::DirBuilder;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -37,9 +39,12 @@ use crate::handover::io::census_taker::CensusTaker;
 use crate::handover::io::coordinator::{self, HandoverCoordinator};
 use crate::handover::memory::{HandoverMemory, MemoryShare};
 use crate::handover::sample_filter::BodyReader;
+use crate::journal::io::hold_dir::HoldDir;
+use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::proxy::acceptor::{self, Acceptor};
 use crate::proxy::ticker::{self, Ticker};
 use crate::proxy::worker::{self, Worker, WorkerSettings};
+use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -106,6 +111,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let groups = groups.with_reserved(reserved_groups(&state, clock));
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
+    let hold_dir = open_hold_dir(&config, cores, &groups, clock, &log)?;
+    let (hold_dirs, inherited, hold_dir_space) =
+        hold_dir.map(|it| (it.dirs, it.messages, Some(it.space))).unwrap_or_default();
     let memory = Arc::new(HandoverMemory::new(config.hold_bytes_max));
     let (to_coordinator, coordinator_inbox) = coordinator::channel();
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
@@ -126,8 +134,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         log: log.clone(),
         driver: config.driver,
         cpu: None,
+        copies: config.cluster.as_ref().filter(|it| it.has_copies).map(|it| it.mode),
     };
-    let workers = start_cores(cores, &cpus, &worker_settings, clock)?;
+    let workers = start_cores(cores, &cpus, &worker_settings, hold_dirs, clock)?;
     if let Some(worker) = workers.first() {
         log.info(&format!("cores: {cores} on {}", worker.driver.name()));
     }
@@ -135,6 +144,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let counters: [Arc<Counters>; 4] = Default::default();
     let history = Arc::new(HandoverHistory::default());
     let mailboxes: Vec<_> = workers.iter().map(|worker| worker.handle.mailbox.clone()).collect();
+    inherited.into_iter().for_each(|message| mailboxes[0].send(message));
     let census_taker =
         CensusTaker::new(groups.clone(), mailboxes.clone(), to_coordinator.clone(), log.clone());
     let coordinator = HandoverCoordinator {
@@ -162,6 +172,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         unregistered: Vec::new(),
         orphaned_groups: Vec::new(),
     };
+    if cluster.is_none() {
+        cluster_sync.resume_alone(clock.now());
+    }
     let coordinator = coordinator.start(coordinator_inbox).map_err(StartError::Thread)?;
     let state = state.map(|state| state.start(groups.clone(), log.clone()));
     let state = state.transpose().map_err(StartError::Thread)?;
@@ -207,6 +220,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         counters: counters.into(),
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),
         memory,
+        hold_dir_space,
         history,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: ReloadHistory::since(began),
@@ -354,6 +368,33 @@ fn open_state_file(config: &Config) -> Result<Option<StateFile>, StartError> {
     StateFile::open(path).map(Some).map_err(|error| StartError::State(path.clone(), error))
 }
 
+fn open_hold_dir(
+    config: &Config,
+    cores: usize,
+    groups: &GroupRegistry,
+    clock: Clock,
+    log: &Log,
+) -> Result<Option<OpenedHoldDir<LockedDir>>, StartError> {
+    let Some(path) = &config.hold_dir else { return Ok(None) };
+    let settings = HoldDirSettings {
+        bytes_max: config.hold_dir_bytes_max as u64,
+        memory_bytes_max: config.hold_bytes_max,
+        cores,
+        replica_labels: config.recognition.replica_labels.clone(),
+    };
+    let open = || {
+        // A folder that exists keeps its mode: others may need it. Its files are private in any case.
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        recovery::open(LockedDir::open(path)?, &settings, groups, clock)
+    };
+    let opened = open().map_err(|error| StartError::HoldDir(path.clone(), error))?;
+    for warning in &opened.warnings {
+        log.warn(&format!("--hold-dir {}: {warning}", path.display()));
+    }
+    log.info(&format!("--hold-dir {}: {} held requests found", path.display(), opened.held));
+    Ok(Some(opened))
+}
+
 fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedGroups {
     let Some(state) = state else { return ReservedGroups::default() };
     let groups = state.written().iter();
@@ -384,14 +425,17 @@ fn start_cores(
     cores: usize,
     cpus: &[usize],
     worker_settings: &WorkerSettings,
+    hold_dirs: Vec<HoldDir<LockedDir>>,
     clock: Clock,
 ) -> Result<Vec<Worker>, StartError> {
     // Two processes with one core each should not share the first processor.
     let first = if cores < cpus.len() { std::process::id() as usize } else { 0 };
     let mut workers: Vec<Worker> = Vec::with_capacity(cores);
+    let mut hold_dirs = hold_dirs.into_iter();
     for index in 0..cores {
         let cpu = (cores <= cpus.len()).then(|| cpus[(first + index) % cpus.len()]);
-        match Worker::start(index, WorkerSettings { cpu, ..worker_settings.clone() }) {
+        let settings = WorkerSettings { cpu, ..worker_settings.clone() };
+        match Worker::start(index, settings, hold_dirs.next()) {
             Ok(worker) => workers.push(worker),
             Err(error) => {
                 for worker in workers {

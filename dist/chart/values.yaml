@@ -36,7 +36,8 @@ config: {}
 clusterKey:
   existingSecret: ""
 
-# A disk for each node, at /var/lib/highlander: an endpoint with `delivery: queued` needs it.
+# A disk for each node, at /var/lib/highlander: an endpoint with `delivery: queued` needs it. Held
+# requests take up to 2 GiB of it. Without a disk they lie in an emptyDir, which outlives a crash but not the pod.
 persistence:
   size: ""
   storageClass: ""

@@ -15,7 +15,7 @@ use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
 use crate::handover::history::HandoverRecord;
 use crate::proxy::core::CoreHandle;
-use crate::upstream::endpoint::Endpoint;
+use crate::upstream::endpoint::{Endpoint, LatestTrouble};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
@@ -36,6 +36,10 @@ pub enum FaultKind {
     Endpoint,
     /// The queue of an endpoint is behind.
     QueueBehind,
+    /// `--hold-dir` is full, or can't be written.
+    HoldDir,
+    /// The node that would lead next gets no copies of requests.
+    NoCopies,
     ConfigRefused,
     NoLeader,
     /// No source of a group pushes any more.
@@ -63,6 +67,8 @@ impl FaultKind {
         FaultKind::NoAddress,
         FaultKind::Endpoint,
         FaultKind::QueueBehind,
+        FaultKind::HoldDir,
+        FaultKind::NoCopies,
         FaultKind::ConfigRefused,
         FaultKind::NoLeader,
         FaultKind::NothingPromoted,
@@ -84,6 +90,8 @@ impl FaultKind {
             FaultKind::NoAddress => "no_address",
             FaultKind::Endpoint => "endpoint",
             FaultKind::QueueBehind => "queue_behind",
+            FaultKind::HoldDir => "hold_dir",
+            FaultKind::NoCopies => "no_copies",
             FaultKind::ConfigRefused => "config_refused",
             FaultKind::NoLeader => "no_leader",
             FaultKind::NothingPromoted => "nothing_promoted",
@@ -167,6 +175,11 @@ impl AdminState {
         faults.extend(upstreams.endpoints.iter().filter_map(|it| trouble(it, self.clock.now())));
         let at = self.clock.unix_now();
         faults.extend(upstreams.queues.iter().filter_map(|queue| queue_behind(queue, at)));
+        let of_cores = |trouble: fn(&CoreHandle) -> &LatestTrouble| {
+            self.cores.iter().find_map(|core| trouble(core).recent(self.clock.now()))
+        };
+        faults.extend(of_cores(|it| &it.hold_dir_trouble).map(|it| FaultKind::HoldDir.fault(it)));
+        faults.extend(of_cores(|it| &it.copies_trouble).map(|it| FaultKind::NoCopies.fault(it)));
         faults.extend(self.reloads.last().fault().map(|text| FaultKind::ConfigRefused.fault(text)));
         if !faults.iter().any(|fault| fault.kind == FaultKind::SlowHandover) {
             faults.extend(self.slow_handovers());

@@ -215,6 +215,8 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         }
         Refusal::TooManyConnections => Some("raise --max-connections"),
         Refusal::HoldFull => Some("raise --hold-memory, or shorten --hold-window"),
+        Refusal::HoldDirFailed => Some("check its disk, or raise --hold-dir-size"),
+        Refusal::CopiesUnreadable => Some("check the network between the nodes"),
         Refusal::NoLeader => Some("check the network between the nodes, and their leases"),
         Refusal::RelayTokenStale => Some("set the clocks of the nodes right"),
         Refusal::RelayTokenForeign => {

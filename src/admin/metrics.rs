@@ -48,6 +48,13 @@ pub fn exposition(state: &AdminState) -> String {
     out.single("highlander_hold_bytes", MetricKind::Gauge, help, taken);
     let (help, limit) = ("The most that may be kept, --hold-memory.", state.memory.budget() as f64);
     out.single("highlander_hold_limit_bytes", MetricKind::Gauge, help, limit);
+    if let Some(space) = &state.hold_dir_space {
+        let (help, taken) = ("Bytes of the files in --hold-dir.", space.taken() as f64);
+        out.single("highlander_hold_dir_bytes", MetricKind::Gauge, help, taken);
+        let (help, limit) =
+            ("The most that they may take, --hold-dir-size.", space.bytes_max as f64);
+        out.single("highlander_hold_dir_limit_bytes", MetricKind::Gauge, help, limit);
+    }
     groups(state, &mut out);
     queues(state, &mut out);
     cluster(state, &mut out);

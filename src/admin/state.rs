@@ -15,6 +15,7 @@ use crate::election::group_state::GroupRegistry;
 use crate::election::source::{GroupName, SourceName};
 use crate::handover::history::HandoverHistory;
 use crate::handover::memory::HandoverMemory;
+use crate::journal::io::hold_dir::HoldDirSpace;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
@@ -30,6 +31,7 @@ pub struct AdminState {
     /// Counters of the queues' senders by endpoint number; they outlive the queues.
     pub sender_counters: Box<[OnceLock<Arc<Counters>>]>,
     pub memory: Arc<HandoverMemory>,
+    pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     pub history: Arc<HandoverHistory>,
     pub upstreams: ArcSwap<Upstreams>,
     pub reloads: ReloadHistory,

@@ -277,6 +277,28 @@ pub const HOLD_WINDOW: Millis = Millis(120_000);
 pub const HOLD_WINDOW_FREE: Millis = Millis(SCRAPE_INTERVAL_MAX.0 + 60_000);
 /// Default of `--hold-memory`: memory for hand-overs, over all sources.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Default of `--hold-dir-size`. Held requests may fill `--hold-memory`, delivered ones are as many, and files
+/// are freed whole.
+pub const HOLD_DIR_BYTES_MAX: usize = 4 * HOLD_BYTES_MAX;
+
+/// Size of a file in `--hold-dir`, unless one record is longer. A core carries one over in some milliseconds.
+pub const HOLD_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
+
+/// After a write to `--hold-dir` that takes this long, the disk is left alone for [`QUEUE_SLOW_FOR`].
+pub const HOLD_SLOW_WRITE: Millis = Millis(1_000);
+
+/// Copies for another node that share a request. The last one may be as long as any body.
+pub const COPIES_BATCH_BYTES: usize = 1024 * 1024;
+
+/// Batches of one core that wait for one node: more than fifty shards of ten sources have under way.
+pub const COPIES_BATCHES_MAX: usize = 32;
+
+/// Time in which another node must take a batch of copies. Requests of the promoted source wait for it.
+pub const COPIES_DEADLINE: Millis = Millis(1_000);
+
+/// A node that has not taken copies gets none for so long. By then a dead one is known to be dead.
+pub const COPIES_PAUSE: Millis = Millis(3_000);
+
 /// Time after a restart in which a group waits for the source that was promoted before: twice the
 /// longest pause between two tries of a sender.
 pub const PROMOTION_RESERVED: Millis = Millis(10_000);

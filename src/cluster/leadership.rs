@@ -498,7 +498,7 @@ impl Leadership {
 
     /// Living nodes, the best leader for this group first. A leader whose process began anew comes
     /// last: it has lost the requests that it held, and the others may still hold them.
-    fn candidates(&self, key: GroupKey) -> Vec<Node> {
+    pub fn candidates(&self, key: GroupKey) -> Vec<Node> {
         let leader = self.groups.get(&key).and_then(|it| it.status.as_ref()).map(|it| it.leader);
         let began_anew =
             |node: &Node| leader.is_some_and(|leader| node.is_later_process_than(leader));

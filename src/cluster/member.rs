@@ -3,7 +3,7 @@
 //! Time and datagrams come in as values. Datagrams go out by [`ClusterMember::take_datagrams`], and
 //! changes that concern the groups of this node by [`ClusterMember::take_effects`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
@@ -75,6 +75,8 @@ pub struct ClusterMember {
     swim: Swim,
     me: Node,
     others: BTreeSet<Node>,
+    /// Addresses at which other nodes take copies. Those of earlier releases take none.
+    copies_at: BTreeMap<Node, SocketAddr>,
     /// The last node that was asked for a leader.
     last_asked: Node,
     peers: Vec<SocketAddr>,
@@ -112,6 +114,7 @@ impl ClusterMember {
             swim: Swim::new(me, seed, now),
             me,
             others: BTreeSet::new(),
+            copies_at: BTreeMap::new(),
             last_asked: me,
             peers: Vec::new(),
             unresolved_peers: 0,
@@ -190,6 +193,10 @@ impl ClusterMember {
                 }
             }
             ClusterMessage::Seat(from, key, seat) => self.leadership.on_seat(from, key, seat, now),
+            ClusterMessage::TakesCopies(from, listen) => {
+                self.copies_at.insert(from, listen);
+                self.copies_at.retain(|node, _| self.others.contains(node));
+            }
             // A node that still needs a leader asks again.
             ClusterMessage::LeaderWanted(group) => _ = self.leadership.on_group_added(&group, now),
             // A configured peer may be this node itself by another address: it knows nothing new.
@@ -362,6 +369,17 @@ impl ClusterMember {
     /// The leaders of the groups, and what they have told.
     pub fn leadership(&self) -> &Leadership {
         &self.leadership
+    }
+
+    /// Tells all others that this node takes copies. To be called now and then.
+    pub fn ask_for_copies(&mut self) {
+        self.broadcast(&ClusterMessage::TakesCopies(self.me, self.settings.listen));
+    }
+
+    /// The address at which the node that would follow this one takes copies of a group's requests.
+    pub fn next_leader(&self, group: &GroupName) -> Option<SocketAddr> {
+        let candidates = self.leadership.candidates(GroupKey::of(group));
+        self.copies_at.get(candidates.iter().find(|node| **node != self.me)?).copied()
     }
 
     /// This node in its current generation.

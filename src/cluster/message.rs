@@ -48,6 +48,8 @@ pub enum ClusterMessage {
     Progress(Node, Vec<(GroupKey, GroupProgress)>),
     /// A seat of a group that the sender leads, and that has several.
     Seat(Node, GroupKey, SeatStatus),
+    /// The sender takes copies of requests at this address.
+    TakesCopies(Node, SocketAddr),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +153,11 @@ impl ClusterMessage {
                 put_optional(seat.low_mark.map(|low| low.0 as u64), &mut buf);
                 put_fitting(&seat.sources, &mut buf);
             }
+            ClusterMessage::TakesCopies(from, listen) => {
+                buf.put_u8(13);
+                put_node(from, &mut buf);
+                put_address(*listen, &mut buf);
+            }
         }
         buf
     }
@@ -216,6 +223,7 @@ impl ClusterMessage {
                 };
                 ClusterMessage::Seat(from, key, seat)
             }
+            13 => ClusterMessage::TakesCopies(read_node(&mut buf)?, read_address(&mut buf)?),
             _ => return Err(CodecError::Unknown),
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }
@@ -411,12 +419,12 @@ fn read_name(buf: &mut &[u8]) -> Result<Box<[u8]>, CodecError> {
     Ok(name.into())
 }
 
-fn put_optional(number: Option<u64>, buf: &mut Vec<u8>) {
+pub fn put_optional(number: Option<u64>, buf: &mut Vec<u8>) {
     buf.put_u8(u8::from(number.is_some()));
     number.into_iter().for_each(|number| buf.put_u64(number));
 }
 
-fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
+pub fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
     match read_u8(buf)? {
         0 => Ok(None),
         1 => read_u64(buf).map(Some),
@@ -426,7 +434,7 @@ fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
 
 /// Reads a number that only counts up from zero. Values near the end are refused, so that a node
 /// can always count on.
-fn read_counter(buf: &mut &[u8]) -> Result<u64, CodecError> {
+pub fn read_counter(buf: &mut &[u8]) -> Result<u64, CodecError> {
     read_u64(buf)
         .and_then(|count| if count < COUNTER_LIMIT { Ok(count) } else { Err(CodecError::Unknown) })
 }

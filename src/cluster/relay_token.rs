@@ -38,6 +38,17 @@ pub enum RelayTokenError {
 }
 
 impl RelayToken {
+    /// The token of a node's own requests with copies. No source has an empty name, so none can have such a
+    /// token made for it.
+    pub fn for_copies(node: SocketAddr) -> RelayToken {
+        let (group, source) = (GroupName::default(), SourceName::Named(Box::default()));
+        RelayToken { node, client: node, group, source, weight: Weight(0) }
+    }
+
+    pub fn is_for_copies(&self) -> bool {
+        *self == RelayToken::for_copies(self.node)
+    }
+
     /// Returns the header's value, made at `now`. `None`: the names are too long for it.
     pub fn seal(&self, seal: &Seal, nonce: Nonce, now: UnixMillis) -> Option<Vec<u8>> {
         let mut bytes = Vec::with_capacity(128);

@@ -30,6 +30,8 @@ pub struct Cluster {
     /// The etcd that grants leases instead.
     pub etcd: Option<EtcdConfig>,
     pub mode: ClusterMode,
+    /// The next leader gets copies of requests.
+    pub has_copies: bool,
     /// Longest wait for the peers at the start.
     pub settle_max: Millis,
 }
@@ -61,6 +63,7 @@ pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
             ("--cluster-lease-user", cli.cluster_lease_user.is_some()),
             ("--cluster-lease-password-file", cli.cluster_lease_password_file.is_some()),
             ("--cluster-mode", cli.cluster_mode.is_some()),
+            ("--cluster-copies", cli.cluster_copies.is_some()),
             ("--cluster-settle", cli.cluster_settle.is_some()),
         ] {
             if is_given {
@@ -89,9 +92,11 @@ pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
         &cli.cluster_mode,
         &[("relay", ClusterMode::Relay), ("mirror", ClusterMode::Mirror)],
     );
+    let has_copies =
+        faults.choice("--cluster-copies", &cli.cluster_copies, &[("true", true), ("false", false)]);
     let settle_max = faults.duration("--cluster-settle", &cli.cluster_settle, SETTLE_MAX.0);
     let advertise = advertise(cli, bind, &peers, faults);
-    Some(Cluster { bind, advertise, peers, name, keys, size, etcd, mode, settle_max })
+    Some(Cluster { bind, advertise, peers, name, keys, size, etcd, mode, has_copies, settle_max })
 }
 
 /// Returns the flag that made this node part of a cluster.

@@ -54,6 +54,8 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("max_body", Text(|cli| &mut cli.max_body)),
     ("hold_window", Text(|cli| &mut cli.hold_window)),
     ("hold_memory", Text(|cli| &mut cli.hold_memory)),
+    ("hold_dir", Path(|cli| &mut cli.hold_dir)),
+    ("hold_dir_size", Text(|cli| &mut cli.hold_dir_size)),
     ("max_decoded", Text(|cli| &mut cli.max_decoded)),
     ("max_lag", Text(|cli| &mut cli.max_lag)),
     ("min_coverage", Text(|cli| &mut cli.min_coverage)),
@@ -80,6 +82,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("cluster_lease_user", Text(|cli| &mut cli.cluster_lease_user)),
     ("cluster_lease_password_file", Path(|cli| &mut cli.cluster_lease_password_file)),
     ("cluster_mode", Text(|cli| &mut cli.cluster_mode)),
+    ("cluster_copies", Text(|cli| &mut cli.cluster_copies)),
     ("cluster_settle", Text(|cli| &mut cli.cluster_settle)),
 ];
 

@@ -13,9 +13,8 @@ pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
     for (index, endpoint) in endpoints.iter().enumerate() {
         let Delivery::Queued(queue) = &endpoint.delivery else { continue };
         let (dir, path) = (queue.dir.as_path(), format!("remote_write[{index}].queue.dir"));
-        let there = dir.ancestors().find(|part| part.exists());
-        if let Some(part) = there.filter(|part| !part.is_dir()) {
-            faults.add(&path, format_args!("'{}' is no folder", part.display()));
+        if let Err(why) = judge_folder(dir) {
+            faults.add(&path, why);
         }
         let real = real(dir);
         // Equal spellings were reported before.
@@ -25,6 +24,23 @@ pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
         }
         before.push((real, dir));
     }
+}
+
+pub fn judge_hold_dir(dir: &Path, endpoints: &[EndpointSetting]) -> Result<(), String> {
+    let has_it = |it: &EndpointSetting| matches!(&it.delivery, Delivery::Queued(queue) if real(&queue.dir) == real(dir));
+    if dir.as_os_str().is_empty() {
+        return Err("names no folder".to_owned());
+    }
+    if endpoints.iter().any(has_it) {
+        return Err(format!("'{}' is the folder of a queue too", dir.display()));
+    }
+    judge_folder(dir)
+}
+
+/// A missing folder is made at the start, unless a file is in the way.
+fn judge_folder(dir: &Path) -> Result<(), String> {
+    let file = dir.ancestors().find(|part| part.exists()).filter(|part| !part.is_dir());
+    file.map_or(Ok(()), |file| Err(format!("'{}' is no folder", file.display())))
 }
 
 /// Resolves links and `..`; missing parts are taken as they are.

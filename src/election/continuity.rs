@@ -125,6 +125,11 @@ impl Continuity {
         }
     }
 
+    /// Another process has heard the source since then.
+    pub fn grant_whole_since(&mut self, since: UnixMillis) {
+        self.whole_since = self.whole_since.min(since);
+    }
+
     /// Sets the largest jump that is no hole, until the source's own steps are known.
     pub fn grant_step(&mut self, step_max: Millis) {
         self.step_granted = step_max;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
-use crate::base::limits::{LOW_MARK_SPAN_MAX, LOW_MARK_SPAN_MIN};
+use crate::base::limits::{LOW_MARK_SLACK, LOW_MARK_SPAN_MAX, LOW_MARK_SPAN_MIN};
 use crate::base::time::{Millis, Nanos, UnixMillis};
 use crate::election::delivered_bounds::DeliveredBounds;
 
@@ -147,6 +147,12 @@ impl DeliveryMarks {
     /// Only ever raises the floor.
     pub fn raise_held_floor(&self, mark: UnixMillis) {
         self.held_floor.fetch_max(mark.0, Ordering::Relaxed);
+    }
+
+    /// Held samples that are older are of no use to another process. A slow scrape bears the time of its begin.
+    pub fn delivered_before(&self) -> UnixMillis {
+        let DeliveredBounds { floor, held_floor, .. } = self.bounds();
+        self.low_mark().map_or(floor, |low| low.before(LOW_MARK_SLACK)).max(held_floor)
     }
 
     pub fn bounds(&self) -> DeliveredBounds {

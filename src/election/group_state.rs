@@ -38,7 +38,7 @@ pub struct GroupState {
     view: ArcSwap<GroupView>,
     sources: ArcSwap<KnownSources>,
     /// Shared by all seats of a group.
-    lead: Arc<LeadTimes>,
+    lead: Arc<GroupLead>,
     operator_request: ArcSwapOption<OperatorRequest>,
     seat_history: ArcSwap<SeatHistory>,
     lost_standby: ArcSwapOption<LostStandby>,
@@ -48,9 +48,9 @@ pub struct GroupState {
     was_checked: AtomicBool,
 }
 
-/// How long this node may lead a group.
+/// How long this node may lead a group, and who follows it.
 #[derive(Debug)]
-struct LeadTimes {
+struct GroupLead {
     /// End of this node's right to act as the leader; `u64::MAX`: no end.
     may_lead_until: CachePadded<AtomicU64>,
     /// Until then the silence of a source means something: this node is not cut off. `u64::MAX`: no
@@ -58,6 +58,8 @@ struct LeadTimes {
     lead_certain_until: AtomicU64,
     /// Until then the lack of connections means nothing: sources come back from other nodes.
     reconnects_until: AtomicU64,
+    next_leader: ArcSwapOption<SocketAddr>,
+    resumed_at: ArcSwapOption<UnixMillis>,
 }
 
 /// Promotion or pin that an operator wants. It comes about as soon as it costs no sample, and is
@@ -95,10 +97,12 @@ impl GroupState {
             seat_of: None,
             view: ArcSwap::from_pointee(view),
             sources: ArcSwap::default(),
-            lead: Arc::new(LeadTimes {
+            lead: Arc::new(GroupLead {
                 may_lead_until: CachePadded::new(AtomicU64::new(until)),
                 lead_certain_until: AtomicU64::new(u64::MAX),
                 reconnects_until: AtomicU64::new(0),
+                next_leader: ArcSwapOption::empty(),
+                resumed_at: ArcSwapOption::empty(),
             }),
             operator_request: ArcSwapOption::empty(),
             seat_history: ArcSwap::default(),
@@ -234,6 +238,26 @@ impl GroupState {
     pub fn set_reconnects_until(&self, until: Millis) {
         // Relaxed: see `may_lead`.
         self.lead.reconnects_until.store(until.0, Ordering::Relaxed);
+    }
+
+    /// The address at which the node that would lead next takes copies of requests.
+    pub fn next_leader(&self) -> Option<SocketAddr> {
+        self.lead.next_leader.load().as_deref().copied()
+    }
+
+    /// The time at which this node took the lead, if it had the journal of another process then.
+    pub fn resumed_at(&self) -> Option<UnixMillis> {
+        self.lead.resumed_at.load().as_deref().copied()
+    }
+
+    pub fn set_resumed_at(&self, time: Option<UnixMillis>) {
+        self.lead.resumed_at.store(time.map(Arc::new));
+    }
+
+    pub fn set_next_leader(&self, listen: Option<SocketAddr>) {
+        if self.next_leader() != listen {
+            self.lead.next_leader.store(listen.map(Arc::new));
+        }
     }
 
     pub fn source_name(&self, source: SourceId) -> Option<SourceName> {
@@ -551,12 +575,22 @@ impl GroupRegistry {
         group: &GroupState,
         role: NodeRole,
     ) -> Result<Arc<GroupState>, RegistryFull> {
+        self.open_seat_from(group, role, 2)
+    }
+
+    /// A further seat with the first free number from this one on.
+    pub fn open_seat_from(
+        &self,
+        group: &GroupState,
+        role: NodeRole,
+        number: usize,
+    ) -> Result<Arc<GroupState>, RegistryFull> {
         loop {
             let groups = self.groups.load();
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
                 return Err(RegistryFull::Groups);
             }
-            let names = (2..).map(|number| seat_name(&group.name, number));
+            let names = (number..).map(|number| seat_name(&group.name, number));
             let name = names.into_iter().find(|name| !groups.contains_key(name));
             let name = name.expect("there are fewer groups than numbers");
             // Relaxed: see `group`.

@@ -20,6 +20,7 @@ pub mod expiry;
 pub mod group_state;
 pub mod group_view;
 pub mod identity;
+pub mod inherited;
 pub mod io;
 pub mod lost_standby;
 pub mod progress;

@@ -92,6 +92,8 @@ pub struct GroupSnapshot<'c> {
     pub low_mark: Option<UnixMillis>,
     /// Progress of the data when samples went out last.
     pub progress: Option<GroupProgress>,
+    /// The time at which this node went on from the journal of another process.
+    pub resumed_at: Option<UnixMillis>,
     /// Time since the promoted source is heard and under suspicion.
     pub suspect_for: Millis,
     pub wanted: Option<WantedSource>,
@@ -201,9 +203,15 @@ impl GroupSnapshot<'_> {
             // If its clock is far behind, all that it has may be older than what was delivered.
             let has_come_to_hole =
                 it.late <= SENDER_LAG_MAX || hole_from.is_none_or(|from| !it.is_before(from));
+            // One that only another process has heard may be dead, and have nothing of that time.
+            let is_past = |at: GroupProgress| it.newest_sample > Some(at.newest.after(at.step_max));
+            let has_shown =
+                it.presence.granted_silence == Millis(0) || self.progress.is_some_and(is_past);
             sends_remote_write(it)
                 && has_come_to_hole
                 && !it.continuity.is_missed()
+                && has_shown
+                && !self.lacks_backlog(it, promoted)
                 && (is_enough || self.has_no_hole(it))
         };
         let successor = self.standbys(expiry).filter(is_there).max_by_key(|it| {
@@ -211,6 +219,18 @@ impl GroupSnapshot<'_> {
             (self.has_no_hole(it), self.is_up_to_date(it), it.heard.weight, source)
         })?;
         Some(self.with_fallback(successor, expiry))
+    }
+
+    /// True if the promoted source has come to this process with the samples of a standby's hole, and may not have
+    /// delivered them yet. Its shards send that backlog one by one, which can look like a jump.
+    fn lacks_backlog(&self, standby: &Candidate, promoted: &Candidate) -> bool {
+        let hole = standby.continuity.hole_from().zip(standby.continuity.back_from());
+        let Some(((from, to), kept_from)) = hole.zip(promoted.continuity.back_from()) else {
+            return false;
+        };
+        self.resumed_at.is_some_and(|resumed| from < resumed)
+            && self.low_mark.is_none_or(|low| low < to)
+            && (from.before(LOW_MARK_SPAN_MIN)..to.before(UNUSUAL_PAUSE_MIN)).contains(&kept_from)
     }
 
     /// True if another source has sent samples since the hole began, and none of that time is to come:
@@ -228,10 +248,17 @@ impl GroupSnapshot<'_> {
                 it.newest_sample.is_some_and(|newest| newest > from.after(HOLE_FILLED_MIN));
             let is_other = it.heard.source != promoted.heard.source;
             let has_sent_all = !it.is_there(self.now, expiry) || self.is_up_to_date(it);
-            is_other && is_newer && sends_remote_write(it) && has_sent_all
+            is_other
+                && is_newer
+                && sends_remote_write(it)
+                && has_sent_all
+                && !self.lacks_backlog(it, promoted)
         };
         // Samples from before the silence, if it still has some to send, will show as a jump.
-        let is_due = self.view.plan().is_none()
+        let is_due = self
+            .view
+            .plan()
+            .is_none_or(|plan| plan.cause == Cause::Lead && self.resumed_at.is_some())
             && (evidence == HoleEvidence::Jump || !promoted.was_behind());
         is_due && self.candidates.iter().any(is_in_hole)
     }

@@ -7,13 +7,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use crossbeam::utils::CachePadded;
 
 use crate::base::limits::{LOW_MARK_SPAN_MIN, PROMOTION_RESERVED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::expiry::Presence;
 use crate::election::group_view::HeardSource;
+use crate::election::inherited::InheritedSource;
 use crate::election::progress::GroupProgress;
 use crate::election::refusals::RefusalLog;
 use crate::election::scrape_rounds::{ScrapeRounds, is_within_round};
@@ -69,6 +70,10 @@ pub struct SourceState {
     /// until its own steps are known.
     goes_on_from: AtomicI64,
     step_granted: AtomicU64,
+    inherited: ArcSwapOption<InheritedSource>,
+    /// See [`SourceState::grant_whole_since`]; or [`NO_SAMPLE`].
+    whole_since_granted: AtomicI64,
+    whole_since: AtomicI64,
     rounds: Mutex<ScrapeRounds>,
     is_being_listed: AtomicBool,
     is_listed_alone: AtomicBool,
@@ -172,6 +177,9 @@ impl SourceState {
             oldest_sample: AtomicI64::new(i64::MAX),
             goes_on_from: AtomicI64::new(NO_SAMPLE),
             step_granted: AtomicU64::new(u64::MAX),
+            inherited: ArcSwapOption::empty(),
+            whole_since_granted: AtomicI64::new(NO_SAMPLE),
+            whole_since: AtomicI64::new(UnixMillis::MIN.0),
             rounds: Mutex::default(),
             is_being_listed: AtomicBool::new(false),
             is_listed_alone: AtomicBool::new(false),
@@ -422,6 +430,63 @@ impl SourceState {
         // Relaxed: lone numbers; a tick that sees one without the other sees both next time.
         self.expected_within.store(silence_max.0, Ordering::Relaxed);
         self.expected_since.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Another process has told of it. If two cores hear that at once, either summary will do.
+    pub fn on_inherited(&self, told: InheritedSource) {
+        let merged = match self.inherited.load().as_deref() {
+            Some(before) => told.after(before),
+            None => told,
+        };
+        self.inherited.store(Some(Arc::new(merged)));
+    }
+
+    pub fn inherited(&self) -> Option<Arc<InheritedSource>> {
+        self.inherited.load_full()
+    }
+
+    pub fn forget_inherited(&self) {
+        self.inherited.store(None);
+    }
+
+    /// True if another process has told of it within this span, or within the silence that it allows.
+    pub fn was_inherited_within(&self, span: Millis, now: Millis) -> bool {
+        let told = self.inherited.load();
+        told.as_ref().is_some_and(|it| now.since(it.taken_in) < span.max(it.summary.silence_max))
+    }
+
+    /// Time since which its data has no hole, as of the last beat.
+    pub fn whole_since(&self) -> UnixMillis {
+        // Relaxed: a lone number.
+        UnixMillis(self.whole_since.load(Ordering::Relaxed))
+    }
+
+    pub fn set_whole_since(&self, since: UnixMillis) {
+        // Relaxed: a lone number. Read first: the line is shared.
+        if self.whole_since() != since {
+            self.whole_since.store(since.0, Ordering::Relaxed);
+        }
+    }
+
+    /// Another process has read this sample of it last: a hole counts from there.
+    pub fn resume_from(&self, newest: UnixMillis, progress: Option<GroupProgress>) {
+        if self.newest_sample().is_none() {
+            self.go_on_from(progress);
+            // Relaxed: a lone number.
+            self.cores[0].newest_sample.fetch_max(newest.0, Ordering::Relaxed);
+        }
+    }
+
+    /// Its requests are held since then, though this process has not heard it for so long.
+    pub fn grant_whole_since(&self, since: UnixMillis) {
+        // Relaxed: the view that makes this node the leader is published after it.
+        self.whole_since_granted.store(since.0, Ordering::Relaxed);
+    }
+
+    pub fn take_granted_whole_since(&self) -> Option<UnixMillis> {
+        // Relaxed: a lone number. Read first: the line is shared.
+        let is_granted = self.whole_since_granted.load(Ordering::Relaxed) != NO_SAMPLE;
+        is_granted.then(|| UnixMillis(self.whole_since_granted.swap(NO_SAMPLE, Ordering::Relaxed)))
     }
 
     pub fn on_remote_write(&self) {

@@ -54,7 +54,7 @@ impl RequestLog {
     }
 }
 
-fn bytes_of(kept: &KeptRequest) -> usize {
+pub(super) fn bytes_of(kept: &KeptRequest) -> usize {
     kept.request.bytes_allocated() + size_of::<KeptRequest>()
 }
 

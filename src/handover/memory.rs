@@ -94,6 +94,12 @@ impl MemoryShare {
     pub fn pressure(&self) -> MemoryPressure {
         self.memory.pressure()
     }
+
+    /// Treats all that is taken like a budget that was lowered: an earlier process may have had more.
+    pub fn excuse_overdraft(&self) {
+        // Relaxed: a lone number.
+        self.memory.budget.fetch_max(self.memory.taken(), Ordering::Relaxed);
+    }
 }
 
 impl Drop for MemoryShare {

@@ -5,12 +5,14 @@
 //! * [`procedure`]: the steps of a hand-over. [`io::coordinator`] carries them out.
 //! * [`sample_filter`]: the samples that still pass, by the [`watermark`] of delivered ones, and
 //!   [`delivery_clocks`] that are off.
+//! * [`inherited_requests`], [`io::inheritance`]: going on from the journal of another process.
 //! * [`io::census_taker`]: lists the series of a group's sources, to tell which are replicas of each other.
 //!   The rules are those of [`election::census`](crate::election::census). The work is done here, because
 //!   only hand-overs keep bodies, and read them on a thread of their own.
 
 pub mod delivery_clocks;
 pub mod history;
+pub mod inherited_requests;
 pub mod io;
 pub mod kept_requests;
 pub mod low_mark;

@@ -20,14 +20,16 @@ use monoio::net::TcpStream;
 
 use crate::access::users::UnverifiedLogin;
 use crate::base::limits::{
-    BUFFER_BYTES, BUFFER_BYTES_TRUSTED, DIRECT_BYTES_MIN, HEAD_DEADLINE, IDLE_DEADLINE,
-    LARGE_READ_CONNECTIONS_MAX,
+    BUFFER_BYTES, BUFFER_BYTES_TRUSTED, COPIES_BATCH_BYTES, DIRECT_BYTES_MIN, HEAD_DEADLINE,
+    IDLE_DEADLINE, LARGE_READ_CONNECTIONS_MAX,
 };
 use crate::base::time::Nanos;
+use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_view::RouteDecision;
 use crate::election::source::Payload;
 use crate::proxy::authenticator::{Authenticator, LoginStep};
 use crate::proxy::core::{ConfigSnapshot, Core};
+use crate::proxy::journaling;
 use crate::proxy::source_resolver::SourceResolver;
 use crate::proxy::source_stream::{BodyUse, BufferSize, ReadBuffer, ReadError, SourceStream};
 use crate::runtime::buffers::BudgetShare;
@@ -217,6 +219,7 @@ impl SourceConn {
         self.has_sent_request = true;
         let has_labels = !request.config.identity_config.replica_labels.is_empty();
         let followed = match request.protocol() {
+            _ if self.resolver.brings_copies() => self.take_copies(&request, body).await,
             Some(protocol) if has_labels && request.body_use == BodyUse::Keep => {
                 // Boxed: the usual way must not get longer for it.
                 Box::pin(self.follow_route_by_replica(&request, body, protocol)).await
@@ -266,6 +269,19 @@ impl SourceConn {
             (Ok(_), None) => Err(Refusal::PromotionChanged.into()),
             (Err(refusal), _) => Err(refusal.into()),
         }
+    }
+
+    async fn take_copies(
+        &mut self,
+        request: &InboundRequest,
+        body: ReceivedBody,
+    ) -> Result<Persistence, RequestError> {
+        journaling::on_copies(&self.core, self.content(&body))?;
+        // The idle time of the connection counts from here.
+        self.core.last_answer.set(self.core.now());
+        self.write(reply::accepted(self.core.date.get(), request.version, request.persistence))
+            .await?;
+        Ok(request.persistence)
     }
 
     fn next_buffer_size(&self) -> BufferSize {
@@ -411,9 +427,11 @@ impl SourceConn {
     }
 
     /// Reads a body to its end. One that is larger than `body_bytes_max` is refused: here if its head
-    /// announces the length, by [`ReadBuffer::read_chunks`] if it comes in chunks.
+    /// announces the length, by [`ReadBuffer::read_chunks`] if it comes in chunks. Copies of another node
+    /// get room for a batch besides.
     async fn read_body(&mut self, request: &InboundRequest) -> Result<ReceivedBody, RequestError> {
-        let bytes_max = request.config.body_bytes_max;
+        let of_copies = if self.resolver.brings_copies() { 2 * COPIES_BATCH_BYTES } else { 0 };
+        let bytes_max = request.config.body_bytes_max + of_copies;
         if let Framing::Length(length) = request.framing
             && length > bytes_max as u64
         {
@@ -500,7 +518,9 @@ impl SourceConn {
     /// Nothing is kept of a lone source that sends too much for it. Requests for more than one
     /// endpoint get a buffer of their own in any case.
     fn keeps_nothing(&self, request: &InboundRequest) -> bool {
-        self.resolver.keeps_nothing() && request.config.only_endpoint().is_some()
+        // Other nodes hold its requests, and have to hear which are delivered.
+        let is_mirrored = self.core.journal.copies == Some(ClusterMode::Mirror);
+        self.resolver.keeps_nothing() && !is_mirrored && request.config.only_endpoint().is_some()
     }
 
     /// The length of a body that is to be kept and for which memory is taken at once.

@@ -4,6 +4,7 @@
 //! A request takes a snapshot of the settings when its head has been read, and keeps it to its end.
 //! So nothing in them changes: a reload makes new ones.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
@@ -21,12 +22,17 @@ use crate::base::limits::{
     ENDPOINTS_EVER_MAX, HANDSHAKE_FAULTS_LOGGED_EVERY, INBOX_MAX, NODE_ZSTD_REFUSAL_REMEMBERED,
     RETRY_AFTER_SECONDS, ROUTES_EVER_MAX,
 };
-use crate::base::time::{Millis, Nanos};
+use crate::base::time::{Millis, Nanos, UnixMillis};
+use crate::cluster::io::cluster_sync::ClusterMode;
+use crate::cluster::relay_token::{self, RelayToken};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::Event;
 use crate::election::identity::IdentityConfig;
 use crate::handover::io::messages::{self, CoreMailbox};
 use crate::handover::io::replay_buffer::ReplayBuffer;
+use crate::journal::io::hold_dir::HoldDir;
+use crate::journal::outbox::Outbox;
+use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
 use crate::runtime::buffers::{LargeBodyBudget, ReadPool};
@@ -34,10 +40,11 @@ use crate::runtime::clock::{Clock, Deadlines};
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{CoreLoad, Counters, RequestOutcome};
+use crate::runtime::pending_replies::PendingReplies;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoints, SendContext};
+use crate::upstream::endpoint::{Endpoints, LatestTrouble, SendContext};
 use crate::upstream::salvage::StuckRequests;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
@@ -63,6 +70,7 @@ pub struct Core {
     /// Name of its thread in log lines.
     pub name: String,
     pub replay_buffer: ReplayBuffer,
+    pub journal: CoreJournal,
     pub appends: PendingAppends,
     pub stuck: StuckRequests,
     /// The queue senders that run on this core.
@@ -83,6 +91,26 @@ pub struct Core {
     /// State of the generator behind [`Core::retry_after_seconds`].
     pub jitter: Cell<u64>,
 }
+
+/// One core's part of the journal, see [`journaling`](crate::proxy::journaling).
+#[derive(Default)]
+pub struct CoreJournal {
+    pub hold_dir: Option<RefCell<HoldDir<LockedDir>>>,
+    /// `None`: no other node gets copies.
+    pub copies: Option<ClusterMode>,
+    pub outboxes: RefCell<HashMap<SocketAddr, Outbox>>,
+    pub copied: PendingReplies<()>,
+    pub token: LastRelayToken,
+}
+
+impl CoreJournal {
+    pub fn is_on(&self) -> bool {
+        self.hold_dir.is_some() || self.copies.is_some()
+    }
+}
+
+/// A sealed token, and when it was made.
+pub type LastRelayToken = RefCell<Option<(UnixMillis, Rc<[u8]>)>>;
 
 /// Memory for looking into bodies, used again and again.
 #[derive(Debug, Default)]
@@ -153,6 +181,27 @@ impl Core {
         }
     }
 
+    /// The last token while it is young, else a new one of this node. `None`: there are no other nodes.
+    pub fn relay_token(
+        &self,
+        last: &LastRelayToken,
+        make: impl FnOnce(SocketAddr) -> Option<RelayToken>,
+    ) -> Option<Rc<[u8]>> {
+        let config = self.config();
+        let relay = config.relay.as_ref()?;
+        let (now, mut last) = (self.clock.unix_now(), last.borrow_mut());
+        if let Some((made, token)) = last.as_ref()
+            && relay_token::is_reusable(*made, now)
+        {
+            return Some(token.clone());
+        }
+        let mut nonce = [0; 24];
+        rustix::rand::getrandom(&mut nonce, rustix::rand::GetRandomFlags::empty()).ok()?;
+        let token: Rc<[u8]> = make(relay.node)?.seal(&relay.seal, nonce, now)?.into();
+        *last = Some((now, token.clone()));
+        Some(token)
+    }
+
     /// Returns whether another node can read zstd, as far as is known.
     pub fn takes_zstd(&self, node: SocketAddr) -> bool {
         let refused = self.zstd_refused_by.borrow().get(&node).copied();
@@ -201,6 +250,8 @@ pub struct CoreHandle {
     pub load: CoreLoad,
     pub counters: Counters,
     pub mailbox: Arc<CoreMailbox>,
+    pub hold_dir_trouble: LatestTrouble,
+    pub copies_trouble: LatestTrouble,
     inbox: ArrayQueue<Accepted>,
     changes: SegQueue<ConfigChange>,
     stopping: AtomicBool,
@@ -215,6 +266,8 @@ impl CoreHandle {
             load: CoreLoad::default(),
             counters: Counters::of_endpoints(ENDPOINTS_EVER_MAX),
             mailbox: Arc::new(CoreMailbox::new(waker)),
+            hold_dir_trouble: LatestTrouble::default(),
+            copies_trouble: LatestTrouble::default(),
             inbox: ArrayQueue::new(INBOX_MAX),
             changes: SegQueue::new(),
             stopping: AtomicBool::new(false),
@@ -373,13 +426,21 @@ impl CoreSettings {
 
     /// The request with the common head, whatever form it has. An error: the head is none of ours.
     pub fn with_common_head(&self, request: &WriteRequest) -> Result<WriteRequest, HeadError> {
+        Ok(match self.common_head(request)? {
+            Cow::Borrowed(_) => request.clone(),
+            Cow::Owned(head) => request.with_common_head(&head),
+        })
+    }
+
+    pub fn common_head<'r>(&self, request: &'r WriteRequest) -> Result<Cow<'r, [u8]>, HeadError> {
         match request.form() {
-            HeadForm::Common => Ok(request.clone()),
-            HeadForm::Own(route) => {
-                let route = self.routes.of(route);
-                let head = route.common_head(request.head()).ok_or(HeadError::BadLine)?;
-                Ok(request.with_common_head(&head))
-            }
+            HeadForm::Common => Ok(Cow::Borrowed(request.head())),
+            HeadForm::Own(route) => self
+                .routes
+                .of(route)
+                .common_head(request.head())
+                .map(Cow::Owned)
+                .ok_or(HeadError::BadLine),
         }
     }
 }

@@ -11,6 +11,7 @@ use std::future::{Future, pending, poll_fn};
 use std::hash::Hasher as _;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 use twox_hash::{XxHash3_64, XxHash3_128};
@@ -20,6 +21,7 @@ use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::handover::kept_requests::DeliveryOutcome;
 use crate::proxy::core::{ConfigSnapshot, Core, CoreSettings};
+use crate::proxy::journaling;
 use crate::queue::format::SourceKey;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::inbox::Append;
@@ -104,24 +106,36 @@ pub enum Origin {
 /// Sends a request to every endpoint, as long as this node leads the group. One that an endpoint
 /// has refused again and again is taken apart, and sent without the series that it does not take.
 pub async fn send(
-    core: &Core,
+    core: &Rc<Core>,
     slot: &DeadlineSlot,
-    group: &GroupState,
+    group: &Arc<GroupState>,
     request: &WriteRequest,
     origin: Origin,
 ) -> FanOutResult {
+    let recorded =
+        if core.journal.is_on() { journaling::on_sent(core, group, request) } else { None };
+    if let Some((_, Some(copy))) = &recorded {
+        copy.received().await;
+        if !group.may_send(|| core.now()) {
+            return FanOutResult::refused(Refusal::NoLeader, DeliveryOutcome::Unsent);
+        }
+    }
     let timeout = core.stuck.timeout(request, || core.config().decoded_bytes_max, core.clock);
-    let result = send_whole(core, slot, group, request, SendTo::All, timeout).await;
+    let mut result = send_whole(core, slot, group, request, SendTo::All, timeout).await;
     if result.outcome == DeliveryOutcome::Acknowledged {
         core.stuck.on_taken(request);
     }
-    let Some((_, failed)) = result.refused_by.first() else { return result };
-    core.stuck.on_failed(request, *failed, core.now());
-    if !core.stuck.is_due(request, || core.now()) {
-        return result;
+    if let Some((_, failed)) = result.refused_by.first() {
+        core.stuck.on_failed(request, *failed, core.now());
+        if core.stuck.is_due(request, || core.now()) {
+            // Boxed: the usual way must not get longer for it.
+            result = Box::pin(send_refused(core, slot, group, request, result, origin)).await;
+        }
     }
-    // Boxed: the usual way must not get longer for it.
-    Box::pin(send_refused(core, slot, group, request, result, origin)).await
+    if let Some((due, _)) = recorded.filter(|_| result.outcome.is_certain()) {
+        journaling::on_answered(core, group, due);
+    }
+    result
 }
 
 /// Sends the request in pieces to each endpoint that has refused it again and again.
@@ -154,9 +168,9 @@ async fn send_refused(
 /// was told that all is well and does not send it again. So if an endpoint rejects it, that one gets
 /// it in pieces: it may have stored all but a sample, or nothing for the sake of one.
 pub async fn send_held(
-    core: &Core,
+    core: &Rc<Core>,
     slot: &DeadlineSlot,
-    group: &GroupState,
+    group: &Arc<GroupState>,
     request: &WriteRequest,
 ) -> (DeliveryOutcome, u64) {
     let origin = Origin::Handover;
@@ -272,6 +286,12 @@ enum SendTo {
 }
 
 impl FanOutResult {
+    /// No endpoint has got the request.
+    fn refused(refusal: Refusal, outcome: DeliveryOutcome) -> FanOutResult {
+        let (rejected_by, refused_by) = (Vec::new(), Vec::new());
+        FanOutResult { answer: Err(refusal), outcome, dropped: 0, rejected_by, refused_by }
+    }
+
     /// `None`: there is no answer, or one of ours.
     fn status(&self) -> Option<u16> {
         Some(self.answer.as_ref().ok()?.as_ref()?.1.status)
@@ -333,9 +353,7 @@ async fn send_to_each(
         Ok(written) => written,
         // No head of ours is unreadable, and no endpoint would take it.
         Err(error) => {
-            let (answer, outcome) = (Err(Refusal::Head(error)), DeliveryOutcome::Rejected);
-            let (rejected_by, refused_by) = (Vec::new(), Vec::new());
-            return FanOutResult { answer, outcome, dropped: 0, rejected_by, refused_by };
+            return FanOutResult::refused(Refusal::Head(error), DeliveryOutcome::Rejected);
         }
     };
     let (source, body) = (queue_source(group), BodyHash::of(config, &request));

@@ -28,6 +28,7 @@ pub struct GroupMonitor {
     /// Requests go to another node, or wait for one.
     is_relayed: bool,
     is_lead_certain: bool,
+    resumed_at: Option<UnixMillis>,
     /// The promoted source at the last beat.
     promoted: Option<SourceId>,
     companions: Companions,
@@ -87,6 +88,7 @@ impl GroupMonitor {
             NodeRole::Leader | NodeRole::Mirror | NodeRole::LeaderGone => false,
         };
         self.is_lead_certain = group.is_lead_certain(now);
+        self.resumed_at = group.resumed_at();
 
         self.candidates.clear();
         let may_reconnect = group.reconnects(now);
@@ -102,6 +104,8 @@ impl GroupMonitor {
             if self.is_relayed {
                 source.forget_samples();
                 *continuity = Continuity::new(presence.last_heard, unix_now);
+            } else if let Some(since) = source.take_granted_whole_since() {
+                continuity.grant_whole_since(since);
             }
             if let Some(interval) = source.take_in_time() {
                 pauses.on_in_time(interval);
@@ -109,6 +113,10 @@ impl GroupMonitor {
             }
             presence = pauses.on_presence(now, presence);
             if let Some((step, first)) = source.take_step() {
+                // The very first step may be a hole. Held requests can fill it only if the delivered ones are known.
+                if self.resumed_at.is_some() {
+                    continuity.grant_step(source.step_granted());
+                }
                 continuity.on_step(step, first);
             }
             continuity.grant_step(source.step_granted());
@@ -122,6 +130,7 @@ impl GroupMonitor {
             }
             source.set_steps_max(continuity.jump_max(), continuity.behind_max());
 
+            source.set_whole_since(continuity.whole_since());
             source.set_just_heard(pauses.is_just_heard(now));
             self.candidates.push(Candidate {
                 heard: source.heard(),
@@ -257,6 +266,7 @@ impl GroupMonitor {
             candidates: &self.candidates,
             low_mark: self.low_mark.low_mark(),
             progress: self.progress,
+            resumed_at: self.resumed_at,
             suspect_for: self.progress_watch.suspect_for(now),
             is_lead_certain: self.is_lead_certain,
             now,

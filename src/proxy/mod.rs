@@ -13,6 +13,8 @@
 //!      leader.
 //! 5. `conn/answer.rs` sends the answer back.
 //!
+//! With `--hold-dir`, and in a cluster, [`journaling`] records each request that is held or forwarded.
+//!
 //! A request waits for no lock, except for the short one of a queue's inbox. Its one look at shared state is
 //! the group's published [view](crate::election::group_view).
 //!
@@ -26,6 +28,7 @@ pub mod conn;
 pub mod core;
 pub mod fan_out;
 pub mod group_monitor;
+pub mod journaling;
 pub mod source_resolver;
 pub mod source_stream;
 pub mod ticker;

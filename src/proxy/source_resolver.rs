@@ -22,7 +22,7 @@ use crate::election::source::{GroupName, Payload, SenderInfo, SourceName, Weight
 use crate::election::source_state::{AnswerEffect, SourceState};
 use crate::election::timestamp_sampler::{SampleDepth, TimestampSampler};
 use crate::handover::io::replay_buffer::GroupBuffer;
-use crate::proxy::core::{BodyScratch, Core};
+use crate::proxy::core::{BodyScratch, Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
 use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Persistence};
@@ -63,8 +63,8 @@ pub struct SourceResolver {
     is_shared: bool,
     resolved: Option<ResolvedSource>,
     timestamp_sampler: Cell<TimestampSampler>,
-    /// The token for requests that this node relays, and when it was made.
-    own_relay_token: RefCell<Option<(UnixMillis, Rc<[u8]>)>>,
+    /// The token for requests that this node relays.
+    own_relay_token: LastRelayToken,
 }
 
 /// The last hop of a request on its way here.
@@ -72,6 +72,7 @@ pub struct SourceResolver {
 enum Hop {
     FromSource,
     FromNode,
+    CopiesOfNode,
 }
 
 /// The source that a head names. No source is registered for a head alone.
@@ -253,6 +254,8 @@ impl SourceResolver {
             return Ok(());
         }
         let (claimed, made) = match self.claimed_by_node(token)? {
+            // Copies with an unknown key must not reach the endpoint as a source's request.
+            None if head.expects_copies() => return Err(Refusal::RelayTokenForeign),
             Some((claimed, made)) => (claimed, Some(made)),
             None => (self.claimed_by_head(head, &tenant, forwarded.unwrap_or(self.peer))?, None),
         };
@@ -354,8 +357,9 @@ impl SourceResolver {
             return Ok(None);
         };
         let error = match RelayToken::open(&relay.seal, token, self.core.clock.unix_now()) {
-            Ok((RelayToken { client, group, source, weight, .. }, made)) => {
-                let hop = Hop::FromNode;
+            Ok((token, made)) => {
+                let hop = if token.is_for_copies() { Hop::CopiesOfNode } else { Hop::FromNode };
+                let RelayToken { client, group, source, weight, .. } = token;
                 let claimed = ClaimedIdentity {
                     group,
                     // A node of an older release, or without these labels, has left them in the samples.
@@ -414,28 +418,15 @@ impl SourceResolver {
 
     /// The token for requests that this node relays. `None`: there are no other nodes.
     pub fn own_relay_token(&self) -> Option<Rc<[u8]>> {
-        let config = self.core.config();
-        let relay = config.relay.as_ref()?;
-        let now = self.core.clock.unix_now();
-        let mut own = self.own_relay_token.borrow_mut();
-        if let Some((made, token)) = own.as_ref()
-            && relay_token::is_reusable(*made, now)
-        {
-            return Some(token.clone());
-        }
-        let claimed = self.claimed.as_ref()?;
-        let token = RelayToken {
-            node: relay.node,
-            client: claimed.address,
-            group: claimed.group.clone(),
-            source: claimed.name.clone(),
-            weight: claimed.weight,
-        };
-        let mut nonce = [0; 24];
-        rustix::rand::getrandom(&mut nonce, rustix::rand::GetRandomFlags::empty()).ok()?;
-        let token: Rc<[u8]> = token.seal(&relay.seal, nonce, now)?.into();
-        *own = Some((now, token.clone()));
-        Some(token)
+        self.core.relay_token(&self.own_relay_token, |node| {
+            let ClaimedIdentity { group, name, weight, address, .. } = self.claimed.clone()?;
+            Some(RelayToken { node, client: address, group, source: name, weight })
+        })
+    }
+
+    /// True if the request has no source: its body has copies from the node that leads.
+    pub fn brings_copies(&self) -> bool {
+        self.claimed.as_ref().is_some_and(|claimed| claimed.hop == Hop::CopiesOfNode)
     }
 
     /// The route of a request by the view of now, without effect.

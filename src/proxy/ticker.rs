@@ -226,7 +226,9 @@ impl Ticker {
         group.forget(|source| {
             let candidate = candidates.iter().find(|c| c.heard.source == source.id);
             // A source with a connection is not forgotten, whatever this says.
-            Some(source.id) != promoted && candidate.is_none_or(is_over)
+            Some(source.id) != promoted
+                && !source.was_inherited_within(span, now)
+                && candidate.map_or_else(|| source.presence().last_heard == Millis(0), is_over)
         });
     }
 

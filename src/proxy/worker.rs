@@ -15,14 +15,18 @@ use monoio::net::{TcpStream, UnixStream as AsyncUnixStream};
 use crate::access::password_checker::{PasswordChecker, PendingChecks};
 use crate::base::limits::BEAT;
 use crate::base::time::Millis;
+use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
 use crate::handover::io::messages::{CoordinatorToCore, CoreToCoordinator};
 use crate::handover::io::replay_buffer::ReplayBuffer;
 use crate::handover::kept_requests::DeliveryOutcome;
 use crate::handover::memory::{HandoverMemory, MemoryShare};
+use crate::journal::io::hold_dir::HoldDir;
 use crate::proxy::conn;
-use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreSettings};
+use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
 use crate::proxy::fan_out;
+use crate::proxy::journaling;
+use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::PendingAppends;
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
 use crate::runtime::buffers::{BodyPool, ReadPool};
@@ -51,6 +55,8 @@ pub struct WorkerSettings {
     pub password_checker: Option<Arc<PasswordChecker>>,
     /// `None`: the core is not pinned.
     pub cpu: Option<usize>,
+    /// See [`CoreJournal::copies`].
+    pub copies: Option<ClusterMode>,
 }
 
 /// A core that runs.
@@ -62,7 +68,11 @@ pub struct Worker {
 
 impl Worker {
     /// Returns when the core's loop runs.
-    pub fn start(index: usize, start: WorkerSettings) -> io::Result<Worker> {
+    pub fn start(
+        index: usize,
+        start: WorkerSettings,
+        hold_dir: Option<HoldDir<LockedDir>>,
+    ) -> io::Result<Worker> {
         let (waker, wake_reader) = UnixStream::pair()?;
         waker.set_nonblocking(true)?;
         let own_waker = waker.try_clone()?;
@@ -75,7 +85,7 @@ impl Worker {
                 driver::run(start.driver, |driver| async move {
                     wake_reader.set_nonblocking(driver.wants_nonblocking())?;
                     let wake_reader = AsyncUnixStream::from_std(wake_reader)?;
-                    let core = Rc::new(new_core(own_handle, start, own_waker, driver));
+                    let core = Rc::new(new_core(own_handle, start, hold_dir, own_waker, driver));
                     let _ = ready.send(driver);
                     run(core, wake_reader).await
                 })?
@@ -106,6 +116,7 @@ impl Worker {
 fn new_core(
     handle: Arc<CoreHandle>,
     start: WorkerSettings,
+    hold_dir: Option<HoldDir<LockedDir>>,
     waker: UnixStream,
     driver: DriverKind,
 ) -> Core {
@@ -123,6 +134,11 @@ fn new_core(
         ReplayBuffer::new(handle.index, memory_share, body_pool, start.coordinator, start.clock);
     Core {
         replay_buffer,
+        journal: CoreJournal {
+            hold_dir: hold_dir.map(RefCell::new),
+            copies: start.copies,
+            ..CoreJournal::default()
+        },
         appends,
         stuck: StuckRequests::default(),
         senders: CoreSenders::default(),
@@ -189,6 +205,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
             core.conn_pool.prune(now);
         }
         if is_beat {
+            journaling::on_beat(&core);
             core.senders.on_beat();
             core.date.set(HttpDate::at(core.clock.unix_now()));
             last_beat = now;
@@ -217,6 +234,9 @@ fn on_message(core: &Rc<Core>, message: CoordinatorToCore) {
         }
         CoordinatorToCore::Replayed(group, to) => core.replay_buffer.on_replayed(&group, to),
         CoordinatorToCore::List(group, source) => core.replay_buffer.on_list(&group, source),
+        CoordinatorToCore::Inherit(group, source, inherited, at) => {
+            core.replay_buffer.inherit(&group, source, inherited, at)
+        }
         CoordinatorToCore::Move { source, from, to } => {
             core.replay_buffer.on_move(source, &from, &to)
         }

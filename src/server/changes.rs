@@ -28,6 +28,8 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         body_bytes_max,
         hold_window,
         hold_bytes_max,
+        hold_dir,
+        hold_dir_bytes_max,
         decoded_bytes_max,
         lag_max,
         coverage_min,
@@ -55,6 +57,8 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         ("--tenant-headers", recognition.tenant_headers != now.recognition.tenant_headers),
         ("--trust-weight", recognition.weight_policy != now.recognition.weight_policy),
         ("--state", *state != now.state),
+        ("--hold-dir", *hold_dir != now.hold_dir),
+        ("--hold-dir-size", *hold_dir_bytes_max != now.hold_dir_bytes_max),
         ("--cores", *cores != now.cores),
         ("--driver", *driver != now.driver),
         ("--log-format", *log_format != now.log_format),
@@ -123,8 +127,18 @@ fn of_cluster(
 ) -> impl Iterator<Item = (&'static str, bool)> {
     let differs = match (before, now) {
         (Some(before), Some(now)) => {
-            let Cluster { bind, advertise, peers, name, keys, size, etcd, mode, settle_max } =
-                before;
+            let Cluster {
+                bind,
+                advertise,
+                peers,
+                name,
+                keys,
+                size,
+                etcd,
+                mode,
+                has_copies,
+                settle_max,
+            } = before;
             vec![
                 ("--cluster-bind", *bind != now.bind),
                 ("--cluster-advertise", *advertise != now.advertise),
@@ -134,6 +148,7 @@ fn of_cluster(
                 ("--cluster-size", *size != now.size),
                 ("--cluster-lease", *etcd != now.etcd),
                 ("--cluster-mode", *mode != now.mode),
+                ("--cluster-copies", *has_copies != now.has_copies),
                 ("--cluster-settle", *settle_max != now.settle_max),
             ]
         }

@@ -27,6 +27,7 @@ pub struct ClusterSetup {
     setting: MemberSettings,
     peers: Vec<(String, u16)>,
     leases: Option<LeaseSync>,
+    has_copies: bool,
 }
 
 /// Returns `None` if the node is alone.
@@ -76,6 +77,7 @@ pub fn cluster_setup(
         seal: cluster.seal(),
         setting,
         peers: cluster.peers.clone(),
+        has_copies: cluster.has_copies,
         leases: etcd.transpose().map_err(StartError::Lease)?,
     }))
 }
@@ -108,6 +110,7 @@ impl ClusterSetup {
             peers: peers.collect::<io::Result<_>>()?,
             counters: cluster_sync.counters.clone(),
             sync: cluster_sync,
+            has_copies: self.has_copies,
             lease_sync: self.leases,
             handle,
             clock,

@@ -26,6 +26,7 @@ pub enum StartError {
     /// The file of this flag can't be used any more.
     Access(&'static str, Vec<String>),
     Queue(PathBuf, OpenError),
+    HoldDir(PathBuf, io::Error),
 }
 
 impl fmt::Display for StartError {
@@ -38,6 +39,10 @@ impl fmt::Display for StartError {
             StartError::Cluster(address, error) => {
                 write!(f, "can't bind --cluster-bind {address}: {error}")
             }
+            StartError::HoldDir(dir, error) if error.kind() == io::ErrorKind::WouldBlock => {
+                write!(f, "--hold-dir {}: another process has it", dir.display())
+            }
+            StartError::HoldDir(dir, error) => write!(f, "--hold-dir {}: {error}", dir.display()),
             StartError::Lease(error) => write!(f, "--cluster-lease: {error}"),
             StartError::Tls(fault) => write!(f, "TLS: {} {}", fault.key, fault.what),
             StartError::Access(flag, faults) => write!(f, "{flag} {}", faults.join(", ")),

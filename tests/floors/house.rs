@@ -11,7 +11,7 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 20] = [
+const ORDER: [&str; 21] = [
     "base",
     "wire",
     "runtime",
@@ -22,6 +22,7 @@ const ORDER: [&str; 20] = [
     "election",
     "handover",
     "cluster",
+    "journal",
     "proxy",
     "admin",
     "cli",

@@ -78,6 +78,7 @@ fn the_originals_sample_log_is_reproduced_line_by_line() {
             candidates,
             low_mark: None,
             progress: None,
+            resumed_at: None,
             suspect_for: Millis(0),
             wanted: None,
             is_lead_certain: true,

@@ -156,11 +156,7 @@ impl Cluster {
         let heavy = setup(HEAVY, "highlander_weight=50&highlander_source=heavy");
         let mut light = setup(LIGHT, "highlander_source=light");
         let running = Prometheus::start(&self.dir, &heavy, &self.target, writes[0]);
-        let deadline = Instant::now() + FIRST_PUSH_MAX + self.scrape(&heavy);
-        while self.promotions() == 0 {
-            assert!(Instant::now() < deadline, "nobody is promoted");
-            thread::sleep(Duration::from_millis(10));
-        }
+        self.await_promotions(1, FIRST_PUSH_MAX + self.scrape(&heavy));
         self.promoted_ms = now_ms();
         self.sources.push(Source { setup: heavy, running: Some(running) });
         let running =
@@ -183,6 +179,22 @@ impl Cluster {
         let replica = source.and_then(|source| source.running.take()).expect("it runs");
         replica.assert_nothing_failed();
         replica
+    }
+
+    /// Starts a replica again that was taken out, with its old data.
+    pub fn start_source_again(&mut self, replica: u64, writes: &[SocketAddr]) {
+        let source = self.sources.iter_mut().find(|source| source.setup.replica == replica);
+        let source = source.expect("it has run before");
+        source.running = Some(Prometheus::start(&self.dir, &source.setup, &self.target, writes));
+    }
+
+    /// Waits until there have been so many promotions.
+    pub fn await_promotions(&self, count: usize, wait_max: Duration) {
+        let deadline = Instant::now() + wait_max;
+        while self.promotions() < count {
+            assert!(Instant::now() < deadline, "{} of {count} promotions", self.promotions());
+            thread::sleep(Duration::from_millis(10));
+        }
     }
 
     /// The number of samples that the replicas sent again, together.
@@ -260,18 +272,12 @@ impl Cluster {
     /// No series changes its replica more often than the promoted source changed: a source that is
     /// promoted for a moment only may deliver nothing.
     pub fn assert_whole(&self, leads: usize) {
-        self.assert_whole_and(leads, 0);
-    }
-
-    /// Checks the storage as [`Cluster::assert_whole`] does, but allows so many more changes of
-    /// replica in a series.
-    pub fn assert_whole_and(&self, leads: usize, more_changes: usize) {
         let to_ms = now_ms();
         thread::sleep(Batches::EachScrape.arrival_max());
         // A promotion in that time counts too.
         let expected = Expected {
             series: SERIES + ADDED.len(),
-            replicas: Replicas::Changing(self.promotions() - 1 + more_changes),
+            replicas: Replicas::Changing(self.promotions() - 1),
             scrape_ms: self.scrape(&self.sources[0].setup).as_millis() as i64,
             from_ms: self.promoted_ms,
             to_ms,
@@ -283,11 +289,6 @@ impl Cluster {
         };
         let (stored, resent, verdict) =
             arrived(Duration::ZERO, look, |(.., verdict)| verdict.missing() > 0);
-        if more_changes > 0 {
-            let strict = Replicas::Changing(self.promotions() - 1);
-            let strict = Expected { replicas: strict, ..expected.clone() };
-            self.note(&format_args!("taken strictly {}", Verdict::of(&stored, &strict)));
-        }
         let (retried, promotions, leads_taken) =
             (self.samples_retried(), self.promotions(), self.leads_taken());
         self.note(&format_args!(

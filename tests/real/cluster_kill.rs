@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::balancer::Balancer;
 use crate::cluster::{CAUGHT_UP, Cluster, LEADERLESS_MAX, Site};
-use crate::pair::{EXPIRY, HEAVY};
+use crate::pair::{EXPIRY, HEAVY, ROUND_OF_KILLS, SETTLED, SHORT_PATIENCE};
 use crate::program::LOCAL;
 use crate::stage::watch_or;
 
@@ -71,7 +71,34 @@ fn the_leader_and_the_promoted_source_die_at_once_under_sources_that_push_to_bot
     cluster.note(&format_args!("no leader for {without:?}"));
     // The source's silence counts from its last request, and is checked once a second.
     thread::sleep(EXPIRY + CAUGHT_UP);
-    // The last request of the dead source may have reached only the dead leader, which sent it on.
-    // No other node knows of it, so the standby's sample before it goes out after it: one of each.
-    cluster.assert_whole_and(2, 2);
+    cluster.assert_whole(2);
+}
+
+#[test]
+fn the_leader_and_the_promoted_source_die_at_once_behind_a_balancer_and_nothing_is_missing() {
+    let mut cluster =
+        Cluster::start("cluster-kill-both-relay", &Site::local(2), LOCAL, &SHORT_PATIENCE);
+    let balancer = Balancer::start(cluster.dir(), &cluster.addresses());
+    let write = [balancer.address()];
+    cluster.start_sources([&write, &write]);
+    let rounds = watch_or(ROUND_OF_KILLS).as_secs().div_ceil(ROUND_OF_KILLS.as_secs());
+    for round in 0..rounds {
+        if round > 0 {
+            let promotions = cluster.promotions();
+            cluster.start_source_again(HEAVY, &write);
+            // The new leader takes its absence for a pause, and watches it for four of them.
+            cluster.await_promotions(promotions + 1, ROUND_OF_KILLS * 3);
+            thread::sleep(SETTLED);
+        }
+        let (leader, promotions) = (cluster.leader(), cluster.promotions());
+        let promoted = cluster.take_source(HEAVY);
+        // It dies with seconds that only the nodes have, of the standby.
+        promoted.freeze();
+        thread::sleep(EXPIRY / 2);
+        cluster.nodes[leader].proxy.kill();
+        promoted.kill();
+        cluster.await_promotions(promotions + 1, ROUND_OF_KILLS);
+        cluster.nodes[leader].proxy.start_again();
+    }
+    cluster.assert_whole(1 + rounds as usize);
 }

@@ -25,6 +25,12 @@ pub const SETTLED: Duration = Duration::from_secs(12);
 /// Each replica is heard this long between two events: enough to see that it is steady.
 pub const HEARD: Duration = Duration::from_secs(6);
 
+/// About the time in which a proxy and the promoted replica are killed, and both are back.
+pub const ROUND_OF_KILLS: Duration = Duration::from_secs(40);
+
+/// Another process waits so long for a replica whose pauses are not known yet.
+pub const SHORT_PATIENCE: [&str; 2] = ["--health-expiry-max", "12s"];
+
 /// Numbers of the replicas.
 pub const HEAVY: u64 = 1;
 pub const LIGHT: u64 = 2;

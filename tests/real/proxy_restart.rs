@@ -3,9 +3,12 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::pair::{BIGGER, FIRST_PUSH_MAX, HEARD, HEAVY, HELD_MAX, Pair};
+use crate::pair::{
+    BIGGER, FIRST_PUSH_MAX, HEARD, HEAVY, HELD_MAX, LIGHT, Pair, ROUND_OF_KILLS, SETTLED,
+    SHORT_PATIENCE,
+};
 use crate::prometheus::{Batches, Edition, Setup};
-use crate::stage::{SERIES, Stage, watch};
+use crate::stage::{SERIES, Stage, watch, watch_or};
 use crate::storage::Kind;
 
 #[test]
@@ -41,4 +44,31 @@ fn after_kill_9_of_the_proxy_the_promoted_one_is_promoted_again_and_nothing_is_m
     }
     pair.assert_whole(&[HEAVY]);
     pair.assert_told(&[BIGGER, BIGGER, BIGGER]);
+}
+
+#[test]
+fn kill_9_of_the_proxy_and_the_promoted_source_at_once_costs_nothing_with_a_hold_dir() {
+    let flags = [["--hold-dir", "hold"], SHORT_PATIENCE].concat();
+    let stage = Stage::set("proxy-kill-both", SERIES, Kind::Prometheus, &flags);
+    let mut setups = Pair::setups([Edition::Old, Edition::Old]);
+    // It dies with seconds of samples that only the proxy has besides.
+    setups[0].batches = Batches::Default;
+    let mut pair = Pair::start(stage, setups);
+    let mut replicas = vec![HEAVY];
+    for round in 0..watch_or(ROUND_OF_KILLS).as_secs().div_ceil(ROUND_OF_KILLS.as_secs()) {
+        if round > 0 {
+            let lines = pair.stage.proxy.election().len();
+            pair.start_again(HEAVY);
+            pair.await_take_over(lines);
+            replicas.push(HEAVY);
+            thread::sleep(SETTLED);
+        }
+        pair.kill(HEAVY);
+        pair.stage.proxy.kill();
+        let lines = pair.stage.proxy.election().len();
+        pair.stage.proxy.start_again();
+        pair.await_failover(lines, ROUND_OF_KILLS);
+        replicas.push(LIGHT);
+    }
+    pair.assert_whole(&replicas);
 }

@@ -31,6 +31,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
   "listen" "0.0.0.0:9091"
   "admin" "0.0.0.0:9092"
   "hold_memory" .Values.holdMemory
+  "hold_dir" "/var/lib/highlander/hold"
   "shutdown_timeout" "30s" -}}
 {{- if .Values.replicaLabels -}}
 {{- $_ := set $config "replica_labels" (join "," .Values.replicaLabels) -}}

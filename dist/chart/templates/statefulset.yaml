@@ -94,6 +94,8 @@ spec:
             {{- end }}
             {{- if .Values.persistence.size }}
             - {name: data, mountPath: /var/lib/highlander}
+            {{- else }}
+            - {name: hold, mountPath: /var/lib/highlander/hold}
             {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
@@ -104,6 +106,10 @@ spec:
         {{- if $is_cluster }}
         - name: keys
           secret: {secretName: {{ include "highlander.secret" . }}, defaultMode: 0440}
+        {{- end }}
+        {{- if not .Values.persistence.size }}
+        - name: hold
+          emptyDir: {}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -14,13 +14,16 @@ use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceS
 use crate::cluster::io::seat_statuses::{GroupMap, lowest_mark, seat_statuses, source_status};
 use crate::cluster::member::ClusterMember;
 use crate::election::group_state::{GroupRegistry, GroupState};
-use crate::election::group_view::{Epoch, Event, HandoverStage, HeardSource, NodeRole, PriorLead};
+use crate::election::group_view::{
+    Epoch, Event, GroupView, HandoverStage, HeardSource, NodeRole, PriorLead,
+};
 use crate::election::progress::GroupProgress;
 use crate::election::source::{GroupName, Payload};
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::SharedThreadSettings;
+use crate::handover::io::inheritance::Inheritance;
 use crate::handover::io::messages::{self, CoreMailbox, CoreToCoordinator};
-use crate::handover::low_mark::{HoldWindow, window_kept};
+use crate::handover::low_mark::{HoldWindow, MemoryPressure, window_kept};
 use crate::handover::memory::HandoverMemory;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
@@ -130,12 +133,22 @@ impl ClusterSync {
                     // Others may have taken this process for dead meanwhile.
                     it.leader.address == me.address && !me.is_later_process_than(it.leader)
                 });
+                let is_unknown =
+                    status.as_ref().is_none_or(|it| it.epoch == GroupView::EMPTY.epoch);
+                let inheritance = self.inherit(&group, now);
                 if !was_ours && status.is_some() {
                     let told = member.leadership();
                     group.set_progress(told.progress(name).map(GroupProgress::told_late));
-                    self.restore_seats(&group, told.seats(name), led_last, now);
+                    self.restore_seats(&group, told.seats(name), &inheritance, led_last, now);
+                    inheritance.restore(&group, self.clock.unix_now());
                 }
-                Event::LeadTaken(self.past_state(&group, status.map(|it| *it), led_last, now))
+                Event::LeadTaken(match status {
+                    // All nodes have restarted: only the journal knows the group.
+                    _ if is_unknown && !was_ours && !inheritance.is_empty() => {
+                        self.resume(&group, &inheritance)
+                    }
+                    status => self.past_state(&group, status.map(|it| *it), led_last, now),
+                })
             }
             GroupLeader::OtherNode(to) if self.mode == ClusterMode::Relay => {
                 Event::LeadLost(NodeRole::Relay(to))
@@ -143,6 +156,9 @@ impl ClusterSync {
             GroupLeader::OtherNode(_) => Event::LeadLost(NodeRole::Mirror),
             GroupLeader::Nobody => Event::LeadLost(NodeRole::LeaderUnknown),
         };
+        if leader == GroupLeader::ThisNode {
+            group.set_next_leader(member.next_leader(name));
+        }
         let led = member.led_groups().find(|led| led.group == name);
         group.set_may_lead_until(led.map_or(Millis(0), |led| led.until));
         group.set_lead_certain_until(led.map_or(Millis(0), |led| led.lead_certain_until));
@@ -156,6 +172,45 @@ impl ClusterSync {
         if is_ours != was_ours {
             self.counters.add(Counter::LeadChanges, 1);
             self.log.info(&format!("isLeader changed to {is_ours}{}", log_suffix(name)));
+        }
+    }
+
+    /// Takes the lead of all groups that were found in `--hold-dir`, on a node without a cluster.
+    pub fn resume_alone(&self, now: Millis) {
+        for group in self.groups.all().values() {
+            self.publish(group, Event::LeadLost(NodeRole::LeaderUnknown));
+            let prior = self.resume(group, &self.inherit(group, now));
+            self.publish(group, Event::LeadTaken(prior));
+        }
+    }
+
+    fn inherit(&self, group: &GroupState, now: Millis) -> Inheritance {
+        Inheritance::take(group, now, |source, silence_max| {
+            self.has_heard(source, silence_max, now)
+        })
+    }
+
+    /// Sources that push to every node have been heard here, or not, without the last leader.
+    fn has_heard(&self, source: &SourceState, silence_max: Millis, now: Millis) -> bool {
+        self.mode == ClusterMode::Mirror && source.presence().was_heard_within(silence_max, now)
+    }
+
+    /// Goes on with the further seats of a group from its journal, and returns the state of the first one.
+    fn resume(&self, group: &Arc<GroupState>, inheritance: &Inheritance) -> PriorLead {
+        for seat in inheritance.open_seats(&self.groups, &self.cores, group) {
+            self.publish(
+                &seat,
+                Event::LeadTaken(inheritance.restore(&seat, self.clock.unix_now())),
+            );
+        }
+        inheritance.restore(group, self.clock.unix_now())
+    }
+
+    /// Tells each group that this node leads where the copies of its requests go.
+    pub fn update_next_leaders(&self, member: &ClusterMember) {
+        let groups = self.groups.all();
+        for group in member.led_groups().filter_map(|led| groups.get(led.group)) {
+            group.set_next_leader(member.next_leader(&group.name));
         }
     }
 
@@ -227,9 +282,7 @@ impl ClusterSync {
     ) -> Option<(Arc<GroupState>, Arc<SourceState>, HeardSource)> {
         let SourceStatus { name, weight, address, payload, silence_max } = status;
         let (seat, source) = self.groups.attach(group, &name, weight, address).ok()?;
-        // Sources that push to every node have been heard here, or not, without the last leader.
-        let was_heard = source.presence().was_heard_within(silence_max, now);
-        if self.mode == ClusterMode::Relay || !was_heard {
+        if !self.has_heard(&source, silence_max, now) {
             source.expect(now, silence_max);
         }
         if payload == Payload::RemoteWrite {
@@ -263,6 +316,7 @@ impl ClusterSync {
         &self,
         group: &Arc<GroupState>,
         seats: Vec<SeatStatus>,
+        inheritance: &Inheritance,
         led_last: bool,
         now: Millis,
     ) {
@@ -286,6 +340,7 @@ impl ClusterSync {
             }
             if number > 1 {
                 restored.push(seat.id);
+                inheritance.restore(&seat, self.clock.unix_now());
                 if !led_last {
                     self.go_on_from(&seat, low_mark);
                 }
@@ -349,6 +404,12 @@ impl ClusterSync {
             let low = low.min(self.clock.unix_now());
             if is_held || matches!(role, NodeRole::Relay(_)) {
                 group.marks.raise_release(low.before(kept.max(configured)));
+                self.go_on_from(group, Some(low));
+            }
+            if matches!(role, NodeRole::Relay(_)) && self.memory.pressure() >= MemoryPressure::Fold
+            {
+                // Covered copies give way to the groups that this node leads.
+                group.marks.raise_release_held(low.before(LOW_MARK_SLACK));
             }
             if is_held && window == HoldWindow::Shrunk {
                 group.marks.raise_release_held(low.before(kept));

@@ -38,6 +38,8 @@ pub struct GossipThread {
     pub settings: MemberSettings,
     pub peers: Vec<ResolvedAddresses>,
     pub sync: ClusterSync,
+    /// `--cluster-copies`.
+    pub has_copies: bool,
     /// Leases from etcd, if configured.
     pub lease_sync: Option<LeaseSync>,
     pub clock: Clock,
@@ -102,7 +104,7 @@ impl GossipThread {
         let mut leaving = LeaveProgress::default();
         let mut transfers: Vec<(GroupName, Millis)> = Vec::new();
         let mut too_many = false;
-        let (mut next_look, mut next_release) = (Millis(0), Millis(0));
+        let [mut next_look, mut next_release, mut next_copies] = [Millis(0); 3];
         // Relaxed: see `RunningGossip`.
         while !stop_requested.load(Ordering::Relaxed) {
             socket.wait(member.due().since(clock.now()).min(GOSSIP_SLEEP_MAX));
@@ -137,6 +139,11 @@ impl GossipThread {
                 next_release = now.after(MARKS_EVERY);
                 sync.release_covered(&member);
             }
+            if self.has_copies && now >= next_copies {
+                next_copies = now.after(MARKS_EVERY);
+                member.ask_for_copies();
+                sync.update_next_leaders(&member);
+            }
             if member.exceeds_cluster_size()
                 != std::mem::replace(&mut too_many, member.exceeds_cluster_size())
                 && too_many
@@ -146,6 +153,7 @@ impl GossipThread {
             let changes = member.take_changes();
             if !changes.is_empty() {
                 sync.on_members(now);
+                next_copies = now;
             }
             for change in changes {
                 match change {

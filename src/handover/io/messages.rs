@@ -10,11 +10,12 @@ use std::sync::Arc;
 use crossbeam::channel::Sender;
 use crossbeam::queue::SegQueue;
 
-use crate::base::time::Millis;
+use crate::base::time::{Millis, Nanos};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Epoch, Event, HandoverSide};
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
+use crate::handover::inherited_requests::Inherited;
 use crate::handover::kept_requests::{DeliveryOutcome, GatheredRequests, HeldWanted, KeptRequest};
 use crate::handover::procedure::{FilterVerdict, LiveRequestId};
 use crate::runtime::log::Log;
@@ -33,6 +34,8 @@ pub enum CoordinatorToCore {
     Replayed(Arc<GroupState>, Option<SourceId>),
     /// Have the series listed of what is kept of a source.
     List(Arc<GroupState>, SourceId),
+    /// Keep a request of an earlier process. It was found at this time, before any other came.
+    Inherit(Arc<GroupState>, SourceId, Inherited, Nanos),
     /// Move the held requests of a source to another seat.
     Move { source: SourceId, from: Arc<GroupState>, to: Arc<GroupState> },
 }

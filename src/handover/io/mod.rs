@@ -4,6 +4,7 @@ pub mod census_schedule;
 pub mod census_taker;
 pub mod coordinator;
 pub mod group_census;
+pub mod inheritance;
 pub mod lone_sources;
 pub mod messages;
 pub mod replay_buffer;

@@ -14,9 +14,10 @@ use crate::base::limits::{LISTED_REQUESTS_MAX, LONE_SOURCE_BYTES_MAX};
 use crate::base::time::{Millis, Nanos, UnixMillis};
 use crate::election::delivery_marks::{KeptExtent, KeptKind};
 use crate::election::group_state::GroupState;
-use crate::election::group_view::{Epoch, HandoverSide, NodeRole};
+use crate::election::group_view::{Cause, Epoch, HandoverSide, NodeRole};
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
+use crate::handover::inherited_requests::{Inherited, InheritedRequests, Resender};
 use crate::handover::io::messages::CoreToCoordinator;
 use crate::handover::kept_requests::{
     DeliveryOutcome, GroupRequests, HeldWanted, KeptRequest, SentRequest,
@@ -34,6 +35,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 pub struct GroupBuffer {
     group: Arc<GroupState>,
     requests: RefCell<GroupRequests>,
+    inherited: RefCell<InheritedRequests>,
 }
 
 pub struct ReplayBuffer {
@@ -85,7 +87,13 @@ impl ReplayBuffer {
 
     pub fn group_buffer(&self, group: &Arc<GroupState>) -> Rc<GroupBuffer> {
         let mut buffers = self.groups.borrow_mut();
-        let new = || Rc::new(GroupBuffer { group: group.clone(), requests: RefCell::default() });
+        let new = || {
+            Rc::new(GroupBuffer {
+                group: group.clone(),
+                requests: RefCell::default(),
+                inherited: RefCell::default(),
+            })
+        };
         buffers.entry(group.id).or_insert_with(new).clone()
     }
 
@@ -167,19 +175,45 @@ impl ReplayBuffer {
         body_buffer
     }
 
-    /// Keeps a standby's request. False: there is no room, or its samples could not be compared
+    /// False if a standby's request can't be kept: memory is full, or its samples could not be compared
     /// with the delivered ones later.
-    pub fn hold(&self, buffer: &GroupBuffer, source: &SourceState, request: WriteRequest) -> bool {
+    pub fn has_room_for(
+        &self,
+        buffer: &GroupBuffer,
+        source: &SourceState,
+        request: &WriteRequest,
+    ) -> bool {
         // Also without room: there may be some as soon as the place of the source is known.
         if source.is_being_listed() {
-            self.list(buffer, source.id, &request);
+            self.list(buffer, source.id, request);
         }
-        if self.pressure() >= MemoryPressure::Full || !self.reaches_back(buffer) {
-            return false;
-        }
+        self.pressure() < MemoryPressure::Full && self.reaches_back(buffer)
+    }
+
+    /// Keeps a standby's request, after [`ReplayBuffer::has_room_for`].
+    pub fn hold(&self, buffer: &GroupBuffer, source: &SourceState, request: WriteRequest) {
         let kept = KeptRequest { arrived: self.clock.nanos(), request };
         self.change(buffer, |requests| requests.hold(source.id, kept));
-        true
+    }
+
+    /// Keeps a request that another process has held or sent.
+    pub fn inherit(
+        &self,
+        group: &Arc<GroupState>,
+        source: SourceId,
+        inherited: Inherited,
+        arrived: Nanos,
+    ) {
+        let buffer = self.group_buffer(group);
+        let kept = |request| KeptRequest { arrived, request };
+        match inherited {
+            Inherited::Held(request) => self.change(&buffer, |it| it.hold(source, kept(request))),
+            Inherited::Sent(request) => {
+                self.change_inherited(&buffer, |it| it.on_sent(source, kept(request)))
+            }
+            Inherited::Answered(digest) => buffer.inherited.borrow_mut().on_answered(digest),
+        }
+        self.memory_share.excuse_overdraft();
     }
 
     /// Has the coordinator list the series of a request. If it is busy, they come again.
@@ -204,9 +238,10 @@ impl ReplayBuffer {
 
     /// Moves what is held of a source to another group.
     pub fn on_move(&self, source: SourceId, from: &Arc<GroupState>, to: &Arc<GroupState>) {
-        let mut held = Vec::new();
-        self.change(&self.group_buffer(from), |requests| held = requests.take_held(source));
-        self.change(&self.group_buffer(to), |requests| {
+        let (from, to, mut held) = (self.group_buffer(from), self.group_buffer(to), Vec::new());
+        from.inherited.borrow_mut().move_to(source, &mut to.inherited.borrow_mut());
+        self.change(&from, |requests| held = requests.take_held(source));
+        self.change(&to, |requests| {
             held.into_iter().for_each(|kept| requests.hold(source, kept));
         });
     }
@@ -224,6 +259,7 @@ impl ReplayBuffer {
     pub fn on_replayed(&self, group: &Arc<GroupState>, to: Option<SourceId>) {
         let buffer = self.group_buffer(group);
         self.change(&buffer, |requests| requests.on_replayed(to));
+        self.change_inherited(&buffer, InheritedRequests::on_replayed);
         for source in &group.sources().all {
             source.set_doubts(self.core, 0);
         }
@@ -241,13 +277,16 @@ impl ReplayBuffer {
         self.memory_share.change(idle_bytes, self.body_pool.bytes());
         // A forgotten group has replayed its held requests, and needs its delivered ones no more.
         let is_used = |buffer: &Rc<GroupBuffer>| {
-            let is_of_use = !buffer.group.is_forgotten() && !buffer.requests.borrow().is_empty();
+            let is_empty =
+                buffer.requests.borrow().is_empty() && buffer.inherited.borrow().bytes() == 0;
+            let is_of_use = !buffer.group.is_forgotten() && !is_empty;
             Rc::strong_count(buffer) > 1 || is_of_use
         };
         self.groups.borrow_mut().retain(|_, buffer| {
             let is_used = is_used(buffer);
             if !is_used {
-                self.memory_share.change(buffer.requests.borrow().bytes(), 0);
+                let bytes = buffer.requests.borrow().bytes() + buffer.inherited.borrow().bytes();
+                self.memory_share.change(bytes, 0);
             }
             is_used
         });
@@ -277,6 +316,12 @@ impl ReplayBuffer {
             });
         });
         self.memory_share.change(idle_bytes, self.body_pool.bytes());
+        // They can't be folded. Without the older ones only the intervals of slow series are unknown.
+        let early = (self.pressure() >= MemoryPressure::Fold)
+            .then(|| self.clock.nanos_at(group.marks.delivered_before()));
+        self.change_inherited(buffer, |inherited| {
+            inherited.release(early.map_or(mark, |it| it.max(mark)))
+        });
         let is_alone = sources.all.len() <= 1 && !sources.all.iter().any(|it| it.is_being_listed());
         buffer.requests.borrow_mut().set_alone(is_alone, LONE_SOURCE_BYTES_MAX);
         self.drop_delivered(buffer, self.clock.nanos(), counters);
@@ -312,7 +357,12 @@ impl ReplayBuffer {
 
     fn gather(&self, buffer: &GroupBuffer) {
         let gathered = buffer.requests.borrow_mut().poll_gathered();
-        if let Some((epoch, gathered)) = gathered {
+        if let Some((epoch, mut gathered)) = gathered {
+            let resender = match buffer.group.view().plan() {
+                Some(plan) if plan.cause == Cause::Lead && plan.to.is_some() => Resender::Source,
+                Some(_) | None => Resender::Handover,
+            };
+            buffer.inherited.borrow_mut().gather(resender, &mut gathered);
             self.tell_coordinator(CoreToCoordinator::Gathered(
                 buffer.group.clone(),
                 epoch,
@@ -327,6 +377,13 @@ impl ReplayBuffer {
         let before = requests.bytes();
         change(&mut requests);
         self.memory_share.change(before, requests.bytes());
+    }
+
+    fn change_inherited(&self, buffer: &GroupBuffer, change: impl FnOnce(&mut InheritedRequests)) {
+        let mut inherited = buffer.inherited.borrow_mut();
+        let before = inherited.bytes();
+        change(&mut inherited);
+        self.memory_share.change(before, inherited.bytes());
     }
 
     /// Asks the coordinator for the verdict on a live request, and waits for it.

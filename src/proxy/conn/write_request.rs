@@ -4,6 +4,7 @@
 //! replay buffer.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::base::limits::PARK_MAX;
@@ -16,8 +17,9 @@ use crate::handover::low_mark::MemoryPressure;
 use crate::handover::procedure::{FilterVerdict, LiveRequestId};
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::core::BodyScratch;
+use crate::proxy::core::{BodyScratch, Core};
 use crate::proxy::fan_out::{self, FanOutResult, Origin};
+use crate::proxy::journaling::{self, PendingCopy};
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange::{self, OutgoingRequest};
@@ -228,25 +230,35 @@ impl<'c> WriteRequestHandler<'c> {
 
     /// Keeps a standby's request in the replay buffer, and answers.
     async fn hold(&mut self) -> Result<Persistence, RequestError> {
-        self.keep()?;
+        let core = self.conn.core.clone();
+        if let Some(copy) = self.keep(&core)? {
+            let _in_flight = self.conn.resolver.in_flight();
+            copy.received().await;
+        }
         self.conn.count(Counter::Held, Counter::HeldBytes, self.request.body().len());
         self.accept(RequestOutcome::Held).await
     }
 
-    fn keep(&mut self) -> Result<(), RequestError> {
-        if !self.is_held {
-            let (core, resolver) = (&self.conn.core, &self.conn.resolver);
-            let (buffer, source) = (resolver.buffer(), resolver.source());
-            if !source.is_in(resolver.group().id) {
-                return Err(Refusal::PromotionChanged.into());
-            }
-            if !core.replay_buffer.hold(buffer, source, self.request.clone()) {
-                core.handle.counters.add(Counter::HoldRefused, 1);
-                return Err(Refusal::HoldFull.into());
-            }
-            self.is_held = true;
+    fn keep<'k>(&mut self, core: &'k Rc<Core>) -> Result<PendingCopy<'k>, RequestError> {
+        if self.is_held {
+            return Ok(None);
         }
-        Ok(())
+        let resolver = &self.conn.resolver;
+        let (buffer, source) = (resolver.buffer(), resolver.source());
+        if !source.is_in(resolver.group().id) {
+            return Err(Refusal::PromotionChanged.into());
+        }
+        if !core.replay_buffer.has_room_for(buffer, source, &self.request) {
+            core.handle.counters.add(Counter::HoldRefused, 1);
+            return Err(Refusal::HoldFull.into());
+        }
+        let copy = match core.journal.is_on() {
+            true => journaling::on_held(core, resolver.group(), source, &self.request)?,
+            false => None,
+        };
+        core.replay_buffer.hold(buffer, source, self.request.clone());
+        self.is_held = true;
+        Ok(copy)
     }
 
     /// Sends the request to the node that takes requests at `to`. `None`: that node does not
@@ -318,12 +330,9 @@ impl<'c> WriteRequestHandler<'c> {
         side: HandoverSide,
         due: Millis,
     ) -> Result<Option<Persistence>, RequestError> {
-        if side == HandoverSide::Old {
-            // The new source may die before it has taken over each series: then all of this is
-            // needed.
-            self.keep()?;
-        }
         let (core, group) = (self.conn.core.clone(), self.conn.resolver.group().clone());
+        // The new source may die before it has taken over each series: then all of this is needed.
+        let copy = if side == HandoverSide::Old { self.keep(&core)? } else { None };
         let _in_flight = self.conn.resolver.in_flight();
         let request = self.request.clone();
         let asked =
@@ -344,6 +353,10 @@ impl<'c> WriteRequestHandler<'c> {
                 Ok(None)
             }
             FilterVerdict::Covered => {
+                // Only now: the hand-over might have changed meanwhile. A request that is sent waits for a later copy.
+                if let Some(copy) = copy {
+                    copy.received().await;
+                }
                 core.handle.counters.add(Counter::Covered, 1);
                 self.accept(RequestOutcome::Covered).await.map(Some)
             }

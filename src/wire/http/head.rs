@@ -30,6 +30,9 @@ pub const fn header_room<'b>() -> HeaderRoom<'b> {
 /// nothing. This makes them answer 417 instead, and the request goes to them in snappy.
 pub const ZSTD_EXPECTATION: &[u8] = b"zstd";
 
+/// Value of `Expect` in a request with copies, for the same reason: an earlier release would forward it.
+pub const COPIES_EXPECTATION: &[u8] = b"copies";
+
 /// Faults of a request's head. All are the source's, and close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadError {
@@ -110,6 +113,13 @@ pub struct Head<'b> {
 }
 
 impl<'b> Head<'b> {
+    /// See [`COPIES_EXPECTATION`].
+    pub fn expects_copies(&self) -> bool {
+        self.headers
+            .iter()
+            .any(|it| it.value == COPIES_EXPECTATION && it.name.eq_ignore_ascii_case("expect"))
+    }
+
     /// Parses a head at the start of `bytes`. `Ok(None)` means that it is incomplete, and not wrong
     /// so far.
     ///
@@ -248,7 +258,7 @@ impl<'b> HeadFields<'b> {
                         self.expects_continue = true;
                     }
                     // Another node asks whether we can read it.
-                    ZSTD_EXPECTATION => {}
+                    ZSTD_EXPECTATION | COPIES_EXPECTATION => {}
                     _ => return Err(HeadError::BadExpectation),
                 }
             }

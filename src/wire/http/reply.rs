@@ -60,6 +60,10 @@ pub enum Refusal {
     PromotionReserved,
     /// There is no room to keep the request for a hand-over.
     HoldFull,
+    /// `--hold-dir` is full, or can't be written.
+    HoldDirFailed,
+    /// The records of another node are damaged.
+    CopiesUnreadable,
     /// The connection is beyond `--max-connections`.
     TooManyConnections,
     /// No known node leads the group.
@@ -120,6 +124,8 @@ impl Refusal {
             Refusal::HandOver => (503, "the seat is being handed over"),
             Refusal::PromotionReserved => (503, "waiting for the source that was promoted before"),
             Refusal::HoldFull => (503, "no room to hold what is not delivered yet"),
+            Refusal::HoldDirFailed => (503, "--hold-dir is full, or can't be written"),
+            Refusal::CopiesUnreadable => (400, "the copies can't be read"),
             Refusal::TooManyConnections => (503, "too many connections"),
             Refusal::NoLeader => (503, "no node leads this group"),
             Refusal::NotLeader => (MISDIRECTED, "this node does not lead the group"),
@@ -168,6 +174,8 @@ impl Refusal {
             | Refusal::PromotionReserved
             | Refusal::NoLeader
             | Refusal::NotLeader
+            | Refusal::HoldDirFailed
+            | Refusal::CopiesUnreadable
             | Refusal::HoldFull => Persistence::KeepAlive,
         }
     }

@@ -11,7 +11,7 @@
 use std::fmt;
 
 use crate::wire::http::head::{
-    Framing, Head, HeadError, Persistence, ZSTD_EXPECTATION, header_room,
+    COPIES_EXPECTATION, Framing, Head, HeadError, Persistence, ZSTD_EXPECTATION, header_room,
 };
 use crate::wire::http::target::TargetMapping;
 use crate::wire::seal::RELAY_TOKEN_BYTES_MAX;
@@ -167,6 +167,16 @@ pub fn add_relay_token(
 /// Makes a relayed request one for nodes that can read zstd, see [`ZSTD_EXPECTATION`].
 pub fn expect_zstd(framing: Framing, out: &mut Vec<u8>) {
     insert_line(framing, b"Expect", ZSTD_EXPECTATION, out);
+}
+
+/// The head of a request with copies for the next leader.
+pub fn copies_head(token: &[u8], body_bytes: usize) -> Vec<u8> {
+    let mut head = Vec::with_capacity(128 + token.len());
+    head.extend_from_slice(b"POST /copies HTTP/1.1\r\nHost: highlander\r\n");
+    append_line(b"Expect", COPIES_EXPECTATION, &mut head);
+    append_line(RELAY_TOKEN_HEADER.as_bytes(), token, &mut head);
+    finish_head(body_bytes, &mut head);
+    head
 }
 
 /// Adds a line to a head: before the empty line, or before the length if that will follow.

@@ -141,6 +141,11 @@ impl WriteRequest {
         self.received.unwrap_or_else(|| self.digest() as u64)
     }
 
+    /// `None`: the body is the one that the source has sent.
+    pub fn declared_digest(&self) -> Option<u64> {
+        self.received
+    }
+
     /// Declares that the source has sent another body.
     pub fn with_received_digest(self, digest: u64) -> WriteRequest {
         WriteRequest { received: Some(digest), ..self }

@@ -12,6 +12,8 @@ trust_weight: true
 max_body: 32MiB
 hold_window: 2m
 hold_memory: 512MiB
+hold_dir: hold
+hold_dir_size: 2GiB
 max_decoded: 64MiB
 max_lag: 5m
 min_coverage: 90%
@@ -33,6 +35,7 @@ cluster_name: one
 cluster_insecure: true
 cluster_size: 3
 cluster_mode: mirror
+cluster_copies: true
 cluster_settle: 5s
 remote_write:
   - url: http://127.0.0.1:8428/api/v1/write

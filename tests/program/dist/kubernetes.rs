@@ -53,6 +53,7 @@ impl Pod {
         let text = map["data"]["highlander.yml"].as_str().expect("a text");
         let file = folder.join("highlander.yml");
         let text = text.replace("/etc/highlander-keys/keys", &keys.to_string_lossy());
+        let text = text.replace("/var/lib/highlander", &folder.to_string_lossy());
         fs::write(&file, text).expect("a new file");
         let args = container(set)["args"].as_array().expect("a list").iter();
         let args = args.map(|arg| arg.as_str().expect("a text").replace("$(POD_IP)", "10.0.0.1"));

@@ -61,7 +61,7 @@ fn leader(nodes: &[Proxy; 2]) -> usize {
 }
 
 /// The node that leads the group without a name if no node does.
-fn first_to_lead(ports: &[u16]) -> usize {
+pub fn first_to_lead(ports: &[u16]) -> usize {
     let score = |place: &usize| {
         let address = SocketAddr::from(([127, 0, 0, 1], ports[*place]));
         (GroupKey::of(&GroupName::default()).score(address), address)

@@ -57,7 +57,7 @@ pub fn samples(body: &[u8]) -> Vec<(i64, f64)> {
     all
 }
 
-fn quick(cli: &mut highlander::cli::Cli) {
+pub fn quick(cli: &mut highlander::cli::Cli) {
     cli.health_tick = Some("200ms".into());
     cli.health_expiry = Some("1s".into());
 }

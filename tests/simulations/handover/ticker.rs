@@ -196,6 +196,7 @@ impl Proxy {
             candidates: &candidates,
             low_mark: self.ticker.progress.low_mark(),
             progress: self.ticker.data,
+            resumed_at: None,
             suspect_for: self.ticker.progress_watch.suspect_for(Millis(now)),
             wanted: self.ticker.wanted,
             is_lead_certain: true,

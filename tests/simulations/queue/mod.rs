@@ -4,7 +4,7 @@
 //! `QUEUE_SEEDS=n` runs so many seeds, from `QUEUE_FROM=n` on; `QUEUE_SEED=n` runs one alone. A
 //! failure prints the seed and how to run it again.
 
-mod disk;
+pub mod disk;
 mod faults;
 mod list;
 mod mutation;

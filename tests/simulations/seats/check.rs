@@ -36,8 +36,12 @@ impl Record<'_> {
         }
         self.check_notes()?;
         self.check_covered()?;
+        // After a power cut nobody knows all that was delivered before it.
+        let cut = self.plan.faults.iter().rfind(|(_, fault)| *fault == Fault::CutPower);
+        let is_known = |it: &&Stored| cut.is_none_or(|(at, _)| it.at > *at as i64);
         for (target, stored) in &self.storage.series {
-            let samples: Vec<&Stored> = stored.iter().filter(|it| it.by.is_some()).collect();
+            let samples: Vec<&Stored> =
+                stored.iter().filter(|it| it.by.is_some()).filter(is_known).collect();
             if !self.is_excused(*target) {
                 self.check_order(*target, &samples)?;
                 self.check_number(*target, &samples)?;
@@ -144,7 +148,12 @@ impl Record<'_> {
             | Fault::Cut(member)
             | Fault::Mend(member)
             | Fault::Shrink(member, _) => self.plan.members[*member].set == set,
-            Fault::LoseLead | Fault::Lead => false,
+            Fault::CutPower => true,
+            Fault::LoseLead
+            | Fault::Lead
+            | Fault::KillProxy
+            | Fault::StartProxy
+            | Fault::WriteBack => false,
         };
         let faults = self.plan.faults.iter().filter(|(_, fault)| is_its(fault)).count();
         let members = self.plan.members.iter().filter(|member| member.set == set).count();

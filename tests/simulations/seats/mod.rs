@@ -11,11 +11,13 @@
 //! `SEATS_TRACE=1` prints its steps, `SEATS_TARGET=n` what is stored of one target, and when.
 
 mod check;
+mod journal;
 mod lead;
 mod member;
 mod mutation;
 mod plan;
 mod proxy;
+mod restarts;
 mod storage;
 mod world;
 

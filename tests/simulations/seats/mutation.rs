@@ -15,6 +15,20 @@ pub enum Mutation {
     ListNothing,
     /// A source that comes back is promoted before its place is known.
     ElectAtOnce,
+    /// Held requests are not written to `--hold-dir`.
+    RecordNoHeld,
+    /// Sent requests are not written.
+    RecordNoSent,
+    /// A request counts as delivered when it is sent.
+    RecordAnswerAtOnce,
+    /// The next process does not learn that a request has replica labels.
+    RecordNoLabels,
+    /// The next process finds all sources in one seat.
+    RecordOneSeat,
+    /// The next process does not learn how far the data had come.
+    RecordNoProgress,
+    /// The next process takes all held samples for delivered.
+    RecordAllDelivered,
 }
 
 impl Mutation {
@@ -25,5 +39,16 @@ impl Mutation {
         Mutation::IgnoreCoverage,
         Mutation::ListNothing,
         Mutation::ElectAtOnce,
+    ];
+
+    /// These show only after a restart of the proxy.
+    pub const OF_JOURNAL: &[Mutation] = &[
+        Mutation::RecordNoHeld,
+        Mutation::RecordNoSent,
+        Mutation::RecordAnswerAtOnce,
+        Mutation::RecordNoLabels,
+        Mutation::RecordOneSeat,
+        Mutation::RecordNoProgress,
+        Mutation::RecordAllDelivered,
     ];
 }

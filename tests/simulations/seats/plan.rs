@@ -55,6 +55,13 @@ pub enum Fault {
     /// The proxy has no right to lead until the next [`Fault::Lead`].
     LoseLead,
     Lead,
+    /// The process of the proxy dies, and is away until the next [`Fault::StartProxy`].
+    KillProxy,
+    StartProxy,
+    /// All files are on the disk, as they are now.
+    WriteBack,
+    /// The files of a dead proxy are torn where they were not on the disk.
+    CutPower,
 }
 
 #[derive(Clone, Debug)]
@@ -67,6 +74,8 @@ pub struct Plan {
     pub has_one_address: bool,
     /// The proxy belongs to a cluster, and needs a lease.
     pub has_lease: bool,
+    /// `--hold-dir-size`, if there is a `--hold-dir`.
+    pub hold_dir_bytes: Option<u64>,
     pub members: Vec<MemberPlan>,
     /// In the order of time.
     pub faults: Vec<(u64, Fault)>,
@@ -99,6 +108,7 @@ impl Plan {
             naming: dice.one_of(&namings),
             has_one_address: false,
             has_lease: false,
+            hold_dir_bytes: None,
             members: Vec::new(),
             faults: Vec::new(),
             odd: BTreeSet::new(),
@@ -124,6 +134,59 @@ impl Plan {
         plan
     }
 
+    /// The proxy dies and comes back with its files, and one replica of a set may die with it.
+    pub fn with_restarts(seed: u64, mutation: Mutation) -> Plan {
+        let mut plan = Plan::of(seed, mutation);
+        let (mut dice, interval) = (Dice::new(seed ^ 0x401d), plan.interval);
+        (plan.faults, plan.outages, plan.has_lease) = (Vec::new(), Vec::new(), false);
+        // The smaller one is so small that files are used again.
+        let targets: usize = plan.members.iter().map(|it| it.targets.len()).sum();
+        plan.hold_dir_bytes =
+            Some(dice.one_of(&[200_000, 2_000_000]) * targets as u64 * 1_000 / interval.min(3_000));
+        let mut at = plan.members.iter().map(|it| it.joins).max().unwrap_or(0);
+        for _ in 0..dice.between(1, 2) {
+            at += 30_000 + 8 * interval + dice.between(0, 20_000);
+            at = plan.draw_restart(at, &mut dice);
+        }
+        plan.faults.sort_by_key(|(at, _)| *at);
+        // An unknown label is named by a census that finds both replicas up to date.
+        plan.end =
+            at + 6 * interval + if plan.naming == Naming::UnknownLabels { 200_000 } else { 60_000 };
+        plan
+    }
+
+    /// Returns the time at which all are back.
+    fn draw_restart(&mut self, at: u64, dice: &mut Dice) -> u64 {
+        let mut back = at + dice.one_of(&[100, 2_000, 20_000]);
+        self.faults.extend([(at, Fault::KillProxy), (back, Fault::StartProxy)]);
+        match dice.between(0, 9) {
+            0..2 => self
+                .faults
+                .extend([(at - dice.between(1, 20_000), Fault::WriteBack), (at, Fault::CutPower)]),
+            2..4 => self.outages.push((at - dice.between(500, 8_000), at + 50)),
+            4..6 => {
+                // It dies again before it has got far.
+                back += dice.between(100, 8_000);
+                self.faults.extend([(back, Fault::KillProxy), (back + 100, Fault::StartProxy)]);
+            }
+            _ => {}
+        }
+        for set in 0..self.sets() {
+            let of_set: Vec<usize> =
+                (0..self.members.len()).filter(|it| self.members[*it].set == set).collect();
+            if dice.chance(80) {
+                let (victim, before) = (dice.one_of(&of_set), dice.one_of(&[0, 0, 4_000, 12_000]));
+                let until = at + 3 * self.interval + dice.between(2_000, 40_000);
+                self.faults.extend([
+                    (at - dice.between(0, before), Fault::Crash(victim)),
+                    (until, Fault::Restart(victim)),
+                ]);
+                back = back.max(until);
+            }
+        }
+        back
+    }
+
     /// These senders with addresses of their own, and these faults, each with its time.
     fn of_members(interval: u64, members: Vec<MemberPlan>, faults: &[(u64, Fault)]) -> Plan {
         let last = faults.last().map_or(0, |(at, _)| *at);
@@ -134,6 +197,7 @@ impl Plan {
             naming: Naming::Addresses,
             has_one_address: false,
             has_lease: false,
+            hold_dir_bytes: None,
             members,
             faults: faults.to_vec(),
             odd: BTreeSet::new(),

@@ -26,6 +26,7 @@ use highlander::handover::kept_requests::{DeliveryOutcome, KeptRequest, SentRequ
 use highlander::handover::memory::{HandoverMemory, MemoryShare};
 use highlander::handover::procedure::{FilterVerdict, LiveRequestId};
 use highlander::handover::sample_filter::BodyReader;
+use highlander::journal::io::recovery::HoldDirSettings;
 use highlander::proxy::group_monitor::GroupMonitor;
 use highlander::proxy::ticker::Ticker;
 use highlander::runtime::buffers::BodyPool;
@@ -38,6 +39,8 @@ use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::remote_write::snappy::BlockEncoder;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
+use crate::queue::disk::SimDisk;
+use crate::seats::journal::{DueAnswer, Journal};
 use crate::seats::lead::Lead;
 use crate::seats::mutation::Mutation;
 use crate::seats::plan::{Naming, Plan};
@@ -84,6 +87,7 @@ struct Open {
 struct Job {
     request: WriteRequest,
     why: Why,
+    due: Option<DueAnswer>,
 }
 
 enum Why {
@@ -103,6 +107,7 @@ pub struct Proxy {
     ticked: u64,
     /// `None`: it is in no cluster.
     lead: Option<Lead>,
+    journal: Option<Journal>,
     coordinator: HandoverCoordinator,
     handovers: GroupHandovers,
     inbox: Receiver<CoreToCoordinator>,
@@ -135,9 +140,9 @@ fn simulated_nanos() -> &'static AtomicU64 {
 }
 
 impl Proxy {
-    pub fn new(plan: &Plan) -> Proxy {
+    pub fn new(plan: &Plan, disk: &SimDisk, now: u64) -> Proxy {
         let nanos = simulated_nanos();
-        nanos.store(0, Ordering::Relaxed);
+        nanos.store(now * 1_000_000, Ordering::Relaxed);
         let (clock, log) = (Clock::simulated(nanos), log());
         let groups = GroupRegistry::new(plan.cores, 100);
         let groups = Arc::new(if plan.has_lease { groups.without_leader() } else { groups });
@@ -210,6 +215,19 @@ impl Proxy {
             true => &["prometheus_replica".to_owned()],
             false => &[],
         };
+        let replica_labels = Arc::new(ReplicaLabels::new(labels));
+        let journal = plan.hold_dir_bytes.map(|bytes_max| {
+            let settings = HoldDirSettings {
+                bytes_max,
+                memory_bytes_max: HOLD_BYTES,
+                cores: plan.cores,
+                replica_labels: replica_labels.clone(),
+            };
+            let (journal, found) = Journal::open(disk, &settings, &groups, clock, plan.mutation);
+            found.into_iter().for_each(|message| cores[0].mailbox.send(message));
+            cluster_sync.resume_alone(clock.now());
+            journal
+        });
         Proxy {
             mutation: plan.mutation,
             nanos,
@@ -224,14 +242,16 @@ impl Proxy {
             handovers: GroupHandovers::default(),
             inbox,
             cores,
-            replica_labels: Arc::new(ReplicaLabels::new(labels)),
+            replica_labels,
+            journal,
             tools: Default::default(),
             connections: BTreeMap::new(),
             open: BTreeMap::new(),
             parked: Vec::new(),
             asked: BTreeMap::new(),
             jobs: BTreeMap::new(),
-            next: 0,
+            // Jobs of the process before may still be on the agenda.
+            next: now << 32,
             traced: BTreeMap::new(),
             jobs_out: Vec::new(),
             answers_out: Vec::new(),
@@ -463,15 +483,27 @@ impl Proxy {
     fn hold(&mut self, number: u64, core: usize, to: &Resolved) -> bool {
         let Some(open) = self.open.get_mut(&number) else { return false };
         if !open.is_held && to.source.is_in(to.group.id) {
-            let request = open.request.clone();
-            open.is_held = self.cores[core].buffer.hold(&to.buffer, &to.source, request);
+            let (buffer, request) = (&self.cores[core].buffer, &open.request);
+            open.is_held = buffer.has_room_for(&to.buffer, &to.source, request)
+                && self
+                    .journal
+                    .as_mut()
+                    .is_none_or(|it| it.on_held(core, &to.group, &to.source, request));
+            if open.is_held {
+                buffer.hold(&to.buffer, &to.source, request.clone());
+            }
         }
         open.is_held
     }
 
     fn start(&mut self, request: WriteRequest, why: Why) {
         self.next += 1;
-        self.jobs.insert(self.next, Job { request, why });
+        let (core, seat) = match &why {
+            Why::Forwarded { core, to, .. } | Why::Filtered { core, to, .. } => (*core, &to.group),
+            Why::Replayed { core, group } => (*core, group),
+        };
+        let due = self.journal.as_mut().and_then(|it| it.on_sent(core, seat, &request));
+        self.jobs.insert(self.next, Job { request, why, due });
         self.jobs_out.push(self.next);
     }
 
@@ -501,7 +533,12 @@ impl Proxy {
 
     /// The storage has answered.
     pub fn on_returned(&mut self, job: u64, outcome: DeliveryOutcome) {
-        let Some(Job { request, why }) = self.jobs.remove(&job) else { return };
+        let Some(Job { request, why, due }) = self.jobs.remove(&job) else { return };
+        if let Some((journal, due)) = self.journal.as_mut().zip(due)
+            && outcome.is_certain()
+        {
+            journal.on_answered(&due);
+        }
         let status = if outcome.is_certain() { 204 } else { 503 };
         match why {
             Why::Forwarded { core, open, to } => {
@@ -573,6 +610,9 @@ impl Proxy {
             }
             CoordinatorToCore::Replayed(group, to) => buffer.on_replayed(&group, to),
             CoordinatorToCore::List(group, source) => buffer.on_list(&group, source),
+            CoordinatorToCore::Inherit(group, source, found, at) => {
+                buffer.inherit(&group, source, found, at)
+            }
             CoordinatorToCore::Move { .. } if self.mutation == Mutation::ForgetHeld => {}
             CoordinatorToCore::Move { source, from, to } => buffer.on_move(source, &from, &to),
             CoordinatorToCore::Send(group, request) => {
@@ -619,10 +659,20 @@ impl Proxy {
                 .iter()
                 .map(|it| (name_of(it.id), it.is_placed()))
                 .collect::<Vec<_>>();
-            let text = format!("{promoted:?} {:?} {all:?}", view.stage);
+            let candidates = self.monitors.get(&group.id).map_or(&[][..], GroupMonitor::candidates);
+            let holes = candidates
+                .iter()
+                .map(|it| it.continuity)
+                .map(|it| (it.hole_from(), it.whole_since(), it.back_from(), it.is_missed()));
+            let holes: Vec<_> = holes.collect();
+            let text = format!("{promoted:?} {:?} {all:?} {holes:?}", view.stage);
             let name = String::from_utf8_lossy(&group.name.group).into_owned();
             if self.traced.get(&name) != Some(&text) {
-                println!("{now}: group '{name}': {text}");
+                println!(
+                    "{now}: group '{name}': {text} {:?} low {:?}",
+                    group.progress(),
+                    group.marks.low_mark()
+                );
                 self.traced.insert(name, text);
             }
         }
@@ -644,6 +694,9 @@ impl Proxy {
         for core in 0..self.cores.len() {
             self.on_core(core, now);
             self.cores[core].buffer.on_beat(&self.cores[core].counters);
+        }
+        if let Some(journal) = &mut self.journal {
+            journal.on_beat(&self.groups);
         }
         if self.mutation == Mutation::PlaceAtOnce {
             let groups = self.groups.all();

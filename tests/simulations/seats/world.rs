@@ -4,6 +4,7 @@ use highlander::handover::kept_requests::DeliveryOutcome;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::agenda::Agenda;
+use crate::queue::disk::SimDisk;
 use crate::seats::check::{Acknowledged, Record};
 use crate::seats::member::Member;
 use crate::seats::plan::{Fault, Plan};
@@ -31,8 +32,16 @@ pub struct World {
     now: u64,
     agenda: Agenda<Happens>,
     tickets: u64,
+    /// Requests up to this one were sent on connections that have broken.
+    broken_tickets: u64,
     members: Vec<Member>,
     proxy: Proxy,
+    is_proxy_dead: bool,
+    disk: SimDisk,
+    /// The number of acknowledged samples when all files were last on the disk.
+    written_back: usize,
+    /// Older samples may border on the hole that a power cut has left.
+    promised_from: i64,
     storage: Storage,
     acknowledged: Vec<Acknowledged>,
     is_coordinator_due: bool,
@@ -54,12 +63,18 @@ fn traced_target() -> Option<usize> {
 impl World {
     pub fn new(plan: Plan) -> World {
         let members = plan.members.iter().enumerate();
+        let disk = SimDisk::sound(plan.end);
         World {
             now: 0,
             agenda: Agenda::default(),
             tickets: 0,
+            broken_tickets: 0,
             members: members.map(|(it, member)| Member::new(it, member, plan.naming)).collect(),
-            proxy: Proxy::new(&plan),
+            proxy: Proxy::new(&plan, &disk, 0),
+            is_proxy_dead: false,
+            disk,
+            written_back: 0,
+            promised_from: 0,
             storage: Storage::default(),
             acknowledged: Vec::new(),
             is_coordinator_due: false,
@@ -131,8 +146,13 @@ impl World {
 
     fn happen(&mut self, happens: Happens) {
         match happens {
+            Happens::Arrive(who, _) if self.is_proxy_dead => self.answer(who, 503),
+            Happens::Coordinator if self.is_proxy_dead => self.is_coordinator_due = false,
+            Happens::Returned(..) | Happens::Core(_) if self.is_proxy_dead => {}
+            Happens::Beat if self.is_proxy_dead => self.after(self.beat(), Happens::Beat),
             Happens::Scrape(member, generation, target) => self.scrape(member, generation, target),
             Happens::Send(member, shard, generation) => self.send(member, shard, generation),
+            Happens::Arrive((.., ticket), _) if ticket <= self.broken_tickets => {}
             Happens::Arrive(who, request) => self.proxy.on_request(who, &request, self.now),
             Happens::Answer(who, status) => self.answer(who, status),
             Happens::Reach(job) => self.reach(job),
@@ -176,7 +196,7 @@ impl World {
             let delay = self.delay();
             self.after(delay, Happens::Answer(who, status));
         }
-        if self.proxy.has_news() {
+        if self.proxy.has_news() && !self.is_proxy_dead {
             self.wake_coordinator();
         }
     }
@@ -235,7 +255,7 @@ impl World {
         }
         let (points, delay) = source.shards[shard].on_answer(status);
         let generation = source.generation;
-        let points = points.into_iter();
+        let points = points.into_iter().filter(|point| point.at >= self.promised_from);
         self.acknowledged.extend(points.map(|point| Acknowledged { point, member }));
         self.after(delay, Happens::Send(member, shard, generation));
     }
@@ -297,6 +317,36 @@ impl World {
             }
             Fault::LoseLead => self.proxy.set_lease_granted(false),
             Fault::Lead => self.proxy.set_lease_granted(true),
+            Fault::KillProxy => {
+                self.is_proxy_dead = true;
+                self.break_connections();
+            }
+            Fault::StartProxy => {
+                self.is_proxy_dead = false;
+                self.proxy = Proxy::new(&self.plan, &self.disk, self.now);
+                self.break_connections();
+            }
+            Fault::WriteBack => {
+                self.disk.write_back().expect("the disk works");
+                self.written_back = self.acknowledged.len();
+            }
+            Fault::CutPower => {
+                self.disk.0.borrow_mut().cut_power();
+                self.acknowledged.truncate(self.written_back);
+                self.promised_from = (self.now + self.plan.interval) as i64;
+            }
+        }
+    }
+
+    /// Each request that is under way fails.
+    fn break_connections(&mut self) {
+        self.broken_tickets = self.tickets;
+        for member in 0..self.members.len() {
+            for shard in 0..self.members[member].shards.len() {
+                if let Some(ticket) = self.members[member].shards[shard].awaited {
+                    self.answer((member, shard, ticket), 503);
+                }
+            }
         }
     }
 }

@@ -1,0 +1,398 @@
+//! One core's files in `--hold-dir`: records are appended to the newest, and the oldest is deleted.
+//!
+//! Nothing is synced: the page cache outlives the process. All groups share the files, so a group that is
+//! stuck would keep them all. When room gets short, its records are carried over to the newest file.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::base::limits::{HOLD_SEGMENT_BYTES, HOLD_SLOW_WRITE, QUEUE_RETRY, QUEUE_SLOW_FOR};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::{GroupRegistry, GroupState};
+use crate::election::group_view::NodeRole;
+use crate::election::source_state::SourceState;
+use crate::journal::record::{END, Record, Records, SEGMENT_HEAD};
+use crate::queue::format::{Salt, SourceKey};
+use crate::queue::io::disk::Disk;
+use crate::runtime::clock::Clock;
+
+pub struct HoldDir<D: Disk> {
+    disk: D,
+    space: Arc<HoldDirSpace>,
+    clock: Clock,
+    /// The oldest first.
+    segments: VecDeque<HoldSegment>,
+    /// The file of the last segment while it is written.
+    open: Option<D::File>,
+    /// Number and bytes of a file that is used again: its pages are in the cache already.
+    spare: Option<(u64, u64)>,
+    sources: BTreeMap<SourceKey, RecordedSource>,
+    /// The last fault, and the time until which the disk is left alone.
+    fault: Option<(HoldDirFault, Millis)>,
+    front: Vec<u8>,
+}
+
+/// Room and numbers that all cores share.
+#[derive(Debug)]
+pub struct HoldDirSpace {
+    pub bytes_max: u64,
+    segment_bytes: u64,
+    taken: AtomicU64,
+    next_number: AtomicU64,
+    /// Above the sequence of each record of earlier processes.
+    first_sequence: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct HoldSegment {
+    pub number: u64,
+    /// The room that it counts for.
+    pub bytes: u64,
+    /// End of its records.
+    pub written: u64,
+    /// The time of each source's newest record, and the bytes of all of them.
+    pub sources: BTreeMap<SourceKey, (UnixMillis, u64)>,
+}
+
+struct RecordedSource {
+    seat: Arc<GroupState>,
+    source: Arc<SourceState>,
+    newest: UnixMillis,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HoldDirFault {
+    Full,
+    /// A write has kept the core waiting.
+    Slow,
+    Failed(String),
+}
+
+impl fmt::Display for HoldDirFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            HoldDirFault::Full => f.write_str("is full: raise --hold-dir-size"),
+            HoldDirFault::Slow => f.write_str("is on a disk that can't keep up"),
+            HoldDirFault::Failed(error) => write!(f, "can't be written: {error}"),
+        }
+    }
+}
+
+impl From<io::Error> for HoldDirFault {
+    fn from(error: io::Error) -> HoldDirFault {
+        HoldDirFault::Failed(error.to_string())
+    }
+}
+
+impl<D: Disk> HoldDir<D> {
+    pub(super) fn new(
+        disk: D,
+        space: Arc<HoldDirSpace>,
+        clock: Clock,
+        segments: VecDeque<HoldSegment>,
+    ) -> HoldDir<D> {
+        HoldDir {
+            disk,
+            space,
+            clock,
+            segments,
+            open: None,
+            spare: None,
+            sources: BTreeMap::new(),
+            fault: None,
+            front: Vec::new(),
+        }
+    }
+
+    /// Writes a record of a source in this seat, and gives it its sequence.
+    pub fn append(
+        &mut self,
+        record: &mut Record<'_>,
+        seat: &Arc<GroupState>,
+        source: &Arc<SourceState>,
+    ) -> Result<(), HoldDirFault> {
+        record.sequence = self.space.first_sequence + self.clock.nanos().0;
+        let key = record.source.key();
+        self.on_recorded(key, seat, source, record.time);
+        self.use_disk(|dir| dir.write(record, key, dir.space.bytes_for_new_records()))
+    }
+
+    /// Keeps the records of a source for as long as its seat needs them.
+    pub(super) fn on_recorded(
+        &mut self,
+        key: SourceKey,
+        seat: &Arc<GroupState>,
+        source: &Arc<SourceState>,
+        time: UnixMillis,
+    ) {
+        match self.sources.get_mut(&key).filter(|known| known.source.id == source.id) {
+            Some(known) => known.newest = known.newest.max(time),
+            None => {
+                let (seat, source) = (seat.clone(), source.clone());
+                self.sources.insert(key, RecordedSource { seat, source, newest: time });
+            }
+        }
+    }
+
+    /// Deletes a file that nobody needs any more: one at a time, for that may take milliseconds.
+    pub fn on_beat(&mut self, groups: &GroupRegistry) -> Result<(), HoldDirFault> {
+        for known in self.sources.values_mut().filter(|it| !it.source.is_in(it.seat.id)) {
+            if let Some(seat) = groups.all().values().find(|seat| known.source.is_in(seat.id)) {
+                known.seat = seat.clone();
+            }
+        }
+        self.use_disk(|dir| {
+            let Some(oldest) = dir.segments.front() else { return dir.remove_spare() };
+            if dir.needed_bytes(oldest) == 0 {
+                return dir.retire_oldest();
+            }
+            if !dir.space.is_short() {
+                return Ok(());
+            }
+            dir.remove_spare()?;
+            let closed = || dir.segments.iter().rev().skip(1);
+            let needed: u64 = closed().map(|it| dir.needed_bytes(it)).sum();
+            if needed * 2 < closed().map(|it| it.written).sum() {
+                dir.carry_over_oldest()?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Does `work`, unless the disk has failed or was slow a moment ago.
+    fn use_disk(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<(), HoldDirFault>,
+    ) -> Result<(), HoldDirFault> {
+        let began = self.clock.now();
+        if let Some((fault, _)) = self.fault.as_ref().filter(|(_, until)| began < *until) {
+            return Err(fault.clone());
+        }
+        let (done, now) = (work(self), self.clock.now());
+        self.fault = match &done {
+            Err(fault @ HoldDirFault::Failed(_)) => Some((fault.clone(), now.after(QUEUE_RETRY))),
+            _ if now.since(began) >= HOLD_SLOW_WRITE => {
+                Some((HoldDirFault::Slow, now.after(QUEUE_SLOW_FOR)))
+            }
+            _ => None,
+        };
+        done
+    }
+
+    /// A write that fails leaves the end where it was, and the next one goes there.
+    fn write(
+        &mut self,
+        record: &Record<'_>,
+        key: SourceKey,
+        taken_max: u64,
+    ) -> Result<(), HoldDirFault> {
+        let body = record.content.body;
+        loop {
+            let segment = self.segments.back_mut();
+            self.front.clear();
+            record.put_front(Salt(segment.as_ref().map_or(0, |it| it.number)), &mut self.front);
+            let bytes = (self.front.len() + body.len()) as u64;
+            if let Some((segment, file)) = segment.zip(self.open.as_ref())
+                && segment.written + bytes + END.len() as u64 <= segment.bytes
+            {
+                self.disk.write_all(file, segment.written, &[&self.front, body, &END])?;
+                segment.add(key, record.time, bytes);
+                return Ok(());
+            }
+            self.begin_segment(bytes + (SEGMENT_HEAD.len() + END.len()) as u64, taken_max)?;
+        }
+    }
+
+    fn begin_segment(&mut self, bytes_min: u64, taken_max: u64) -> Result<(), HoldDirFault> {
+        let bytes = bytes_min.max(self.space.segment_bytes);
+        // Under load files fill faster than beats delete them.
+        if self.spare.is_none()
+            && self.segments.front().is_some_and(|it| self.needed_bytes(it) == 0)
+        {
+            self.retire_oldest()?;
+        }
+        if self.spare.is_some_and(|(_, of_spare)| of_spare != bytes)
+            || self.space.taken() > taken_max
+        {
+            self.remove_spare()?;
+        }
+        if self.spare.is_none() && !self.space.take(bytes, taken_max) {
+            return Err(HoldDirFault::Full);
+        }
+        // Relaxed: only that no number is given twice matters.
+        let number = self.space.next_number.fetch_add(1, Ordering::Relaxed);
+        match self.open_file(number) {
+            Ok(file) => {
+                self.open = Some(file);
+                self.segments.push_back(HoldSegment::new(number, bytes));
+                Ok(())
+            }
+            Err(error) => {
+                // On a disk that stays full, each try would leave a file.
+                let _ = self.disk.remove_if_there(&segment_name(number));
+                self.space.give(bytes);
+                Err(error.into())
+            }
+        }
+    }
+
+    fn open_file(&mut self, number: u64) -> io::Result<D::File> {
+        let name = segment_name(number);
+        let file = match self.spare.take() {
+            Some((spare, _)) => {
+                self.disk.rename(&spare_name(spare), &name)?;
+                self.disk.open(&name)?
+            }
+            None => self.disk.create(&name)?,
+        };
+        self.disk.write_all(&file, 0, &[SEGMENT_HEAD, &END])?;
+        Ok(file)
+    }
+
+    /// Older records of a source are needed no more.
+    fn needed_since(&self, key: SourceKey) -> UnixMillis {
+        let known = self.sources.get(&key);
+        known.map_or(UnixMillis(i64::MAX), |known| known.needed_since(&self.space))
+    }
+
+    fn needed_bytes(&self, segment: &HoldSegment) -> u64 {
+        let needed =
+            segment.sources.iter().filter(|(key, (newest, _))| *newest >= self.needed_since(**key));
+        needed.map(|(_, (_, bytes))| bytes).sum()
+    }
+
+    fn carry_over_oldest(&mut self) -> Result<(), HoldDirFault> {
+        let HoldSegment { number, written, .. } = self.segments[0];
+        let bytes = match read_segment(&mut self.disk, number, written) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            read => read?,
+        };
+        for record in Records::of(bytes.get(SEGMENT_HEAD.len()..).unwrap_or_default(), Salt(number))
+        {
+            let key = record.source.key();
+            if record.time >= self.needed_since(key) {
+                self.write(&record, key, self.space.bytes_max)?;
+            }
+        }
+        // It may have been released meanwhile, and have made room for a new one.
+        if self.segments[0].number == number { self.retire_oldest() } else { Ok(()) }
+    }
+
+    fn retire_oldest(&mut self) -> Result<(), HoldDirFault> {
+        let HoldSegment { number, bytes, .. } = self.segments[0];
+        let name = segment_name(number);
+        if self.spare.is_none() && self.disk.rename(&name, &spare_name(number)).is_ok() {
+            self.spare = Some((number, bytes));
+        } else {
+            self.disk.remove_if_there(&name)?;
+            self.space.give(bytes);
+        }
+        self.segments.pop_front();
+        self.open.take_if(|_| self.segments.is_empty());
+        self.sources.retain(|_, known| known.newest >= known.needed_since(&self.space));
+        Ok(())
+    }
+
+    fn remove_spare(&mut self) -> Result<(), HoldDirFault> {
+        if let Some((number, bytes)) = self.spare {
+            self.disk.remove_if_there(&spare_name(number))?;
+            self.space.give(bytes);
+            self.spare = None;
+        }
+        Ok(())
+    }
+}
+
+impl RecordedSource {
+    /// As long as in memory. When room is short, all goes that is covered.
+    fn needed_since(&self, space: &HoldDirSpace) -> UnixMillis {
+        let RecordedSource { seat, source, .. } = self;
+        let may_lead = matches!(seat.view().role, NodeRole::Leader | NodeRole::LeaderUnknown);
+        if seat.is_forgotten() {
+            UnixMillis(i64::MAX)
+        } else if !source.is_in(seat.id)
+            || may_lead && !source.is_placed() && seat.unplaced().contains(&source.id)
+        {
+            UnixMillis::MIN
+        } else if space.is_short() {
+            seat.marks.release_before().max(seat.marks.delivered_before())
+        } else {
+            seat.marks.release_before()
+        }
+    }
+}
+
+impl HoldSegment {
+    pub fn new(number: u64, bytes: u64) -> HoldSegment {
+        HoldSegment { number, bytes, written: SEGMENT_HEAD.len() as u64, sources: BTreeMap::new() }
+    }
+
+    pub fn add(&mut self, key: SourceKey, time: UnixMillis, bytes: u64) {
+        let (newest, all) = self.sources.entry(key).or_insert((time, 0));
+        (*newest, *all) = (time.max(*newest), *all + bytes);
+        self.written += bytes;
+    }
+}
+
+// Relaxed everywhere: a lone count that guards no other data.
+impl HoldDirSpace {
+    pub(super) fn new(
+        bytes_max: u64,
+        cores: usize,
+        found: &VecDeque<HoldSegment>,
+        first_sequence: u64,
+    ) -> HoldDirSpace {
+        HoldDirSpace {
+            bytes_max,
+            // The open and the spare file of all cores take an eighth at most.
+            segment_bytes: HOLD_SEGMENT_BYTES.min(bytes_max / 16 / cores as u64),
+            taken: AtomicU64::new(found.iter().map(|it| it.bytes).sum()),
+            next_number: AtomicU64::new(found.back().map_or(1, |it| it.number + 1)),
+            first_sequence,
+        }
+    }
+
+    /// Bytes of all files, with the room that the open ones will take.
+    pub fn taken(&self) -> u64 {
+        self.taken.load(Ordering::Relaxed)
+    }
+
+    /// Leaves room for records that are carried over: without it a full directory would stay so.
+    fn bytes_for_new_records(&self) -> u64 {
+        self.bytes_max - self.segment_bytes
+    }
+
+    fn is_short(&self) -> bool {
+        self.taken() > self.bytes_max / 4 * 3
+    }
+
+    fn take(&self, bytes: u64, taken_max: u64) -> bool {
+        let more = |taken: u64| Some(taken + bytes).filter(|all| *all <= taken_max);
+        self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+    }
+
+    fn give(&self, bytes: u64) {
+        self.taken.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+pub(super) fn segment_name(number: u64) -> String {
+    format!("{number:012x}.hold")
+}
+
+pub(super) fn spare_name(number: u64) -> String {
+    format!("{number:012x}.hold-spare")
+}
+
+pub(super) fn read_segment<D: Disk>(disk: &mut D, number: u64, bytes: u64) -> io::Result<Vec<u8>> {
+    let (file, mut content) = (disk.open(&segment_name(number))?, vec![0; bytes as usize]);
+    disk.read(&file, 0, &mut content)?;
+    Ok(content)
+}
+
+#[cfg(test)]
+#[path = "hold_dir_tests.rs"]
+mod tests;

@@ -1,0 +1,82 @@
+use std::path::PathBuf;
+
+use super::*;
+use crate::election::source::{GroupName, SourceName, Weight};
+use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
+use crate::journal::io::summaries::record_of;
+use crate::journal::record::RecordContent;
+use crate::queue::io::disk::LockedDir;
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+const BYTES_MAX: u64 = 160_000;
+
+struct Process {
+    groups: GroupRegistry,
+    opened: OpenedHoldDir<LockedDir>,
+}
+
+fn folder(name: &str) -> PathBuf {
+    std::env::temp_dir().join(format!("highlander-hold-{name}-{}", std::process::id()))
+}
+
+impl Process {
+    fn start(name: &str) -> Process {
+        static NANOS: AtomicU64 = AtomicU64::new(1);
+        let groups = GroupRegistry::new(1, 10);
+        let settings = HoldDirSettings {
+            bytes_max: BYTES_MAX,
+            memory_bytes_max: 1 << 20,
+            cores: 1,
+            replica_labels: Arc::default(),
+        };
+        let disk = LockedDir::open(&folder(name)).expect("a folder of its own");
+        let opened = recovery::open(disk, &settings, &groups, Clock::simulated(&NANOS));
+        Process { opened: opened.expect("it is readable"), groups }
+    }
+
+    /// Holds a request of a group at `time`, when all before `delivered` is delivered.
+    fn hold(&mut self, group: &str, time: i64, delivered: i64) -> Result<(), HoldDirFault> {
+        let group = GroupName { group: group.as_bytes().into(), ..GroupName::default() };
+        let (name, address) = (SourceName::Named((*b"b").into()), ([10, 0, 0, 1], 1).into());
+        let (seat, source) =
+            self.groups.attach(&group, &name, Weight(0), address).expect("there is room");
+        source.on_placed();
+        seat.marks.raise_held_floor(UnixMillis(delivered));
+        let request = WriteRequest::new(vec![7; 1000], 0, Protocol::V1);
+        let mut record =
+            record_of(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
+        let dir = &mut self.opened.dirs[0];
+        dir.on_beat(&self.groups)?;
+        dir.append(&mut record, &seat, &source)
+    }
+}
+
+#[test]
+fn a_group_that_is_stuck_keeps_its_requests_and_not_the_files_of_others() {
+    let mut process = Process::start("stuck");
+    for time in 1..=2000 {
+        assert_eq!(process.hold("busy", time, time), Ok(()), "at {time}");
+        if time % 100 == 1 {
+            assert_eq!(process.hold("stuck", time, 0), Ok(()), "at {time}");
+        }
+    }
+    let files = process.opened.dirs[0].disk.list().expect("it is readable");
+    assert!(files.iter().map(|(_, bytes)| bytes).sum::<u64>() <= BYTES_MAX, "{files:?}");
+    drop(process);
+    let OpenedHoldDir { held, warnings, .. } = Process::start("stuck").opened;
+    assert_eq!((held, warnings), (20 + 1, vec![]));
+    std::fs::remove_dir_all(folder("stuck")).expect("it is ours");
+}
+
+#[test]
+fn a_full_folder_has_room_again_when_its_requests_are_covered_after_a_restart_too() {
+    let mut process = Process::start("full");
+    let taken = (1..1000).take_while(|time| process.hold("g", *time, 0).is_ok()).count();
+    assert_eq!(process.hold("g", 1000, 0), Err(HoldDirFault::Full));
+    drop(process);
+    let mut process = Process::start("full");
+    assert!(taken > 100 && process.opened.held == taken, "{taken}");
+    assert!((1001..2000).all(|time| process.hold("g", time, time).is_ok()));
+    std::fs::remove_dir_all(folder("full")).expect("it is ours");
+}

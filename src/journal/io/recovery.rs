@@ -1,0 +1,176 @@
+//! Reads `--hold-dir` at the start.
+//!
+//! The newest files come first: they tell what was delivered, and that need not be kept in memory. A file is
+//! read up to its first record that is not whole. No file of an earlier process is written again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+use crate::base::limits::LARGE_BODIES_BYTES_MAX;
+use crate::base::time::UnixMillis;
+use crate::election::group_state::GroupRegistry;
+use crate::election::source::GroupName;
+use crate::handover::inherited_requests::Inherited;
+use crate::handover::io::messages::CoordinatorToCore;
+use crate::journal::io::hold_dir::{
+    HoldDir, HoldDirSpace, HoldSegment, read_segment, segment_name, spare_name,
+};
+use crate::journal::io::summaries::{inherited_of, take_in};
+use crate::journal::record::{END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD};
+use crate::queue::format::{Salt, SourceKey};
+use crate::queue::io::disk::Disk;
+use crate::runtime::clock::Clock;
+use crate::wire::remote_write::replica_labels::ReplicaLabels;
+
+pub struct HoldDirSettings {
+    /// `--hold-dir-size`.
+    pub bytes_max: u64,
+    /// `--hold-memory`.
+    pub memory_bytes_max: usize,
+    pub cores: usize,
+    pub replica_labels: Arc<ReplicaLabels>,
+}
+
+pub struct OpenedHoldDir<D: Disk> {
+    /// One for each core.
+    pub dirs: Vec<HoldDir<D>>,
+    pub space: Arc<HoldDirSpace>,
+    /// The requests that were found. One core must get them before any group is led.
+    pub messages: Vec<CoordinatorToCore>,
+    /// Number of held requests among them.
+    pub held: usize,
+    /// Damaged files and more, for the log.
+    pub warnings: Vec<String>,
+}
+
+/// Reads all files, and registers the sources in them.
+pub fn open<D: Disk + Clone>(
+    mut disk: D,
+    settings: &HoldDirSettings,
+    groups: &GroupRegistry,
+    clock: Clock,
+) -> io::Result<OpenedHoldDir<D>> {
+    let mut files = disk.list()?;
+    files.sort_unstable();
+    let mut found = FoundRecords::default();
+    for (name, bytes) in files.into_iter().rev() {
+        let Some(Ok(number)) = name.get(..12).map(|it| u64::from_str_radix(it, 16)) else {
+            continue;
+        };
+        if name == spare_name(number) {
+            disk.remove_if_there(&name)?;
+        } else if name == segment_name(number) {
+            found.read(&mut disk, HoldSegment::new(number, bytes), settings)?;
+        }
+    }
+    let FoundRecords { mut segments, mut records, mut warnings, last_sequence, .. } = found;
+    let space = Arc::new(HoldDirSpace::new(
+        settings.bytes_max,
+        settings.cores,
+        &segments,
+        last_sequence + 1,
+    ));
+    let new_dir =
+        |_| HoldDir::new(disk.clone(), space.clone(), clock, std::mem::take(&mut segments));
+    let mut dirs: Vec<HoldDir<D>> = (0..settings.cores).map(new_dir).collect();
+    records.sort_by_key(|record| record.sequence);
+    let (all, mut messages, mut held) = (records.len(), Vec::new(), 0);
+    for FoundRecord { time, source: told, inherited, .. } in records {
+        if let Ok((seat, source)) = take_in(groups, &told, &inherited, time, clock.now()) {
+            dirs[0].on_recorded(told.key(), &seat, &source, time);
+            held += usize::from(matches!(inherited, Inherited::Held(_)));
+            messages.push(CoordinatorToCore::Inherit(seat, source.id, inherited, clock.nanos()));
+        }
+    }
+    if let dropped @ 1.. = all - messages.len() {
+        warnings
+            .push(format!("{dropped} records beyond --max-groups or --max-sources are dropped"));
+    }
+    Ok(OpenedHoldDir { dirs, space, messages, held, warnings })
+}
+
+#[derive(Default)]
+struct FoundRecords {
+    segments: VecDeque<HoldSegment>,
+    records: Vec<FoundRecord>,
+    /// The highest floor of each seat, by its number.
+    floors: BTreeMap<(GroupName, Option<u16>), UnixMillis>,
+    /// One try of each sent request is enough.
+    sent: BTreeSet<(SourceKey, u64)>,
+    sent_bytes: usize,
+    last_sequence: u64,
+    warnings: Vec<String>,
+}
+
+struct FoundRecord {
+    sequence: u64,
+    time: UnixMillis,
+    source: RecordSource,
+    inherited: Inherited,
+}
+
+impl FoundRecords {
+    /// Only a file of a later release is an error. Any other fault must not keep all data from coming.
+    fn read(
+        &mut self,
+        disk: &mut impl Disk,
+        mut segment: HoldSegment,
+        settings: &HoldDirSettings,
+    ) -> io::Result<()> {
+        let name = segment_name(segment.number);
+        let bytes = segment.bytes.min(2 * LARGE_BODIES_BYTES_MAX as u64);
+        let content = read_segment(disk, segment.number, bytes).unwrap_or_else(|error| {
+            self.warnings.push(format!("{name} can't be read: {error}"));
+            [SEGMENT_HEAD, &END].concat()
+        });
+        let (head, rest) = content.split_at(SEGMENT_HEAD.len().min(content.len()));
+        if let Some([b'2'..=b'9', b'\n']) = head.strip_prefix(b"HLHOLD") {
+            return Err(io::Error::other(format!("{name} was written by a later release")));
+        }
+        let (mut records, mut whole) = (Records::of(rest, Salt(segment.number)), Vec::new());
+        while let Some(record) = records.next() {
+            let end = (content.len() - records.rest().len()) as u64;
+            segment.add(record.source.key(), record.time, end - segment.written);
+            whole.push(record);
+        }
+        if head != SEGMENT_HEAD || !records.rest().starts_with(&END) {
+            let at = segment.written;
+            self.warnings.push(format!("{name} is torn at byte {at}, and its rest is left out"));
+        }
+        whole.into_iter().rev().for_each(|record| self.on_record(record, settings));
+        self.segments.push_front(segment);
+        Ok(())
+    }
+
+    fn on_record(&mut self, record: Record<'_>, settings: &HoldDirSettings) {
+        let Record { sequence, time, source, content } = record;
+        self.last_sequence = self.last_sequence.max(sequence);
+        let seat = source.summary.seat.as_ref();
+        let floor = self.floors.entry((source.group.clone(), seat.map(|seat| seat.number)));
+        let floor = floor.or_insert(UnixMillis::MIN);
+        *floor = source.summary.floor.max(*floor);
+        let is_old = time < *floor;
+        let is_needed = match content.kind {
+            RecordKind::Held | RecordKind::HeldWithLabels => {
+                !is_old || seat.is_some_and(|seat| !seat.is_placed)
+            }
+            RecordKind::Sent if !self.sent.insert((source.key(), content.id)) => false,
+            // Old ones only tell the scrape intervals of their series.
+            RecordKind::Sent | RecordKind::Answered => {
+                let has_room =
+                    self.sent_bytes < settings.memory_bytes_max / if is_old { 4 } else { 1 };
+                self.sent_bytes += if has_room {
+                    content.body.len() + content.head.len() + size_of::<FoundRecord>()
+                } else {
+                    0
+                };
+                has_room
+            }
+        };
+        if is_needed {
+            let inherited = inherited_of(&content, &settings.replica_labels);
+            self.records.push(FoundRecord { sequence, time, source, inherited });
+        }
+    }
+}

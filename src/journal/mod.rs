@@ -1,0 +1,11 @@
+//! The journal: held and sent requests, written down so that they outlive the process.
+//!
+//! One kind of [`record`] goes two ways: into the files of `--hold-dir` for the next process
+//! ([`io::hold_dir`], [`io::recovery`]), and as a copy to the node that would lead next ([`outbox`]).
+//! Either takes records in by [`io::summaries`], and goes on from them by
+//! [`inheritance`](crate::handover::io::inheritance). [`proxy::journaling`](crate::proxy::journaling) writes
+//! them on the way of a request.
+
+pub mod io;
+pub mod outbox;
+pub mod record;

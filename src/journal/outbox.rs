@@ -1,0 +1,103 @@
+//! Records on their way from one core to another node.
+//!
+//! One batch is under way at a time, which keeps the order; records that come meanwhile share the next one.
+//! A node that fails gets nothing for a while, for it must not stop the leader's groups.
+
+use std::collections::VecDeque;
+
+use crate::base::limits::{
+    COPIES_BATCH_BYTES, COPIES_BATCHES_MAX, COPIES_PAUSE, UNCONNECTED_REMEMBERED,
+};
+use crate::base::time::Millis;
+use crate::journal::record::{COPY_SALT, Record};
+
+#[derive(Debug, Default)]
+pub struct Outbox {
+    batches: VecDeque<CopyBatch>,
+    is_sending: bool,
+    /// `None`: the last batch was taken.
+    failed: Option<Millis>,
+}
+
+#[derive(Debug, Default)]
+pub struct CopyBatch {
+    pub bytes: Vec<u8>,
+    /// The number of each record, by which its request waits.
+    pub numbers: Vec<u64>,
+}
+
+impl Outbox {
+    /// False: the node gets no copy of this record.
+    pub fn push(&mut self, record: &Record<'_>, number: u64, now: Millis) -> bool {
+        if self.has_failed_within(COPIES_PAUSE, now) || self.batches.len() >= COPIES_BATCHES_MAX {
+            return false;
+        }
+        if self.batches.back().is_none_or(|batch| batch.bytes.len() >= COPIES_BATCH_BYTES) {
+            self.batches.push_back(CopyBatch::default());
+        }
+        let batch = self.batches.back_mut().expect("one was there, or was added");
+        batch.bytes.reserve(record.content.body.len() + record.content.head.len() + 256);
+        record.put_front(COPY_SALT, &mut batch.bytes);
+        batch.bytes.extend_from_slice(record.content.body);
+        batch.numbers.push(number);
+        true
+    }
+
+    /// True: the caller is the one that sends, until [`Outbox::next_batch`] has none.
+    pub fn begin_sending(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_sending, true)
+    }
+
+    pub fn next_batch(&mut self) -> Option<CopyBatch> {
+        self.is_sending = !self.batches.is_empty();
+        self.batches.pop_front()
+    }
+
+    /// A batch has failed. Returns the numbers of all records behind it, which are given up too.
+    pub fn on_failed(&mut self, now: Millis) -> Vec<u64> {
+        self.failed = Some(now);
+        self.batches.drain(..).flat_map(|batch| batch.numbers).collect()
+    }
+
+    pub fn is_idle(&self, now: Millis) -> bool {
+        !self.is_sending && !self.has_failed_within(UNCONNECTED_REMEMBERED, now)
+    }
+
+    pub fn on_taken(&mut self) {
+        self.failed = None;
+    }
+
+    /// False from a failure until the node takes a batch again: no request waits for such a try.
+    pub fn is_awaited(&self) -> bool {
+        self.failed.is_none()
+    }
+
+    fn has_failed_within(&self, span: Millis, now: Millis) -> bool {
+        self.failed.is_some_and(|failed| now.since(failed) < span)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::record::Records;
+    use crate::journal::record::tests::record;
+    use crate::wire::remote_write::protocol::Protocol;
+    use crate::wire::remote_write::write_request::WriteRequest;
+
+    #[test]
+    fn records_share_a_batch_and_nobody_waits_for_a_node_that_has_failed() {
+        let request = WriteRequest::new(vec![7; COPIES_BATCH_BYTES / 2], 0, Protocol::V1);
+        let (mut outbox, record) = (Outbox::default(), record(&request));
+        assert!((0..5).all(|number| outbox.push(&record, number, Millis(0))));
+        assert!(outbox.begin_sending() && !outbox.begin_sending());
+        let first = outbox.next_batch().expect("there are three");
+        assert_eq!((Records::of(&first.bytes, COPY_SALT).count(), first.numbers), (2, vec![0, 1]));
+        assert_eq!(outbox.on_failed(Millis(0)), [2, 3, 4]);
+        assert!(!outbox.push(&record, 5, Millis(1)) && outbox.next_batch().is_none());
+        assert!(outbox.push(&record, 6, COPIES_PAUSE) && outbox.begin_sending());
+        assert!(!outbox.is_awaited());
+        outbox.on_taken();
+        assert!(outbox.is_awaited());
+    }
+}

@@ -1,0 +1,335 @@
+//! Bytes of the journal, the same in files and between nodes. Numbers are in network order.
+//!
+//! ```text
+//! bytes of fields 4 | bytes of body 4 | checksum 8 | fields, and the request's head | body
+//! ```
+//!
+//! Each record has all that is known of its source and its seat, some hundred bytes. So any part of a journal
+//! is of use: older files may be deleted, newer ones torn, and copies may begin at any moment. The frame of a
+//! queue has no room for that; checksums and names are those of queues and datagrams.
+//!
+//! A file begins with [`SEGMENT_HEAD`], and its records end with [`END`]. Its number is the salt of their
+//! checksums, so that a file can be used again under another name.
+
+use std::net::SocketAddr;
+
+use bytes::{Buf as _, BufMut as _};
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::cluster::membership_codec::{CodecError, put_address, read_address, read_u8};
+use crate::cluster::message::{
+    put_group, put_optional, put_source, read_counter, read_group, read_optional, read_source,
+    read_u64,
+};
+use crate::election::group_view::Epoch;
+use crate::election::inherited::{SeatSummary, SourceSummary};
+use crate::election::progress::GroupProgress;
+use crate::election::source::{GroupName, SourceName, Weight};
+use crate::queue::format::{Salt, SourceKey};
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
+
+/// The last but one byte is the version.
+pub const SEGMENT_HEAD: &[u8] = b"HLHOLD1\n";
+
+pub const END: [u8; FRAME_BYTES] = [0; FRAME_BYTES];
+
+/// The salt of records between nodes.
+pub const COPY_SALT: Salt = Salt(0);
+
+const FRAME_BYTES: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record<'r> {
+    /// Orders the records of all cores, and of one process after those of the one before.
+    pub sequence: u64,
+    pub time: UnixMillis,
+    pub source: RecordSource,
+    pub content: RecordContent<'r>,
+}
+
+/// The source of a held request. A sent one belongs to the promoted source of its seat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordSource {
+    /// Never the name of a further seat.
+    pub group: GroupName,
+    pub name: SourceName,
+    pub weight: Weight,
+    pub address: SocketAddr,
+    pub summary: SourceSummary,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordContent<'r> {
+    pub kind: RecordKind,
+    pub protocol: Protocol,
+    /// Tells the request from others, see [`WriteRequest::received_digest`].
+    pub id: u64,
+    /// The common form: it has no credentials of an endpoint.
+    pub head: &'r [u8],
+    pub body: &'r [u8],
+    body_digest: u128,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordKind {
+    Held = 1,
+    /// Held, and its series still have their replica labels.
+    HeldWithLabels = 2,
+    /// Written before the request goes to the endpoints.
+    Sent = 3,
+    /// The endpoints have answered the sent request with this `id` for good. Head and body are empty.
+    Answered = 4,
+}
+
+impl<'r> RecordContent<'r> {
+    pub fn held(request: &'r WriteRequest, head: &'r [u8]) -> RecordContent<'r> {
+        let sent = RecordContent::sent(request, head);
+        let kind =
+            request.replica_labels().map_or(RecordKind::Held, |_| RecordKind::HeldWithLabels);
+        RecordContent { kind, id: request.declared_digest().unwrap_or(sent.id), ..sent }
+    }
+
+    pub fn sent(request: &'r WriteRequest, head: &'r [u8]) -> RecordContent<'r> {
+        let (protocol, body, body_digest) = (request.protocol(), request.body(), request.digest());
+        RecordContent {
+            kind: RecordKind::Sent,
+            protocol,
+            id: body_digest as u64,
+            head,
+            body,
+            body_digest,
+        }
+    }
+
+    /// The answer to this sent request.
+    pub fn answered(&self) -> RecordContent<'static> {
+        let RecordContent { protocol, id, .. } = *self;
+        RecordContent {
+            kind: RecordKind::Answered,
+            protocol,
+            id,
+            head: &[],
+            body: &[],
+            body_digest: digest_of(&[]),
+        }
+    }
+}
+
+impl Record<'_> {
+    /// Appends all of the record but its body, which is written from where it lies.
+    pub fn put_front(&self, salt: Salt, out: &mut Vec<u8>) {
+        let RecordContent { kind, protocol, id, head, body, body_digest } = self.content;
+        let start = out.len();
+        out.put_slice(&END);
+        out.put_u8(kind as u8);
+        out.put_u8(match protocol {
+            Protocol::V1 => 1,
+            Protocol::V2 => 2,
+        });
+        out.put_u64(id);
+        out.put_u64(self.sequence);
+        out.put_i64(self.time.0);
+        self.source.put(out);
+        out.put_slice(head);
+        let (mut frame, fields) = out[start..].split_at_mut(FRAME_BYTES);
+        // Heads and bodies have bounds far below 4 GiB.
+        frame.put_u32(fields.len() as u32);
+        frame.put_u32(body.len() as u32);
+        frame.put_u64(salt.checksum_of_request(0, fields, body_digest));
+    }
+}
+
+impl RecordSource {
+    /// Each process finds the same key.
+    pub fn key(&self) -> SourceKey {
+        let mut name = Vec::with_capacity(64);
+        put_source(&self.name, &mut name);
+        SourceKey::of(&[&self.group.tenant, &self.group.group, &name])
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        let SourceSummary { silence_max, clock_offset_ms, newest_sample, whole_since, floor, seat } =
+            &self.summary;
+        put_group(&self.group, out);
+        put_source(&self.name, out);
+        out.put_u64(self.weight.0);
+        put_address(self.address, out);
+        out.put_u64(silence_max.0);
+        put_optional(clock_offset_ms.map(i64::cast_unsigned), out);
+        put_some(*newest_sample, out, |newest, out| out.put_i64(newest.0));
+        out.put_i64(whole_since.0);
+        out.put_i64(floor.0);
+        put_some(seat.as_ref(), out, |seat, out| {
+            out.put_u16(seat.number);
+            out.put_u8(u8::from(seat.is_placed));
+            out.put_u64(seat.epoch.0);
+            put_some(seat.promoted.as_ref(), out, put_source);
+            put_some(seat.progress, out, |progress, out| {
+                out.put_i64(progress.newest.0);
+                out.put_u64(progress.step_max.0);
+                out.put_u64(progress.sources as u64);
+            });
+        });
+    }
+
+    fn read(buf: &mut &[u8]) -> Result<RecordSource, CodecError> {
+        Ok(RecordSource {
+            group: read_group(buf)?,
+            name: read_source(buf)?,
+            weight: Weight(read_u64(buf)?),
+            address: read_address(buf)?,
+            summary: SourceSummary {
+                silence_max: Millis(read_u64(buf)?),
+                clock_offset_ms: read_optional(buf)?.map(u64::cast_signed),
+                newest_sample: read_some(buf, read_time)?,
+                whole_since: read_time(buf)?,
+                floor: read_time(buf)?,
+                seat: read_some(buf, read_seat)?,
+            },
+        })
+    }
+}
+
+/// The records of a file behind its head, or of a request with copies, up to the first that is not whole.
+pub struct Records<'r> {
+    rest: &'r [u8],
+    salt: Salt,
+}
+
+impl<'r> Records<'r> {
+    pub fn of(bytes: &'r [u8], salt: Salt) -> Records<'r> {
+        Records { rest: bytes, salt }
+    }
+
+    /// The bytes behind the last record that was read.
+    pub fn rest(&self) -> &'r [u8] {
+        self.rest
+    }
+}
+
+impl<'r> Iterator for Records<'r> {
+    type Item = Record<'r>;
+
+    fn next(&mut self) -> Option<Record<'r>> {
+        let (mut frame, rest) = self.rest.split_at_checked(FRAME_BYTES)?;
+        let (fields, rest) = rest.split_at_checked(frame.get_u32() as usize)?;
+        let (body, rest) = rest.split_at_checked(frame.get_u32() as usize)?;
+        let body_digest = digest_of(body);
+        if frame.get_u64() != self.salt.checksum_of_request(0, fields, body_digest) {
+            return None;
+        }
+        let record = read_record(fields, body, body_digest).ok()?;
+        self.rest = rest;
+        Some(record)
+    }
+}
+
+fn read_record<'r>(
+    mut fields: &'r [u8],
+    body: &'r [u8],
+    body_digest: u128,
+) -> Result<Record<'r>, CodecError> {
+    let buf = &mut fields;
+    let kind = match read_u8(buf)? {
+        1 => RecordKind::Held,
+        2 => RecordKind::HeldWithLabels,
+        3 => RecordKind::Sent,
+        4 => RecordKind::Answered,
+        _ => return Err(CodecError::Unknown),
+    };
+    let protocol = match read_u8(buf)? {
+        1 => Protocol::V1,
+        2 => Protocol::V2,
+        _ => return Err(CodecError::Unknown),
+    };
+    let (id, sequence, time) = (read_u64(buf)?, read_counter(buf)?, read_time(buf)?);
+    let source = RecordSource::read(buf)?;
+    let content = RecordContent { kind, protocol, id, head: fields, body, body_digest };
+    Ok(Record { sequence, time, source, content })
+}
+
+fn read_seat(buf: &mut &[u8]) -> Result<SeatSummary, CodecError> {
+    Ok(SeatSummary {
+        number: buf.try_get_u16().map_err(|_| CodecError::Short)?,
+        is_placed: read_u8(buf)? != 0,
+        epoch: Epoch(read_counter(buf)?),
+        promoted: read_some(buf, read_source)?,
+        progress: read_some(buf, |buf| {
+            let (newest, step_max) = (read_time(buf)?, Millis(read_u64(buf)?));
+            Ok(GroupProgress { newest, step_max, sources: read_u64(buf)? as usize })
+        })?,
+    })
+}
+
+fn read_time(buf: &mut &[u8]) -> Result<UnixMillis, CodecError> {
+    read_u64(buf).map(|time| UnixMillis(time.cast_signed()))
+}
+
+fn put_some<T>(value: Option<T>, out: &mut Vec<u8>, put: impl FnOnce(T, &mut Vec<u8>)) {
+    out.put_u8(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put(value, out);
+    }
+}
+
+fn read_some<T>(
+    buf: &mut &[u8],
+    read: impl FnOnce(&mut &[u8]) -> Result<T, CodecError>,
+) -> Result<Option<T>, CodecError> {
+    (read_u8(buf)? != 0).then(|| read(buf)).transpose()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub fn record(request: &WriteRequest) -> Record<'_> {
+        let progress = GroupProgress { newest: UnixMillis(90), step_max: Millis(7), sources: 2 };
+        let promoted = Some(SourceName::Named((*b"a").into()));
+        let seat = SeatSummary {
+            number: 2,
+            is_placed: true,
+            epoch: Epoch(5),
+            promoted,
+            progress: Some(progress),
+        };
+        let source = RecordSource {
+            group: GroupName { tenant: (*b"team").into(), group: (*b"g").into() },
+            name: SourceName::Address([10, 0, 0, 1].into(), Weight(3)),
+            weight: Weight(4),
+            address: ([10, 0, 0, 1], 9).into(),
+            summary: SourceSummary {
+                silence_max: Millis(10),
+                clock_offset_ms: Some(-8),
+                newest_sample: Some(UnixMillis(95)),
+                whole_since: UnixMillis(11),
+                floor: UnixMillis::MIN,
+                seat: Some(seat),
+            },
+        };
+        Record {
+            sequence: 6,
+            time: UnixMillis(100),
+            source,
+            content: RecordContent::held(request, request.head()),
+        }
+    }
+
+    #[test]
+    fn a_record_is_read_as_it_was_written_and_not_at_all_if_it_is_cut_changed_or_of_another_file() {
+        let request = WriteRequest::new(b"head body".to_vec(), 5, Protocol::V2);
+        let (record, mut bytes) = (record(&request), Vec::new());
+        record.put_front(Salt(1), &mut bytes);
+        bytes.extend_from_slice(request.body());
+        let twice = [&bytes[..], &bytes, &END, &bytes].concat();
+        assert_eq!(Records::of(&twice, Salt(1)).collect::<Vec<_>>(), [record.clone(), record]);
+        assert_eq!(Records::of(&bytes, Salt(2)).count(), 0);
+        for at in 0..bytes.len() {
+            let mut changed = twice.clone();
+            changed[at] ^= 1;
+            assert_eq!(Records::of(&changed, Salt(1)).count(), 0, "changed at {at}");
+            assert_eq!(Records::of(&bytes[..at], Salt(1)).count(), 0, "cut at {at}");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Writes the [journal](crate::journal) on the way of a request, and takes in the copies of other nodes.
+//!
+//! A standby whose request can't be written to `--hold-dir` is refused, and keeps it. Nothing else is: the data
+//! of the promoted source goes on whatever a disk or another node does.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::base::limits::COPIES_DEADLINE;
+use crate::cluster::io::cluster_sync::ClusterMode;
+use crate::cluster::relay_token::RelayToken;
+use crate::election::group_state::GroupState;
+use crate::election::source_state::SourceState;
+use crate::handover::low_mark::MemoryPressure;
+use crate::journal::io::hold_dir::HoldDirFault;
+use crate::journal::io::summaries::{has_lone_source, inherited_of, record_of, sender_of, take_in};
+use crate::journal::outbox::{CopyBatch, Outbox};
+use crate::journal::record::{COPY_SALT, Record, RecordContent, Records};
+use crate::proxy::core::Core;
+use crate::runtime::clock::{DeadlineSlot, WaitKind};
+use crate::runtime::metrics::Counter;
+use crate::runtime::pending_replies::PendingReply;
+use crate::upstream::endpoint::LatestTrouble;
+use crate::upstream::exchange::{self, OutgoingRequest};
+use crate::wire::http::answer::RequestMethod;
+use crate::wire::http::reply::Refusal;
+use crate::wire::http::rewrite::copies_head;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Copies have a connection of their own: no source's has this number.
+const COPIES_CONNECTION: u64 = u64::MAX;
+
+/// Ends when the other node has a copy, or has failed.
+pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
+
+/// The record that is due when the endpoints have answered a request for good.
+pub struct DueAnswer {
+    source: Arc<SourceState>,
+    content: RecordContent<'static>,
+}
+
+pub fn on_held<'c>(
+    core: &'c Rc<Core>,
+    seat: &Arc<GroupState>,
+    source: &Arc<SourceState>,
+    request: &WriteRequest,
+) -> Result<PendingCopy<'c>, Refusal> {
+    let config = core.config();
+    let head = config.common_head(request).map_err(Refusal::Head)?;
+    let mut record =
+        record_of(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
+    append(core, &mut record, seat, source).map_err(|_| Refusal::HoldDirFailed)?;
+    // In mirror mode each node gets it from its source.
+    Ok(if core.journal.copies == Some(ClusterMode::Relay) {
+        copy(core, seat, &record)
+    } else {
+        None
+    })
+}
+
+/// To be called before a request goes to the endpoints. `None`: no other process needs to know of it.
+pub fn on_sent<'c>(
+    core: &'c Rc<Core>,
+    seat: &Arc<GroupState>,
+    request: &WriteRequest,
+) -> Option<(DueAnswer, PendingCopy<'c>)> {
+    if core.journal.copies != Some(ClusterMode::Mirror) && has_lone_source(seat) {
+        return None;
+    }
+    let (source, config) = (sender_of(seat)?, core.config());
+    let head = config.common_head(request).ok()?;
+    let content = RecordContent::sent(request, &head);
+    let pending = write(core, seat, &source, content);
+    Some((DueAnswer { source, content: content.answered() }, pending))
+}
+
+/// Nobody waits for this copy: without it the request is sent again, with the same values.
+pub fn on_answered(core: &Rc<Core>, seat: &Arc<GroupState>, due: DueAnswer) {
+    write(core, seat, &due.source, due.content);
+}
+
+/// Takes in the records of the node that leads.
+pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
+    // The groups that this node leads come first. A mirror holds as much as it can in any case.
+    let is_mirror = core.journal.copies == Some(ClusterMode::Mirror);
+    let pressure_max = if is_mirror { MemoryPressure::Shrink } else { MemoryPressure::Fold };
+    let has_room = core.replay_buffer.pressure() <= pressure_max;
+    let (config, now, time) = (core.config(), core.now(), core.clock.unix_now());
+    let mut records = Records::of(bytes, COPY_SALT);
+    for record in &mut records {
+        let inherited = inherited_of(&record.content, &config.identity_config.replica_labels);
+        let known = take_in(&core.groups, &record.source, &inherited, time, now);
+        let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
+        if !has_room {
+            // Its source is noted all the same, so that earlier copies of it are not forgotten.
+            continue;
+        }
+        core.replay_buffer.inherit(&seat, source.id, inherited, core.clock.nanos());
+        // After all nodes have restarted, this one may be the first to lead. A fault is told there.
+        let _ = append(core, &mut Record { time, ..record }, &seat, &source);
+    }
+    if !has_room {
+        return Err(Refusal::HoldFull);
+    }
+    if records.rest().is_empty() { Ok(()) } else { Err(Refusal::CopiesUnreadable) }
+}
+
+pub fn on_beat(core: &Core) {
+    core.journal.outboxes.borrow_mut().retain(|_, outbox| !outbox.is_idle(core.now()));
+    if let Some(Err(fault)) =
+        core.journal.hold_dir.as_ref().map(|dir| dir.borrow_mut().on_beat(&core.groups))
+    {
+        tell_of_hold_dir(core, &fault);
+    }
+}
+
+fn write<'c>(
+    core: &'c Rc<Core>,
+    seat: &Arc<GroupState>,
+    source: &Arc<SourceState>,
+    content: RecordContent<'_>,
+) -> PendingCopy<'c> {
+    let mut record = record_of(seat, source, content, core.clock.unix_now());
+    // A fault is told there.
+    let _ = append(core, &mut record, seat, source);
+    copy(core, seat, &record)
+}
+
+fn append(
+    core: &Core,
+    record: &mut Record<'_>,
+    seat: &Arc<GroupState>,
+    source: &Arc<SourceState>,
+) -> Result<(), HoldDirFault> {
+    let Some(dir) = &core.journal.hold_dir else { return Ok(()) };
+    dir.borrow_mut().append(record, seat, source).inspect_err(|fault| {
+        core.handle.counters.add(Counter::HoldDirUnwritten, 1);
+        tell_of_hold_dir(core, fault);
+    })
+}
+
+fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> PendingCopy<'c> {
+    let to = core.journal.copies.and_then(|_| seat.next_leader())?;
+    let (pending, mut outboxes) = (core.journal.copied.open(), core.journal.outboxes.borrow_mut());
+    let outbox = outboxes.entry(to).or_default();
+    if !outbox.push(record, pending.number, core.now()) {
+        core.handle.counters.add(Counter::CopiesUnsent, 1);
+        return None;
+    }
+    if outbox.begin_sending() {
+        monoio::spawn(send_copies(core.clone(), to));
+    }
+    outbox.is_awaited().then_some(pending)
+}
+
+/// Sends batches until there are none. A task of its own does it: no request has to stay for those of others.
+async fn send_copies(core: Rc<Core>, to: SocketAddr) {
+    let (whole, slot) = (core.deadlines.slot(), core.deadlines.slot());
+    let next_batch =
+        || core.journal.outboxes.borrow_mut().get_mut(&to).and_then(Outbox::next_batch);
+    while let Some(CopyBatch { bytes, mut numbers }) = next_batch() {
+        let due = core.now().after(COPIES_DEADLINE);
+        let sent = whole.within(due, WaitKind::Busy, send_batch(&core, &slot, to, bytes)).await;
+        match sent.unwrap_or_else(|_| Err("it does not answer in time".to_owned())) {
+            Ok(()) => {
+                core.journal.outboxes.borrow_mut().entry(to).or_default().on_taken();
+                core.handle.counters.add(Counter::CopiesSent, numbers.len() as u64);
+            }
+            Err(why) => {
+                let mut outboxes = core.journal.outboxes.borrow_mut();
+                numbers.extend(outboxes.entry(to).or_default().on_failed(core.now()));
+                core.handle.counters.add(Counter::CopiesUnsent, numbers.len() as u64);
+                tell(
+                    &core,
+                    &core.handle.copies_trouble,
+                    format!("the node at {to} gets no copies of requests: {why}"),
+                );
+            }
+        }
+        numbers.into_iter().for_each(|number| _ = core.journal.copied.deliver(number, ()));
+    }
+}
+
+async fn send_batch(
+    core: &Core,
+    slot: &DeadlineSlot,
+    to: SocketAddr,
+    bytes: Vec<u8>,
+) -> Result<(), String> {
+    let token = core.relay_token(&core.journal.token, |node| Some(RelayToken::for_copies(node)));
+    let head = Some(Arc::new(copies_head(&token.ok_or("there is no relay token")?, bytes.len())));
+    let (range, method) = (0..bytes.len(), RequestMethod::Other);
+    let outgoing = OutgoingRequest { head, bytes: Arc::new(bytes), range, method };
+    let config = core.config();
+    let context = core.send_context(&config);
+    let sent = exchange::relay(&context, slot, (to, COPIES_CONNECTION), outgoing).await;
+    let (conn, answer) = sent.map_err(|_| "it can't be reached")?;
+    let text = exchange::read_text(&context, slot, conn, &answer).await;
+    if answer.status == 204 {
+        Ok(())
+    } else {
+        Err(format!("it answers {} ({text})", answer.status))
+    }
+}
+
+fn tell_of_hold_dir(core: &Core, fault: &HoldDirFault) {
+    tell(core, &core.handle.hold_dir_trouble, format!("--hold-dir {fault}"));
+}
+
+/// Notes a fault for the status, and logs it when it begins.
+fn tell(core: &Core, trouble: &LatestTrouble, text: String) {
+    if trouble.recent(core.now()).is_none() {
+        core.log.warn(&format!("{text} ({})", core.name));
+    }
+    trouble.note(core.now(), || text);
+}
