@@ -10,20 +10,24 @@ use base64::prelude::BASE64_STANDARD;
 use highlander::cluster::message::ClusterMessage;
 use highlander::wire::seal::Seal;
 
+use crate::proxy::handover::stored;
+use crate::proxy::hold_dir::holding;
 use crate::support::{Endpoint, Folder, Proxy, remote_write, until};
 
-fn releases() -> Vec<PathBuf> {
+/// The folders that have this file.
+fn releases(file: &str) -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
     let entries = fs::read_dir(root).expect("the folder is there").flatten();
-    let folders: Vec<PathBuf> = entries.map(|it| it.path()).filter(|it| it.is_dir()).collect();
+    let folders: Vec<PathBuf> =
+        entries.map(|it| it.path()).filter(|it| it.join(file).exists()).collect();
     assert!(!folders.is_empty());
     folders
 }
 
-/// A copy of the files that this release has stored.
-fn stored(release: &Path) -> Folder {
+/// A copy of the files that a release has stored.
+fn unpack(archive: &Path) -> Folder {
     let folder = Folder::new();
-    let archive = release.join("stored.tar.gz");
+
     let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(&folder.0).status();
     assert!(unpacked.expect("each Debian has tar").success());
     folder
@@ -36,8 +40,8 @@ fn sha256(bytes: &[u8]) -> String {
 
 #[test]
 fn a_queue_of_each_release_is_sent_whole_and_in_order() {
-    for release in releases() {
-        let (folder, endpoint) = (stored(&release), Endpoint::storage());
+    for release in releases("stored.tar.gz") {
+        let (folder, endpoint) = (unpack(&release.join("stored.tar.gz")), Endpoint::storage());
         let config = format!(
             "remote_write:\n- url: http://{}/api/v1/write\n  name: store\n  delivery: queued\n  \
              queue: {{dir: queue}}\n",
@@ -63,8 +67,8 @@ fn a_queue_of_each_release_is_sent_whole_and_in_order() {
 
 #[test]
 fn after_a_state_file_of_each_release_the_promoted_source_comes_first() {
-    for release in releases() {
-        let (folder, endpoint) = (stored(&release), Endpoint::storage());
+    for release in releases("stored.tar.gz") {
+        let (folder, endpoint) = (unpack(&release.join("stored.tar.gz")), Endpoint::storage());
         let proxy = Proxy::with("auto", endpoint.address, |cli| {
             cli.state = Some(folder.0.join("promoted").display().to_string());
         });
@@ -81,7 +85,7 @@ fn after_a_state_file_of_each_release_the_promoted_source_comes_first() {
 
 #[test]
 fn datagrams_of_each_release_are_understood_and_written_alike() {
-    for release in releases() {
+    for release in releases("datagrams") {
         let text = fs::read_to_string(release.join("datagrams")).expect("it is there");
         let (key, datagrams) = text.split_once('\n').expect("a key, and then datagrams");
         let seal = Seal::of_file(key, "highlander").expect("it is a key");
@@ -94,5 +98,18 @@ fn datagrams_of_each_release_are_understood_and_written_alike() {
             kinds.insert(payload[0]);
         }
         assert!(kinds.len() >= 5, "only messages of the kinds {kinds:?}");
+    }
+}
+
+#[test]
+fn held_requests_of_each_release_are_sent_from_where_the_promoted_source_has_ended() {
+    for release in releases("hold.tar.gz") {
+        let (folder, endpoint) = (unpack(&release.join("hold.tar.gz")), Endpoint::storage());
+        let due = fs::read_to_string(folder.0.join("due")).expect("it was unpacked");
+        let due: Vec<(i64, f64)> =
+            due.lines().map(|it| (it.parse().expect("a time"), 2.0)).collect();
+        let _proxy = Proxy::with("auto", endpoint.address, holding(&folder));
+        until("the held requests are sent", || stored(&endpoint).len() >= due.len().max(1));
+        assert_eq!(stored(&endpoint), due, "{release:?}");
     }
 }
