@@ -84,6 +84,10 @@ fn part(
             None => spells.push(Spell { source, since_ms, requests: vec![kept] }),
         }
     }
+    // A shard may be far behind. Its requests must not make a spell overtake those before it.
+    for place in (1..spells.len()).rev() {
+        spells[place - 1].since_ms = spells[place - 1].since_ms.min(spells[place].since_ms);
+    }
     spells
 }
 
