@@ -300,6 +300,11 @@ impl GroupRequests {
         self.doubts.iter().any(|doubt| now.since(doubt.last_try) < DOUBT_FORGOTTEN)
     }
 
+    /// True if this is another try of a request in doubt. It takes no more memory, and only it can free some.
+    pub fn is_in_doubt(&self, request: &WriteRequest) -> bool {
+        self.doubts.iter().any(|doubt| doubt.kept.request.has_same_body(request))
+    }
+
     /// Number of requests in doubt.
     pub fn doubts(&self) -> usize {
         self.doubts.len()

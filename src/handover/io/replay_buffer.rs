@@ -175,6 +175,11 @@ impl ReplayBuffer {
         body_buffer
     }
 
+    /// False if not even a request of the promoted source can be kept.
+    pub fn may_forward(&self, buffer: &GroupBuffer, request: &WriteRequest) -> bool {
+        self.pressure() < MemoryPressure::Over || buffer.requests.borrow().is_in_doubt(request)
+    }
+
     /// False if a standby's request can't be kept: memory is full, or its samples could not be compared
     /// with the delivered ones later.
     pub fn has_room_for(

@@ -13,7 +13,6 @@ use crate::election::group_view::{HandoverSide, NodeRole, RouteDecision};
 use crate::election::source::Payload;
 use crate::handover::io::messages::CoreToCoordinator;
 use crate::handover::kept_requests::{DeliveryOutcome, KeptRequest, SentRequest};
-use crate::handover::low_mark::MemoryPressure;
 use crate::handover::procedure::{FilterVerdict, LiveRequestId};
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
@@ -170,7 +169,7 @@ impl<'c> WriteRequestHandler<'c> {
         first_sample: Option<UnixMillis>,
     ) -> Result<Persistence, RequestError> {
         let (core, resolver) = (&self.conn.core, &self.conn.resolver);
-        if core.replay_buffer.pressure() >= MemoryPressure::Over {
+        if !core.replay_buffer.may_forward(resolver.buffer(), &self.request) {
             return Err(Refusal::HoldFull.into());
         }
         let (buffer, source) = (resolver.buffer(), resolver.source());

@@ -307,7 +307,7 @@ impl Proxy {
     }
 
     fn forward(&mut self, core: usize, who: Who, received: Received, now: u64) {
-        if self.pressure() >= MemoryPressure::Over {
+        if self.pressure() >= MemoryPressure::Over && !self.kept[core].is_in_doubt(&received.push) {
             return self.answer(who, 503, now);
         }
         let Received { push, first, .. } = received;
