@@ -11,6 +11,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Epoch, NodeRole, PriorLead};
 use crate::election::inherited::InheritedSource;
+use crate::election::progress::GroupProgress;
 use crate::election::source_state::SourceState;
 use crate::handover::io::messages::{self, CoreMailbox};
 
@@ -104,7 +105,13 @@ impl Inheritance {
             return PriorLead::Known(Epoch::FIRST, None);
         };
         if newest.progress.map(|it| it.newest) >= seat.progress().map(|it| it.newest) {
-            seat.set_progress(newest.progress);
+            // A leader that is cut off goes on without copies for a moment: the allowance for that stays.
+            let allowed = seat.progress().map_or(Millis(0), |told| told.step_max);
+            seat.set_progress(
+                newest
+                    .progress
+                    .map(|it| GroupProgress { step_max: it.step_max.max(allowed), ..it }),
+            );
         }
         // The promoted source goes on from the progress: its newest sample may have waited behind a hole.
         for (standby, told) in of_seat.filter(|(it, _)| Some(&it.name) != newest.promoted.as_ref())
