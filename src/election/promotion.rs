@@ -248,11 +248,7 @@ impl GroupSnapshot<'_> {
                 it.newest_sample.is_some_and(|newest| newest > from.after(HOLE_FILLED_MIN));
             let is_other = it.heard.source != promoted.heard.source;
             let has_sent_all = !it.is_there(self.now, expiry) || self.is_up_to_date(it);
-            is_other
-                && is_newer
-                && sends_remote_write(it)
-                && has_sent_all
-                && !self.lacks_backlog(it, promoted)
+            is_other && is_newer && sends_remote_write(it) && has_sent_all
         };
         // Samples from before the silence, if it still has some to send, will show as a jump.
         let is_due = self
@@ -260,7 +256,9 @@ impl GroupSnapshot<'_> {
             .plan()
             .is_none_or(|plan| plan.cause == Cause::Lead && self.resumed_at.is_some())
             && (evidence == HoleEvidence::Jump || !promoted.was_behind());
-        is_due && self.candidates.iter().any(is_in_hole)
+        // The held requests of all go out, so a single one would cover the backlog.
+        let would_cover = self.candidates.iter().any(|it| self.lacks_backlog(it, promoted));
+        is_due && !would_cover && self.candidates.iter().any(is_in_hole)
     }
 
     /// The source that was not heard during the hole either, and has kept its samples: it comes back
