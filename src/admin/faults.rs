@@ -3,7 +3,7 @@
 //! A message names the thing that is wrong, why, and what to set where there is something to set.
 //! Times in it are rounded, so that it stays the same for a while.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::admin::group_faults;
@@ -238,7 +238,7 @@ pub fn texts(faults: &[Fault]) -> Vec<String> {
     texts
 }
 
-fn sorted(groups: &HashMap<GroupName, Arc<GroupState>>) -> Vec<&Arc<GroupState>> {
+fn sorted(groups: &BTreeMap<GroupName, Arc<GroupState>>) -> Vec<&Arc<GroupState>> {
     let mut groups: Vec<&Arc<GroupState>> = groups.values().collect();
     groups.sort_by(|a, b| a.name.cmp(&b.name));
     groups

@@ -1,6 +1,6 @@
 //! The state of each group, shared by all threads and read without a lock by every request.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -379,7 +379,7 @@ pub enum RegistryFull {
 pub struct GroupRegistry {
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
-    groups: ArcSwap<HashMap<GroupName, Arc<GroupState>>>,
+    groups: ArcSwap<BTreeMap<GroupName, Arc<GroupState>>>,
     next_source: AtomicU64,
     next_group: AtomicU64,
     cores: usize,
@@ -412,7 +412,7 @@ pub struct ReservedGroups {
 impl GroupRegistry {
     /// `cores` is the number of cores that report on sources.
     pub fn new(cores: usize, sources_max: usize) -> GroupRegistry {
-        let groups = ArcSwap::from_pointee(HashMap::new());
+        let groups = ArcSwap::from_pointee(BTreeMap::new());
         let (next_source, next_group) = (AtomicU64::new(1), AtomicU64::new(1));
         let reserved = ReservedGroups::default();
         let (initial_view, groups_max) = (GroupView::EMPTY, AtomicUsize::new(GROUPS_MAX));
@@ -478,7 +478,7 @@ impl GroupRegistry {
         self.promotions[cause as usize].load(Ordering::Relaxed)
     }
 
-    pub fn all(&self) -> Guard<Arc<HashMap<GroupName, Arc<GroupState>>>> {
+    pub fn all(&self) -> Guard<Arc<BTreeMap<GroupName, Arc<GroupState>>>> {
         self.groups.load()
     }
 
@@ -493,7 +493,7 @@ impl GroupRegistry {
         self.remember_lost(&closed);
         self.remember_progress(&closed);
         self.groups.rcu(|groups| {
-            let mut kept = HashMap::clone(groups);
+            let mut kept = BTreeMap::clone(groups);
             kept.retain(|_, group| !closed.iter().any(|closed| Arc::ptr_eq(closed, group)));
             kept
         });
@@ -559,7 +559,7 @@ impl GroupRegistry {
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
                 return Err(RegistryFull::Groups);
             }
-            let mut more = HashMap::clone(&groups);
+            let mut more = BTreeMap::clone(&groups);
             // Relaxed: only that no number is given twice matters.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
             let group = GroupState::new(id, name.clone(), self.cores, self.initial_view);
@@ -602,7 +602,7 @@ impl GroupRegistry {
                 lead: group.lead.clone(),
                 ..GroupState::new(id, name.clone(), self.cores, view)
             });
-            let mut more = HashMap::clone(&groups);
+            let mut more = BTreeMap::clone(&groups);
             more.insert(name, seat.clone());
             if Arc::ptr_eq(&self.groups.compare_and_swap(&*groups, Arc::new(more)), &groups) {
                 return Ok(seat);

@@ -3,7 +3,7 @@
 //! The member hears of new and forgotten groups and of the ones that this node leads. A change of a
 //! group's leader becomes an event of its view, as a change of its promoted source does.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbeam::channel::Sender;
@@ -52,7 +52,7 @@ pub struct ClusterSync {
     pub log: Log,
     pub counters: Arc<Counters>,
     /// Groups as of the last [`ClusterSync::sync_groups`].
-    pub known_groups: Arc<HashMap<GroupName, Arc<GroupState>>>,
+    pub known_groups: Arc<BTreeMap<GroupName, Arc<GroupState>>>,
     /// Groups that the member had no room for.
     pub unregistered: Vec<GroupName>,
     /// Groups that have lost their leader. Until this time the requests of their sources are still

@@ -1,6 +1,6 @@
 //! The seats of a group, as its leader tells them to the other nodes.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::time::UnixMillis;
@@ -11,7 +11,7 @@ use crate::election::seats::seat_number;
 use crate::election::source::{GroupName, SourceName};
 use crate::election::source_state::SourceState;
 
-pub type GroupMap = HashMap<GroupName, Arc<GroupState>>;
+pub type GroupMap = BTreeMap<GroupName, Arc<GroupState>>;
 
 /// The low mark of a group and its further seats, by which other nodes release what they hold. `None`: one of
 /// them has none. A backfill holds the mark up: its old samples look like those of a source that is behind, which

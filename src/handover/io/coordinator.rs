@@ -1,6 +1,6 @@
 //! The thread that runs all hand-overs. It reads bodies, so that no core has to.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +48,7 @@ pub struct CoordinatorThread {
 
 /// The groups with a hand-over, now or lately.
 #[derive(Default)]
-pub struct GroupHandovers(HashMap<GroupId, GroupHandover>);
+pub struct GroupHandovers(BTreeMap<GroupId, GroupHandover>);
 
 struct GroupHandover {
     group: Arc<GroupState>,

@@ -321,7 +321,7 @@ impl ReplayBuffer {
             });
         });
         self.memory_share.change(idle_bytes, self.body_pool.bytes());
-        // They can't be folded. Without the older ones only the intervals of slow series are unknown.
+        // Inherited requests can't be folded. Without old ones only the intervals of slow series are unknown.
         let early = (self.pressure() >= MemoryPressure::Fold)
             .then(|| self.clock.nanos_at(group.marks.delivered_before()));
         self.change_inherited(buffer, |inherited| {
