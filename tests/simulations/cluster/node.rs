@@ -272,7 +272,10 @@ impl Node {
         self.cluster_sync.update_lease_ends(&self.member);
         if now >= self.next_release {
             self.next_release = now.after(MARKS_EVERY);
-            self.cluster_sync.release_covered(&self.member);
+            // It raises the floor too.
+            if self.mutation != Mutation::SkipFloor {
+                self.cluster_sync.release_covered(&self.member);
+            }
             self.release_alone();
         }
         let changes = self.member.take_changes();

@@ -4,19 +4,24 @@
 //! `SIM_TRACE=1` prints its steps. A failure prints the seed and how to run it again. `SIM_SHRINK=1` prints
 //! what a failed seed needs: its plan without all that can be taken away.
 //!
-//! One in a thousand of the seeds beyond the default ones fails, when faults meet. `SIM_SHRINK=1` was run on 96
-//! such seeds. The simplest plan that still fails has
-//! * in 37 a sender whose requests overtake each other. It dies, stands still or is replaced when a newer
-//!   sample of a series was delivered and an older one was not, mostly because the endpoint had been away
-//!   seconds before. Whatever is older than the newest counts as delivered.
-//! * in 22 a series that the endpoint refuses, in requests with hardly any other. Until it is taken out, all
-//!   behind it waits at its source, which dies with it.
-//! * in 17 a source that dies again and again, or behind a proxy with HTTP/1.0, so that its pause looks like its
-//!   rhythm.
-//! * in 6 too little memory: standbys are refused, and fall behind.
-//! * in 4 a wrong clock. Its source is new, or its samples come late.
-//! * in 10 none of these: a source stands still in its first twenty seconds, while the endpoint is away, or
-//!   right after it was promoted.
+//! Seeds beyond the default ones can fail, when faults meet: 1201 of the first million. A gap is printed with its
+//! [`cause::Cause`].
+//!
+//! | seeds | cause of the gap, or other violation |
+//! |--:|---|
+//! | 377 | `Overtaken`: whatever is older than the newest sample counts as delivered |
+//! | 203 | `HoleInHandover` |
+//! | 118 | `HoleLikeRhythm`: the source dies again and again, or behind a proxy with HTTP/1.0 |
+//! | 111 | `ClockAhead` |
+//! | 107 | `RhythmUnknown` |
+//! | 64 | `SeriesBehind`, as behind a series that the endpoint refuses |
+//! | 58 | `StandbyBehind`, as with too little memory |
+//! | 36 | `SuspicionCleared` |
+//! | 30 | `LateTarget` |
+//! | 10 | `JumpUnseen` |
+//! | 58 | a series changes its replica too often, as in a replay of several standbys |
+//! | 13 | a hand-over takes more than 30 s, as after a source whose clock was far behind |
+//! | 16 | not explained: 7 gaps, 5 series that end or never come, 3 samples out of order, 1 with too many promotions |
 
 mod cause;
 mod message;

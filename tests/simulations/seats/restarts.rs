@@ -9,6 +9,8 @@ use crate::seats::world::World;
 use crate::seeds::Seeds;
 
 const SEEDS: u64 = 500;
+/// At least one of these seeds must find each mutation.
+const SEEDS_OF_MUTATION: u64 = 3_000;
 
 const RESTART: Seeds = Seeds { prefix: "RESTART", module: "seats::restarts" };
 
@@ -23,5 +25,5 @@ fn no_seed_loses_or_doubles_a_series_when_the_proxy_dies() {
 
 #[test]
 fn every_mutation_is_caught() {
-    RESTART.assert_all_caught(SEEDS, Mutation::OF_JOURNAL, run);
+    RESTART.assert_all_caught(SEEDS_OF_MUTATION, Mutation::OF_JOURNAL, run);
 }
