@@ -16,6 +16,7 @@ use std::task::Poll;
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
+use crate::base::limits::COPIES_DEADLINE;
 use crate::base::limits::SALVAGE_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
@@ -115,8 +116,11 @@ pub async fn send(
     let recorded =
         if core.journal.is_on() { journaling::on_sent(core, group, request) } else { None };
     if let Some((_, Some(copy))) = &recorded {
+        let began = core.now();
         copy.received().await;
-        if !group.may_send(|| core.now()) {
+        // After a short wait it is a request under way, which a leader that gives up its group still ends.
+        let has_waited_long = core.now().since(began).times(2) >= COPIES_DEADLINE;
+        if has_waited_long && !group.may_send(|| core.now()) {
             return FanOutResult::refused(Refusal::NoLeader, DeliveryOutcome::Unsent);
         }
     }
