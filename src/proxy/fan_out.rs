@@ -16,8 +16,7 @@ use std::task::Poll;
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-use crate::base::limits::COPIES_DEADLINE;
-use crate::base::limits::SALVAGE_MAX;
+use crate::base::limits::{COPIES_DEADLINE, SALVAGE_MAX};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::handover::kept_requests::DeliveryOutcome;

@@ -76,7 +76,14 @@ pub struct LockedDir(Arc<OpenDir>);
 struct OpenDir {
     directory: File,
     /// Closing the file unlocks it, whatever ends the process.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for OpenDir {
+    fn drop(&mut self) {
+        // A child that another thread has just forked shares the lock until it starts its program.
+        let _ = flock(&self.lock, FlockOperation::Unlock);
+    }
 }
 
 impl LockedDir {
@@ -95,7 +102,7 @@ impl LockedDir {
             .open(path.join(LOCK))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
         let directory = File::open(path)?;
-        Ok(LockedDir(Arc::new(OpenDir { directory, _lock: lock })))
+        Ok(LockedDir(Arc::new(OpenDir { directory, lock })))
     }
 }
 
