@@ -60,6 +60,7 @@ pub struct SeriesList {
     entries_known: usize,
     /// True if all series have come again and again.
     is_known: bool,
+    is_retried: bool,
     /// The second in which requests with known series were read last, and how many.
     known_read: (u64, u32),
 }
@@ -120,6 +121,7 @@ impl SeriesList {
             requests: 0,
             entries_known: 0,
             is_known: false,
+            is_retried: false,
             known_read: (0, 0),
         }
     }
@@ -139,6 +141,11 @@ impl SeriesList {
         }
         self.requests += 1;
         true
+    }
+
+    /// Sets whether the next requests may be further tries. However often those come, they are no further rounds.
+    pub fn set_retried(&mut self, is_retried: bool) {
+        self.is_retried = is_retried;
     }
 
     pub fn on_series(&mut self, labels: &[Label<'_>], newest: NewestPoint) {
@@ -181,7 +188,7 @@ impl SeriesList {
             has_come_again: false,
             has_ended: false,
         });
-        watched.count += 1;
+        watched.count += u32::from(!self.is_retried);
         watched.request = self.requests;
         watched.has_ended = false;
         if watched.times_ms.len() < ROUNDS

@@ -83,6 +83,7 @@ impl CensusTaker {
         };
         let is_listed = |it: &&mut Member| it.source.id == source && !it.is_finished;
         let Some(member) = census.members.iter_mut().find(is_listed) else { return };
+        member.list.set_retried(member.is_promoted && member.source.presence().refused);
         let is_read = list_series(&mut member.list, request, decoder, decoded_bytes_max, now);
         if !is_read && member.list.is_empty() {
             // Nobody can be compared with it.

@@ -6,7 +6,7 @@ use crate::base::limits::{GONE_AWAITED_MAX, JOINED_PERCENT_MIN, LISTED_BEHIND_MA
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::census::{self, Placement, SeatList};
 use crate::election::group_state::GroupState;
-use crate::election::group_view::NodeRole;
+use crate::election::group_view::{HandoverStage, NodeRole};
 use crate::election::series_list::{Likeness, SeriesList};
 use crate::election::source::{Payload, SourceId};
 use crate::election::source_state::SourceState;
@@ -39,6 +39,8 @@ pub struct Member {
     /// When all of its series were listed.
     listed_at: Option<Millis>,
     was_lost: bool,
+    /// When it last had to send a request again. Its other series wait behind that.
+    refused_at: Option<Millis>,
     /// It began with old samples, maybe of series that are gone.
     pub was_behind: bool,
 }
@@ -76,6 +78,9 @@ impl GroupCensus {
     /// Adds the sources that are not listed yet, and lists those anew that are back.
     pub fn join_newcomers(&mut self, now: Millis, unix_now: UnixMillis) {
         for member in self.members.iter_mut().filter(|member| !member.is_finished) {
+            if member.source.presence().refused {
+                member.refused_at = Some(now);
+            }
             let was_lost = std::mem::replace(&mut member.was_lost, member.source.is_lost(now));
             if was_lost && !member.was_lost {
                 let mut before = std::mem::replace(&mut member.list, SeriesList::new(now));
@@ -114,6 +119,7 @@ impl GroupCensus {
                     is_finished: false,
                     listed_at: None,
                     was_lost: false,
+                    refused_at: None,
                     was_behind: newest.is_none_or(|it| it.after(LISTED_BEHIND_MAX) < unix_now),
                 });
             }
@@ -141,7 +147,11 @@ impl GroupCensus {
                     }
                     // Another process or node has promoted it, or its requests wait. Most groups have one seat
                     // only.
-                    None => self.seats.len() == 1 && !self.has_placed(seat),
+                    None => {
+                        self.seats.len() == 1
+                            && !self.has_placed(seat)
+                            && !self.is_refused(seat, now)
+                    }
                 };
                 if is_likely && standby.seat == seat {
                     standby.source.on_likely_replica();
@@ -158,6 +168,13 @@ impl GroupCensus {
     fn has_placed(&self, seat: usize) -> bool {
         let mut promoted = self.members.iter().filter(|it| it.is_promoted && it.seat == seat);
         promoted.any(|it| it.source.is_placed())
+    }
+
+    /// True while the promoted source of a seat tries a request again and again, as when its endpoint is down.
+    fn is_refused(&self, seat: usize, now: Millis) -> bool {
+        let mut promoted = self.members.iter().filter(|it| it.is_promoted && it.seat == seat);
+        let is_steady = self.seats[seat].group.view().stage == HandoverStage::Steady;
+        is_steady && promoted.any(|it| it.refused_at == Some(now) && !it.source.is_lost(now))
     }
 
     /// True if a seat is vacant, or about to be.
@@ -279,7 +296,8 @@ impl GroupCensus {
         let Some(promoted) = promoted.filter(|_| !self.is_known(seat, now)) else { return false };
         // It has had twice the time that the standby took.
         let listed_at = standby.listed_at.unwrap_or(now);
-        let is_over = now.since(listed_at) >= listed_at.since(standby.list.began());
+        let free_since = listed_at.max(promoted.refused_at.unwrap_or_default());
+        let is_over = now.since(free_since) >= listed_at.since(standby.list.began());
         (promoted.list.is_empty() || !is_over) && !promoted.source.is_lost(now)
     }
 
