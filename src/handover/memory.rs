@@ -17,6 +17,8 @@ pub struct HandoverMemory {
     budget: AtomicUsize,
     /// The budget that was set. `budget` follows it as memory is released.
     budget_wanted: AtomicUsize,
+    /// The part of `taken` that watermarks take.
+    watermarks: AtomicUsize,
 }
 
 /// One thread's part of the memory.
@@ -32,7 +34,12 @@ impl HandoverMemory {
     /// `budget` is in bytes.
     pub fn new(budget: usize) -> HandoverMemory {
         let (budget, budget_wanted) = (AtomicUsize::new(budget), AtomicUsize::new(budget));
-        HandoverMemory { taken: AtomicUsize::new(0), budget, budget_wanted }
+        HandoverMemory {
+            taken: AtomicUsize::new(0),
+            budget,
+            budget_wanted,
+            watermarks: AtomicUsize::new(0),
+        }
     }
 
     pub fn budget(&self) -> usize {
@@ -58,7 +65,18 @@ impl HandoverMemory {
     }
 
     pub fn pressure(&self) -> MemoryPressure {
-        MemoryPressure::of(self.taken(), self.budget())
+        match MemoryPressure::of(self.taken(), self.budget()) {
+            MemoryPressure::Over => MemoryPressure::of(self.taken_by_requests(), self.budget())
+                .max(MemoryPressure::Full),
+            pressure => pressure,
+        }
+    }
+
+    /// Leaves out watermarks, up to the size of the budget. They shrink only when the promoted sources go on: if those
+    /// were refused for them, it would be for ever.
+    pub fn taken_by_requests(&self) -> usize {
+        // Relaxed: a lone number.
+        self.taken().saturating_sub(self.watermarks.load(Ordering::Relaxed).min(self.budget()))
     }
 
     /// The bytes that all threads have reported.
@@ -93,6 +111,12 @@ impl MemoryShare {
 
     pub fn pressure(&self) -> MemoryPressure {
         self.memory.pressure()
+    }
+
+    /// So many of the bytes that this thread holds are watermarks. Only one thread has any.
+    pub fn set_watermark_bytes(&self, bytes: usize) {
+        // Relaxed: a lone number.
+        self.memory.watermarks.store(bytes, Ordering::Relaxed);
     }
 
     /// Treats all that is taken like a budget that was lowered: an earlier process may have had more.
@@ -147,5 +171,17 @@ mod tests {
         assert_eq!(memory.taken(), 1_010);
         drop((one, two));
         assert_eq!(memory.taken(), 0);
+    }
+
+    #[test]
+    fn watermarks_stop_the_promoted_source_only_beyond_a_budget_of_their_own() {
+        for (watermarks, pressure) in
+            [(50_000, MemoryPressure::Full), (130_000, MemoryPressure::Over)]
+        {
+            let share = MemoryShare::new(Arc::new(HandoverMemory::new(100_000)));
+            share.change(0, 100_000 + watermarks);
+            share.set_watermark_bytes(watermarks);
+            assert_eq!(share.pressure(), pressure);
+        }
     }
 }

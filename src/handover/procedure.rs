@@ -437,7 +437,11 @@ impl Handover {
     /// replayed requests.
     pub fn bytes(&self) -> usize {
         let folding: usize = self.to_fold.iter().map(|kept| kept.request.bytes_allocated()).sum();
-        self.sample_filter.bytes() + folding
+        self.watermark_bytes() + folding
+    }
+
+    pub fn watermark_bytes(&self) -> usize {
+        self.sample_filter.bytes()
     }
 
     /// The next effect. Call it until there is none.

@@ -127,6 +127,8 @@ impl HandoverCoordinator {
             }
             !is_over
         });
+        let watermarks = all.0.values().map(|it| it.handover.watermark_bytes());
+        self.memory_share.set_watermark_bytes(watermarks.sum());
         is_busy
     }
 
