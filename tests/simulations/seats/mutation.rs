@@ -15,6 +15,10 @@ pub enum Mutation {
     ListNothing,
     /// A source that comes back is promoted before its place is known.
     ElectAtOnce,
+    /// Requests are held though the memory is full.
+    HoldWithoutRoom,
+    /// A request for which there is no room is acknowledged.
+    DropWithoutRoom,
     /// Held requests are not written to `--hold-dir`.
     RecordNoHeld,
     /// Sent requests are not written.
@@ -39,6 +43,8 @@ impl Mutation {
         Mutation::IgnoreCoverage,
         Mutation::ListNothing,
         Mutation::ElectAtOnce,
+        Mutation::HoldWithoutRoom,
+        Mutation::DropWithoutRoom,
     ];
 
     /// These show only after a restart of the proxy.

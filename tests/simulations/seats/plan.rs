@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use highlander::base::limits::REPLICA_PERCENT_MIN;
+
 use crate::dice::Dice;
 use crate::seats::mutation::Mutation;
 
@@ -74,6 +76,8 @@ pub struct Plan {
     pub has_one_address: bool,
     /// The proxy belongs to a cluster, and needs a lease.
     pub has_lease: bool,
+    /// `--hold-memory`.
+    pub hold_bytes: usize,
     /// `--hold-dir-size`, if there is a `--hold-dir`.
     pub hold_dir_bytes: Option<u64>,
     pub members: Vec<MemberPlan>,
@@ -95,8 +99,67 @@ const SHRINK_SPAN_MIN: u64 = 150_000;
 /// Targets of each set have numbers of their own.
 const SET_SIZE: usize = 100;
 
+const PLENTY_BYTES: usize = 64 << 20;
+
+/// About the memory that a request with one sample takes.
+const SAMPLE_BYTES: u64 = 400;
+
 impl Plan {
     pub fn of(seed: u64, mutation: Mutation) -> Plan {
+        match seed % 8 {
+            6 => Plan::with_any_overlap(seed, mutation),
+            7 => Plan::with_scarce_memory(seed, mutation),
+            _ => Plan::of_sets(seed, mutation),
+        }
+    }
+
+    /// Two sources with none to all of their targets in common.
+    fn with_any_overlap(seed: u64, mutation: Mutation) -> Plan {
+        let Plan { cores, interval, naming, mut dice, .. } = Plan::of_sets(seed, mutation);
+        let count = dice.between(4, 12) as usize;
+        let shared = dice.between(0, count as u64) as usize;
+        let are_replicas = shared * 100 / count >= REPLICA_PERCENT_MIN;
+        let mut member = |set, first: usize| MemberPlan {
+            weight: dice.one_of(&[0, 0, 10, 50]),
+            phase: dice.between(0, interval - 1),
+            shards: dice.one_of(&[1, 2]),
+            ..MemberPlan::of(set, first..first + count)
+        };
+        let members = vec![member(0, 0), member(usize::from(!are_replicas), count - shared)];
+        let mut plan = Plan { mutation, cores, naming, ..Plan::of_members(interval, members, &[]) };
+        let (one, other) = (&plan.members[0].targets, &plan.members[1].targets);
+        match are_replicas {
+            true => plan.odd = one ^ other,
+            false => plan.common = one & other,
+        }
+        // By then both are known: the first few series of a source may have any overlap.
+        let (at, victim) =
+            (20_000 + dice.between(4 * interval, 8 * interval), dice.one_of(&[0, 1]));
+        let until = at + 3 * interval + dice.between(2_000, 20_000);
+        plan.faults = match dice.chance(60) {
+            true => vec![(at, Fault::Crash(victim)), (until, Fault::Restart(victim))],
+            false => vec![(at, Fault::Cut(victim)), (until, Fault::Mend(victim))],
+        };
+        Plan { end: until + 6 * interval + 45_000, dice, ..plan }
+    }
+
+    /// The storage is away for longer than the memory lasts, perhaps before all sources have their seats.
+    fn with_scarce_memory(seed: u64, mutation: Mutation) -> Plan {
+        let mut plan = Plan::of_sets(seed, mutation);
+        let (dice, interval) = (&mut plan.dice, plan.interval);
+        let targets: u64 = plan.members.iter().map(|it| it.targets.len() as u64).sum();
+        let lasts = dice.between(10_000, 30_000) + 2 * interval;
+        plan.hold_bytes = (SAMPLE_BYTES * targets * lasts / interval).max(20_000) as usize;
+        let from = dice.between(1_000, 60_000);
+        let to = from + dice.between(lasts, 3 * lasts);
+        let joined = plan.members.iter().map(|it| it.joins).max().unwrap_or(0);
+        plan.end = to.max(joined) + 6 * interval + 60_000;
+        (plan.faults, plan.outages, plan.has_lease) = (Vec::new(), vec![(from, to)], false);
+        plan
+    }
+
+    /// Sets of replicas, each with its own faults.
+    fn of_sets(seed: u64, mutation: Mutation) -> Plan {
         let mut dice = Dice::new(seed);
         let interval = dice.one_of(&[1_000, 5_000, 5_000, 15_000]);
         let namings =
@@ -108,6 +171,7 @@ impl Plan {
             naming: dice.one_of(&namings),
             has_one_address: false,
             has_lease: false,
+            hold_bytes: PLENTY_BYTES,
             hold_dir_bytes: None,
             members: Vec::new(),
             faults: Vec::new(),
@@ -136,7 +200,7 @@ impl Plan {
 
     /// The proxy dies and comes back with its files, and one replica of a set may die with it.
     pub fn with_restarts(seed: u64, mutation: Mutation) -> Plan {
-        let mut plan = Plan::of(seed, mutation);
+        let mut plan = Plan::of_sets(seed, mutation);
         let (mut dice, interval) = (Dice::new(seed ^ 0x401d), plan.interval);
         (plan.faults, plan.outages, plan.has_lease) = (Vec::new(), Vec::new(), false);
         // The smaller one is so small that files are used again.
@@ -197,6 +261,7 @@ impl Plan {
             naming: Naming::Addresses,
             has_one_address: false,
             has_lease: false,
+            hold_bytes: PLENTY_BYTES,
             hold_dir_bytes: None,
             members,
             faults: faults.to_vec(),
@@ -329,8 +394,8 @@ impl Plan {
 
     /// Prints it, for a trace.
     pub fn print(&self) {
-        let Plan { interval, naming, cores, end, .. } = self;
-        println!("{cores} cores, every {interval} ms, {naming:?}, until {end}");
+        let Plan { interval, naming, cores, end, hold_bytes, .. } = self;
+        println!("{cores} cores, every {interval} ms, {naming:?}, {hold_bytes} bytes, until {end}");
         println!("outages {:?}, common {:?}, odd {:?}", self.outages, self.common, self.odd);
         self.members.iter().enumerate().for_each(|(it, member)| println!("{it}: {member:?}"));
         println!("{:?}", self.faults);

@@ -50,8 +50,6 @@ use crate::times::{first_of, first_sample_of, span_of};
 /// Member, shard, number of the attempt.
 pub type Who = (usize, usize, u64);
 
-const HOLD_BYTES: usize = 64 << 20;
-
 struct Core {
     buffer: ReplayBuffer,
     mailbox: Arc<CoreMailbox>,
@@ -146,7 +144,7 @@ impl Proxy {
         let (clock, log) = (Clock::simulated(nanos), log());
         let groups = GroupRegistry::new(plan.cores, 100);
         let groups = Arc::new(if plan.has_lease { groups.without_leader() } else { groups });
-        let memory = Arc::new(HandoverMemory::new(HOLD_BYTES));
+        let memory = Arc::new(HandoverMemory::new(plan.hold_bytes));
         let (to_coordinator, inbox) = channel();
         let has_replica_labels = plan.naming == Naming::ReplicaLabels;
         let mut settings = ThreadSettings { has_replica_labels, ..ThreadSettings::default() };
@@ -219,7 +217,7 @@ impl Proxy {
         let journal = plan.hold_dir_bytes.map(|bytes_max| {
             let settings = HoldDirSettings {
                 bytes_max,
-                memory_bytes_max: HOLD_BYTES,
+                memory_bytes_max: plan.hold_bytes,
                 cores: plan.cores,
                 replica_labels: replica_labels.clone(),
             };
@@ -266,6 +264,11 @@ impl Proxy {
 
     pub fn groups(&self) -> &GroupRegistry {
         &self.groups
+    }
+
+    /// Bytes of `--hold-memory` that requests take.
+    pub fn memory_taken(&self) -> usize {
+        self.ticker.memory.taken_by_requests()
     }
 
     /// Gives this proxy the right to lead, or takes it away.
@@ -448,6 +451,13 @@ impl Proxy {
             self.take_out_replica_labels(number);
         }
         match route {
+            RouteDecision::Forward
+                if !self.cores[core]
+                    .buffer
+                    .may_forward(&to.buffer, &self.open[&number].request) =>
+            {
+                self.answer(number, 503)
+            }
             RouteDecision::Forward => {
                 let open = &self.open[&number];
                 let (request, first) = (open.request.clone(), open.first);
@@ -484,7 +494,11 @@ impl Proxy {
         let Some(open) = self.open.get_mut(&number) else { return false };
         if !open.is_held && to.source.is_in(to.group.id) {
             let (buffer, request) = (&self.cores[core].buffer, &open.request);
-            open.is_held = buffer.has_room_for(&to.buffer, &to.source, request)
+            let has_room = buffer.has_room_for(&to.buffer, &to.source, request);
+            if !has_room && self.mutation == Mutation::DropWithoutRoom {
+                return true;
+            }
+            open.is_held = (has_room || self.mutation == Mutation::HoldWithoutRoom)
                 && self
                     .journal
                     .as_mut()

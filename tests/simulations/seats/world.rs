@@ -12,6 +12,8 @@ use crate::seats::proxy::{Proxy, Who};
 use crate::seats::storage::Storage;
 use crate::sender::Point;
 
+const REQUEST_BYTES_MAX: usize = 4096;
+
 #[derive(Clone, Debug)]
 enum Happens {
     /// Member, generation, place of the target.
@@ -95,6 +97,9 @@ impl World {
             self.at(at, Happens::Fault(fault));
         }
         self.at(self.beat(), Happens::Beat);
+        // The promoted sources may overdraw it by a quarter, and by the requests that are under way.
+        let shards: usize = self.plan.members.iter().map(|it| it.shards).sum();
+        let memory_max = self.plan.hold_bytes * 5 / 4 + shards * REQUEST_BYTES_MAX;
         while let Some((at, happens)) = self.agenda.next() {
             if at > self.plan.end {
                 // Requests that wait at the senders for a hand-over come after it.
@@ -107,6 +112,10 @@ impl World {
             self.proxy.set_now(at);
             self.happen(happens);
             self.follow_up();
+            let taken = self.proxy.memory_taken();
+            if taken > memory_max {
+                return Err(format!("P5: {taken} bytes at {at}, {memory_max} allowed"));
+            }
         }
         let record = Record {
             plan: &self.plan,
