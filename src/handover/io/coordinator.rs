@@ -29,6 +29,10 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 
+/// Below the cores, but still a quarter of a busy processor: sources wait for a hand-over. The thread is not pinned,
+/// so the kernel moves it to a processor that idles.
+const NICE: i32 = 5;
+
 pub struct HandoverCoordinator {
     pub cores: Vec<Arc<CoreMailbox>>,
     pub settings: SharedThreadSettings,
@@ -89,7 +93,9 @@ impl HandoverCoordinator {
     }
 
     fn run(mut self, heard: &Receiver<CoreToCoordinator>, stops: &AtomicBool) {
-        let mut all = GroupHandovers::default();
+        // Without permission the priority stays.
+let _ = rustix::process::nice(NICE);
+let mut all = GroupHandovers::default();
         let mut is_busy = false;
         // Relaxed: see `CoordinatorThread::stop`.
         while !stops.load(Ordering::Relaxed) {
