@@ -25,7 +25,7 @@ use crate::runner::candidate::{Candidate, Programs, Site};
 use crate::runner::child::{Child, Pipes};
 use crate::runner::http::Client;
 use crate::runner::{machine, proc};
-use crate::scrape::Sheet;
+use crate::scrape::{Sheet, nine_labels};
 
 /// Compare the costs of one source, and of a pair, at the rates of real ones.
 #[derive(FromArgs)]
@@ -37,8 +37,8 @@ pub struct Options {
     /// measured seconds in a round (default 8)
     #[argh(option, default = "8")]
     seconds: u64,
-    /// seconds before them, in which the memory for held requests fills (default 25; the other proxies take
-    /// 2)
+    /// seconds before them, in which the memory for held requests fills (default 25; the other proxies, and one
+    /// source alone, take 2)
     #[argh(option, default = "25")]
     warmup: u64,
     /// only these, of one, pair and large, with commas between them (default: all)
@@ -151,21 +151,21 @@ fn measure(options: &Options, load: &Load, candidate: Candidate) -> Result<Sampl
     let recipe = candidate.recipe(&programs, &site)?;
     let mut child = Child::start(&recipe, &folder.0, Pipes::None)?;
     // The first body is the source's own: another one would make a second source.
-    let first = Sheet::new(0..load.samples, 1).body(&[time_ms()?])?;
+    let first = Sheet::with_labels(0..load.samples, 1, nine_labels).body(&[time_ms()?])?;
     wait_until_ready(&mut child, || {
         match Client::open(address)?.push_body(&path(load.sources[0]), &first)? {
             200..300 => Ok(()),
             status => Err(Fault(format!("answered {status}"))),
         }
     })?;
-    let warmup = match candidate.is_highlander() {
+    let warmup = match candidate.is_highlander() && load.sources.len() > 1 {
         true => Duration::from_secs(options.warmup),
         false => WARMUP_OF_OTHERS,
     };
     push(load, address, warmup)?;
-    let (arrived, before) = (endpoint.bodies(), proc::cpu_s(child.pid())?);
+    let (arrived, before) = (endpoint.bodies(), proc::threads_cpu_s(child.pid())?);
     let (requests, latencies) = push(load, address, Duration::from_secs(options.seconds))?;
-    let cpu_s = proc::cpu_s(child.pid())? - before;
+    let cpu_s = proc::threads_cpu_s(child.pid())? - before;
     let (arrived, expected) = (endpoint.bodies() - arrived, requests / load.sources.len() as u64);
     if arrived.abs_diff(expected) > expected / 100 {
         return Err(child.failure(&format!("{arrived} requests arrived, not {expected}")));
@@ -194,7 +194,7 @@ fn push(load: &Load, address: SocketAddr, length: Duration) -> Result<(u64, Hist
     let shard = |source: &str, number: u64| -> Result<u64, Fault> {
         let mut client = Client::open(address)?;
         let first = number as usize * load.samples;
-        let mut sheet = Sheet::new(first..first + load.samples, 1);
+        let mut sheet = Sheet::with_labels(first..first + load.samples, 1, nine_labels);
         let path = path(source);
         let mut sent = 0;
         loop {

@@ -29,8 +29,12 @@ pub struct Reader {
 impl Reader {
     /// A reader for the series below this number.
     pub fn new(series: usize) -> Self {
+        Self::with_labels(series, scrape::labels)
+    }
+
+    pub fn with_labels(series: usize, labels: fn(usize) -> Vec<u8>) -> Self {
         let series_of: HashMap<_, _> =
-            (0..series).map(|number| (hash(&scrape::labels(number)), number)).collect();
+            (0..series).map(|number| (hash(&labels(number)), number)).collect();
         assert_eq!(series_of.len(), series, "no two series share a hash");
         Self { series: series_of }
     }

@@ -39,6 +39,10 @@ impl Sheet {
     /// Lays out these series, each with `times` samples: first all of the first time, then all of
     /// the second, as scrapes follow each other.
     pub fn new(series: Range<usize>, times: usize) -> Self {
+        Self::with_labels(series, times, labels)
+    }
+
+    pub fn with_labels(series: Range<usize>, times: usize, labels: fn(usize) -> Vec<u8>) -> Self {
         let mut message = Vec::new();
         let mut slots = Vec::new();
         for time_index in 0..times {
@@ -71,6 +75,15 @@ impl Sheet {
 
 /// Labels of a series as in a request: field after field, sorted by name.
 pub fn labels(number: usize) -> Vec<u8> {
+    labels_without(number, &[])
+}
+
+/// Labels of a more usual installation: about 29 bytes a sample compressed.
+pub fn nine_labels(number: usize) -> Vec<u8> {
+    labels_without(number, &["node", "pod", "service"])
+}
+
+fn labels_without(number: usize, names: &[&str]) -> Vec<u8> {
     let (target, metric) = (number / TARGET_SERIES, number % TARGET_SERIES);
     let name = format!("{}_metric_{metric:03}_total", SUBSYSTEMS[metric % SUBSYSTEMS.len()]);
     let instance = format!("10.{}.{}.7:9090", target / 256, target % 256);
@@ -95,7 +108,7 @@ pub fn labels(number: usize) -> Vec<u8> {
     let label = |(name, value): &(&str, &str)| {
         field(LABEL, &[field(1, name.as_bytes()), field(2, value.as_bytes())].concat())
     };
-    labels.iter().flat_map(label).collect()
+    labels.iter().filter(|(name, _)| !names.contains(name)).flat_map(label).collect()
 }
 
 /// The value of a series at a time: counters that rise, sums of seconds, gauges of bytes, and the
@@ -128,6 +141,8 @@ mod tests {
         let decoded = snap::raw::decompress_len(&one).expect("a block");
         assert!((350..400).contains(&(decoded / SAMPLES)), "{decoded} bytes decoded");
         assert!((30..=40).contains(&(one.len() / SAMPLES)), "{} bytes", one.len());
+        let nine = Sheet::with_labels(0..SAMPLES, 1, nine_labels).body(&[NOW_MS]).expect("a body");
+        assert!((27..=31).contains(&(nine.len() / SAMPLES)), "{} bytes", nine.len());
     }
 
     #[test]

@@ -26,9 +26,9 @@ use steps::Steps;
 /// The promoted source pushes first, as the first source is promoted.
 const SEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Arrived bodies are kept from this long before the promoted source leaves.
+/// Arrived bodies are kept from at least this long before the promoted source leaves.
 const BEFORE: Duration = Duration::from_secs(5);
-/// Arrived bodies are kept until this long after the hand-over.
+/// Arrived bodies are kept until at least this long after the hand-over.
 const AFTER: Duration = Duration::from_secs(5);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -46,6 +46,10 @@ pub struct Options {
     /// samples a second of each of the two sources (default 100000)
     #[argh(option, default = "100_000")]
     rate: usize,
+
+    /// pairs of sources, each in a group of its own (default 1; with more there is no hand-over in the end)
+    #[argh(option, default = "1")]
+    pairs: usize,
 
     /// seconds in which everything is kept (default 60; 0: not at all)
     #[argh(option, default = "60")]
@@ -126,6 +130,13 @@ fn write_results(options: &Options, text: &str) -> Result<(), Fault> {
 fn soak(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault> {
     let rate = options.rate(options.rate);
     let mut run = Run::start(binary, &options.flags, rate)?;
+    let mut others = Vec::new();
+    for pair in 1..options.pairs {
+        for (path, phase) in [(PROMOTED, 0.0), (STANDBY, 0.5)] {
+            let path = format!("{path}&highlander_group={pair}");
+            others.push(Source::start(run.rig.address, &path, rate, phase)?);
+        }
+    }
     let _ = writeln!(text, "\n## soak\n\n{}", run.words(rate, &options.flags));
     text.push_str(
         "| s | VmRSS MiB | proxy CPU % | others CPU % | A bodies | B bodies | at the endpoint \
@@ -147,7 +158,7 @@ fn soak(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault
     })?;
     let _ = writeln!(text, "\nAnswers to A: {}.", run.promoted.counts.words());
     let _ = writeln!(text, "Answers to B: {}.", run.standby.counts.words());
-    run.hand_over(rate, text)
+    if others.is_empty() { run.hand_over(rate, text) } else { Ok(()) }
 }
 
 fn grow(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault> {
@@ -256,7 +267,8 @@ impl Run {
     /// The promoted source leaves under full load.
     fn hand_over(mut self, rate: Rate, text: &mut String) -> Result<(), Fault> {
         self.rig.endpoint.keep();
-        thread::sleep(BEFORE);
+        let (before, after) = (BEFORE.max(rate.interval()), AFTER.max(rate.interval()));
+        thread::sleep(before);
         let left_ms = crate::body::now_ms()?;
         self.promoted.stop();
         self.standby.counts.take_answer_ms_max();
@@ -264,7 +276,7 @@ impl Run {
         let line = self.rig.wait_for_hand_over(HAND_OVER_TIMEOUT);
         let rss_mib = proc::rss_kib(self.rig.proxy.pid())? as f64 / 1024.0;
         let took_ms = crate::body::now_ms()? - left_ms;
-        thread::sleep(AFTER);
+        thread::sleep(after);
         let counts = self.standby.counts.clone();
         self.standby.stop();
         let steps = Steps::of(rate, &self.rig.endpoint.take())?;
@@ -280,8 +292,8 @@ impl Run {
             counts.take_late_ms_max(),
             counts.words(),
             rate.series,
-            BEFORE.as_secs(),
-            AFTER.as_secs(),
+            before.as_secs(),
+            after.as_secs(),
             steps.samples,
             steps.back,
             steps.gaps,

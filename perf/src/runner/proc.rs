@@ -24,6 +24,19 @@ pub fn cpu_s(root: u32) -> Result<f64, Fault> {
     Ok(ticks as f64 / TICKS_PER_S)
 }
 
+/// CPU time of the live threads of a process and its descendants. Unlike [`cpu_s`] it is not rounded to 10 ms.
+pub fn threads_cpu_s(root: u32) -> Result<f64, Fault> {
+    let mut nanos = 0;
+    for pid in tree_of(root, &lines()?)? {
+        for thread in fs::read_dir(format!("/proc/{pid}/task")).during("threads")? {
+            // It may just have ended.
+            let Ok(line) = fs::read_to_string(thread?.path().join("schedstat")) else { continue };
+            nanos += line.split(' ').next().unwrap_or("").parse::<u64>().during("schedstat")?;
+        }
+    }
+    if nanos == 0 { cpu_s(root) } else { Ok(nanos as f64 / 1e9) }
+}
+
 /// Memory of the process and its descendants that is in RAM, in KiB.
 pub fn rss_kib(root: u32) -> Result<u64, Fault> {
     let lines = lines()?;

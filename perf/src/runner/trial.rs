@@ -86,10 +86,10 @@ impl Trial {
         let pid = bench.candidate.pid();
         let sink_before = bench.sink_stats.stats()?;
         let others_before = settings.candidate_busy_s(self.cores)?;
-        let cpu_before = proc::cpu_s(pid)?;
+        let cpu_before = proc::threads_cpu_s(pid)?;
         let began = Instant::now();
         let report = load.measure()?;
-        let cpu_s = proc::cpu_s(pid)? - cpu_before;
+        let cpu_s = proc::threads_cpu_s(pid)? - cpu_before;
         let elapsed_s = began.elapsed().as_secs_f64();
         let others_s = settings.candidate_busy_s(self.cores)? - others_before - cpu_s;
         let sink_after = bench.sink_stats.stats()?;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use crate::body::now_ms;
 use crate::fault::Fault;
 use crate::runner::http::Client;
-use crate::scrape::Sheet;
+use crate::scrape::{Sheet, nine_labels};
 
 /// A Prometheus waits so long for an answer (`remote_timeout`).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,7 +55,7 @@ pub struct Counts {
 
 struct Shard {
     address: SocketAddr,
-    path: &'static str,
+    path: String,
     /// Each body with its place in the scrape interval.
     sheets: Vec<(Duration, Sheet)>,
     interval: Duration,
@@ -76,18 +76,13 @@ impl Rate {
 impl Source {
     /// Starts to push to `path`; each scrape is late by `phase` of an interval, so that two sources
     /// do not have the same times.
-    pub fn start(
-        address: SocketAddr,
-        path: &'static str,
-        rate: Rate,
-        phase: f64,
-    ) -> Result<Self, Fault> {
+    pub fn start(address: SocketAddr, path: &str, rate: Rate, phase: f64) -> Result<Self, Fault> {
         let (counts, stop) = (Arc::new(Counts::default()), Arc::new(AtomicBool::new(false)));
         let (interval, each) = (rate.interval(), rate.body_samples);
         let bodies = rate.series / each;
         let sheet = |number: usize| {
             let offset = interval.mul_f64((number as f64 / bodies as f64 + phase).fract());
-            (offset, Sheet::new(number * each..(number + 1) * each, 1))
+            (offset, Sheet::with_labels(number * each..(number + 1) * each, 1, nine_labels))
         };
         let mut shards: Vec<Shard> = Vec::new();
         for first in 0..rate.connections {
@@ -97,7 +92,7 @@ impl Source {
             let (began, began_ms, client) = (Instant::now(), 0, None);
             shards.push(Shard {
                 address,
-                path,
+                path: path.to_owned(),
                 sheets,
                 interval,
                 began,
@@ -190,7 +185,7 @@ impl Shard {
             Some(client) => client,
             None => self.client.insert(Client::open_with_timeout(self.address, ANSWER_TIMEOUT)?),
         };
-        client.push_body(self.path, body)
+        client.push_body(&self.path, body)
     }
 
     fn is_over(&self) -> bool {

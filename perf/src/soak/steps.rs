@@ -3,7 +3,7 @@
 use super::source::Rate;
 use crate::fault::Fault;
 use crate::reading::Reader;
-use crate::scrape::value;
+use crate::scrape::{nine_labels, value};
 
 /// Steps between the samples of each series.
 #[derive(Debug, Default, PartialEq)]
@@ -22,9 +22,9 @@ pub struct Steps {
 impl Steps {
     /// Checks the samples in these bodies.
     pub fn of(rate: Rate, bodies: &[Vec<u8>]) -> Result<Self, Fault> {
-        let reader = Reader::new(rate.series);
-        // Each end may be rounded by a millisecond.
-        let step_ms_max = rate.interval().as_millis() as i64 + 1;
+        let reader = Reader::with_labels(rate.series, nine_labels);
+        // A sample within half an interval is of the same round. Each end may be rounded by a millisecond.
+        let step_ms_max = rate.interval().as_millis() as i64 * 3 / 2 + 1;
         let mut last_ms = vec![None; rate.series];
         let mut steps = Self::default();
         for body in bodies {
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn a_gap_and_a_step_back_are_found() {
         let rate = Rate { series: 2, body_samples: 2, samples_per_s: 2, connections: 1 };
-        let mut sheet = Sheet::new(0..2, 1);
+        let mut sheet = Sheet::with_labels(0..2, 1, nine_labels);
         let start = 1_770_000_000_000;
         let mut steps = |times: &[i64]| {
             let bodies: Result<Vec<_>, _> =
@@ -60,8 +60,8 @@ mod tests {
         };
         let whole = steps(&[0, 1000, 1500, 2500]);
         assert_eq!((whole.samples, whole.back, whole.gaps, whole.longest_ms), (8, 0, 0, 1000));
-        let gap = steps(&[0, 1000, 2500]);
-        assert_eq!((gap.back, gap.gaps, gap.longest_ms), (0, 2, 1500));
+        let gap = steps(&[0, 1000, 2600]);
+        assert_eq!((gap.back, gap.gaps, gap.longest_ms), (0, 2, 1600));
         assert_eq!(steps(&[0, 1000, 1000]).back, 2);
         assert_eq!(whole.wrong, 0);
     }
