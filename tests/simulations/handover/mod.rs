@@ -21,7 +21,21 @@
 //! | 10 | `JumpUnseen` |
 //! | 58 | a series changes its replica too often, as in a replay of several standbys |
 //! | 13 | a hand-over takes more than 30 s, as after a source whose clock was far behind |
-//! | 16 | not explained: 7 gaps, 5 series that end or never come, 3 samples out of order, 1 with too many promotions |
+//! | 16 | see below |
+//!
+//! These have no [`cause::Cause`] of their own:
+//!
+//! | seeds | cause |
+//! |---|---|
+//! | 164113, 474948, 509369 | After an outage of all sources, the backlog of the standby does not fit into the memory. It is waited for 30 s, then the source with the hole goes on. |
+//! | 396817, 640102 | A source that was refused for lack of memory is still behind when it dies, with the only samples of a short series. |
+//! | 415818, 557211, 819988 | A lone source whose samples come 3 s late dies just after all its requests were dropped. Older samples count as delivered. |
+//! | 553199, 956410 | Like `Overtaken`, but the endpoint has rejected the newer sample. |
+//! | 323640, 972625 | A request of the new source was overtaken, comes after the end of the hand-over, and is not filtered. |
+//! | 148583 | A standby whose clock is 17 s behind is replayed first, and its timestamps cover those of the other. |
+//! | 915495 | A series that the endpoint refuses blocks a source from its first request on. It restarts behind a proxy with HTTP/1.0 before it has a rhythm, so its hole does not show. |
+//! | 218361 | One core drops requests of a lone source, which clears the watermark of newer ones that another core has folded. The standby's backlog repeats a series that has ended. |
+//! | 711928 | The check is too strict: each order for a lighter source without a pin makes two promotions. |
 
 mod cause;
 mod message;
