@@ -124,7 +124,7 @@ pub struct Cli {
     #[argh(option, arg_name = "size")]
     pub max_body: Option<String>,
 
-    /// how far back requests are kept for a hand-over (default 2m)
+    /// how far back requests are kept for a hand-over, unless less is needed (default 2m)
     #[argh(option, arg_name = "duration")]
     pub hold_window: Option<String>,
 

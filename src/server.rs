@@ -37,6 +37,7 @@ use crate::election::source::GroupName;
 use crate::handover::history::{HandoverHistory, HandoverRecord};
 use crate::handover::io::census_taker::CensusTaker;
 use crate::handover::io::coordinator::{self, HandoverCoordinator};
+use crate::handover::io::window_learner::WindowLearner;
 use crate::handover::memory::{HandoverMemory, MemoryShare};
 use crate::handover::sample_filter::BodyReader;
 use crate::journal::io::hold_dir::HoldDir;
@@ -149,6 +150,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         CensusTaker::new(groups.clone(), mailboxes.clone(), to_coordinator.clone(), log.clone());
     let coordinator = HandoverCoordinator {
         census_taker,
+        window_learner: WindowLearner::new(groups.clone(), memory.clone(), log.clone()),
         cores: mailboxes.clone(),
         settings: thread_settings.clone(),
         body_reader: BodyReader::new(hasher(), config.decoded_bytes_max),

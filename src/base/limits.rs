@@ -275,6 +275,23 @@ pub const HOLD_WINDOW: Millis = Millis(120_000);
 /// Window that is kept while hardly any memory is taken: the longest scrape interval, and as much
 /// more as a scrape and its batch may take.
 pub const HOLD_WINDOW_FREE: Millis = Millis(SCRAPE_INTERVAL_MAX.0 + 60_000);
+/// Shortest window that is learned from scrape intervals. The low mark is some seconds old itself.
+pub const HOLD_WINDOW_MIN: Millis = Millis(1_000);
+/// Held bytes of a group from which on its scrape intervals are surveyed. Smaller groups save little, and their
+/// rates are too uneven to show a loss of targets.
+pub const SURVEYED_GROUP_BYTES_MIN: usize = 16 * 1024 * 1024;
+/// Targets and metrics of a group whose intervals are surveyed, at most 17 MiB. With more, the whole window is kept.
+pub const SURVEYED_SERIES_MAX: usize = 200_000;
+/// Requests that wait for a survey. With more, the survey fails.
+pub const SURVEYED_REQUESTS_MAX: usize = 2048;
+/// Groups that are surveyed at a time. One thread reads them all.
+pub const SURVEYED_GROUPS_MAX: usize = 4;
+/// Pause between two surveys of scrape intervals, each of which reads all requests of one `--hold-window`.
+pub const SURVEYED_EVERY: Millis = Millis(3_600_000);
+/// Pause before the next survey when the rate of a source has changed.
+pub const SURVEYED_EVERY_MIN: Millis = Millis(600_000);
+/// Interval at which the rates of surveyed groups are looked at.
+pub const SURVEY_LOOK_EVERY: Millis = Millis(1_000);
 /// Default of `--hold-memory`: memory for hand-overs, over all sources.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Default of `--hold-dir-size`. Held requests may fill `--hold-memory`, delivered ones are as many, and files

@@ -4,7 +4,7 @@
 //! Each core writes its low mark to a cache line of its own. The ticker puts them together once a
 //! beat and publishes what follows. Times are wall-clock milliseconds; each number stands alone.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
@@ -30,6 +30,12 @@ pub struct DeliveryMarks {
     unlisted_floor: AtomicI64,
     /// `unlisted_floor` as an order of arrival.
     dropped_until: AtomicU64,
+    /// `u64::MAX`: all of `--hold-window`.
+    needed_window: AtomicU64,
+    /// Requests that arrived before this may leave the memory, though their window is not over.
+    unneeded_before: AtomicI64,
+    is_surveyed: AtomicBool,
+    has_passed_survey: AtomicBool,
 }
 
 /// One core's view of the group.
@@ -81,6 +87,10 @@ impl DeliveryMarks {
             held_floor: AtomicI64::new(i64::MIN),
             unlisted_floor: AtomicI64::new(i64::MIN),
             dropped_until: AtomicU64::new(0),
+            needed_window: AtomicU64::new(u64::MAX),
+            unneeded_before: AtomicI64::new(i64::MIN),
+            is_surveyed: AtomicBool::new(false),
+            has_passed_survey: AtomicBool::new(false),
         }
     }
 
@@ -128,6 +138,41 @@ impl DeliveryMarks {
         self.low_mark.store(low.map_or(i64::MIN, |low| low.0), Ordering::Relaxed);
     }
 
+    /// The part of `--hold-window` that a failover needs, if that is known.
+    pub fn needed_window(&self) -> Option<Millis> {
+        Some(self.needed_window.load(Ordering::Relaxed)).filter(|it| *it != u64::MAX).map(Millis)
+    }
+
+    /// The floor stays: a series that is written late goes on from its own last sample.
+    pub fn raise_unneeded(&self, mark: UnixMillis) {
+        self.unneeded_before.fetch_max(mark.0, Ordering::Relaxed);
+    }
+
+    /// Like [`DeliveryMarks::release_before`], for the memory. Files keep the whole window: the next process does not
+    /// know the scrape intervals.
+    pub fn unneeded_before(&self) -> UnixMillis {
+        UnixMillis(self.unneeded_before.load(Ordering::Relaxed)).max(self.release_before())
+    }
+
+    /// A request could not be given to the survey.
+    pub fn on_passed_survey(&self) {
+        self.has_passed_survey.store(true, Ordering::Relaxed);
+    }
+
+    pub fn take_passed_survey(&self) -> bool {
+        self.has_passed_survey.swap(false, Ordering::Relaxed)
+    }
+
+    /// True while delivered requests are read to learn the needed window.
+    pub fn is_surveyed(&self) -> bool {
+        self.is_surveyed.load(Ordering::Relaxed)
+    }
+
+    pub fn set_needed_window(&self, window: Option<Millis>, is_surveyed: bool) {
+        self.needed_window.store(window.map_or(u64::MAX, |it| it.0), Ordering::Relaxed);
+        self.is_surveyed.store(is_surveyed, Ordering::Relaxed);
+    }
+
     pub fn release_before(&self) -> UnixMillis {
         UnixMillis(self.release_before.load(Ordering::Relaxed))
     }
@@ -161,7 +206,7 @@ impl DeliveryMarks {
         DeliveredBounds {
             floor: of(&self.floor),
             held_floor: of(&self.held_floor),
-            unlisted_floor: of(&self.unlisted_floor),
+            unlisted_floor: of(&self.unlisted_floor).max(of(&self.unneeded_before)),
             dropped_until: dropped,
         }
     }
@@ -232,5 +277,15 @@ mod tests {
             (marks.bounds().floor, marks.release_before()),
             (UnixMillis(150), UnixMillis(150))
         );
+    }
+
+    #[test]
+    fn a_needed_window_moves_neither_files_nor_the_floor_of_known_series() {
+        let marks = DeliveryMarks::new(1);
+        let (whole, needed) = (UnixMillis(10), UnixMillis(90));
+        marks.raise_release(whole);
+        marks.raise_unneeded(needed);
+        assert_eq!((marks.release_before(), marks.bounds().floor), (whole, whole));
+        assert_eq!((marks.unneeded_before(), marks.bounds().unlisted_floor), (needed, needed));
     }
 }

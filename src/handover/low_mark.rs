@@ -12,7 +12,7 @@
 //!
 //! A series that is scraped every 5 or 10 minutes needs a window of more than that: else the last
 //! sample delivered of it is not known any more at a hand-over, nor is the standby's next one held.
-//! Bodies are not read for their series, so nobody knows these intervals. But little data costs
+//! Such series show only to one who reads all bodies for as long. But little data costs
 //! little: while hardly any memory is taken, everything is kept for long enough.
 
 use std::collections::VecDeque;

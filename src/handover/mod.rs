@@ -1,7 +1,7 @@
 //! Hand-overs: requests that are kept for a failover, and their replay when the promoted source
 //! changes.
 //!
-//! * [`kept_requests`]: what a core keeps; [`low_mark`]: what it may release.
+//! * [`kept_requests`]: what a core keeps; [`low_mark`]: what it may release; [`needed_window`]: how soon.
 //! * [`procedure`]: the steps of a hand-over. [`io::coordinator`] carries them out.
 //! * [`sample_filter`]: the samples that still pass, by the [`watermark`] of delivered ones, and
 //!   [`delivery_clocks`] that are off.
@@ -13,10 +13,12 @@
 pub mod delivery_clocks;
 pub mod history;
 pub mod inherited_requests;
+pub mod interval_survey;
 pub mod io;
 pub mod kept_requests;
 pub mod low_mark;
 pub mod memory;
+pub mod needed_window;
 pub mod procedure;
 pub mod progress;
 pub mod replay;

@@ -260,6 +260,11 @@ impl Handover {
         }
     }
 
+    /// See [`SampleFilter::set_common_interval`].
+    pub fn set_common_interval(&mut self, interval: Option<Millis>) {
+        self.sample_filter.set_common_interval(interval);
+    }
+
     /// A core sends its kept requests. It may have released some before, as `bounds` say.
     pub fn on_gathered(
         &mut self,

@@ -13,7 +13,7 @@
 //! a source whose clock was ahead would be covered until it is as far.
 
 use crate::base::limits::LOW_MARK_SPAN_MIN;
-use crate::base::time::UnixMillis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::clock_offset::ClockAhead;
 use crate::election::delivered_bounds::DeliveredBounds;
 use crate::election::group_view::HandoverSide;
@@ -79,6 +79,7 @@ pub struct SampleFilter {
     has_seen_round: bool,
     /// The clock of the source whose requests come now.
     clock: ClockAhead,
+    common_interval_ms: Option<i64>,
 }
 
 /// Tools for reading bodies, shared by all filters of a thread.
@@ -142,6 +143,7 @@ impl SampleFilter {
             is_repeated: false,
             has_seen_round: false,
             clock: ClockAhead::default(),
+            common_interval_ms: None,
         }
     }
 
@@ -387,12 +389,17 @@ impl SampleFilter {
     /// End of the scrape round in which the old source has delivered its last sample. After the new
     /// source has taken over a series, there is none.
     fn round_until_ms(&self, id: SeriesId, delivered_ms: Option<i64>) -> i64 {
-        let interval_ms =
-            self.watermark.interval_ms(id).filter(|_| !self.watermark.is_taken_over(id));
+        let interval_ms = self.watermark.interval_ms(id).or(self.common_interval_ms);
+        let interval_ms = interval_ms.filter(|_| !self.watermark.is_taken_over(id));
         let round = delivered_ms.zip(interval_ms);
         round.map_or(i64::MIN, |(delivered_ms, interval_ms)| {
             delivered_ms.saturating_add(interval_ms / 2)
         })
+    }
+
+    /// Sets the scrape interval of series of which only one delivered sample was kept.
+    pub fn set_common_interval(&mut self, interval: Option<Millis>) {
+        self.common_interval_ms = interval.and_then(|it| i64::try_from(it.0).ok());
     }
 
     /// Sets the clock of a source, before requests of that source are noted or filtered.

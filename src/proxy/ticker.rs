@@ -203,9 +203,11 @@ impl Ticker {
     /// Tells the cores which requests they may release.
     fn release(&self, group: &GroupState, monitor: &GroupMonitor) {
         let (view, pressure) = (**group.view(), self.memory.pressure());
-        let released =
-            monitor.release(view, self.settings.hold_window, pressure, self.clock.unix_now());
-        let Some((mark, window)) = released else { return };
+        let release = |window| monitor.release(view, window, pressure, self.clock.unix_now());
+        if let Some((mark, _)) = group.marks.needed_window().and_then(release) {
+            group.marks.raise_unneeded(mark);
+        }
+        let Some((mark, window)) = release(self.settings.hold_window) else { return };
         group.marks.raise_release(mark);
         if window == HoldWindow::Shrunk {
             self.counters.add(Counter::WindowShrunk, 1);

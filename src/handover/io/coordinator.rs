@@ -20,6 +20,7 @@ use crate::handover::delivery_clocks::ClockOffsets;
 use crate::handover::history::{HandoverHistory, HandoverRecord, HandoverUnderWay};
 use crate::handover::io::census_taker::CensusTaker;
 use crate::handover::io::messages::{CoordinatorToCore, CoreMailbox, CoreToCoordinator};
+use crate::handover::io::window_learner::WindowLearner;
 use crate::handover::kept_requests::HeldWanted;
 use crate::handover::memory::MemoryShare;
 use crate::handover::procedure::{Handover, HandoverCost, HandoverEffect};
@@ -28,6 +29,7 @@ use crate::handover::sample_filter::BodyReader;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
+use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Below the cores, but still a quarter of a busy processor: sources wait for a hand-over. The thread is not pinned,
 /// so the kernel moves it to a processor that idles.
@@ -38,6 +40,7 @@ pub struct HandoverCoordinator {
     pub settings: SharedThreadSettings,
     pub body_reader: BodyReader,
     pub census_taker: CensusTaker,
+    pub window_learner: WindowLearner,
     pub memory_share: MemoryShare,
     pub history: Arc<HandoverHistory>,
     pub clock: Clock,
@@ -121,6 +124,7 @@ let mut all = GroupHandovers::default();
         let (now, settings) = (self.clock.now(), self.settings.load_full());
         self.body_reader.raise_decoded_bytes_max(settings.decoded_bytes_max);
         self.census_taker.on_look(now, self.clock.unix_now(), &settings);
+        self.window_learner.on_look(settings.hold_window, now);
         let mut is_busy = false;
         for active in all.0.values_mut() {
             is_busy |= self.advance(active);
@@ -140,8 +144,7 @@ let mut all = GroupHandovers::default();
 
     pub fn on_message(&mut self, all: &mut GroupHandovers, message: CoreToCoordinator) {
         if let CoreToCoordinator::Listed(group, source, request) = message {
-            let limit = self.settings.load().decoded_bytes_max;
-            return self.census_taker.on_listed(&group, source, &request, limit);
+            return self.list(&group, source, &request);
         }
         let active = all.0.entry(message.group().id).or_insert_with(|| GroupHandover {
             group: message.group().clone(),
@@ -163,8 +166,7 @@ let mut all = GroupHandovers::default();
                 // All others are listed where they are kept.
                 let promoted = group.view().promoted.filter(|_| side == HandoverSide::New);
                 if let Some(promoted) = promoted {
-                    let limit = self.settings.load().decoded_bytes_max;
-                    self.census_taker.on_listed(&group, promoted.source, &request, limit);
+                    self.list(&group, promoted.source, &request);
                 }
                 active.handover.on_live_request(id, side, request)
             }
@@ -178,6 +180,12 @@ let mut all = GroupHandovers::default();
         }
     }
 
+    fn list(&mut self, group: &GroupState, source: SourceId, request: &WriteRequest) {
+        let limit = self.settings.load().decoded_bytes_max;
+        self.census_taker.on_listed(group, source, request, limit);
+        self.window_learner.on_request(group.id, source, request, limit);
+    }
+
     fn on_view_changed(&self, active: &mut GroupHandover, now: Millis) {
         let view = **active.group.view();
         // The new source may be under suspicion already.
@@ -187,6 +195,8 @@ let mut all = GroupHandovers::default();
             active.handover.on_plan(plan, bounds, cores, now);
             if active.handover.plan().map(|plan| plan.epoch) != before {
                 active.handover.on_clocks(clock_offsets(&active.group));
+                let interval = self.window_learner.common_interval(active.group.id);
+                active.handover.set_common_interval(interval);
                 let name = |source: Option<SourceId>| {
                     let name = source.and_then(|source| active.group.source_name(source));
                     name.map_or_else(|| "-".to_owned(), |name| name.to_string())

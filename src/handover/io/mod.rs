@@ -8,3 +8,4 @@ pub mod inheritance;
 pub mod lone_sources;
 pub mod messages;
 pub mod replay_buffer;
+pub mod window_learner;

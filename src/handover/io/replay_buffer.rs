@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 
 use crossbeam::channel::Sender;
 
-use crate::base::limits::{LISTED_REQUESTS_MAX, LONE_SOURCE_BYTES_MAX};
+use crate::base::limits::{LISTED_REQUESTS_MAX, LONE_SOURCE_BYTES_MAX, SURVEYED_REQUESTS_MAX};
 use crate::base::time::{Millis, Nanos, UnixMillis};
 use crate::election::delivery_marks::{KeptExtent, KeptKind};
 use crate::election::group_state::GroupState;
@@ -128,7 +128,9 @@ impl ReplayBuffer {
         look: impl FnOnce(&WriteRequest) -> Option<UnixMillis>,
     ) {
         let ((now, nanos), is_certain) = (self.clock.both(), outcome.is_certain());
-        if is_certain && (source.is_being_listed() || source.is_listed_alone()) {
+        if is_certain && buffer.group.marks.is_surveyed() {
+            self.survey(buffer, source.id, &sent.kept.request);
+        } else if is_certain && (source.is_being_listed() || source.is_listed_alone()) {
             self.list(buffer, source.id, &sent.kept.request);
         }
         self.change(buffer, |requests| {
@@ -229,6 +231,18 @@ impl ReplayBuffer {
         }
     }
 
+    /// Like [`ReplayBuffer::list`], but a slow series may not come again.
+    fn survey(&self, buffer: &GroupBuffer, source: SourceId, request: &WriteRequest) {
+        if self.coordinator.len() >= SURVEYED_REQUESTS_MAX {
+            return buffer.group.marks.on_passed_survey();
+        }
+        self.tell_coordinator(CoreToCoordinator::Listed(
+            buffer.group.clone(),
+            source,
+            request.clone(),
+        ));
+    }
+
     /// Has the coordinator list what is kept of a source.
     pub fn on_list(&self, group: &Arc<GroupState>, source: SourceId) {
         let buffer = self.group_buffer(group);
@@ -304,7 +318,7 @@ impl ReplayBuffer {
             let low = buffer.requests.borrow_mut().low_mark(promoted.source, now, span);
             group.marks.set_core_low_mark(self.core, low);
         }
-        let mark = self.clock.nanos_at(group.marks.release_before());
+        let mark = self.clock.nanos_at(group.marks.unneeded_before());
         let idle_bytes = self.body_pool.bytes();
         let sources = group.sources();
         // If they are no replicas, nobody else delivers their samples.

@@ -3,7 +3,7 @@
 //!
 //! Registry, ticker, census, coordinator and replay buffers are those of the program, on a simulated
 //! clock. Senders, network and storage are simulated. Each series is checked on its own: nothing that a
-//! source was acknowledged is missing, and nobody's data comes twice.
+//! source was acknowledged is missing, and nobody's data comes twice. Memory stays within its bound.
 //!
 //! Seeds beyond the default ones can fail, when faults meet: 36 of the first 120 000.
 //!
@@ -18,6 +18,7 @@ mod mutation;
 mod plan;
 mod proxy;
 mod restarts;
+mod short_window;
 mod storage;
 mod world;
 

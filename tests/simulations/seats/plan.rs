@@ -71,6 +71,8 @@ pub struct Plan {
     pub mutation: Mutation,
     pub cores: usize,
     pub interval: u64,
+    /// Target 0 is scraped once in so many intervals.
+    pub rounds_of_first: u64,
     pub naming: Naming,
     /// All senders share it.
     pub has_one_address: bool,
@@ -169,6 +171,7 @@ impl Plan {
             cores: dice.between(1, 3) as usize,
             interval,
             naming: dice.one_of(&namings),
+            rounds_of_first: 1,
             has_one_address: false,
             has_lease: false,
             hold_bytes: PLENTY_BYTES,
@@ -259,6 +262,7 @@ impl Plan {
             cores: 2,
             interval,
             naming: Naming::Addresses,
+            rounds_of_first: 1,
             has_one_address: false,
             has_lease: false,
             hold_bytes: PLENTY_BYTES,
@@ -271,6 +275,18 @@ impl Plan {
             end: last + 12 * interval + 60_000,
             dice: Dice::new(1),
         }
+    }
+
+    /// A pair whose whole window takes some 400 KB. The promoted one has this fault.
+    pub fn of_a_large_pair(phase: u64, fault: (u64, Fault)) -> Plan {
+        let member =
+            |phase, weight| MemberPlan { phase, weight, shards: 4, ..MemberPlan::of(0, 0..90) };
+        let members = vec![member(0, 50), MemberPlan { joins: 15_000, ..member(phase, 10) }];
+        Plan::of_members(15_000, members, &[fault])
+    }
+
+    pub fn interval_of(&self, target: usize) -> u64 {
+        self.interval * if target == 0 { self.rounds_of_first } else { 1 }
     }
 
     /// Two replicas behind one address, for some minutes.

@@ -22,6 +22,7 @@ use highlander::handover::io::census_taker::CensusTaker;
 use highlander::handover::io::coordinator::{GroupHandovers, HandoverCoordinator, channel};
 use highlander::handover::io::messages::{self, CoordinatorToCore, CoreMailbox, CoreToCoordinator};
 use highlander::handover::io::replay_buffer::{GroupBuffer, ReplayBuffer};
+use highlander::handover::io::window_learner::WindowLearner;
 use highlander::handover::kept_requests::{DeliveryOutcome, KeptRequest, SentRequest};
 use highlander::handover::memory::{HandoverMemory, MemoryShare};
 use highlander::handover::procedure::{FilterVerdict, LiveRequestId};
@@ -191,6 +192,7 @@ impl Proxy {
             settings: settings.clone(),
             body_reader: BodyReader::new(SeriesHasher::new(1), 1 << 20),
             census_taker,
+            window_learner: WindowLearner::new(groups.clone(), memory.clone(), log.clone()),
             memory_share: MemoryShare::new(memory.clone()),
             history: Arc::new(HandoverHistory::default()),
             clock,

@@ -44,7 +44,9 @@ pub struct World {
     written_back: usize,
     /// Older samples may border on the hole that a power cut has left.
     promised_from: i64,
-    storage: Storage,
+    pub storage: Storage,
+    /// The age of the oldest kept request when the last fault began.
+    pub kept_at_fault: i64,
     acknowledged: Vec<Acknowledged>,
     is_coordinator_due: bool,
     /// When a hand-over was last under way.
@@ -78,6 +80,7 @@ impl World {
             written_back: 0,
             promised_from: 0,
             storage: Storage::default(),
+            kept_at_fault: 0,
             acknowledged: Vec::new(),
             is_coordinator_due: false,
             replayed_at: 0,
@@ -86,6 +89,21 @@ impl World {
     }
 
     pub fn run(&mut self) -> Result<(), String> {
+        self.run_unchecked()?;
+        let record = Record {
+            plan: &self.plan,
+            storage: &self.storage,
+            acknowledged: &self.acknowledged,
+            groups: self.proxy.groups(),
+        };
+        if is_traced() {
+            record.print();
+        }
+        record.check()
+    }
+
+    /// Runs the plan, and does not look at what is stored.
+    pub fn run_unchecked(&mut self) -> Result<(), String> {
         if is_traced() {
             self.plan.print();
         }
@@ -117,16 +135,7 @@ impl World {
                 return Err(format!("P5: {taken} bytes at {at}, {memory_max} allowed"));
             }
         }
-        let record = Record {
-            plan: &self.plan,
-            storage: &self.storage,
-            acknowledged: &self.acknowledged,
-            groups: self.proxy.groups(),
-        };
-        if is_traced() {
-            record.print();
-        }
-        record.check()
+        Ok(())
     }
 
     /// All that the program finds odd about the senders.
@@ -233,7 +242,8 @@ impl World {
             let delay = self.plan.dice.between(0, self.plan.members[member].batch_wait);
             self.after(delay, Happens::Send(member, shard, generation));
         }
-        self.after(self.plan.interval, Happens::Scrape(member, generation, place));
+        let interval = self.plan.interval_of(self.members[member].targets[place]);
+        self.after(interval, Happens::Scrape(member, generation, place));
     }
 
     fn send(&mut self, member: usize, shard: usize, generation: u64) {
@@ -301,6 +311,9 @@ impl World {
         if is_traced() {
             println!("{}: {fault:?}", self.now);
         }
+        let released =
+            self.proxy.groups().all().values().map(|it| it.marks.unneeded_before().0).min();
+        self.kept_at_fault = self.now as i64 - released.unwrap_or(0).max(0);
         match fault {
             Fault::Crash(member) => {
                 self.members[member].crash();
