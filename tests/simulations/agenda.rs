@@ -49,7 +49,7 @@ impl<H> Agenda<H> {
         self.soon[slot] = new;
     }
 
-    /// Plans the end of a time limit. All limits of a `kind` have the same length.
+    /// Plans the end of a time limit or an interval. All of a `kind` have the same length.
     pub fn plan_limit(&mut self, kind: usize, at: u64, happens: H) {
         self.order += 1;
         self.limits[kind].push_back((when(at, self.order, 0), happens));

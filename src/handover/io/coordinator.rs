@@ -97,8 +97,8 @@ impl HandoverCoordinator {
 
     fn run(mut self, heard: &Receiver<CoreToCoordinator>, stops: &AtomicBool) {
         // Without permission the priority stays.
-let _ = rustix::process::nice(NICE);
-let mut all = GroupHandovers::default();
+        let _ = rustix::process::nice(NICE);
+        let mut all = GroupHandovers::default();
         let mut is_busy = false;
         // Relaxed: see `CoordinatorThread::stop`.
         while !stops.load(Ordering::Relaxed) {

@@ -1,6 +1,6 @@
 //! The program without its sockets: all that decides about a request is its own.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
@@ -62,11 +62,10 @@ struct Connection {
     core: usize,
     name: SourceName,
     weight: Weight,
-    resolved: Option<Resolved>,
+    resolved: Option<Rc<Resolved>>,
     sampler: TimestampSampler,
 }
 
-#[derive(Clone)]
 struct Resolved {
     group: Arc<GroupState>,
     source: Arc<SourceState>,
@@ -90,8 +89,8 @@ struct Job {
 }
 
 enum Why {
-    Forwarded { core: usize, open: u64, to: Resolved },
-    Filtered { core: usize, open: u64, to: Resolved, id: LiveRequestId },
+    Forwarded { core: usize, open: u64, to: Rc<Resolved> },
+    Filtered { core: usize, open: u64, to: Rc<Resolved>, id: LiveRequestId },
     Replayed { core: usize, group: Arc<GroupState> },
 }
 
@@ -117,12 +116,12 @@ pub struct Proxy {
     open: BTreeMap<u64, Open>,
     /// With their cores, and the sources that wait.
     parked: Vec<(u64, usize, Arc<SourceState>)>,
-    asked: BTreeMap<LiveRequestId, (u64, Resolved)>,
+    asked: BTreeMap<LiveRequestId, (u64, Rc<Resolved>)>,
     jobs: BTreeMap<u64, Job>,
     next: u64,
     traced: BTreeMap<String, String>,
-    pub jobs_out: Vec<u64>,
-    pub answers_out: Vec<(Who, u16)>,
+    pub jobs_out: VecDeque<u64>,
+    pub answers_out: VecDeque<(Who, u16)>,
 }
 
 fn log() -> Log {
@@ -253,8 +252,8 @@ impl Proxy {
             // Jobs of the process before may still be on the agenda.
             next: now << 32,
             traced: BTreeMap::new(),
-            jobs_out: Vec::new(),
-            answers_out: Vec::new(),
+            jobs_out: VecDeque::new(),
+            answers_out: VecDeque::new(),
         }
     }
 
@@ -324,7 +323,7 @@ impl Proxy {
             return;
         }
         let request = self.with_replica_labels(request);
-        let Some(to) = self.resolve(who) else { return self.answers_out.push((who, 503)) };
+        let Some(to) = self.resolve(who) else { return self.answers_out.push_back((who, 503)) };
         to.source.on_heard(self.core_of(who), self.clock.now());
         to.source.on_remote_write();
         to.source.on_body(self.core_of(who), request.body().len());
@@ -363,7 +362,7 @@ impl Proxy {
     }
 
     /// The source of a connection, looked up again after it has moved.
-    fn resolve(&mut self, (member, shard, _): Who) -> Option<Resolved> {
+    fn resolve(&mut self, (member, shard, _): Who) -> Option<Rc<Resolved>> {
         let connection = self.connections.get_mut(&(member, shard))?;
         if let Some(moved) = connection.resolved.take_if(|it| !it.source.is_in(it.group.id)) {
             moved.source.detach();
@@ -373,7 +372,7 @@ impl Proxy {
             let attached = self.groups.attach(&GroupName::default(), name, weight, address(member));
             let (group, source) = attached.ok()?;
             let buffer = self.cores[connection.core].buffer.group_buffer(&group);
-            connection.resolved = Some(Resolved { group, source, buffer });
+            connection.resolved = Some(Rc::new(Resolved { group, source, buffer }));
         }
         connection.resolved.clone()
     }
@@ -473,7 +472,7 @@ impl Proxy {
             }
             RouteDecision::Park => {
                 to.source.on_sent(core);
-                self.parked.push((number, core, to.source));
+                self.parked.push((number, core, to.source.clone()));
             }
             RouteDecision::Filter(side) => {
                 if side == HandoverSide::Old && !self.hold(number, core, &to) {
@@ -520,7 +519,7 @@ impl Proxy {
         };
         let due = self.journal.as_mut().and_then(|it| it.on_sent(core, seat, &request));
         self.jobs.insert(self.next, Job { request, why, due });
-        self.jobs_out.push(self.next);
+        self.jobs_out.push_back(self.next);
     }
 
     fn answer(&mut self, number: u64, status: u16) {
@@ -530,7 +529,7 @@ impl Proxy {
             let effect = AnswerEffect::of_status(status);
             to.source.on_answered(self.core_of(open.who), self.clock.now(), effect);
         }
-        self.answers_out.push((open.who, status));
+        self.answers_out.push_back((open.who, status));
     }
 
     pub fn request_of(&self, job: u64) -> Option<&WriteRequest> {
@@ -567,7 +566,7 @@ impl Proxy {
                 self.answer(open, status);
             }
             Why::Filtered { core, open, to, id } => {
-                let done = CoreToCoordinator::LiveRequestDone(to.group, id, outcome);
+                let done = CoreToCoordinator::LiveRequestDone(to.group.clone(), id, outcome);
                 self.cores[core].buffer.tell_coordinator(done);
                 to.source.on_returned(core);
                 self.answer(open, status);
@@ -605,6 +604,9 @@ impl Proxy {
     pub fn on_core(&mut self, core: usize, now: u64) {
         while let Some(message) = self.cores[core].mailbox.take() {
             self.on_message(core, message);
+        }
+        if self.parked.is_empty() {
+            return;
         }
         let parked = std::mem::take(&mut self.parked).into_iter();
         let (woken, others) = parked.partition(|(_, of, _)| *of == core);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use highlander::wire::remote_write::encoding::Decoder;
+use highlander::wire::remote_write::v1;
 use highlander::wire::remote_write::write_request::WriteRequest;
-use highlander::wire::remote_write::{snappy, v1};
 
 use crate::sender::STALE;
 
@@ -22,6 +23,7 @@ pub struct Storage {
     newest: BTreeMap<usize, i64>,
     /// A series has come with a replica label.
     pub has_replica_labels: bool,
+    decoder: Decoder,
 }
 
 impl Storage {
@@ -34,13 +36,17 @@ impl Storage {
 
     /// Stores all of a request, but for samples that are there already.
     pub fn store(&mut self, request: &WriteRequest) {
-        let message = snappy::decode(request.body(), 1 << 20).expect("the simulation writes it");
-        v1::walk(&message, &mut |series| {
-            let value = |wanted: &[u8]| {
-                series.labels().find(|(name, _)| *name == wanted).map(|(_, value)| value)
-            };
-            self.has_replica_labels |= value(b"prometheus_replica").is_some();
-            let target = value(b"instance").and_then(|text| std::str::from_utf8(text).ok());
+        let message =
+            self.decoder.decode(request.body(), 1 << 20).expect("the simulation writes it");
+        v1::walk(message, &mut |series| {
+            let mut target = None;
+            for (name, value) in series.labels() {
+                match name {
+                    b"prometheus_replica" => self.has_replica_labels = true,
+                    b"instance" => target = std::str::from_utf8(value).ok(),
+                    _ => {}
+                }
+            }
             let target = target.and_then(|text| text.parse().ok()).expect("each has one");
             let stored = self.series.entry(target).or_default();
             let newest = self.newest.entry(target).or_default();

@@ -206,11 +206,11 @@ impl World {
     }
 
     fn follow_up(&mut self) {
-        for job in std::mem::take(&mut self.proxy.jobs_out) {
+        while let Some(job) = self.proxy.jobs_out.pop_front() {
             let delay = self.storage_delay();
             self.after(delay, Happens::Reach(job));
         }
-        for (who, status) in std::mem::take(&mut self.proxy.answers_out) {
+        while let Some((who, status)) = self.proxy.answers_out.pop_front() {
             let delay = self.delay();
             self.after(delay, Happens::Answer(who, status));
         }
@@ -243,7 +243,8 @@ impl World {
             self.after(delay, Happens::Send(member, shard, generation));
         }
         let interval = self.plan.interval_of(self.members[member].targets[place]);
-        self.after(interval, Happens::Scrape(member, generation, place));
+        let kind = usize::from(interval != self.plan.interval);
+        self.agenda.plan_limit(kind, now + interval, Happens::Scrape(member, generation, place));
     }
 
     fn send(&mut self, member: usize, shard: usize, generation: u64) {
