@@ -278,7 +278,7 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         journaling::on_copies(&self.core, self.content(&body))?;
         // The idle time of the connection counts from here.
-        self.core.last_answer.set(self.core.now());
+        self.core.now();
         self.write(reply::accepted(self.core.date.get(), request.version, request.persistence))
             .await?;
         Ok(request.persistence)
@@ -303,7 +303,7 @@ impl SourceConn {
         let mut due = match self.has_sent_request {
             // The last answer was this connection's, a moment ago: the clock need not be read
             // again.
-            true => self.core.last_answer.get().after(IDLE_DEADLINE),
+            true => self.core.just_now().after(IDLE_DEADLINE),
             false => self.core.now().after(HEAD_DEADLINE),
         };
         let mut wait = WaitKind::Idle;
@@ -419,7 +419,7 @@ impl SourceConn {
             relay_room,
             form,
             announcement,
-            began: self.core.clock.nanos(),
+            began: self.core.nanos(),
             config,
         };
         self.buffer.consume(request.head_bytes);

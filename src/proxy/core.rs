@@ -85,7 +85,8 @@ pub struct Core {
     pub body_scratch: RefCell<BodyScratch>,
     /// The core only finishes what is in flight.
     pub draining: Cell<bool>,
-    pub last_answer: Cell<Millis>,
+    /// See [`Core::just_now`].
+    pub last_reading: Cell<Millis>,
     /// The `Date` of answers, made anew at each beat and not for each answer.
     pub date: Cell<HttpDate>,
     /// State of the generator behind [`Core::retry_after_seconds`].
@@ -161,7 +162,20 @@ impl Core {
     }
 
     pub fn now(&self) -> Millis {
-        self.clock.now()
+        self.nanos();
+        self.just_now()
+    }
+
+    pub fn nanos(&self) -> Nanos {
+        let (now, nanos) = self.clock.both();
+        self.last_reading.set(now);
+        nanos
+    }
+
+    /// The last reading of the clock. There is one at each beat, and several for each request. Enough for a deadline:
+    /// each reading costs half a percent of a small request.
+    pub fn just_now(&self) -> Millis {
+        self.last_reading.get()
     }
 
     /// Applies an event of a request to the view of its group, see [`messages::publish`]. Silence
@@ -210,9 +224,7 @@ impl Core {
 
     /// The last byte of an answer has been written. The request's head had been read at `began`.
     pub fn on_answered(&self, outcome: RequestOutcome, began: Nanos) {
-        let (now, nanos) = self.clock.both();
-        self.last_answer.set(now);
-        self.handle.counters.add_request(outcome, nanos.since(began));
+        self.handle.counters.add_request(outcome, self.nanos().since(began));
     }
 
     /// Seconds for a Retry-After, different each time.

@@ -520,7 +520,7 @@ impl SourceResolver {
     }
 
     fn sample_timestamps(&self, protocol: Protocol, body: &[u8]) -> Option<UnixMillis> {
-        let now = self.core.now();
+        let now = self.core.just_now();
         let mut sampler = self.timestamp_sampler.get();
         if !sampler.is_due(now) {
             return None;

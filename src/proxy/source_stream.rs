@@ -592,7 +592,7 @@ impl BodyPace {
     /// `length` is 0 if it is not known.
     fn new(core: &Core, bytes: usize, length: usize) -> BodyPace {
         let step = BODY_PROGRESS_BYTES.max(length / BODY_PROGRESS_STEPS);
-        BodyPace { due: core.now().after(BODY_DEADLINE), next_step: bytes + step, step }
+        BodyPace { due: core.just_now().after(BODY_DEADLINE), next_step: bytes + step, step }
     }
 
     fn on_bytes(&mut self, core: &Core, bytes: usize) {

@@ -158,7 +158,7 @@ fn new_core(
         deadlines: Deadlines::new(waker),
         read_pool: ReadPool::new(start.headroom),
         draining: Cell::new(false),
-        last_answer: Cell::default(),
+        last_reading: Cell::default(),
         date: Cell::new(HttpDate::at(unix_now())),
         jitter: Cell::new(seed),
     }

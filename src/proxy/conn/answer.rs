@@ -95,7 +95,7 @@ impl SourceConn {
         &mut self,
         text: impl IoBuf + AsRef<[u8]>,
     ) -> Result<(), RequestError> {
-        let due = self.core.now().after(ANSWER_DEADLINE);
+        let due = self.core.just_now().after(ANSWER_DEADLINE);
         let work = self.stream.write_all(text);
         let written =
             self.slot.within(due, WaitKind::Busy, work).await.map_err(|_| RequestError::Gone)?;

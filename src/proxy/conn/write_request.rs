@@ -101,7 +101,7 @@ impl<'c> WriteRequestHandler<'c> {
 
     /// Sees the request to its answer. `route` was decided when its last byte had come.
     pub(super) async fn run(mut self, route: RouteDecision) -> Result<Persistence, RequestError> {
-        let due = self.conn.core.now().after(PARK_MAX);
+        let due = self.conn.core.just_now().after(PARK_MAX);
         let core = self.conn.core.handle.index;
         self.conn.resolver.source().on_body(core, self.request.body().len());
         let (mut route, mut first_sample, mut is_sampled) = (route, None, false);

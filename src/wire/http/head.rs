@@ -6,8 +6,10 @@
 
 use std::mem::MaybeUninit;
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use httparse::Header;
+use memchr::memmem::Finder;
 
 use crate::base::limits::{
     CONNECTION_TOKENS_MAX, HEAD_BYTES_MAX, HEAD_PARSED_EVERY_BYTES, HEADERS_MAX, METHOD_BYTES_MAX,
@@ -112,6 +114,9 @@ pub struct Head<'b> {
     pub bytes: usize,
 }
 
+/// Making a finder takes longer than to search a head with it.
+static HEAD_END: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\r\n\r\n"));
+
 impl<'b> Head<'b> {
     /// See [`COPIES_EXPECTATION`].
     pub fn expects_copies(&self) -> bool {
@@ -143,7 +148,7 @@ impl<'b> Head<'b> {
         // The relay token, which allows a longer head, stands near the end.
         let bytes_max = HEAD_BYTES_MAX + RELAYED_HEAD_EXTRA_BYTES;
         let within = &bytes[..bytes.len().min(bytes_max)];
-        let Some(head_bytes) = memchr::memmem::find(within, b"\r\n\r\n").map(|at| at + 4) else {
+        let Some(head_bytes) = HEAD_END.find(within).map(|at| at + 4) else {
             check_unfinished(within, room)?;
             return match bytes.len() >= bytes_max {
                 true => Err(HeadError::TooLong),
@@ -318,10 +323,11 @@ impl<'b> HeadFields<'b> {
             Version::Http11 => self.hosts == 1,
             Version::Http10 => self.hosts <= 1,
         };
-        let is_host = self
-            .host
-            .iter()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+;=:[]%".contains(byte));
+        let is_host = self.host.iter().all(|byte| {
+            byte.is_ascii_alphanumeric()
+                || matches!(byte, b'.' | b':' | b'-')
+                || b"_~!$&'()*+;=[]%".contains(byte)
+        });
         if number_right && is_host && self.tenants <= 1 { Ok(()) } else { Err(HeadError::BadHost) }
     }
 
@@ -354,7 +360,7 @@ pub fn is_worth_parsing(bytes: &[u8], parsed_before: usize) -> bool {
     let new_bytes = bytes.len().saturating_sub(parsed_before);
     parsed_before < HEAD_PARSED_EVERY_BYTES
         || new_bytes >= HEAD_PARSED_EVERY_BYTES
-        || memchr::memmem::find(&bytes[parsed_before.saturating_sub(3)..], b"\r\n\r\n").is_some()
+        || HEAD_END.find(&bytes[parsed_before.saturating_sub(3)..]).is_some()
 }
 
 /// Refuses bytes that can't become a head any more, so that a TLS hello is answered at once instead
@@ -373,13 +379,19 @@ fn check_unfinished<'b>(bytes: &'b [u8], room: &'b mut HeaderRoom<'b>) -> Result
 
 /// Checks that every LF follows a CR. httparse checks that every CR precedes an LF.
 fn check_line_ends(bytes: &[u8]) -> Result<(), HeadError> {
-    let bare = memchr::memchr_iter(b'\n', bytes).any(|at| at == 0 || bytes[at - 1] != b'\r');
+    // Without an early end, many bytes are checked at a time.
+    let pairs = bytes.iter().zip(bytes.get(1..).unwrap_or_default());
+    let bare = pairs.fold(bytes.starts_with(b"\n"), |any, (before, byte)| {
+        any | (*byte == b'\n') & (*before != b'\r')
+    });
     if bare { Err(HeadError::BareLineEnd) } else { Ok(()) }
 }
 
 /// Checks the lengths of method and target in a request line, complete or not.
 fn check_request_line(bytes: &[u8]) -> Result<(), HeadError> {
-    if bytes.len() <= METHOD_BYTES_MAX {
+    if bytes.len() <= METHOD_BYTES_MAX
+        || bytes.len() <= TARGET_BYTES_MAX && bytes.starts_with(b"POST ")
+    {
         return Ok(());
     }
     let line = &bytes[..memchr::memchr(b'\r', bytes).unwrap_or(bytes.len())];
@@ -394,7 +406,10 @@ fn check_request_line(bytes: &[u8]) -> Result<(), HeadError> {
 
 /// Returns path and query of a target. Some clients send an absolute one to a proxy.
 fn origin_form<'b>(method: &str, target: &'b [u8]) -> Result<&'b [u8], HeadError> {
-    if method == "CONNECT" || !target.iter().all(|byte| byte.is_ascii_graphic() && *byte != b'#') {
+    // Without an early end, many bytes are checked at a time.
+    let is_plain =
+        target.iter().fold(true, |all, byte| all & byte.is_ascii_graphic() & (*byte != b'#'));
+    if method == "CONNECT" || !is_plain {
         return Err(HeadError::BadTarget);
     }
     if target.starts_with(b"/") {
@@ -414,8 +429,11 @@ fn parse_length(value: &[u8]) -> Option<u64> {
     if value.is_empty() || !value.iter().all(u8::is_ascii_digit) {
         return None;
     }
-    let digits = std::str::from_utf8(value).ok()?;
-    Some(digits.parse().unwrap_or(u64::MAX))
+    Some(
+        value.iter().fold(0_u64, |sum, digit| {
+            sum.saturating_mul(10).saturating_add(u64::from(digit - b'0'))
+        }),
+    )
 }
 
 fn head_error(error: httparse::Error) -> HeadError {

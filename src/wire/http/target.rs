@@ -118,13 +118,17 @@ impl TargetMapping {
         if path.len() == target.len() {
             return;
         }
-        let query = query(target);
-        if memchr::memmem::find(query, OURS).is_none() {
+        let query = &target[path.len() + 1..];
+        if !is_ours(query) && memchr::memmem::find(query, OURS).is_none() {
             // The query has no parameter of ours, so even an empty one stays as it is.
             return join(query, out);
         }
-        for pair in query.split(|byte| *byte == b'&').filter(|pair| !is_ours(pair)) {
-            join(pair, out);
+        let mut start = 0;
+        for end in memchr::memchr_iter(b'&', query).chain([query.len()]) {
+            let pair = &query[std::mem::replace(&mut start, end + 1)..end];
+            if !is_ours(pair) {
+                join(pair, out);
+            }
         }
     }
 }

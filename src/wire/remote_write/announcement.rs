@@ -24,7 +24,7 @@ const MESSAGE_V2: &[u8] = b"io.prometheus.write.v2.Request";
 
 const ENCODINGS: [&[u8]; 2] = [b"snappy", b"zstd"];
 
-const WRITE_VERSION_HEADER: &[u8] = b"x-prometheus-remote-write-version";
+const WRITE_VERSION_HEADER: &[u8] = b"X-Prometheus-Remote-Write-Version";
 const READ_VERSION_HEADER: &[u8] = b"x-prometheus-remote-read-version";
 
 /// Ends of paths at which receivers expect other messages. Remote write may have any path, so these
@@ -42,7 +42,10 @@ impl Announcement {
             return Announcement::Other;
         }
         let has = |name: &[u8]| {
-            head.headers.iter().any(|header| header.name.as_bytes().eq_ignore_ascii_case(name))
+            head.headers
+                .iter()
+                .map(|it| it.name.as_bytes())
+                .any(|it| it == name || it.eq_ignore_ascii_case(name))
         };
         let has_version = has(WRITE_VERSION_HEADER) || has(VICTORIA_METRICS_VERSION_HEADER);
         if !has_version && (has(READ_VERSION_HEADER) || has_path(head.target, &OTHER_PATHS)) {
@@ -91,6 +94,9 @@ struct MessageType {
 impl MessageType {
     /// A type without the parameter is version 1, which did not define one.
     fn of(content_type: &[u8]) -> MessageType {
+        if content_type == MEDIA_TYPE {
+            return MessageType { protocol: Some(Protocol::V1), is_named: false };
+        }
         let mut parts = content_type.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
         let media_type = parts.next().unwrap_or_default();
         if !media_type.is_empty() && !media_type.eq_ignore_ascii_case(MEDIA_TYPE) {
