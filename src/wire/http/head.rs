@@ -6,10 +6,8 @@
 
 use std::mem::MaybeUninit;
 use std::ops::Range;
-use std::sync::LazyLock;
 
 use httparse::Header;
-use memchr::memmem::Finder;
 
 use crate::base::limits::{
     CONNECTION_TOKENS_MAX, HEAD_BYTES_MAX, HEAD_PARSED_EVERY_BYTES, HEADERS_MAX, METHOD_BYTES_MAX,
@@ -114,9 +112,6 @@ pub struct Head<'b> {
     pub bytes: usize,
 }
 
-/// Making a finder takes longer than to search a head with it.
-static HEAD_END: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\r\n\r\n"));
-
 impl<'b> Head<'b> {
     /// See [`COPIES_EXPECTATION`].
     pub fn expects_copies(&self) -> bool {
@@ -148,7 +143,7 @@ impl<'b> Head<'b> {
         // The relay token, which allows a longer head, stands near the end.
         let bytes_max = HEAD_BYTES_MAX + RELAYED_HEAD_EXTRA_BYTES;
         let within = &bytes[..bytes.len().min(bytes_max)];
-        let Some(head_bytes) = HEAD_END.find(within).map(|at| at + 4) else {
+        let Some(head_bytes) = head_end(within) else {
             check_unfinished(within, room)?;
             return match bytes.len() >= bytes_max {
                 true => Err(HeadError::TooLong),
@@ -360,7 +355,18 @@ pub fn is_worth_parsing(bytes: &[u8], parsed_before: usize) -> bool {
     let new_bytes = bytes.len().saturating_sub(parsed_before);
     parsed_before < HEAD_PARSED_EVERY_BYTES
         || new_bytes >= HEAD_PARSED_EVERY_BYTES
-        || HEAD_END.find(&bytes[parsed_before.saturating_sub(3)..]).is_some()
+        || head_end(&bytes[parsed_before.saturating_sub(3)..]).is_some()
+}
+
+/// The position after the first empty line. `memmem` would take longer to set out than this takes to find it.
+fn head_end(bytes: &[u8]) -> Option<usize> {
+    let mut from = 0;
+    while let Some(block) = bytes[from..].first_chunk::<34>()
+        && !(0..32).fold(false, |any, at| any | (block[at + 1] == b'\n') & (block[at + 2] == b'\r'))
+    {
+        from += 32;
+    }
+    bytes[from..].windows(4).position(|it| it == b"\r\n\r\n").map(|at| from + at + 4)
 }
 
 /// Refuses bytes that can't become a head any more, so that a TLS hello is answered at once instead

@@ -246,3 +246,12 @@ fn http_1_0_needs_no_host() {
         Head::parse(b"GET / HTTP/1.0\r\n\r\n", &mut header_room()).map(|head| head.is_some());
     assert_eq!(head, Ok(true));
 }
+
+#[test]
+fn the_end_of_a_head_is_found_wherever_it_lies() {
+    for (length, rest) in (0..100).flat_map(|length| [(length, 0), (length, 40)]) {
+        let bytes = [&b"x".repeat(length)[..], b"\r\n\r\n", &b"y".repeat(rest)].concat();
+        assert_eq!(super::head_end(&bytes), Some(length + 4));
+        assert_eq!(super::head_end(&bytes[..length + 3]), None);
+    }
+}
