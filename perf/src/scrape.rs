@@ -78,7 +78,7 @@ pub fn labels(number: usize) -> Vec<u8> {
     labels_without(number, &[])
 }
 
-/// Labels of a more usual installation: about 29 bytes a sample compressed.
+/// Labels of a more usual installation: about 25 bytes a sample compressed.
 pub fn nine_labels(number: usize) -> Vec<u8> {
     labels_without(number, &["node", "pod", "service"])
 }
@@ -142,7 +142,7 @@ mod tests {
         assert!((350..400).contains(&(decoded / SAMPLES)), "{decoded} bytes decoded");
         assert!((30..=40).contains(&(one.len() / SAMPLES)), "{} bytes", one.len());
         let nine = Sheet::with_labels(0..SAMPLES, 1, nine_labels).body(&[NOW_MS]).expect("a body");
-        assert!((27..=31).contains(&(nine.len() / SAMPLES)), "{} bytes", nine.len());
+        assert!((23..=27).contains(&(nine.len() / SAMPLES)), "{} bytes", nine.len());
     }
 
     #[test]
