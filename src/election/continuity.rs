@@ -22,6 +22,7 @@ const STEP_WITHIN_SCRAPE_MAX: Millis = Millis(500);
 /// Pauses, steps and holes of one source.
 #[derive(Clone, Copy, Debug)]
 pub struct Continuity {
+    began: UnixMillis,
     whole_since: UnixMillis,
     hole_from: Option<UnixMillis>,
     back_from: Option<UnixMillis>,
@@ -55,12 +56,15 @@ pub struct Continuity {
     /// Until then it may be silent because a request of it was refused, and another that was
     /// answered well since changes nothing: the rest of its data waits behind the refused one.
     retries_until: Millis,
+    /// End of the last pause in which it waited for the endpoint or for us, unless it was missed since.
+    waited_until: Option<Millis>,
 }
 
 impl Continuity {
     /// `last_heard` is when the source was heard before its first check.
     pub fn new(last_heard: Millis, unix_now: UnixMillis) -> Continuity {
         Continuity {
+            began: unix_now,
             whole_since: unix_now,
             hole_from: None,
             back_from: None,
@@ -82,6 +86,7 @@ impl Continuity {
             checks_disconnected: 0,
             checks_waiting: 0,
             retries_until: Millis(0),
+            waited_until: None,
         }
     }
 
@@ -120,6 +125,7 @@ impl Continuity {
     /// Takes in the oldest sample that was read since the last check. To be called after
     /// [`Continuity::on_look`].
     pub fn on_oldest(&mut self, oldest: UnixMillis) {
+        self.began = self.began.min(oldest);
         if std::mem::take(&mut self.is_back) {
             self.back_from = Some(oldest.min(self.checked));
         }
@@ -127,6 +133,7 @@ impl Continuity {
 
     /// Another process has heard the source since then.
     pub fn grant_whole_since(&mut self, since: UnixMillis) {
+        self.began = self.began.min(since);
         self.whole_since = self.whole_since.min(since);
     }
 
@@ -191,6 +198,8 @@ impl Continuity {
         let silence = now.since(self.last_heard);
         self.last_heard = last_heard;
         let was_waiting = std::mem::take(&mut self.checks_waiting) > WAITING_LOOKS_MAX;
+        self.waited_until =
+            was_waiting.then_some(last_heard).or(self.waited_until).filter(|_| !self.is_missed);
         // A pause that was the endpoint's fault, or ours, says nothing about its rounds.
         let in_time = std::mem::take(&mut self.in_time);
         let is_in_time = is_within_round(silence, in_time) && !was_waiting;
@@ -251,6 +260,16 @@ impl Continuity {
     /// The source should have been heard by now, and was not.
     pub fn is_missed(&self) -> bool {
         self.is_missed
+    }
+
+    /// Its oldest known sample, or the time when it was first heard.
+    pub fn began(&self) -> UnixMillis {
+        self.began
+    }
+
+    /// True if it had to wait a moment ago, and has kept the samples of that time.
+    pub fn has_backlog(&self) -> bool {
+        self.waited_until.is_some_and(|until| self.last_heard.since(until) < SENDER_BACKOFF_MAX)
     }
 
     /// Time since which the data has no hole.

@@ -221,9 +221,24 @@ impl GroupSnapshot<'_> {
         Some(self.with_fallback(successor, expiry))
     }
 
+    /// True if the samples of a standby would cover older ones that only the promoted source has.
+    fn lacks_backlog(&self, standby: &Candidate, promoted: &Candidate) -> bool {
+        self.has_joined_in_backlog(standby, promoted) || self.has_hole_in_backlog(standby, promoted)
+    }
+
+    /// True if a standby lacks more of the promoted source's backlog than it could fill of a hole in it. The jump may be
+    /// no hole at all: shards catch up one by one, and a young source has not shown all steps of a scrape round.
+    fn has_joined_in_backlog(&self, standby: &Candidate, promoted: &Candidate) -> bool {
+        let (joined, of_promoted) = (standby.continuity.began(), &promoted.continuity);
+        let Some(hole_from) = of_promoted.hole_from() else { return false };
+        let lacked_ms = joined.0.saturating_sub(self.low_mark.unwrap_or(of_promoted.began()).0);
+        let filled_ms = of_promoted.whole_since().0.saturating_sub(joined.max(hole_from).0);
+        of_promoted.has_backlog() && lacked_ms > filled_ms.max(HOLE_FILLED_MIN.0 as i64)
+    }
+
     /// True if the promoted source has come to this process with the samples of a standby's hole, and may not have
     /// delivered them yet. Its shards send that backlog one by one, which can look like a jump.
-    fn lacks_backlog(&self, standby: &Candidate, promoted: &Candidate) -> bool {
+    fn has_hole_in_backlog(&self, standby: &Candidate, promoted: &Candidate) -> bool {
         let hole = standby.continuity.hole_from().zip(standby.continuity.back_from());
         let Some(((from, to), kept_from)) = hole.zip(promoted.continuity.back_from()) else {
             return false;
