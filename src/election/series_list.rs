@@ -45,6 +45,8 @@ type OwnedLabel = (Box<[u8]>, Box<[u8]>);
 #[derive(Debug)]
 pub struct SeriesList {
     began: Millis,
+    /// By then each shard of the sender has had its turn: they wait for some seconds, each for itself.
+    all_heard_at: Millis,
     /// Sorted, each once, but for the ones behind `sorted`.
     series: Vec<ListedSeries>,
     sorted: usize,
@@ -113,6 +115,7 @@ impl SeriesList {
     pub fn new(now: Millis) -> SeriesList {
         SeriesList {
             began: now,
+            all_heard_at: now.after(LIST_SPAN_MIN),
             series: Vec::new(),
             sorted: 0,
             thinned: 0,
@@ -221,12 +224,22 @@ impl SeriesList {
         self.sorted = self.series.len();
     }
 
+    /// The source has to send a request again. After that, the backlog of one shard may look like several whole rounds.
+    pub fn on_refused(&mut self, now: Millis) {
+        if !self.has_come_again() {
+            self.all_heard_at = now.after(LIST_SPAN_MIN);
+        }
+    }
+
     /// True if nearly all series have come again: then hardly any is missing.
     pub fn is_complete(&self, now: Millis) -> bool {
+        now >= self.all_heard_at && self.has_come_again()
+    }
+
+    fn has_come_again(&self) -> bool {
         let watched = || self.watched.values().filter(|watched| !watched.has_ended);
         let (all, again) = (watched().count(), watched().filter(|it| it.has_come_again).count());
-        // The shards of a sender wait for some seconds, each for itself.
-        now.since(self.began) >= LIST_SPAN_MIN && all > 0 && again * 10 >= all * 9
+        all > 0 && again * 10 >= all * 9
     }
 
     /// True if nearly all series have come more often than is needed to tell who sends them.

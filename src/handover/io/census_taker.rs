@@ -7,7 +7,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crossbeam::channel::Sender;
 
@@ -40,6 +40,8 @@ pub struct CensusTaker {
     schedules: HashMap<GroupName, CensusSchedule>,
     /// Series of each seat's promoted source, of groups that have several seats.
     sketches: HashMap<GroupId, Arc<SeriesList>>,
+    /// Standbys that were taken for replicas by a part of their series, because they had ended.
+    placed_early: Vec<Weak<SourceState>>,
     looked: Millis,
     lone_sources: LoneSources,
 }
@@ -60,6 +62,7 @@ impl CensusTaker {
             running: HashMap::new(),
             schedules: HashMap::new(),
             sketches: HashMap::new(),
+            placed_early: Vec::new(),
             looked: Millis(0),
             lone_sources: LoneSources::default(),
         }
@@ -100,6 +103,7 @@ impl CensusTaker {
             return;
         }
         self.looked = now;
+        self.displace_returned(now);
         let groups = self.groups.all();
         self.schedules.retain(|name, _| groups.contains_key(name));
         self.lone_sources.retain(|name| groups.contains_key(name));
@@ -231,21 +235,43 @@ impl CensusTaker {
         }
     }
 
+    /// Has the sources that were placed early listed again, once they are back.
+    fn displace_returned(&mut self, now: Millis) {
+        self.placed_early.retain(|source| {
+            let Some(source) = source.upgrade() else { return false };
+            let is_gone = source.is_lost(now);
+            if !is_gone {
+                source.on_place_lost();
+                for census in self.running.values_mut() {
+                    census.members.retain(|it| it.source.id != source.id);
+                }
+            }
+            is_gone
+        });
+    }
+
     /// Places the standbys whose series are known.
-    fn place_listed(&self, census: &mut GroupCensus, now: Millis) {
+    fn place_listed(&mut self, census: &mut GroupCensus, now: Millis) {
         for place in 0..census.members.len() {
             let member = &census.members[place];
-            if member.is_finished || !census.is_listed(place, now) {
+            if member.is_finished && !member.awaits_comparison || !census.is_listed(place, now) {
                 continue;
             }
             if member.list.is_empty() {
                 // It may be back.
                 continue;
             }
-            if member.is_promoted || census.must_stay(place, now) {
+            if member.is_promoted {
                 census.members[place].finish();
+            } else if census.must_stay(place, now) {
+                census.members[place].finish();
+                census.members[place].awaits_comparison = true;
             } else if let Some(placement) = census.find_place(place, now) {
-                census.members[place].finish();
+                let member = &mut census.members[place];
+                member.finish();
+                if !member.list.is_complete(now) && matches!(placement, Placement::Replica(..)) {
+                    self.placed_early.push(Arc::downgrade(&member.source));
+                }
                 self.settle(census, place, placement);
             }
         }
@@ -538,6 +564,14 @@ mod tests {
         let targets = [|_| 0..6, |_| 0..6, |second| second..second + 1];
         assert_eq!(promoted(&groups_after(1_400, targets)), ["a"]);
         assert_eq!(promoted(&groups_after(1_600, targets)), ["a", "c"]);
+    }
+
+    #[test]
+    fn a_replica_that_becomes_a_shard_gets_a_seat_though_it_is_listed_sooner_than_the_promoted_source()
+     {
+        let slow = |second| if second % 60 == 0 { 0..6 } else { 0..0 };
+        let changed = |second| if second < 300 { 0..6 } else { 10..16 };
+        assert_eq!(promoted(&groups_after(1_400, [slow, slow, changed])), ["a", "c"]);
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::{GONE_AWAITED_MAX, JOINED_PERCENT_MIN, LISTED_BEHIND_MAX};
+use crate::base::limits::{
+    GONE_AWAITED_MAX, JOINED_PERCENT_MIN, LISTED_BEHIND_MAX, REPLICA_PERCENT_MIN,
+};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::census::{self, Placement, SeatList};
 use crate::election::group_state::GroupState;
@@ -36,6 +38,8 @@ pub struct Member {
     /// Its series as they were listed before it was lost, if it is back.
     list_before: SeriesList,
     pub is_finished: bool,
+    /// It was listed before the promoted source of its seat, and is still to be compared with that.
+    pub awaits_comparison: bool,
     /// When all of its series were listed.
     listed_at: Option<Millis>,
     was_lost: bool,
@@ -80,6 +84,7 @@ impl GroupCensus {
         for member in self.members.iter_mut().filter(|member| !member.is_finished) {
             if member.source.presence().refused {
                 member.refused_at = Some(now);
+                member.list.on_refused(now);
             }
             let was_lost = std::mem::replace(&mut member.was_lost, member.source.is_lost(now));
             if was_lost && !member.was_lost {
@@ -117,6 +122,7 @@ impl GroupCensus {
                     list: SeriesList::new(now),
                     list_before: SeriesList::new(now),
                     is_finished: false,
+                    awaits_comparison: false,
                     listed_at: None,
                     was_lost: false,
                     refused_at: None,
@@ -132,7 +138,7 @@ impl GroupCensus {
     pub fn find_likely_replicas(&mut self, now: Millis) -> Vec<(usize, usize)> {
         let mut elsewhere = Vec::new();
         let is_open =
-            |it: &Member| !it.is_promoted && it.source.awaits_place(true) && !it.list.is_empty();
+            |it: &Member| !it.is_promoted && !it.source.is_placed() && !it.list.is_empty();
         if !self.members.iter().any(is_open) {
             return elsewhere;
         }
@@ -140,11 +146,17 @@ impl GroupCensus {
         for seat in 0..self.seats.len() {
             let (promoted, is_silent) = (self.list_of(seat, now), self.is_silent(seat, now));
             for (place, standby) in self.members.iter().enumerate().filter(|it| is_open(it.1)) {
-                let is_likely = match promoted {
-                    Some(promoted) => {
-                        let likeness = standby.list.likeness(promoted, self.has_replica_labels);
-                        likeness.percent() >= JOINED_PERCENT_MIN
+                let percent =
+                    promoted.map(|it| standby.list.likeness(it, self.has_replica_labels).percent());
+                if !standby.source.awaits_place(true) {
+                    // Its first series may have been those that all shards send.
+                    if standby.seat == seat && percent.is_some_and(|it| it < REPLICA_PERCENT_MIN) {
+                        standby.source.on_place_lost();
                     }
+                    continue;
+                }
+                let is_likely = match percent {
+                    Some(percent) => percent >= JOINED_PERCENT_MIN,
                     // Another process or node has promoted it, or its requests wait. Most groups have one seat
                     // only.
                     None => {
@@ -216,7 +228,15 @@ impl GroupCensus {
             placement => placement,
         };
         let (is_sure, to) = match &placement {
-            Placement::Replica(to, likeness) => (likeness.percent() >= JOINED_PERCENT_MIN, *to),
+            Placement::Replica(to, likeness) => {
+                // The first few series of the promoted source may be those that all shards send.
+                let percent = if self.is_known(*to, now) {
+                    likeness.percent()
+                } else {
+                    likeness.coverage_percent()[1]
+                };
+                (percent >= JOINED_PERCENT_MIN, *to)
+            }
             Placement::Vacant | Placement::NewSeat => (false, *own),
         };
         (self.is_steady(*own) && self.is_steady(to)).then_some((placement, is_sure))
@@ -399,7 +419,7 @@ impl Member {
 
     pub fn finish(&mut self) {
         self.list.finish();
-        self.is_finished = true;
+        (self.is_finished, self.awaits_comparison) = (true, false);
         self.source.set_being_listed(false);
     }
 }

@@ -46,6 +46,18 @@ fn no_seed_loses_or_doubles_a_series_whoever_sends_it() {
 }
 
 #[test]
+fn seeds_that_have_found_a_fault_hold() {
+    let ended_after_common_series = [92_604, 322_456];
+    let began_with_common_series = [437_823, 852_503, 889_627];
+    let first_rounds_as_backlog = [130_263, 234_207, 335_863];
+    let all: [&[u64]; 3] =
+        [&ended_after_common_series, &began_with_common_series, &first_rounds_as_backlog];
+    for seed in all.concat() {
+        assert_eq!(run(seed, Mutation::None), Ok(()), "SEED={seed}");
+    }
+}
+
+#[test]
 fn a_promoted_source_that_ends_while_others_are_listed_has_a_seat_when_it_is_back() {
     let run = |at| Some((at, world::World::new(Plan::of_a_lone_source_that_ends(at)).run().err()?));
     let failed: Vec<(u64, String)> = (4_000..100_000).step_by(500).filter_map(run).collect();
