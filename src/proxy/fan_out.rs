@@ -7,7 +7,7 @@
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::future::{Future, pending, poll_fn};
+use std::future::{Future, pending, poll_fn, ready};
 use std::hash::Hasher as _;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::handover::kept_requests::DeliveryOutcome;
 use crate::proxy::core::{ConfigSnapshot, Core, CoreSettings};
-use crate::proxy::journaling;
+use crate::proxy::{hang_watch, journaling};
 use crate::queue::format::SourceKey;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::inbox::Append;
@@ -39,7 +39,7 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::HeadForm;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::encoding::Encoding;
-use crate::wire::remote_write::salvage::PieceAnswer;
+use crate::wire::remote_write::salvage::{HANG_MIN, PieceAnswer, probe_like};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 pub struct FanOutResult {
@@ -58,7 +58,8 @@ pub struct FanOutResult {
 
 /// The answer of one endpoint, or of its queue.
 type EndpointAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
-type PendingSend<'s> = (EndpointId, Pin<Box<dyn Future<Output = EndpointAnswer> + 's>>);
+type Boxed<'s, T> = Pin<Box<dyn Future<Output = T> + 's>>;
+type PendingSend<'s> = (EndpointId, Boxed<'s, EndpointAnswer>);
 
 /// The refusal for a source whose endpoint did not answer.
 pub fn refusal_of(error: SendError) -> Refusal {
@@ -124,7 +125,7 @@ pub async fn send(
         }
     }
     let timeout = core.stuck.timeout(request, || core.config().decoded_bytes_max, core.clock);
-    let mut result = send_whole(core, slot, group, request, SendTo::All, timeout).await;
+    let mut result = send_whole(core, slot, group, request, SendTo::All(origin), timeout).await;
     if result.outcome == DeliveryOutcome::Acknowledged {
         core.stuck.on_taken(request);
     }
@@ -160,9 +161,7 @@ async fn send_refused(
     core.stuck.on_taken(request);
     tell_queues(core, group, request);
     core.handle.counters.add(Counter::SamplesRefused, dropped);
-    if let Ok(Some((upstream, answer))) = result.answer {
-        exchange::discard(&core.send_context(&core.config()), upstream, &answer);
-    }
+    discard(core, result.answer);
     let (outcome, refused_by) = (DeliveryOutcome::Acknowledged, Vec::new());
     FanOutResult { answer: Ok(None), outcome, dropped, refused_by, ..result }
 }
@@ -179,9 +178,7 @@ pub async fn send_held(
     let origin = Origin::Handover;
     let FanOutResult { answer, outcome, dropped, rejected_by, .. } =
         send(core, slot, group, request, origin).await;
-    if let Ok(Some((upstream, answer))) = answer {
-        exchange::discard(&core.send_context(&core.config()), upstream, &answer);
-    }
+    discard(core, answer);
     if !outcome.is_certain() || rejected_by.is_empty() {
         return (outcome, dropped);
     }
@@ -266,13 +263,16 @@ async fn send_in_pieces(
     let began = core.now();
     let patience = match origin {
         Origin::Source => Patience::Sender(SALVAGE_MAX),
-        Origin::Handover => Patience::AllSources(core.stuck.held_patience(began)),
+        Origin::Handover => Patience::AllSources(core.stuck.held_patience(began), id),
     };
     let found =
         take_apart(&core.stuck, request, bytes_max, patience, core.clock, pause, send).await;
     let (salvaged, text) = found?;
     if origin == Origin::Handover {
-        core.stuck.on_held_sent(core.now().since(began));
+        core.stuck.on_held_sent(began, core.now());
+        if salvaged.has_hung {
+            core.stuck.on_held_hung(id, &salvaged.dropped, core.now());
+        }
     }
     if let Some(text) = text {
         core.log.warn(&format!("{} {text}", words.borrow()));
@@ -283,7 +283,7 @@ async fn send_in_pieces(
 /// Endpoints that get a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendTo {
-    All,
+    All(Origin),
     /// One without a queue.
     Only(EndpointId),
 }
@@ -321,6 +321,12 @@ async fn send_whole(
     let may_send = || group.may_send(|| core.now());
     let context = SendContext { timeout, ..core.send_context(&config) };
     let sent = match request.encoding() {
+        _ if to == SendTo::All(Origin::Handover) => {
+            let zstd = (request.encoding() == Encoding::Zstd).then(|| ZstdRequest::new(request));
+            let sending =
+                Box::pin(send_encoded(&context, slot, endpoint, may_send, outgoing, zstd.as_ref()));
+            send_watched(core, slot, group, request, endpoint, timeout, sending).await
+        }
         Encoding::Snappy => {
             redirect::send_write(&context, slot, endpoint, may_send, outgoing).await
         }
@@ -338,6 +344,52 @@ async fn send_whole(
     let answer = sent.map(Some).map_err(refusal_of);
     let refused_by = failed_try(&answer).map_or(Vec::new(), |failed| vec![(endpoint, failed)]);
     FanOutResult { answer, outcome, dropped: 0, rejected_by, refused_by }
+}
+
+async fn send_encoded(
+    out: &SendContext<'_>,
+    slot: &DeadlineSlot,
+    id: EndpointId,
+    may_send: impl Fn() -> bool + Copy,
+    outgoing: OutgoingRequest,
+    zstd: Option<&ZstdRequest>,
+) -> SendResult {
+    match zstd {
+        None => redirect::send_write(out, slot, id, may_send, outgoing).await,
+        Some(zstd) => Box::pin(zstd.send(out, slot, id, may_send, outgoing)).await,
+    }
+}
+
+/// Runs the `sending` of a replayed request to one endpoint, see [`hang_watch`]. A request with a shorter `timeout` is
+/// likely to hang.
+fn send_watched<'s>(
+    core: &'s Core,
+    slot: &'s DeadlineSlot,
+    group: &'s GroupState,
+    request: &'s WriteRequest,
+    id: EndpointId,
+    timeout: Option<Millis>,
+    sending: Boxed<'s, SendResult>,
+) -> Boxed<'s, SendResult> {
+    if timeout.is_some() && !core.stuck.just_hung(id, core.now()).is_empty() {
+        // Each held scrape of the series would cost that timeout.
+        return Box::pin(ready(Err(SendError::TimedOut)));
+    }
+    let takes_others = async move |slot: &DeadlineSlot| {
+        let probe = probe_like(request, core.clock.unix_now()).ok();
+        let Some(probe) = probe.filter(|_| group.may_send(|| core.now())) else { return false };
+        let result = send_whole(core, slot, group, &probe, SendTo::Only(id), Some(HANG_MIN)).await;
+        discard(core, result.answer);
+        result.outcome == DeliveryOutcome::Acknowledged
+    };
+    Box::pin(hang_watch::watched(core, slot, sending, takes_others))
+}
+
+/// Gives back the connection of an answer that nobody reads.
+fn discard(core: &Core, answer: EndpointAnswer) {
+    if let Ok(Some((upstream, head))) = answer {
+        exchange::discard(&core.send_context(&core.config()), upstream, &head);
+    }
 }
 
 async fn send_to_each(
@@ -361,7 +413,7 @@ async fn send_to_each(
     };
     let (source, body) = (queue_source(group), BodyHash::of(config, &request));
     let mut answers = Vec::new();
-    for (id, queue) in config.queued.iter().filter(|_| to == SendTo::All) {
+    for (id, queue) in config.queued.iter().filter(|_| matches!(to, SendTo::All(_))) {
         let append = to_append(core, &request, source, body);
         let (sends, counters) = (|| core.senders.send_pending(*id), &core.handle.counters);
         match PendingAppends::append_now(queue, &append, sends, counters) {
@@ -381,7 +433,7 @@ async fn send_to_each(
     })
     .await;
     let result = worst_answer(&out, answers);
-    if result.outcome.is_certain() && to == SendTo::All {
+    if result.outcome.is_certain() && matches!(to, SendTo::All(_)) {
         config.queued.iter().for_each(|(_, queue)| queue.stored_everywhere(source, body.hash));
     }
     result
@@ -404,22 +456,27 @@ fn pending_sends<'s>(
         // A deadline each: an endpoint that hangs costs the others nothing.
         let slot = core.deadlines.slot();
         let has_queue = !config.queued.is_empty();
+        let replayed = (to == SendTo::All(Origin::Handover)).then(|| request.clone());
         let sending = async move {
             let may_send = || group.may_send(|| core.now());
             // Storing the request before it may have waited for the disk.
             if has_queue && !may_send() {
                 return Err(Refusal::NoLeader);
             }
-            let sent = match zstd {
-                None => redirect::send_write(out, &slot, id, may_send, own).await,
-                Some(zstd) => Box::pin(zstd.send(out, &slot, id, may_send, own)).await,
+            let zstd = zstd.as_deref();
+            let sent = match &replayed {
+                None => send_encoded(out, &slot, id, may_send, own, zstd).await,
+                Some(request) => {
+                    let sending = Box::pin(send_encoded(out, &slot, id, may_send, own, zstd));
+                    send_watched(core, &slot, group, request, id, out.timeout, sending).await
+                }
             };
             sent.map(Some).map_err(refusal_of)
         };
         Ok((id, Box::pin(sending)))
     };
     let is_meant = |id: &&EndpointId| match to {
-        SendTo::All => true,
+        SendTo::All(_) => true,
         SendTo::Only(only) => **id == only,
     };
     config.direct.iter().filter(is_meant).map(sending).collect()
@@ -497,7 +554,7 @@ fn pending_append<'s>(
     id: EndpointId,
     queue: &'s QueueHandle,
     append: Append,
-) -> Pin<Box<dyn Future<Output = EndpointAnswer> + 's>> {
+) -> Boxed<'s, EndpointAnswer> {
     let (slot, due) = (core.deadlines.slot(), config.endpoints.of(id).remote_timeout);
     let due = core.now().after(due);
     Box::pin(async move {

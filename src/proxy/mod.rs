@@ -28,6 +28,7 @@ pub mod conn;
 pub mod core;
 pub mod fan_out;
 pub mod group_monitor;
+mod hang_watch;
 pub mod journaling;
 pub mod source_resolver;
 pub mod source_stream;

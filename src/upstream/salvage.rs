@@ -12,6 +12,7 @@ use std::hash::BuildHasher as _;
 use crate::base::limits::{REFUSED_SERIES_KNOWN_MAX, SALVAGE_MAX, STUCK_REQUESTS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::runtime::clock::Clock;
+use crate::upstream::conn::EndpointId;
 use crate::wire::remote_write::salvage::{HANG_MIN, PieceAnswer, Salvage, SalvageStep, Salvaged};
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -32,6 +33,9 @@ const HALVED_MIN: Millis = Millis(2_000);
 const DOWN_FIRST: Millis = Millis(5_000);
 const DOWN_MAX: Millis = Millis(15_000);
 
+/// Time for which an endpoint that has turned out to be slow gets all of its timeout in a hand-over.
+const SLOW_FOR: Millis = Millis(600_000);
+
 /// Shortest time between two log lines about series that are rejected for good.
 const REJECTED_TOLD_EVERY: Millis = Millis(60_000);
 
@@ -50,6 +54,12 @@ pub struct StuckRequests {
     down_pause: Cell<Millis>,
     /// Begin of the present period, and the time that hand-overs have used in it.
     held: Cell<(Millis, Millis)>,
+    /// End of the last search of a hand-over. Searches that run side by side count once.
+    held_until: Cell<Millis>,
+    /// Series of hand-overs that an endpoint has hung over, and when that was seen.
+    held_hung: RefCell<Vec<(EndpointId, SeriesId, Millis)>>,
+    /// The time at which a search after a timeout last found no series at fault.
+    was_slow: Cell<Option<Millis>>,
     /// A search has lasted for all of its time. Others need not wait as long for the same part of the
     /// endpoint.
     was_late: Cell<Option<Millis>>,
@@ -105,6 +115,9 @@ impl Default for StuckRequests {
             closed_until: Cell::new(Millis(0)),
             down_pause: Cell::new(DOWN_FIRST),
             held: Cell::default(),
+            held_until: Cell::default(),
+            held_hung: RefCell::default(),
+            was_slow: Cell::default(),
             was_late: Cell::default(),
             rejected_told: Cell::default(),
             has_hung: Cell::new(false),
@@ -198,14 +211,20 @@ impl StuckRequests {
         let (time, must_end) = match patience {
             Patience::Sender(time) if was_late => (time.min(SALVAGE_MAX), false),
             Patience::Sender(time) => (time, false),
-            Patience::AllSources(time) => (time, true),
+            Patience::AllSources(time, _) => (time, true),
         };
+        let left_out = match patience {
+            Patience::Sender(_) => Vec::new(),
+            Patience::AllSources(_, endpoint) => self.just_hung(endpoint, now),
+        };
+        let leaves_out = !left_out.is_empty();
         let mut known = self.known.borrow_mut();
         known.retain(|_, dropped| now.since(*dropped) < KNOWN_FOR);
-        let known = known.keys().copied().collect();
+        let known = if leaves_out { left_out } else { known.keys().copied().collect() };
         let (hasher, digest) = (self.hasher.clone(), request.digest());
         let salvage =
             Salvage::new(request.clone(), decoded_bytes_max, hasher, known, time, unix_now)?;
+        let salvage = if leaves_out { salvage.without_known() } else { salvage };
         let failed = self.failed.borrow();
         let halves_until = now.after(time.clamp(HALVED_MIN, SALVAGE_MAX));
         let salvage = salvage.halving_until(halves_until);
@@ -259,10 +278,30 @@ impl StuckRequests {
         SALVAGE_MAX.since(used)
     }
 
-    /// A request of a hand-over was sent, and took so long.
-    pub fn on_held_sent(&self, took: Millis) {
+    /// A request of a hand-over was taken apart in this time.
+    pub fn on_held_sent(&self, from: Millis, now: Millis) {
         let (began, used) = self.held.get();
+        let took = now.since(from.max(self.held_until.replace(now)));
         self.held.set((began, used.after(took)));
+    }
+
+    pub fn on_held_hung(&self, endpoint: EndpointId, series: &[SeriesId], now: Millis) {
+        let known = self.just_hung(endpoint, now);
+        let new = series.iter().filter(|id| !known.contains(id));
+        self.held_hung.borrow_mut().extend(new.map(|id| (endpoint, *id, now)));
+    }
+
+    /// Series that a hand-over does not send to this endpoint for now, in order.
+    pub fn just_hung(&self, endpoint: EndpointId, now: Millis) -> Vec<SeriesId> {
+        let mut all = self.held_hung.borrow_mut();
+        all.retain(|(.., seen)| now.since(*seen) < SALVAGE_MAX);
+        all.sort_unstable_by_key(|(_, id, _)| *id);
+        all.iter().filter(|(it, ..)| *it == endpoint).map(|(_, id, _)| *id).collect()
+    }
+
+    /// True if late answers had nothing to do with certain series lately.
+    pub fn is_only_slow(&self, now: Millis) -> bool {
+        self.was_slow.get().is_some_and(|at| now.since(at) < SLOW_FOR)
     }
 
     fn on_down(&self, now: Millis) {
@@ -276,8 +315,8 @@ impl StuckRequests {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
     Sender(Millis),
-    /// A hand-over: it has to end, whatever that costs.
-    AllSources(Millis),
+    /// A hand-over to this endpoint: it has to end, whatever that costs.
+    AllSources(Millis, EndpointId),
 }
 
 /// Reasons for which a request was not taken apart to the end.
@@ -316,8 +355,10 @@ pub async fn take_apart(
                 }
             }
             SalvageStep::Done(salvaged) => {
-                if salvage.timeout().is_some() && !salvaged.dropped.is_empty() {
+                if salvaged.has_hung {
                     stuck.has_hung.set(true);
+                } else if salvage.has_hung_pieces() {
+                    stuck.was_slow.set(Some(clock.now()));
                 }
                 let is_news = stuck.on_found(&salvaged, clock.now());
                 stuck.on_taken(request);
@@ -325,6 +366,9 @@ pub async fn take_apart(
                 return Ok((salvaged, text));
             }
             SalvageStep::Down => {
+                if salvage.has_hung_pieces() {
+                    stuck.was_slow.set(Some(clock.now()));
+                }
                 if !salvage.is_cheap() {
                     stuck.on_down(clock.now());
                 }
@@ -350,9 +394,10 @@ mod tests {
     fn hand_overs_may_take_requests_apart_for_a_part_of_each_minute() {
         let stuck = StuckRequests::default();
         assert_eq!(stuck.held_patience(Millis(100_000)), SALVAGE_MAX);
-        stuck.on_held_sent(Millis(15_000));
+        stuck.on_held_sent(Millis(100_000), Millis(112_000));
+        stuck.on_held_sent(Millis(101_000), Millis(115_000));
         assert_eq!(stuck.held_patience(Millis(116_000)), Millis(5_000));
-        stuck.on_held_sent(Millis(8_000));
+        stuck.on_held_sent(Millis(116_000), Millis(124_000));
         assert_eq!(stuck.held_patience(Millis(125_000)), Millis(0));
         assert_eq!(stuck.held_patience(Millis(160_000)), SALVAGE_MAX);
     }

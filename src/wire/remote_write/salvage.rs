@@ -62,6 +62,11 @@ const FEW: usize = 3;
 /// Shortest wait for a piece over which the endpoint may hang. Eleven halvings find one of 2000 series.
 pub const HANG_MIN: Millis = Millis(1_000);
 
+/// Shortest wait for a piece of several series in a hand-over: all pieces that may hang take some 20 s.
+const URGENT_HANG_MIN: Millis = Millis(400);
+/// Shortest time for which series of a hand-over hang in pieces. The whole request has hung for some seconds before.
+const URGENT_TRIED_MIN: Millis = Millis(10_000);
+
 /// An endpoint that takes longer for one sample of our own is slow, whatever it gets.
 const PROBE_ANSWER_MAX: Millis = Millis(5_000);
 
@@ -120,6 +125,8 @@ pub struct Salvaged {
     pub rejections: u32,
     /// The dropped series were given up because the time was over: a part of the endpoint may be down.
     pub is_late: bool,
+    /// The endpoint has hung over the dropped series.
+    pub has_hung: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,6 +211,8 @@ struct Hangs {
     sent_at: Option<Millis>,
     slowest_answer: Millis,
     pieces: u32,
+    /// All sources of a group wait for the end.
+    is_urgent: bool,
 }
 
 impl Salvage {
@@ -284,6 +293,17 @@ impl Salvage {
         Salvage { began: Some(first), ..self }
     }
 
+    /// The known series get no further try. To be called before pieces are added.
+    pub fn without_known(self) -> Salvage {
+        let refused = self.series[self.refused_from..].to_vec();
+        Salvage {
+            rounds: u32::from(!refused.is_empty()),
+            refused,
+            pieces: halves(0..self.refused_from),
+            ..self
+        }
+    }
+
     /// The whole request was not answered: the endpoint may be down.
     pub fn greeting_first(mut self) -> Salvage {
         self.pieces.push(Piece::Greeting);
@@ -292,17 +312,25 @@ impl Salvage {
 
     /// The whole request was not answered in time. Whoever waits, only series that hang alone are given up.
     pub fn after_timeout(mut self) -> Salvage {
+        let hangs = Hangs { is_urgent: self.must_end, ..Hangs::default() };
         self.pieces.push(Piece::Probe);
-        Salvage { hangs: Some(Hangs::default()), must_end: false, ..self }.greeting_first()
+        Salvage { hangs: Some(hangs), must_end: false, ..self }.greeting_first()
     }
 
     /// The longest wait for an answer to the piece that was sent last. `None`: as configured.
     pub fn timeout(&self) -> Option<Millis> {
         let hangs = self.hangs.as_ref()?;
-        Some(match self.sent {
+        Some(match &self.sent {
+            Some((Piece::Of(range), _)) if hangs.is_urgent && range.len() > 1 => {
+                hangs.slowest_answer.times(4).max(URGENT_HANG_MIN)
+            }
             Some((Piece::Of(_), _)) => hangs.slowest_answer.times(4).max(HANG_MIN),
             _ => PROBE_ANSWER_MAX,
         })
+    }
+
+    pub fn has_hung_pieces(&self) -> bool {
+        self.hangs.as_ref().is_some_and(|hangs| hangs.pieces > 0)
     }
 
     /// Sources wait for the end: refused pieces too are halved for a time only.
@@ -400,7 +428,11 @@ impl Salvage {
             self.rounds >= 1 && self.refused.iter().all(|id| self.known.binary_search(id).is_ok());
         let had_turns = self.is_whole_round || self.must_end && self.rounds >= 1;
         let is_over = tried >= self.patience && had_turns;
-        are_known || self.rounds >= 2 && tried >= tried_min && are_few || is_over
+        let is_tried = match self.hangs.as_ref().is_some_and(|hangs| hangs.is_urgent) {
+            true => self.rounds >= 1 && tried >= URGENT_TRIED_MIN,
+            false => self.rounds >= 2 && tried >= tried_min,
+        };
+        are_known || is_tried && are_few || is_over
     }
 
     /// The refused series that are few in this request.
@@ -555,6 +587,7 @@ impl Salvage {
         let was_alone = |id: &&SeriesId| self.unhalved.binary_search(id).is_err();
         result.dropped = self.series.iter().filter(was_alone).copied().collect();
         result.rejected += self.series.len() - result.dropped.len();
+        result.has_hung = self.hangs.is_some() && !result.dropped.is_empty();
         result
     }
 
@@ -571,7 +604,7 @@ impl Salvage {
             Piece::Of(range) => self.message_of(range.clone())?,
             Piece::Greeting => (Vec::new(), 0),
             Piece::Probe => {
-                (own_sample(self.request.protocol(), self.unix_now.after(self.passed)), 0)
+                return Ok((probe_like(&self.request, self.unix_now.after(self.passed))?, 0));
             }
         };
         Ok((self.request.with_body(&snappy::encode(&message)?), points))
@@ -593,6 +626,11 @@ impl Salvage {
 
 fn is_refusal(answer: PieceAnswer) -> bool {
     matches!(answer, PieceAnswer::Refused | PieceAnswer::Unavailable | PieceAnswer::TimedOut)
+}
+
+/// A request with the head of this one, and a sample of our own.
+pub fn probe_like(request: &WriteRequest, time: UnixMillis) -> Result<WriteRequest, BodyError> {
+    Ok(request.with_body(&snappy::encode(&own_sample(request.protocol(), time))?))
 }
 
 /// A message with nothing but a stale marker of our own series.

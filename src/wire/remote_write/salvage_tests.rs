@@ -406,6 +406,17 @@ fn a_series_over_which_the_endpoint_hangs_is_found_among_those_of_a_whole_batch(
 }
 
 #[test]
+fn a_hand_over_finds_two_hanging_series_in_the_rest_of_its_30_seconds() {
+    for bad in 1..=2 {
+        let mut store = hanging(|number| number < bad, 0..0);
+        let (result, took) =
+            run_to_end(search(2_000, LONG).ending_soon().after_timeout(), &mut store);
+        assert_eq!(result.map(|it| it.dropped.len()), Some(bad));
+        assert!(took < Millis(21_000), "{bad}: {took:?}");
+    }
+}
+
+#[test]
 fn nothing_is_given_up_where_all_of_an_endpoint_hangs_or_a_part_of_it() {
     let mut store = hanging(|_| false, 0..u64::MAX);
     assert_eq!(run_to_end(hurried().after_timeout(), &mut store).0, None);

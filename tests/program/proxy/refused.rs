@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use highlander::cli::Cli;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
@@ -171,22 +172,63 @@ fn await_arrival(endpoint: &Endpoint, series: &str) {
     until(series, || arrived(endpoint, series) == 1);
 }
 
-#[test]
-fn a_series_over_which_the_endpoint_hangs_stops_neither_a_hand_over_nor_its_source() {
-    let endpoint = refusing_with(HUNG);
-    let proxy = Proxy::with("auto", endpoint.address, |cli| {
-        quick(cli);
-        (cli.remote_timeout, cli.cores) = (Some("3s".into()), Some("1".into()));
-    });
+fn with_long_timeout(cli: &mut Cli) {
+    quick(cli);
+    (cli.remote_timeout, cli.cores) = (Some("10m".into()), Some("1".into()));
+}
+
+/// Returns the connection of the new source.
+fn hand_over_a_hanging_series(proxy: &Proxy, endpoint: &Endpoint) -> Client {
     let (mut old, mut new) = (proxy.connect(), proxy.connect());
     assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
-    for series in [&["first"][..], &["second", "bad", "third"], &["behind"]] {
+    for series in [&["first"][..], &["second", "bad", "third"], &["bad", "again"], &["behind"]] {
+        let before = now_ms();
+        until("the next millisecond", || now_ms() > before);
         assert_eq!(new.ask(&request("new", 1, series)).status, 204, "it is held");
     }
     drop(old);
-    await_arrival(&endpoint, "behind");
+    await_arrival(endpoint, "behind");
+    await_hand_overs(proxy, 1);
+    assert_eq!(proxy.running.count(Counter::SamplesLost), 2);
+    let tries = endpoint.got().iter().filter(|got| has(got, "again")).count();
+    assert_eq!((tries, arrived(endpoint, "again")), (1, 1), "the series is left out at once");
+    new
+}
+
+#[test]
+fn a_hand_over_does_not_wait_for_the_timeout_of_one_endpoint_of_several() {
+    let (all, endpoint) = (Endpoint::storage(), refusing_with(HUNG));
+    let proxy = before_all("auto", &[&all, &endpoint], with_long_timeout);
+    hand_over_a_hanging_series(&proxy, &endpoint);
+    assert!(all.got().iter().any(|got| has(got, "bad") && has(got, "again")));
+    proxy.running.stop();
+}
+
+#[test]
+fn an_endpoint_that_is_slow_with_everything_gets_a_held_request_once() {
+    let endpoint = Endpoint::start(|got| {
+        if !has(got, "first") {
+            std::thread::sleep(Duration::from_secs(8));
+        }
+        b"HTTP/1.1 204 No Content\r\n\r\n".to_vec()
+    });
+    let proxy = Proxy::with("auto", endpoint.address, with_long_timeout);
+    let (mut old, mut new) = (proxy.connect(), proxy.connect());
+    assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
+    for series in ["first", "second"] {
+        assert_eq!(new.ask(&request("new", 1, &[series])).status, 204, "it is held");
+    }
+    drop(old);
     await_hand_overs(&proxy, 1);
-    assert_eq!(proxy.running.count(Counter::SamplesLost), 1);
+    assert_eq!(arrived(&endpoint, "second"), 1);
+    proxy.running.stop();
+}
+
+#[test]
+fn a_series_over_which_the_endpoint_hangs_stops_neither_a_hand_over_nor_its_source() {
+    let endpoint = refusing_with(HUNG);
+    let proxy = Proxy::with("auto", endpoint.address, with_long_timeout);
+    let mut new = hand_over_a_hanging_series(&proxy, &endpoint);
     assert_eq!(new.ask(&request("new", 1, &["bad", "live"])).status, 204, "at its first try");
     assert_eq!(["second", "third", "live"].map(|it| arrived(&endpoint, it)), [1; 3]);
     proxy.running.stop();
