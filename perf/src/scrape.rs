@@ -75,17 +75,18 @@ impl Sheet {
 
 /// Labels of a series as in a request: field after field, sorted by name.
 pub fn labels(number: usize) -> Vec<u8> {
-    labels_without(number, &[])
+    labels_without(number, "", &[])
 }
 
-/// Labels of a more usual installation: about 25 bytes a sample compressed.
+/// Labels of a more usual installation, whose metric names are less alike: 29 bytes a sample compressed.
 pub fn nine_labels(number: usize) -> Vec<u8> {
-    labels_without(number, &["node", "pod", "service"])
+    let word = format!("{:04x}", next_random(&mut ((number % TARGET_SERIES) as u64)) >> 48);
+    labels_without(number, &word, &["node", "pod", "service"])
 }
 
-fn labels_without(number: usize, names: &[&str]) -> Vec<u8> {
+fn labels_without(number: usize, word: &str, names: &[&str]) -> Vec<u8> {
     let (target, metric) = (number / TARGET_SERIES, number % TARGET_SERIES);
-    let name = format!("{}_metric_{metric:03}_total", SUBSYSTEMS[metric % SUBSYSTEMS.len()]);
+    let name = format!("{}_metric_{metric:03}{word}_total", SUBSYSTEMS[metric % SUBSYSTEMS.len()]);
     let instance = format!("10.{}.{}.7:9090", target / 256, target % 256);
     let namespace = format!("team-{:03}-production", target % 97);
     let node = format!("ip-10-0-{}-{}.eu-1.internal", target / 250, target % 250);
@@ -142,7 +143,7 @@ mod tests {
         assert!((350..400).contains(&(decoded / SAMPLES)), "{decoded} bytes decoded");
         assert!((30..=40).contains(&(one.len() / SAMPLES)), "{} bytes", one.len());
         let nine = Sheet::with_labels(0..SAMPLES, 1, nine_labels).body(&[NOW_MS]).expect("a body");
-        assert!((23..=27).contains(&(nine.len() / SAMPLES)), "{} bytes", nine.len());
+        assert_eq!(nine.len() / SAMPLES, 29, "{} bytes", nine.len());
     }
 
     #[test]
