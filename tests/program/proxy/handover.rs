@@ -1,6 +1,7 @@
 //! Remote write of two sources through a hand-over, seen from outside: the samples that reach the
 //! endpoint, and the answers to each source.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use highlander::runtime::metrics::Counter;
@@ -310,16 +311,27 @@ fn a_promoted_source_that_falls_behind_is_replaced_by_a_fresher_one() {
         let proxy = Proxy::with(driver, endpoint.address, |cli| cli.max_lag = Some("2s".into()));
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
         let start = now_ms();
-        // The source manages to send a tenth of each second.
         let deadline = Instant::now() + Duration::from_secs(40);
-        while proxy.running.history().is_empty() {
-            assert!(Instant::now() < deadline, "it stayed promoted");
-            let now = now_ms();
-            let behind = if now < start + 500 { now } else { start + 500 + (now - start) / 10 };
-            assert_eq!(a.ask(&write("a", 5, Protocol::V1, behind, 1.0)).status, 204);
-            assert_eq!(b.ask(&write("b", 1, Protocol::V1, now, 2.0)).status, 204);
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        assert_eq!(a.ask(&write("a", 5, Protocol::V1, start - 1, 1.0)).status, 204);
+        let is_over = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            // It must not fall silent while the other one waits for the hand-over.
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) && Instant::now() < deadline {
+                    assert_eq!(b.ask(&write("b", 1, Protocol::V1, now_ms(), 2.0)).status, 204);
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+            });
+            while proxy.running.history().is_empty() {
+                assert!(Instant::now() < deadline, "it stayed promoted");
+                // The source manages to send a tenth of each second.
+                let now = now_ms();
+                let behind = if now < start + 500 { now } else { start + 500 + (now - start) / 10 };
+                assert_eq!(a.ask(&write("a", 5, Protocol::V1, behind, 1.0)).status, 204);
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            is_over.store(true, Ordering::Relaxed);
+        });
         let record = &proxy.running.history()[0];
         assert_eq!((record.to.as_str(), record.cause.to_string().as_str()), ("b", "lag"));
         let stored = stored(&endpoint);
