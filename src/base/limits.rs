@@ -257,6 +257,8 @@ pub const SALVAGE_MAX: Millis = Millis(20_000);
 pub const QUEUE_SALVAGE_MAX: Millis = Millis(600_000);
 /// A request that waits for a hand-over is refused after this. Its source gives up after 30 s.
 pub const PARK_MAX: Millis = Millis(10_000);
+/// Requests of one replay that are in flight at once. A Prometheus has up to 50 shards by default.
+pub const REPLAY_IN_FLIGHT_MAX: usize = 64;
 /// First pause before a request is sent on again.
 pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
 /// Longest pause before a request is sent on again.

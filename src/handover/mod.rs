@@ -3,6 +3,7 @@
 //!
 //! * [`kept_requests`]: what a core keeps; [`low_mark`]: what it may release; [`needed_window`]: how soon.
 //! * [`procedure`]: the steps of a hand-over. [`io::coordinator`] carries them out.
+//! * [`replay`]: the order of the held requests; [`replay_dispatch`]: how many go out at once.
 //! * [`sample_filter`]: the samples that still pass, by the [`watermark`] of delivered ones, and
 //!   [`delivery_clocks`] that are off.
 //! * [`inherited_requests`], [`io::inheritance`]: going on from the journal of another process.
@@ -22,6 +23,7 @@ pub mod needed_window;
 pub mod procedure;
 pub mod progress;
 pub mod replay;
+pub mod replay_dispatch;
 pub mod sample_filter;
 pub mod spells;
 pub mod watermark;

@@ -22,7 +22,8 @@ use crate::election::source::SourceId;
 use crate::handover::delivery_clocks::{ClockOffsets, DeliveryClocks};
 use crate::handover::kept_requests::{DeliveryOutcome, GatheredRequests, HeldWanted, KeptRequest};
 use crate::handover::progress::{HandoverProgress, HandoverWait};
-use crate::handover::replay::{FormerSources, ReplayAttempt, doubted, replay_order};
+use crate::handover::replay::{FormerSources, doubted, replay_order};
+use crate::handover::replay_dispatch::{ReplayDispatch, ReplayId, ReplayedRequest};
 use crate::handover::sample_filter::{
     BodyReader, FilterResult, FilteredRequest, NoteDelivered, SampleFilter,
 };
@@ -105,7 +106,7 @@ pub enum HandoverEffect {
     /// Ask every core for its kept requests.
     Gather(Epoch, HeldWanted),
     /// Send this to the endpoints, and tell how it ended.
-    Send(WriteRequest),
+    Send(ReplayId, WriteRequest),
     /// Answer a live request.
     Answer(LiveRequestId, FilterVerdict),
     /// Publish that the hand-over is open, tell the cores that all is replayed, and log the cost.
@@ -161,8 +162,7 @@ pub struct Handover {
     may_come_again: BTreeSet<u128>,
     clocks: DeliveryClocks,
     /// Requests that go out next, as they are. The watermark counts them as delivered already.
-    to_send: VecDeque<(WriteRequest, u64)>,
-    replaying: Option<ReplayAttempt>,
+    to_send: ReplayDispatch,
     live_waiting: VecDeque<LiveRequest>,
     live_sent: BTreeMap<LiveRequestId, LiveRequest>,
     /// Live requests of the new source that the endpoint may have stored without saying so.
@@ -205,8 +205,7 @@ impl Handover {
             old_source: None,
             may_come_again: BTreeSet::new(),
             clocks: DeliveryClocks::default(),
-            to_send: VecDeque::new(),
-            replaying: None,
+            to_send: ReplayDispatch::default(),
             live_waiting: VecDeque::new(),
             live_sent: BTreeMap::new(),
             doubts: Vec::new(),
@@ -247,7 +246,7 @@ impl Handover {
         self.cost = HandoverCost::default();
         self.gathered = GatheredRequests::default();
         self.to_filter.clear();
-        self.put_back_waiting();
+        self.to_send.interrupt();
     }
 
     /// The clocks of all sources have these offsets. To be called after [`Handover::on_plan`], if that
@@ -307,7 +306,10 @@ impl Handover {
     /// replayed requests before they are sent, so what is not sent yet stays, too, for the case that this node
     /// leads again.
     pub fn on_lead_lost(&mut self) {
-        if self.phase == Phase::Idle && self.sample_filter.is_empty() && self.replaying.is_none() {
+        if self.phase == Phase::Idle
+            && self.sample_filter.is_empty()
+            && !self.to_send.has_under_way()
+        {
             return;
         }
         self.phase = Phase::Idle;
@@ -315,14 +317,7 @@ impl Handover {
         self.former_sources = FormerSources::new();
         self.to_filter = VecDeque::new();
         self.doubts = Vec::new();
-        self.put_back_waiting();
-    }
-
-    /// A request that waits for another try goes out with the next replay.
-    fn put_back_waiting(&mut self) {
-        if let Some(sending) = self.replaying.take_if(|sending| sending.due.is_some()) {
-            self.to_send.push_front((sending.request, sending.points));
-        }
+        self.to_send.interrupt();
     }
 
     /// A live request waits for its verdict.
@@ -365,7 +360,7 @@ impl Handover {
             (DeliveryOutcome::Doubtful, HandoverSide::Old) => {
                 self.sample_filter.set_clock(self.clocks.of(self.fallback()));
                 let _ = self.sample_filter.note_delivered(reader, HandoverSide::Old, &live.request);
-                self.to_send.push_back((live.request, 0));
+                self.to_send.push(ReplayedRequest::unread(live.request));
             }
         }
     }
@@ -377,24 +372,21 @@ impl Handover {
         }
     }
 
-    /// The endpoint does not take so many samples of the replayed request.
-    pub fn on_dropped(&mut self, samples: u64) {
-        if let Some(sending) = &mut self.replaying {
-            sending.points = sending.points.saturating_sub(samples);
-            self.cost.lost += samples;
-        }
+    /// The endpoint does not take so many samples of a replayed request.
+    pub fn on_dropped(&mut self, id: ReplayId, samples: u64) {
+        self.to_send.on_dropped(id, samples);
+        self.cost.lost += samples;
     }
 
     /// A replayed request has been answered, or has failed.
-    pub fn on_sent(&mut self, outcome: DeliveryOutcome, now: Millis) {
-        let Some(mut sending) = self.replaying.take() else { return };
+    pub fn on_sent(&mut self, id: ReplayId, outcome: DeliveryOutcome, now: Millis) {
         match outcome {
-            DeliveryOutcome::Acknowledged => self.cost.replayed += sending.points,
-            DeliveryOutcome::Rejected => self.cost.lost += sending.points,
+            DeliveryOutcome::Acknowledged => {
+                self.cost.replayed += self.to_send.on_answered(id, now)
+            }
+            DeliveryOutcome::Rejected => self.cost.lost += self.to_send.on_answered(id, now),
             DeliveryOutcome::Doubtful | DeliveryOutcome::Unsent => {
-                sending.retry_later(now);
-                self.replaying = Some(sending);
-                return;
+                return self.to_send.on_failed(id, now);
             }
         }
         self.cost.bodies += 1;
@@ -408,10 +400,9 @@ impl Handover {
     /// `None`: no hand-over is under way. Live requests wait until it is open, and are refused after
     /// [`PARK_MAX`]. An open one first gives up the fallback, then the old samples.
     pub fn progress(&self, now: Millis) -> Option<HandoverProgress> {
-        let has_failed = self.replaying.as_ref().is_some_and(|sending| sending.has_failed);
         let waits_for = match self.phase {
             Phase::Idle => return None,
-            _ if has_failed => HandoverWait::Endpoint,
+            _ if self.to_send.has_failed() => HandoverWait::Endpoint,
             Phase::Asking | Phase::Gathering => HandoverWait::Answer,
             Phase::Reading => HandoverWait::Reading,
             Phase::Replaying => HandoverWait::Replay,
@@ -435,7 +426,7 @@ impl Handover {
             && self.live_waiting.is_empty()
             && self.doubts.is_empty()
             && self.live_sent.is_empty()
-            && self.replaying.is_none()
+            && !self.to_send.has_under_way()
     }
 
     /// Allocated bytes of the watermark and of requests to be read into it. The cores count the
@@ -451,8 +442,8 @@ impl Handover {
 
     /// The next effect. Call it until there is none.
     pub fn poll(&mut self, reader: &mut BodyReader, now: Millis) -> Option<HandoverEffect> {
-        if let Some(effect) = self.poll_retry(now) {
-            return Some(effect);
+        if let Some((id, request)) = self.to_send.poll_retry(now) {
+            return Some(HandoverEffect::Send(id, request));
         }
         if !self.to_fold.is_empty() {
             self.fold(reader);
@@ -469,7 +460,7 @@ impl Handover {
             Phase::Gathering => {
                 let is_complete = self.cores_awaited.is_empty()
                     && self.live_sent.is_empty()
-                    && self.replaying.is_none();
+                    && !self.to_send.has_under_way();
                 is_complete.then(|| {
                     // Reading goes from the back, and so from the oldest on: the watermark learns the
                     // scrape intervals from it.
@@ -488,13 +479,6 @@ impl Handover {
 
     fn is_current(&self, epoch: Epoch) -> bool {
         self.plan.is_some_and(|plan| plan.epoch == epoch)
-    }
-
-    fn poll_retry(&mut self, now: Millis) -> Option<HandoverEffect> {
-        let sending = self.replaying.as_mut()?;
-        sending.due.filter(|due| now >= *due)?;
-        sending.due = None;
-        Some(HandoverEffect::Send(sending.request.clone()))
     }
 
     fn fold(&mut self, reader: &mut BodyReader) {
@@ -554,7 +538,7 @@ impl Handover {
         // Another node may have led meanwhile, and have delivered what this one had left.
         let floor_ms = self.sample_filter.bounds().held_floor.0;
         let is_older = |times: SampleTimes| times.newest_ms < floor_ms;
-        self.to_send.retain(|(request, _)| !reader.times_of(request).is_some_and(is_older));
+        self.to_send.retain_waiting(|request| !reader.times_of(request).is_some_and(is_older));
         let mut gathered = std::mem::take(&mut self.gathered);
         // The doubts stay until all is replayed: this hand-over may be overtaken before.
         gathered.doubts.extend(self.doubts.iter().cloned());
@@ -599,15 +583,12 @@ impl Handover {
     fn poll_replay(&mut self, reader: &mut BodyReader, now: Millis) -> Option<HandoverEffect> {
         // While one request is under way the next is filtered: it counts as delivered, and is sent
         // whatever happens.
-        if self.to_send.is_empty() && !self.to_filter.is_empty() {
+        if !self.to_send.has_waiting() && !self.to_filter.is_empty() {
             self.filter_some(reader);
             return Some(HandoverEffect::Continue);
         }
-        if self.replaying.is_some() {
-            return None;
-        }
-        if let Some(effect) = self.send_first() {
-            return Some(effect);
+        if self.to_send.has_waiting() || self.to_send.has_under_way() {
+            return self.send_next(now);
         }
         self.phase = Phase::Open;
         self.doubts = Vec::new();
@@ -621,10 +602,8 @@ impl Handover {
         self.plan.map(|plan| HandoverEffect::Open(plan, cost))
     }
 
-    fn send_first(&mut self) -> Option<HandoverEffect> {
-        let (request, points) = self.to_send.pop_front()?;
-        self.replaying = Some(ReplayAttempt::new(request.clone(), points));
-        Some(HandoverEffect::Send(request))
+    fn send_next(&mut self, now: Millis) -> Option<HandoverEffect> {
+        self.to_send.poll_next(now).map(|(id, request)| HandoverEffect::Send(id, request))
     }
 
     fn filter_some(&mut self, reader: &mut BodyReader) {
@@ -639,14 +618,16 @@ impl Handover {
                 filtered
             else {
                 self.cost.unreadable += 1;
-                return self.to_send.push_back((kept.request, 0));
+                return self.to_send.push(ReplayedRequest::unread(kept.request));
             };
             self.cost.skipped += skipped;
-            match passed {
-                FilteredRequest::Nothing => {}
-                FilteredRequest::All => return self.to_send.push_back((kept.request, points)),
-                FilteredRequest::Some(request) => return self.to_send.push_back((request, points)),
-            }
+            let request = match passed {
+                FilteredRequest::Nothing => continue,
+                FilteredRequest::All => kept.request,
+                FilteredRequest::Some(request) => request,
+            };
+            let series = reader.passed_series();
+            return self.to_send.push(ReplayedRequest { request, points, series });
         }
     }
 
@@ -667,11 +648,11 @@ impl Handover {
     }
 
     fn poll_open(&mut self, reader: &mut BodyReader, now: Millis) -> Option<HandoverEffect> {
-        if self.replaying.is_some() {
+        if self.to_send.has_under_way() {
             return None;
         }
         if self.live_sent.is_empty()
-            && let Some(effect) = self.send_first()
+            && let Some(effect) = self.send_next(now)
         {
             return Some(effect);
         }
@@ -701,7 +682,7 @@ impl Handover {
         if !is_over
             || !self.live_sent.is_empty()
             || !self.live_waiting.is_empty()
-            || !self.to_send.is_empty()
+            || self.to_send.has_waiting()
         {
             return None;
         }
@@ -716,8 +697,8 @@ impl Handover {
     fn poll_live(&mut self, reader: &mut BodyReader, now: Millis) -> Option<HandoverEffect> {
         let old_is_out = self.live_sent.values().any(|live| live.side == HandoverSide::Old);
         let may_go = match self.live_waiting.front()?.side {
-            HandoverSide::New => !old_is_out && self.to_send.is_empty(),
-            HandoverSide::Old => self.live_sent.is_empty() && self.to_send.is_empty(),
+            HandoverSide::New => !old_is_out && !self.to_send.has_waiting(),
+            HandoverSide::Old => self.live_sent.is_empty() && !self.to_send.has_waiting(),
         };
         if !may_go {
             return None;

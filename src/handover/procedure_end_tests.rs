@@ -20,7 +20,8 @@ const PLAN: HandoverPlan = HandoverPlan {
 const WINDOW: Millis = Millis(120_000);
 const ASK: LiveRequestId = LiveRequestId { core: 0, number: 1 };
 
-struct Machine(Handover, BodyReader);
+/// A hand-over, its reader, and the request that it has sent last.
+struct Machine(Handover, BodyReader, ReplayId);
 
 impl Machine {
     /// An open hand-over; `delivered` is the old source's last request.
@@ -30,7 +31,7 @@ impl Machine {
 
     fn open_for(plan: HandoverPlan, delivered: WriteRequest) -> Machine {
         let reader = BodyReader::new(SeriesHasher::new(1), 1 << 20);
-        let mut machine = Machine(Handover::new(WINDOW), reader);
+        let mut machine = Machine(Handover::new(WINDOW), reader, ReplayId::default());
         machine.0.on_plan(plan, DeliveredBounds::NOTHING, 1, Millis(0));
         assert!(matches!(machine.poll(0), Some(HandoverEffect::Gather(..))));
         let kept = KeptRequest { arrived: Nanos(0), request: delivered };
@@ -45,6 +46,10 @@ impl Machine {
         loop {
             match self.0.poll(&mut self.1, Millis(now)) {
                 Some(HandoverEffect::Continue) => {}
+                effect @ Some(HandoverEffect::Send(id, _)) => {
+                    self.2 = id;
+                    return effect;
+                }
                 effect => return effect,
             }
         }
@@ -109,7 +114,7 @@ fn after_a_hand_over_the_next_sample_is_one_interval_later_than_the_last_one_in_
     };
     machine.0.on_gathered(next.epoch, 0, gathered, DeliveredBounds::NOTHING);
     // Half an interval after the last delivered sample, another scrape round has begun.
-    assert!(matches!(machine.poll(60_000), Some(HandoverEffect::Send(_))));
+    assert!(matches!(machine.poll(60_000), Some(HandoverEffect::Send(..))));
 }
 
 #[test]
@@ -196,7 +201,7 @@ fn who_was_overtaken_before_another_node_led_is_like_any_other_when_this_one_lea
         GatheredRequests { held: vec![(SourceId(1), vec![kept])], ..GatheredRequests::default() };
     machine.0.on_gathered(later, 0, gathered, DeliveredBounds::NOTHING);
     match machine.poll(200) {
-        Some(HandoverEffect::Send(request)) => assert!(request.has_same_body(&held)),
+        Some(HandoverEffect::Send(_, request)) => assert!(request.has_same_body(&held)),
         other => panic!("{other:?}"),
     }
 }
@@ -204,7 +209,7 @@ fn who_was_overtaken_before_another_node_led_is_like_any_other_when_this_one_lea
 #[test]
 fn what_was_about_to_be_sent_on_is_not_known_to_be_delivered_when_this_node_leads_again() {
     let reader = BodyReader::new(SeriesHasher::new(1), 1 << 20);
-    let mut machine = Machine(Handover::new(WINDOW), reader);
+    let mut machine = Machine(Handover::new(WINDOW), reader, ReplayId::default());
     let held: Vec<WriteRequest> = (1..4).map(|number| request(&[("a", 1000 * number)])).collect();
     let gathered = || {
         let kept =
@@ -219,13 +224,13 @@ fn what_was_about_to_be_sent_on_is_not_known_to_be_delivered_when_this_node_lead
         assert!(matches!(machine.poll(0), Some(HandoverEffect::Gather(..))));
         machine.0.on_gathered(epoch, 0, gathered(), DeliveredBounds::NOTHING);
         match machine.poll(0) {
-            Some(HandoverEffect::Send(request)) => assert!(request.has_same_body(&held[0])),
+            Some(HandoverEffect::Send(_, request)) => assert!(request.has_same_body(&held[0])),
             other => panic!("{other:?}"),
         }
     };
     begin(&mut machine, Epoch(2));
     machine.0.on_lead_lost();
-    machine.0.on_sent(DeliveryOutcome::Unsent, Millis(0));
+    machine.0.on_sent(machine.2, DeliveryOutcome::Unsent, Millis(0));
     machine.0.on_lead_lost();
     begin(&mut machine, Epoch(3));
 }
@@ -233,7 +238,7 @@ fn what_was_about_to_be_sent_on_is_not_known_to_be_delivered_when_this_node_lead
 #[test]
 fn what_was_left_when_the_lead_was_lost_goes_out_when_this_node_leads_again_and_nothing_else() {
     let reader = BodyReader::new(SeriesHasher::new(1), 1 << 20);
-    let mut machine = Machine(Handover::new(WINDOW), reader);
+    let mut machine = Machine(Handover::new(WINDOW), reader, ReplayId::default());
     let held: Vec<WriteRequest> = (1..5).map(|number| request(&[("a", 20_000 * number)])).collect();
     let gathered = |from: usize| {
         let kept =
@@ -247,29 +252,29 @@ fn what_was_left_when_the_lead_was_lost_goes_out_when_this_node_leads_again_and_
         machine.0.on_gathered(epoch, 0, gathered(0), bounds);
     };
     let sends = |machine: &mut Machine| match machine.poll(0) {
-        Some(HandoverEffect::Send(request)) => {
+        Some(HandoverEffect::Send(_, request)) => {
             held.iter().position(|held| request.has_same_body(held))
         }
         _ => None,
     };
     begin(&mut machine, Epoch(2), DeliveredBounds::NOTHING);
     assert_eq!(sends(&mut machine), Some(0));
-    machine.0.on_sent(DeliveryOutcome::Acknowledged, Millis(0));
+    machine.0.on_sent(machine.2, DeliveryOutcome::Acknowledged, Millis(0));
     assert_eq!(sends(&mut machine), Some(1));
     // The next one counts as delivered already.
     assert_eq!(sends(&mut machine), None);
     machine.0.on_lead_lost();
-    machine.0.on_sent(DeliveryOutcome::Acknowledged, Millis(0));
+    machine.0.on_sent(machine.2, DeliveryOutcome::Acknowledged, Millis(0));
     machine.0.on_lead_lost();
     begin(&mut machine, Epoch(3), DeliveredBounds::NOTHING);
     assert_eq!(sends(&mut machine), Some(2));
     machine.0.on_lead_lost();
-    machine.0.on_sent(DeliveryOutcome::Unsent, Millis(0));
+    machine.0.on_sent(machine.2, DeliveryOutcome::Unsent, Millis(0));
     machine.0.on_lead_lost();
     // Another node has led meanwhile, and has delivered that one.
     let held_floor = UnixMillis(70_000);
     begin(&mut machine, Epoch(4), DeliveredBounds { held_floor, ..DeliveredBounds::NOTHING });
     assert_eq!(sends(&mut machine), Some(3));
-    machine.0.on_sent(DeliveryOutcome::Acknowledged, Millis(0));
+    machine.0.on_sent(machine.2, DeliveryOutcome::Acknowledged, Millis(0));
     assert!(matches!(machine.poll(0), Some(HandoverEffect::Open(..))));
 }

@@ -58,12 +58,13 @@ fn read(request: &WriteRequest) -> String {
 struct Machine {
     handover: Handover,
     reader: BodyReader,
+    last_sent: ReplayId,
 }
 
 impl Machine {
     fn new() -> Machine {
         let reader = BodyReader::new(SeriesHasher::new(1), 1 << 20);
-        Machine { handover: Handover::new(WINDOW), reader }
+        Machine { handover: Handover::new(WINDOW), reader, last_sent: ReplayId::default() }
     }
 
     /// Begins a hand-over for which one core gives `gathered`.
@@ -77,6 +78,10 @@ impl Machine {
         loop {
             match self.handover.poll(&mut self.reader, now) {
                 Some(HandoverEffect::Continue) => {}
+                effect @ Some(HandoverEffect::Send(id, _)) => {
+                    self.last_sent = id;
+                    return effect;
+                }
                 effect => return effect,
             }
         }
@@ -84,7 +89,7 @@ impl Machine {
 
     fn sends(&mut self, now: Millis) -> String {
         match self.next(now) {
-            Some(HandoverEffect::Send(request)) => read(&request),
+            Some(HandoverEffect::Send(_, request)) => read(&request),
             other => panic!("{other:?}"),
         }
     }
@@ -127,7 +132,7 @@ fn what_was_held_and_is_new_is_sent_on_in_the_order_in_which_it_came() {
     for expected in ["b9", "a11", "a12"] {
         assert_eq!(machine.sends(NOW), expected);
         assert!(machine.next(NOW).is_none(), "one after the other");
-        machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+        machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
     }
     let Some(HandoverEffect::Open(_, cost)) = machine.next(NOW) else { panic!("all is sent on") };
     assert_eq!((cost.bodies, cost.replayed, cost.skipped, cost.lost), (3, 3, 1, 0));
@@ -144,11 +149,11 @@ fn what_is_in_doubt_goes_first_and_again_until_it_is_certain() {
         GatheredRequests { doubts, held, ..GatheredRequests::default() },
     );
     assert_eq!(machine.sends(NOW), "a10");
-    machine.handover.on_sent(DeliveryOutcome::Doubtful, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Doubtful, NOW);
     assert!(machine.next(NOW).is_none());
     let later = NOW.after(REPLAY_BACKOFF_FIRST);
     assert_eq!(machine.sends(later), "a10");
-    machine.handover.on_sent(DeliveryOutcome::Acknowledged, later);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, later);
     assert_eq!(machine.sends(later), "b9");
 }
 
@@ -159,7 +164,7 @@ fn a_body_that_cannot_be_read_is_sent_as_it_is_and_counted() {
     let held = vec![(B, vec![KeptRequest { arrived: Nanos(1), request: torn }])];
     machine.begin(plan(2, A, B, None), GatheredRequests { held, ..GatheredRequests::default() });
     assert_eq!(machine.sends(NOW), "torn");
-    machine.handover.on_sent(DeliveryOutcome::Rejected, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Rejected, NOW);
     let Some(HandoverEffect::Open(_, cost)) = machine.next(NOW) else { panic!("all is sent on") };
     assert_eq!((cost.unreadable, cost.lost), (1, 0));
 }
@@ -206,7 +211,7 @@ fn a_request_of_the_fallback_that_may_be_stored_is_made_certain_before_anything_
     machine.done(1, DeliveryOutcome::Doubtful);
     assert_eq!(machine.sends(NOW), "a11");
     assert!(machine.next(NOW).is_none());
-    machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
     assert_eq!(machine.tells(NOW), answered(2, "as it is"));
 }
 
@@ -234,10 +239,10 @@ fn a_change_in_the_middle_begins_anew_and_sends_nothing_twice() {
         DeliveredBounds::NOTHING,
     );
     assert!(machine.next(NOW).is_none(), "one is still out");
-    machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
     for expected in ["a12", "a14"] {
         assert_eq!(machine.sends(NOW), expected);
-        machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+        machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
     }
     assert!(matches!(machine.next(NOW), Some(HandoverEffect::Open(..))));
 }
@@ -280,10 +285,10 @@ fn what_is_in_doubt_is_sent_by_a_later_hand_over_if_the_one_that_had_it_is_overt
         GatheredRequests { doubts: doubts.clone(), ..GatheredRequests::default() },
     );
     assert_eq!(machine.sends(NOW), "b9");
-    machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
     machine.begin(plan(4, A, C, None), GatheredRequests { doubts, ..GatheredRequests::default() });
     assert_eq!(machine.sends(NOW), "a10");
-    machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
     assert!(matches!(machine.next(NOW), Some(HandoverEffect::Open(..))));
 }
 
@@ -342,8 +347,8 @@ fn scrapes(name: &str, from: u64) -> Vec<KeptRequest> {
 fn finish(machine: &mut Machine) -> Option<bool> {
     loop {
         match machine.next(NOW) {
-            Some(HandoverEffect::Send(_)) => {
-                machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+            Some(HandoverEffect::Send(..)) => {
+                machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
             }
             Some(HandoverEffect::Open(_, cost)) => return cost.has_common_series,
             other => panic!("{other:?}"),
@@ -402,11 +407,11 @@ fn a_hand_over_tells_what_it_waits_for_and_when_it_is_overdue() {
     machine.handover.on_gathered(Epoch(2), 0, gathered, DeliveredBounds::NOTHING);
     assert_eq!(machine.sends(NOW), "a11");
     assert_eq!(at(&machine, NOW), (HandoverWait::Replay, closed));
-    machine.handover.on_sent(DeliveryOutcome::Doubtful, NOW);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Doubtful, NOW);
     assert_eq!(at(&machine, NOW), (HandoverWait::Endpoint, closed));
     let later = NOW.after(REPLAY_BACKOFF_FIRST);
     assert_eq!(machine.sends(later), "a11");
-    machine.handover.on_sent(DeliveryOutcome::Acknowledged, later);
+    machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, later);
     assert!(matches!(machine.next(later), Some(HandoverEffect::Open(..))));
     let open = closed.after(WINDOW.times(2)).after(ALL_HEARD);
     assert_eq!(at(&machine, later), (HandoverWait::OldSamples, open));
@@ -427,7 +432,7 @@ fn a_clock_that_was_ahead_hides_nothing_of_the_source_after_the_next_either() {
         let gathered = GatheredRequests { delivered, held, doubts: vec![] };
         machine.handover.on_gathered(plan.epoch, 0, gathered, DeliveredBounds::NOTHING);
         let sent = machine.sends(NOW);
-        machine.handover.on_sent(DeliveryOutcome::Acknowledged, NOW);
+        machine.handover.on_sent(machine.last_sent, DeliveryOutcome::Acknowledged, NOW);
         assert!(matches!(machine.next(NOW), Some(HandoverEffect::Open(..))));
         assert!(matches!(machine.next(NOW.after(WINDOW)), Some(HandoverEffect::End(..))));
         sent

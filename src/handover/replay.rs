@@ -1,4 +1,4 @@
-//! The replay of a hand-over: the order of the gathered requests, and the tries of each.
+//! The replay of a hand-over: the order of the gathered requests.
 //!
 //! Requests that the endpoint may have stored come first. The held ones follow source by source,
 //! the live sources last: they go on from where their held requests end.
@@ -8,8 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::limits::{REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX};
-use crate::base::time::{Millis, Nanos};
+use crate::base::time::Nanos;
 use crate::election::group_view::{HandoverPlan, HandoverSide};
 use crate::election::source::SourceId;
 use crate::handover::kept_requests::{GatheredRequests, KeptRequest};
@@ -72,38 +71,6 @@ pub fn replay_order(
     ordered
 }
 
-/// A replayed request. Its source was told that it is safe, so it is tried until the endpoint has
-/// answered for good.
-#[derive(Debug)]
-pub struct ReplayAttempt {
-    pub request: WriteRequest,
-    /// Number of samples and histograms.
-    pub points: u64,
-    pub has_failed: bool,
-    /// The pause before the next try.
-    backoff: Millis,
-    /// `None` while it is under way.
-    pub due: Option<Millis>,
-}
-
-impl ReplayAttempt {
-    pub fn new(request: WriteRequest, points: u64) -> ReplayAttempt {
-        ReplayAttempt {
-            request,
-            points,
-            has_failed: false,
-            backoff: REPLAY_BACKOFF_FIRST,
-            due: None,
-        }
-    }
-
-    pub fn retry_later(&mut self, now: Millis) {
-        self.has_failed = true;
-        self.due = Some(now.after(self.backoff));
-        self.backoff = self.backoff.times(2).min(REPLAY_BACKOFF_MAX);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -163,18 +130,6 @@ mod tests {
         // The hand-over of that source was overtaken: its requests from before were never replayed.
         let overtaken = [&doubts[..], &[(HandoverSide::Old, 1), (HandoverSide::New, 3)]].concat();
         assert_eq!(order(held, PLAN, &FormerSources::from([(A, Nanos(10))])), overtaken);
-    }
-
-    #[test]
-    fn the_pauses_between_tries_double_up_to_a_bound() {
-        let mut sending = ReplayAttempt::new(WriteRequest::new(Vec::new(), 0, Protocol::V1), 0);
-        assert_eq!(sending.due, None);
-        for pause in [30, 60, 120] {
-            sending.retry_later(Millis(1000));
-            assert_eq!(sending.due, Some(Millis(1000 + pause)));
-        }
-        (0..10).for_each(|_| sending.retry_later(Millis(0)));
-        assert_eq!(sending.due, Some(REPLAY_BACKOFF_MAX));
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::filter::{self, Filter};
 use crate::wire::remote_write::points::Span;
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
+use crate::wire::remote_write::series_set::SeriesSet;
 use crate::wire::remote_write::snappy;
 use crate::wire::remote_write::survey::{SeriesMention, Surveyor};
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -92,6 +93,8 @@ pub struct BodyReader {
     /// Samples that the new source sends again, because an answer was lost.
     repeated_ms: Vec<Option<i64>>,
     passed: Vec<SeriesMention>,
+    /// Series of entries without samples, such as exemplars.
+    undated: Vec<SeriesId>,
     /// Series that the watermark does not know.
     unknown: Vec<SeriesId>,
     nearly_taken_over: Vec<SeriesId>,
@@ -109,6 +112,7 @@ impl BodyReader {
             newest_ms: Vec::new(),
             repeated_ms: Vec::new(),
             passed: Vec::new(),
+            undated: Vec::new(),
             unknown: Vec::new(),
             nearly_taken_over: Vec::new(),
             times: Vec::new(),
@@ -121,6 +125,12 @@ impl BodyReader {
         let (limit, decoder) = (self.decoded_bytes_max, &mut self.decoder);
         let span = Span::of_block(protocol, body, limit, decoder, &mut self.times).ok()??;
         Some(SampleTimes { oldest_ms: span.oldest_ms, newest_ms: span.newest_ms })
+    }
+
+    /// The series that have passed the filter in the last request.
+    pub fn passed_series(&self) -> SeriesSet {
+        let ids = self.passed.iter().map(|mention| &mention.id).chain(&self.undated);
+        SeriesSet::of(ids.map(|id| id.0 as u64).collect())
     }
 
     /// Never lowers the limit: delivered and held requests could not be read any more, and would go
@@ -269,6 +279,7 @@ impl SampleFilter {
         let mut survey = reader.surveyor.open(request.protocol(), &body)?;
         let mut filter = Filter::of(request.protocol(), &body);
         reader.passed.clear();
+        reader.undated.clear();
         reader.nearly_taken_over.clear();
         reader.unknown.clear();
         loop {
@@ -276,6 +287,7 @@ impl SampleFilter {
             if batch.is_empty() {
                 break;
             }
+            reader.undated.extend(batch.iter().filter(|it| it.counts.dated() == 0).map(|it| it.id));
             self.watermark.look_up(batch, &mut reader.newest_ms);
             if side == HandoverSide::Old {
                 let late_after = self.late_after_ms(note);
@@ -452,10 +464,10 @@ impl SampleFilter {
     }
 
     /// Takes in higher bounds. If requests were released meanwhile, the watermark may not know the
-    /// newest sample of a series any more: it begins anew.
+    /// newest sample of a series any more, unless that is newer than all of them.
     pub fn raise_bounds(&mut self, bounds: DeliveredBounds) {
         if bounds.dropped_until > self.bounds.dropped_until {
-            (self.watermark, self.of_new_source) = Default::default();
+            self.forget_before(bounds.unlisted_floor);
             self.has_seen_round = false;
         }
         self.bounds = self.bounds.max(bounds);
@@ -467,9 +479,13 @@ impl SampleFilter {
 
     /// Forgets the series that the floor covers.
     pub fn forget_below_floor(&mut self) {
+        self.forget_before(self.bounds.floor);
+    }
+
+    fn forget_before(&mut self, time: UnixMillis) {
         if !(self.watermark.is_empty() && self.of_new_source.is_empty()) {
-            self.watermark.forget_before(self.bounds.floor.0);
-            self.of_new_source.forget_before(self.bounds.floor.0);
+            self.watermark.forget_before(time.0);
+            self.of_new_source.forget_before(time.0);
         }
     }
 

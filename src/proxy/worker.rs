@@ -240,12 +240,13 @@ fn on_message(core: &Rc<Core>, message: CoordinatorToCore) {
         CoordinatorToCore::Move { source, from, to } => {
             core.replay_buffer.on_move(source, &from, &to)
         }
-        CoordinatorToCore::Send(group, request) => {
+        CoordinatorToCore::Send(group, id, request) => {
             let core = core.clone();
             monoio::spawn(async move {
                 if !group.may_send(|| core.now()) {
                     return core.replay_buffer.tell_coordinator(CoreToCoordinator::ReplaySent(
                         group,
+                        id,
                         DeliveryOutcome::Unsent,
                         0,
                     ));
@@ -253,7 +254,7 @@ fn on_message(core: &Rc<Core>, message: CoordinatorToCore) {
                 let slot = core.deadlines.slot();
                 let (outcome, dropped) = fan_out::send_held(&core, &slot, &group, &request).await;
                 core.replay_buffer
-                    .tell_coordinator(CoreToCoordinator::ReplaySent(group, outcome, dropped));
+                    .tell_coordinator(CoreToCoordinator::ReplaySent(group, id, outcome, dropped));
             });
         }
     }

@@ -8,7 +8,7 @@
 //! | When is a segment full, and when the whole queue? | [`segment_list`] |
 //! | What does a queue delete, and when? | [`io::deletion`] |
 //! | When is something synced? | [`sync_schedule`] |
-//! | Which record may be sent now, and when is it retried? | [`dispatch`], by [`series_set`] |
+//! | Which record may be sent now, and when is it retried? | [`dispatch`], by [`crate::wire::remote_write::series_set`] |
 //! | How far has the queue been sent? | [`cursor`], [`io::progress`] |
 //! | What happens at the start? | [`io::recovery`] |
 //! | Is a repeated request stored again? | [`recent`] |
@@ -22,6 +22,5 @@ pub mod format;
 pub mod io;
 pub mod recent;
 pub mod segment_list;
-pub mod series_set;
 pub mod settings;
 pub mod sync_schedule;

@@ -173,9 +173,9 @@ impl HandoverCoordinator {
             CoreToCoordinator::LiveRequestDone(_, id, outcome) => {
                 active.handover.on_live_done(&mut self.body_reader, id, outcome)
             }
-            CoreToCoordinator::ReplaySent(_, outcome, lost) => {
-                active.handover.on_dropped(lost);
-                active.handover.on_sent(outcome, now);
+            CoreToCoordinator::ReplaySent(_, id, outcome, lost) => {
+                active.handover.on_dropped(id, lost);
+                active.handover.on_sent(id, outcome, now);
             }
         }
     }
@@ -261,9 +261,9 @@ impl HandoverCoordinator {
                     core.send(CoordinatorToCore::Gather(group.clone(), epoch, wanted.clone()));
                 }
             }
-            HandoverEffect::Send(request) => {
+            HandoverEffect::Send(id, request) => {
                 let place = group.id.0 as usize % self.cores.len();
-                self.cores[place].send(CoordinatorToCore::Send(group.clone(), request));
+                self.cores[place].send(CoordinatorToCore::Send(group.clone(), id, request));
             }
             HandoverEffect::Answer(id, verdict) => {
                 self.cores[id.core].send(CoordinatorToCore::Verdict(group.clone(), id, verdict));

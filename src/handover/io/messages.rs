@@ -18,6 +18,7 @@ use crate::election::source_state::SourceState;
 use crate::handover::inherited_requests::Inherited;
 use crate::handover::kept_requests::{DeliveryOutcome, GatheredRequests, HeldWanted, KeptRequest};
 use crate::handover::procedure::{FilterVerdict, LiveRequestId};
+use crate::handover::replay_dispatch::ReplayId;
 use crate::runtime::log::Log;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -27,7 +28,7 @@ pub enum CoordinatorToCore {
     /// Send back what is kept, once nothing is in flight.
     Gather(Arc<GroupState>, Epoch, HeldWanted),
     /// Send this to the endpoints, and tell how it ended.
-    Send(Arc<GroupState>, WriteRequest),
+    Send(Arc<GroupState>, ReplayId, WriteRequest),
     /// The answer to a live request.
     Verdict(Arc<GroupState>, LiveRequestId, FilterVerdict),
     /// All held requests of the new source have been sent.
@@ -55,7 +56,7 @@ pub enum CoreToCoordinator {
     /// A request of a source whose series are listed.
     Listed(Arc<GroupState>, SourceId, WriteRequest),
     /// The answer to [`CoordinatorToCore::Send`], and the number of samples that were dropped.
-    ReplaySent(Arc<GroupState>, DeliveryOutcome, u64),
+    ReplaySent(Arc<GroupState>, ReplayId, DeliveryOutcome, u64),
 }
 
 impl CoreToCoordinator {
@@ -127,7 +128,7 @@ impl CoreMailbox {
         CoreMailbox { messages: SegQueue::new(), waker }
     }
 
-    /// Needs no bound: there are never more messages than groups that are handed over, and live
+    /// Needs no bound: there are never more messages than replayed requests in flight, and live
     /// requests that wait.
     pub fn send(&self, message: CoordinatorToCore) {
         self.messages.push(message);

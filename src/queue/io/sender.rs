@@ -28,7 +28,6 @@ use crate::queue::io::exchange::{AttemptResult, EndpointReply, send_once};
 use crate::queue::io::handle::{EngineOutputs, QueueHandle, RunningQueue};
 use crate::queue::io::notice::QueueLogger;
 use crate::queue::io::reader::QueuedRequest;
-use crate::queue::series_set::{SeriesSet, SeriesSetReader};
 use crate::runtime::clock::{Clock, DeadlineSlot, Deadlines, WaitKind};
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
@@ -39,6 +38,7 @@ use crate::upstream::exchange::SendError;
 use crate::upstream::salvage::{FailedTry, Patience, StuckRequests, take_apart};
 use crate::wire::remote_write::salvage::PieceAnswer;
 use crate::wire::remote_write::series::SeriesHasher;
+use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Controls a sender from another thread.

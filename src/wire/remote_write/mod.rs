@@ -20,6 +20,7 @@ pub mod replica_labels;
 pub mod salvage;
 pub mod series;
 pub mod series_labels;
+pub mod series_set;
 pub mod snappy;
 pub mod survey;
 pub mod v1;

@@ -38,12 +38,12 @@ impl Node {
                 self.led(&group).on_live_request(id, side, push)
             }
             Message::Done(group, id, outcome) => self.on_done(&group, id, outcome),
-            Message::Sent(group, outcome) => self.led(&group).on_sent(outcome, now),
+            Message::Sent(group, id, outcome) => self.led(&group).on_sent(id, outcome, now),
             Message::Gather(group, core, epoch, wanted) => {
                 self.requests.kept(&group, core).on_gather(epoch, wanted);
                 return self.gather(&group, core);
             }
-            Message::Send(group, core, push) => return self.send_on(&group, core, push),
+            Message::Send(group, core, id, push) => return self.send_on(&group, core, id, push),
             Message::Tell(group, id, verdict) => return self.on_verdict(&group, id, verdict),
             Message::Replayed(group, core, to) => {
                 self.requests.kept(&group, core).on_replayed(to);
@@ -124,9 +124,9 @@ impl Node {
                     self.send(Message::to_core(core), message);
                 }
             }
-            HandoverEffect::Send(push) => {
+            HandoverEffect::Send(id, push) => {
                 let core = group.id.0 as usize % cores;
-                self.send(Message::to_core(core), Message::Send(group.clone(), core, push));
+                self.send(Message::to_core(core), Message::Send(group.clone(), core, id, push));
             }
             HandoverEffect::Answer(id, verdict) => {
                 self.send(Message::to_core(id.core), Message::Tell(group.clone(), id, verdict));

@@ -7,6 +7,7 @@ use highlander::election::group_view::{Epoch, HandoverSide};
 use highlander::election::source::SourceId;
 use highlander::handover::kept_requests::{DeliveryOutcome, GatheredRequests, HeldWanted};
 use highlander::handover::procedure::{FilterVerdict, LiveRequestId};
+use highlander::handover::replay_dispatch::ReplayId;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 #[derive(Clone, Debug)]
@@ -16,10 +17,10 @@ pub enum Message {
     Gathered(Arc<GroupState>, Epoch, usize, GatheredRequests),
     Asked(Arc<GroupState>, LiveRequestId, HandoverSide, WriteRequest),
     Done(Arc<GroupState>, LiveRequestId, DeliveryOutcome),
-    Sent(Arc<GroupState>, DeliveryOutcome),
+    Sent(Arc<GroupState>, ReplayId, DeliveryOutcome),
     // To a core.
     Gather(Arc<GroupState>, usize, Epoch, HeldWanted),
-    Send(Arc<GroupState>, usize, WriteRequest),
+    Send(Arc<GroupState>, usize, ReplayId, WriteRequest),
     Tell(Arc<GroupState>, LiveRequestId, FilterVerdict),
     Replayed(Arc<GroupState>, usize, Option<SourceId>),
 }

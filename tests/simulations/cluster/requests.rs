@@ -15,6 +15,7 @@ use highlander::handover::kept_requests::{
     DeliveryOutcome, GroupRequests, KeptRequest, SentRequest,
 };
 use highlander::handover::procedure::{FilterVerdict, LiveRequestId};
+use highlander::handover::replay_dispatch::ReplayId;
 use highlander::wire::http::reply::MISDIRECTED;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
@@ -68,7 +69,7 @@ impl Received {
 enum Why {
     Forward(u64),
     Filtered(u64, LiveRequestId, IsChanged),
-    Replay(Arc<GroupState>, usize),
+    Replay(Arc<GroupState>, usize, ReplayId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -427,14 +428,20 @@ impl Node {
     }
 
     /// Sends a held request for a hand-over.
-    pub fn send_on(&mut self, group: &Arc<GroupState>, core: usize, push: WriteRequest) {
+    pub fn send_on(
+        &mut self,
+        group: &Arc<GroupState>,
+        core: usize,
+        id: ReplayId,
+        push: WriteRequest,
+    ) {
         let leads = group.may_send(|| self.now());
         let is_mutated = matches!(self.mutation, Mutation::SendOnLate | Mutation::KeepHandover);
         if !leads && !is_mutated {
-            let message = Message::Sent(group.clone(), DeliveryOutcome::Unsent);
+            let message = Message::Sent(group.clone(), id, DeliveryOutcome::Unsent);
             return self.send(Message::from_core(core), message);
         }
-        self.start(group, Why::Replay(group.clone(), core), push);
+        self.start(group, Why::Replay(group.clone(), core, id), push);
     }
 
     /// Handles the endpoint's answer, or its absence.
@@ -460,8 +467,8 @@ impl Node {
                     IsChanged::Yes | IsChanged::No => self.answer(id, status),
                 }
             }
-            Why::Replay(group, core) => {
-                self.send(Message::from_core(core), Message::Sent(group, outcome));
+            Why::Replay(group, core, id) => {
+                self.send(Message::from_core(core), Message::Sent(group, id, outcome));
             }
         }
     }

@@ -7,9 +7,9 @@ use highlander::base::time::{Millis, UnixMillis};
 use highlander::queue::cursor::{Cursor, OutOfTurn, SendState};
 use highlander::queue::dispatch::{Dispatch, SendSettings};
 use highlander::queue::format::{RecordMeta, Sequence, SourceKey};
-use highlander::queue::series_set::SeriesSet;
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::protocol::Protocol;
+use highlander::wire::remote_write::series_set::SeriesSet;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::dice::Dice;

@@ -91,8 +91,9 @@ fn healthy_sources_keep_their_seat_whatever_their_pauses_are() {
 #[test]
 fn seeds_that_have_found_a_fault_hold() {
     // A fallback under suspicion; standbys with a hole of their own in a replay; memory that is full of
-    // doubts; a shard that is behind in a replay.
-    for seed in [3028, 4555, 15_176, 25_062, 28_873, 54_597, 80_649] {
+    // doubts; a shard that is behind in a replay; two replays of hundreds of requests; a watermark that is newer than
+    // dropped requests.
+    for seed in [3028, 4555, 15_176, 25_062, 28_873, 54_597, 80_649, 49_785, 122_715, 218_361] {
         assert_eq!(run(seed, Mutation::None), Ok(()), "SEED={seed}");
     }
 }

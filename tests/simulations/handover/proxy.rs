@@ -18,6 +18,7 @@ use highlander::handover::low_mark::MemoryPressure;
 use highlander::handover::procedure::{
     FilterVerdict, Handover, HandoverCost, HandoverEffect, LiveRequestId,
 };
+use highlander::handover::replay_dispatch::ReplayId;
 use highlander::handover::sample_filter::BodyReader;
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::remote_write::write_request::WriteRequest;
@@ -38,7 +39,7 @@ pub type Who = (usize, usize, u64);
 enum Why {
     Forward { core: usize, who: Who, first: Option<UnixMillis>, is_thin: bool },
     Filtered { live_id: LiveRequestId, who: Who },
-    Replay,
+    Replay(ReplayId),
 }
 
 /// A request whose last byte has been read.
@@ -131,7 +132,7 @@ impl Proxy {
     pub fn who_of(&self, job: Job) -> Option<Who> {
         match self.jobs.get(&job)? {
             (Why::Forward { who, .. } | Why::Filtered { who, .. }, _) => Some(*who),
-            (Why::Replay, _) => None,
+            (Why::Replay(_), _) => None,
         }
     }
 
@@ -369,7 +370,7 @@ impl Proxy {
                 }
                 self.answer(who, status, now);
             }
-            Why::Replay => self.handover.on_sent(outcome, Millis(now)),
+            Why::Replay(id) => self.handover.on_sent(id, outcome, Millis(now)),
         }
         self.poll_handover(now);
     }
@@ -506,7 +507,7 @@ impl Proxy {
                     self.messages_out.push(Message::Gather(core, epoch, wanted.clone()));
                 }
             }
-            HandoverEffect::Send(push) => self.start(Why::Replay, push),
+            HandoverEffect::Send(id, push) => self.start(Why::Replay(id), push),
             HandoverEffect::Answer(id, verdict) => self.on_verdict(id, verdict, now),
             HandoverEffect::Open(plan, cost) => {
                 self.costs.push((plan, cost));

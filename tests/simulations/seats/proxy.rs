@@ -26,6 +26,7 @@ use highlander::handover::io::window_learner::WindowLearner;
 use highlander::handover::kept_requests::{DeliveryOutcome, KeptRequest, SentRequest};
 use highlander::handover::memory::{HandoverMemory, MemoryShare};
 use highlander::handover::procedure::{FilterVerdict, LiveRequestId};
+use highlander::handover::replay_dispatch::ReplayId;
 use highlander::handover::sample_filter::BodyReader;
 use highlander::journal::io::recovery::HoldDirSettings;
 use highlander::proxy::group_monitor::GroupMonitor;
@@ -91,7 +92,7 @@ struct Job {
 enum Why {
     Forwarded { core: usize, open: u64, to: Rc<Resolved> },
     Filtered { core: usize, open: u64, to: Rc<Resolved>, id: LiveRequestId },
-    Replayed { core: usize, group: Arc<GroupState> },
+    Replayed { id: ReplayId, core: usize, group: Arc<GroupState> },
 }
 
 pub struct Proxy {
@@ -515,7 +516,7 @@ impl Proxy {
         self.next += 1;
         let (core, seat) = match &why {
             Why::Forwarded { core, to, .. } | Why::Filtered { core, to, .. } => (*core, &to.group),
-            Why::Replayed { core, group } => (*core, group),
+            Why::Replayed { core, group, .. } => (*core, group),
         };
         let due = self.journal.as_mut().and_then(|it| it.on_sent(core, seat, &request));
         self.jobs.insert(self.next, Job { request, why, due });
@@ -571,8 +572,8 @@ impl Proxy {
                 to.source.on_returned(core);
                 self.answer(open, status);
             }
-            Why::Replayed { core, group } => {
-                let sent = CoreToCoordinator::ReplaySent(group, outcome, 0);
+            Why::Replayed { id, core, group } => {
+                let sent = CoreToCoordinator::ReplaySent(group, id, outcome, 0);
                 self.cores[core].buffer.tell_coordinator(sent);
             }
         }
@@ -633,8 +634,8 @@ impl Proxy {
             }
             CoordinatorToCore::Move { .. } if self.mutation == Mutation::ForgetHeld => {}
             CoordinatorToCore::Move { source, from, to } => buffer.on_move(source, &from, &to),
-            CoordinatorToCore::Send(group, request) => {
-                self.start(request, Why::Replayed { core, group });
+            CoordinatorToCore::Send(group, id, request) => {
+                self.start(request, Why::Replayed { id, core, group });
             }
             CoordinatorToCore::Verdict(group, id, verdict) => self.on_verdict(group, id, verdict),
         }
