@@ -4,37 +4,36 @@
 //! `SIM_TRACE=1` prints its steps. A failure prints the seed and how to run it again. `SIM_SHRINK=1` prints
 //! what a failed seed needs: its plan without all that can be taken away.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 1201 of the first million. A gap is printed with its
+//! Seeds beyond the default ones can fail, when faults meet: 1181 of the first million. A gap is printed with its
 //! [`cause::Cause`].
 //!
 //! | seeds | cause of the gap, or other violation |
 //! |--:|---|
-//! | 377 | `Overtaken`: whatever is older than the newest sample counts as delivered |
-//! | 203 | `HoleInHandover` |
-//! | 118 | `HoleLikeRhythm`: the source dies again and again, or behind a proxy with HTTP/1.0 |
-//! | 111 | `ClockAhead` |
-//! | 107 | `RhythmUnknown` |
-//! | 64 | `SeriesBehind`, as behind a series that the endpoint refuses |
-//! | 58 | `StandbyBehind`, as with too little memory |
-//! | 36 | `SuspicionCleared` |
+//! | 378 | `Overtaken`: whatever is older than the newest sample counts as delivered |
+//! | 201 | `HoleInHandover` |
+//! | 119 | `HoleLikeRhythm`: the source dies again and again, or behind a proxy with HTTP/1.0 |
+//! | 110 | `ClockAhead` |
+//! | 104 | `RhythmUnknown` |
+//! | 65 | `SeriesBehind`, as behind a series that the endpoint refuses |
+//! | 55 | `StandbyBehind`, as with too little memory |
+//! | 41 | `SuspicionCleared` |
 //! | 30 | `LateTarget` |
 //! | 10 | `JumpUnseen` |
-//! | 58 | a series changes its replica too often, as in a replay of several standbys |
-//! | 13 | a hand-over takes more than 30 s, as after a source whose clock was far behind |
+//! | 52 | a series changes its replica too often, as in a replay of several standbys |
 //! | 16 | see below |
 //!
 //! These have no [`cause::Cause`] of their own:
 //!
 //! | seeds | cause |
 //! |---|---|
-//! | 164113, 474948, 509369 | After an outage of all sources, the backlog of the standby does not fit into the memory. It is waited for 30 s, then the source with the hole goes on. |
+//! | 474948, 509369, 764860 | After an outage of all sources, the backlog of the standby does not fit into the memory. It is waited for 30 s, then the source with the hole goes on. |
 //! | 396817, 640102 | A source that was refused for lack of memory is still behind when it dies, with the only samples of a short series. |
 //! | 415818, 557211, 819988 | A lone source whose samples come 3 s late dies just after all its requests were dropped. Older samples count as delivered. |
 //! | 553199, 956410 | Like `Overtaken`, but the endpoint has rejected the newer sample. |
 //! | 323640, 972625 | A request of the new source was overtaken, comes after the end of the hand-over, and is not filtered. |
-//! | 148583 | A standby whose clock is 17 s behind is replayed first, and its timestamps cover those of the other. |
+//! | 355895 | The new source stands still for 12 s with a backlog. The hand-over ends meanwhile, so an old sample is not filtered. |
 //! | 915495 | A series that the endpoint refuses blocks a source from its first request on. It restarts behind a proxy with HTTP/1.0 before it has a rhythm, so its hole does not show. |
-//! | 218361 | One core drops requests of a lone source, which clears the watermark of newer ones that another core has folded. The standby's backlog repeats a series that has ended. |
+//! | 410790 | Like `Overtaken`, of a source that is replaced and promoted again before its backlog is out. |
 //! | 711928 | The check is too strict: each order for a lighter source without a pin makes two promotions. |
 
 mod cause;
