@@ -5,9 +5,8 @@
 //! clock. Senders, network and storage are simulated. Each series is checked on its own: nothing that a
 //! source was acknowledged is missing, and nobody's data comes twice. Memory stays within its bound.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 445 of the first million, 262 of them with scarce memory
-//! and a long outage. 258 miss samples, 95 change the replica too often, 56 store samples out of order, 34 do not name
-//! an unknown label, and 2 end with a wrong number of seats.
+//! Seeds beyond the default ones can fail, when faults meet: 68 of the first 310 000. 25 miss samples, 26 change the
+//! replica too often, 9 store samples out of order, and 8 do not name an unknown label.
 //!
 //! `SEATS_SEEDS=n` runs so many seeds, from `SEATS_FROM=n` on; `SEATS_SEED=n` runs one alone, and
 //! `SEATS_TRACE=1` prints its steps, `SEATS_TARGET=n` what is stored of one target, and when.
