@@ -11,6 +11,7 @@ mod steps;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use crate::fault::{During, Fault};
 use crate::rig::{self, PROMOTED, Rig, STANDBY};
 use crate::runner::{machine, proc};
 use crate::scrape::SAMPLES;
-use source::{Rate, Source};
+use source::{Rate, Scrapes, Source};
 use steps::Steps;
 
 /// The promoted source pushes first, as the first source is promoted.
@@ -97,6 +98,7 @@ struct Run {
     // Dropped before the proxy, which would refuse them otherwise.
     promoted: Source,
     standby: Source,
+    scrapes: [Arc<Scrapes>; 2],
     rig: Rig,
     idle_kib: u64,
     began: Instant,
@@ -132,9 +134,9 @@ fn soak(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault
     let mut run = Run::start(binary, &options.flags, rate)?;
     let mut others = Vec::new();
     for pair in 1..options.pairs {
-        for (path, phase) in [(PROMOTED, 0.0), (STANDBY, 0.5)] {
+        for (path, scrapes) in [PROMOTED, STANDBY].iter().zip(&run.scrapes) {
             let path = format!("{path}&highlander_group={pair}");
-            others.push(Source::start(run.rig.address, &path, rate, phase)?);
+            others.push(Source::start(run.rig.address, &path, scrapes)?);
         }
     }
     let _ = writeln!(text, "\n## soak\n\n{}", run.words(rate, &options.flags));
@@ -158,7 +160,16 @@ fn soak(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault
     })?;
     let _ = writeln!(text, "\nAnswers to A: {}.", run.promoted.counts.words());
     let _ = writeln!(text, "Answers to B: {}.", run.standby.counts.words());
-    if others.is_empty() { run.hand_over(rate, text) } else { Ok(()) }
+    if others.is_empty() {
+        return run.hand_over(rate, text);
+    }
+    let failures: u64 = others.iter().map(|it| it.counts.failures()).sum();
+    let _ = writeln!(
+        text,
+        "Tries of the other {} sources that were not accepted: {failures}.",
+        others.len()
+    );
+    Ok(())
 }
 
 fn grow(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault> {
@@ -200,9 +211,10 @@ impl Options {
 
 impl Run {
     fn start(binary: &Path, flags: &str, rate: Rate) -> Result<Self, Fault> {
+        let scrapes = [0.0, 0.5].map(|phase| Scrapes::new(rate, phase));
         let rig = Rig::start(binary, flags, Duration::ZERO)?;
         let idle_kib = proc::rss_kib(rig.proxy.pid())?;
-        let promoted = Source::start(rig.address, PROMOTED, rate, 0.0)?;
+        let promoted = Source::start(rig.address, PROMOTED, &scrapes[0])?;
         let began = Instant::now();
         while promoted.counts.bodies() == 0 {
             if began.elapsed() > SEAT_TIMEOUT {
@@ -210,8 +222,8 @@ impl Run {
             }
             thread::sleep(Duration::from_millis(5));
         }
-        let standby = Source::start(rig.address, STANDBY, rate, 0.5)?;
-        Ok(Self { rig, promoted, standby, idle_kib, began })
+        let standby = Source::start(rig.address, STANDBY, &scrapes[1])?;
+        Ok(Self { rig, promoted, standby, scrapes, idle_kib, began })
     }
 
     fn words(&self, rate: Rate, flags: &str) -> String {

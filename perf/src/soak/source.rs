@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -53,14 +53,27 @@ pub struct Counts {
     statuses: Mutex<BTreeMap<u16, u64>>,
 }
 
+/// The bodies of a source. Sources of several groups share them: else few would fit on a machine.
+pub struct Scrapes {
+    rate: Rate,
+    /// Each body with its place in the scrape interval.
+    bodies: Vec<(Duration, Mutex<SharedBody>)>,
+    /// The start of the first source, also in Unix milliseconds.
+    began: OnceLock<(Instant, i64)>,
+}
+
+struct SharedBody {
+    sheet: Sheet,
+    time_ms: i64,
+    bytes: Arc<[u8]>,
+}
+
 struct Shard {
     address: SocketAddr,
     path: String,
-    /// Each body with its place in the scrape interval.
-    sheets: Vec<(Duration, Sheet)>,
-    interval: Duration,
-    began: Instant,
-    began_ms: i64,
+    scrapes: Arc<Scrapes>,
+    /// Its bodies among those of `scrapes`, in the order in which they are due.
+    bodies: Vec<usize>,
     client: Option<Client>,
     counts: Arc<Counts>,
     stop: Arc<AtomicBool>,
@@ -73,39 +86,54 @@ impl Rate {
     }
 }
 
-impl Source {
-    /// Starts to push to `path`; each scrape is late by `phase` of an interval, so that two sources
-    /// do not have the same times.
-    pub fn start(address: SocketAddr, path: &str, rate: Rate, phase: f64) -> Result<Self, Fault> {
-        let (counts, stop) = (Arc::new(Counts::default()), Arc::new(AtomicBool::new(false)));
-        let (interval, each) = (rate.interval(), rate.body_samples);
-        let bodies = rate.series / each;
-        let sheet = |number: usize| {
-            let offset = interval.mul_f64((number as f64 / bodies as f64 + phase).fract());
-            (offset, Sheet::with_labels(number * each..(number + 1) * each, 1, nine_labels))
+impl Scrapes {
+    /// Each scrape is late by `phase` of an interval, so that two sources do not have the same times.
+    pub fn new(rate: Rate, phase: f64) -> Arc<Self> {
+        let (each, count) = (rate.body_samples, rate.series / rate.body_samples);
+        let body = |number: usize| {
+            let offset = rate.interval().mul_f64((number as f64 / count as f64 + phase).fract());
+            let sheet = Sheet::with_labels(number * each..(number + 1) * each, 1, nine_labels);
+            (offset, Mutex::new(SharedBody { sheet, time_ms: 0, bytes: Arc::default() }))
         };
-        let mut shards: Vec<Shard> = Vec::new();
-        for first in 0..rate.connections {
-            let mut sheets: Vec<_> = (first..bodies).step_by(rate.connections).map(sheet).collect();
-            sheets.sort_by_key(|(offset, _)| *offset);
-            let (counts, stop) = (Arc::clone(&counts), Arc::clone(&stop));
-            let (began, began_ms, client) = (Instant::now(), 0, None);
-            shards.push(Shard {
+        Arc::new(Self { rate, bodies: (0..count).map(body).collect(), began: OnceLock::new() })
+    }
+
+    fn body(&self, number: usize, time_ms: i64) -> Arc<[u8]> {
+        let mut body = self.bodies[number].1.lock().expect("nobody panics with it");
+        if std::mem::replace(&mut body.time_ms, time_ms) != time_ms {
+            body.bytes = body
+                .sheet
+                .body(&[time_ms])
+                .expect("a body of some hundred kilobytes can be compressed")
+                .into();
+        }
+        Arc::clone(&body.bytes)
+    }
+}
+
+impl Source {
+    /// Starts to push to `path`.
+    pub fn start(address: SocketAddr, path: &str, scrapes: &Arc<Scrapes>) -> Result<Self, Fault> {
+        let (counts, stop) = (Arc::new(Counts::default()), Arc::new(AtomicBool::new(false)));
+        let now = (Instant::now(), now_ms()?.cast_signed());
+        let (began, began_ms) = *scrapes.began.get_or_init(|| now);
+        let start = |first: usize| {
+            let mut bodies: Vec<_> =
+                (first..scrapes.bodies.len()).step_by(scrapes.rate.connections).collect();
+            bodies.sort_by_key(|number| scrapes.bodies[*number].0);
+            let shard = Shard {
                 address,
                 path: path.to_owned(),
-                sheets,
-                interval,
-                began,
-                began_ms,
-                client,
-                counts,
-                stop,
-            });
-        }
-        // Laying out takes a while; the scrapes begin when all of it is there.
-        let (began, began_ms) = (Instant::now(), now_ms()?.cast_signed());
-        let start = |shard| thread::spawn(move || Shard { began, began_ms, ..shard }.run());
-        Ok(Self { counts, stop, shards: shards.into_iter().map(start).collect() })
+                scrapes: Arc::clone(scrapes),
+                bodies,
+                client: None,
+                counts: Arc::clone(&counts),
+                stop: Arc::clone(&stop),
+            };
+            thread::spawn(move || shard.run(began, began_ms))
+        };
+        let shards = (0..scrapes.rate.connections).map(start).collect();
+        Ok(Self { counts, stop, shards })
     }
 
     /// Ends the source after the requests in flight.
@@ -129,23 +157,21 @@ impl Drop for Source {
 }
 
 impl Shard {
-    fn run(mut self) {
+    fn run(mut self, began: Instant, began_ms: i64) {
         for scrape in 0.. {
-            for place in 0..self.sheets.len() {
-                let due = self.interval * scrape + self.sheets[place].0;
-                while let Some(left) = due.checked_sub(self.began.elapsed()) {
+            for number in self.bodies.clone() {
+                let due = self.scrapes.rate.interval() * scrape + self.scrapes.bodies[number].0;
+                while let Some(left) = due.checked_sub(began.elapsed()) {
                     if self.is_over() {
                         return;
                     }
                     thread::sleep(left.min(Duration::from_millis(100)));
                 }
-                let time_ms = self.began_ms + due.as_millis() as i64;
-                let body = self.sheets[place].1.body(&[time_ms]);
-                let body = body.expect("a body of some hundred kilobytes can be compressed");
+                let body = self.scrapes.body(number, began_ms + due.as_millis() as i64);
                 if !self.push(&body) {
                     return;
                 }
-                let late = self.began.elapsed().saturating_sub(due);
+                let late = began.elapsed().saturating_sub(due);
                 self.counts.late_ms_max.fetch_max(late.as_millis() as u64, Ordering::Relaxed);
             }
         }
@@ -220,6 +246,13 @@ impl Counts {
     /// The slowest answer since the last call.
     pub fn take_answer_ms_max(&self) -> u64 {
         self.answer_ms_max.swap(0, Ordering::Relaxed)
+    }
+
+    /// Tries that were not accepted.
+    pub fn failures(&self) -> u64 {
+        let statuses = self.statuses.lock().expect("nobody panics with it");
+        self.errors.load(Ordering::Relaxed)
+            + statuses.range(300..).map(|(_, count)| count).sum::<u64>()
     }
 
     /// Answers by status, and requests without one.
