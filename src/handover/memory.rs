@@ -113,6 +113,11 @@ impl MemoryShare {
         self.memory.pressure()
     }
 
+    /// The bytes that this thread holds.
+    pub fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
     /// So many of the bytes that this thread holds are watermarks. Only one thread has any.
     pub fn set_watermark_bytes(&self, bytes: usize) {
         // Relaxed: a lone number.

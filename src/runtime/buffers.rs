@@ -7,6 +7,9 @@
 //! An allocator that gets it back returns its pages to the kernel, which clears them for the next
 //! request: a tenth of the cost of holding one. This pool keeps buffers for the next request of
 //! about their size, through the pauses between batches.
+//!
+//! When much less is kept than before, the buffers that are left lie all over the allocator's pages, and
+//! none of those can be returned. Then the pool lets all buffers go back for a while: the allocator fills page after page.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -100,6 +103,8 @@ const CLASSES: usize = 4 * (LARGEST_BYTES / SMALLEST_BYTES).ilog2() as usize + 1
 /// Idle buffers are freed after this. It is longer than the pause between two batches, because the
 /// next batch would have to clear a freed buffer again.
 const TRIM_EVERY: Millis = Millis(10_000);
+/// Buffers are renewed when a quarter less is kept than before, and at least this much less.
+const SHRUNK_BYTES_MIN: usize = 8 * 1024 * 1024;
 
 /// Idle buffers of one core.
 #[derive(Debug)]
@@ -108,6 +113,10 @@ pub struct BodyPool {
     bytes: Cell<usize>,
     bytes_max: usize,
     beats: Cell<u64>,
+    /// The most that the core has kept since buffers were last renewed.
+    kept_bytes_peak: Cell<usize>,
+    /// So many bytes are still to go back to the allocator.
+    bytes_to_renew: Cell<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +134,8 @@ impl BodyPool {
             bytes: Cell::new(0),
             bytes_max,
             beats: Cell::new(0),
+            kept_bytes_peak: Cell::new(0),
+            bytes_to_renew: Cell::new(0),
         }
     }
 
@@ -148,12 +159,26 @@ impl BodyPool {
 
     pub fn give(&self, mut buffer: Vec<u8>) {
         let size = buffer.capacity();
+        if self.bytes_to_renew.get() > 0 {
+            return self.bytes_to_renew.set(self.bytes_to_renew.get().saturating_sub(size));
+        }
         let Some(class) = class_of(size) else { return };
         let bytes = self.bytes.get() + allocator_bytes(size);
         if bytes <= self.bytes_max {
             buffer.clear();
             self.classes.borrow_mut()[class].idle.push(buffer);
             self.bytes.set(bytes);
+        }
+    }
+
+    /// The core keeps so much now, idle buffers included.
+    pub fn on_kept(&self, bytes: usize) {
+        let peak = self.kept_bytes_peak.get().max(bytes);
+        let has_shrunk = peak - bytes >= SHRUNK_BYTES_MIN.max(peak / 4);
+        self.kept_bytes_peak.set(if has_shrunk { bytes } else { peak });
+        if has_shrunk {
+            // The first new buffers fill the gaps between old ones.
+            self.bytes_to_renew.set(3 * bytes);
         }
     }
 
@@ -251,5 +276,19 @@ mod tests {
         assert_eq!(pool.bytes(), 40_960, "one was in use");
         trim();
         assert_eq!(pool.bytes(), 0);
+    }
+
+    #[test]
+    fn buffers_go_back_to_the_allocator_for_a_while_when_much_less_is_kept() {
+        let pool = BodyPool::new(1 << 20);
+        let renewed_mib = [100, 80, 100, 20, 20, 14].map(|kept_mib| {
+            pool.on_kept(kept_mib << 20);
+            let is_renewed = |_: &usize| {
+                pool.give(pool.take(1 << 16));
+                pool.bytes() == 0
+            };
+            (0..10_000).take_while(is_renewed).count() / 16
+        });
+        assert_eq!(renewed_mib, [0, 0, 0, 60, 0, 0]);
     }
 }

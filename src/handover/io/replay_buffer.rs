@@ -292,6 +292,7 @@ impl ReplayBuffer {
             self.release_covered(&buffer, now, counters);
         }
         let idle_bytes = self.body_pool.bytes();
+        self.body_pool.on_kept(self.memory_share.bytes());
         self.body_pool.on_beat();
         self.memory_share.change(idle_bytes, self.body_pool.bytes());
         // A forgotten group has replayed its held requests, and needs its delivered ones no more.
