@@ -287,10 +287,14 @@ pub const SURVEYED_SERIES_MAX: usize = 200_000;
 /// Requests that wait for a survey. With more, the survey fails.
 pub const SURVEYED_REQUESTS_MAX: usize = 2048;
 /// Groups that are surveyed at a time. One thread reads them all.
-pub const SURVEYED_GROUPS_MAX: usize = 4;
+pub const SURVEYED_GROUPS_MAX: usize = 16;
+/// A further survey begins only while fewer requests than these wait to be read.
+pub const SURVEY_BACKLOG_SHORT: usize = 32;
+/// The youngest survey is put off if so many have waited for a second. Censuses alone never make so many.
+pub const SURVEY_BACKLOG_LONG: usize = 2 * LISTED_REQUESTS_MAX;
 /// Pause between two surveys of scrape intervals, each of which reads all requests of one `--hold-window`.
 pub const SURVEYED_EVERY: Millis = Millis(3_600_000);
-/// Pause before the next survey when the rate of a source has changed.
+/// Pause before the next survey when the rate of a source has changed, or there was no time for the last one.
 pub const SURVEYED_EVERY_MIN: Millis = Millis(600_000);
 /// Interval at which the rates of surveyed groups are looked at.
 pub const SURVEY_LOOK_EVERY: Millis = Millis(1_000);
@@ -568,7 +572,8 @@ pub const LISTED_REQUESTS_MAX: usize = 256;
 pub const LISTED_KNOWN_MAX: u32 = 20;
 /// Requests of a source and core that were kept before its series are listed, and are listed too.
 pub const LISTED_LATEST_MAX: usize = 16;
-/// Series that are listed at a time, of all groups. With more, further groups wait.
+/// Series that censuses list at a time, of all groups. With more, further groups wait. Lists of single sources
+/// begin only below this too, but never keep a census waiting.
 pub const LISTED_TOGETHER_MAX: usize = 1 << 22;
 /// A source whose samples are older than this when its list begins is behind.
 pub const LISTED_BEHIND_MAX: Millis = Millis(60_000);

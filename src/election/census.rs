@@ -55,6 +55,7 @@ pub fn find_joined(promoted: &[SeatList<'_>], has_replica_labels: bool) -> Optio
 mod tests {
     use super::*;
     use crate::base::time::Millis;
+    use crate::wire::remote_write::hashed_series::HashedSeries;
     use crate::wire::remote_write::series_labels::{Label, NewestPoint};
 
     fn list(replica: &str, targets: std::ops::Range<u32>) -> SeriesList {
@@ -63,7 +64,7 @@ mod tests {
             let instance = format!("node{target}");
             let labels: [Label<'_>; 2] =
                 [(b"instance", instance.as_bytes()), (b"replica", replica.as_bytes())];
-            list.on_series(&labels, NewestPoint { at_ms: 0, is_stale: false });
+            list.on_series(&HashedSeries::of(&labels), NewestPoint { at_ms: 0, is_stale: false });
         }
         list.finish();
         list

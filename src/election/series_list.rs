@@ -10,10 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use twox_hash::XxHash3_64;
-
 use crate::base::limits::{LIST_SPAN_MIN, LISTED_KNOWN_MAX, LISTED_SERIES_MAX};
 use crate::base::time::Millis;
+use crate::wire::remote_write::hashed_series::{HashedSeries, label_hash};
 use crate::wire::remote_write::series_labels::{Label, NewestPoint, describe};
 
 /// Series that are watched until they come again.
@@ -68,6 +67,7 @@ pub struct SeriesList {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(Rust, packed(4))]
 struct ListedSeries {
     sum: u64,
     /// From the labels that never name a replica.
@@ -76,6 +76,7 @@ struct ListedSeries {
 
 #[derive(Clone, Debug)]
 struct WatchedSeries {
+    listed: ListedSeries,
     labels: Vec<OwnedLabel>,
     first_ms: i64,
     /// The times of its first samples, in order, each once.
@@ -151,8 +152,8 @@ impl SeriesList {
         self.is_retried = is_retried;
     }
 
-    pub fn on_series(&mut self, labels: &[Label<'_>], newest: NewestPoint) {
-        let listed = listed(labels.iter().copied());
+    pub fn on_series(&mut self, series: &HashedSeries<'_>, newest: NewestPoint) {
+        let listed = ListedSeries::of(series);
         let sum = listed.sum;
         if newest.is_stale {
             if listed.is_in(self.thinned) && self.ended.len() < LISTED_SERIES_MAX {
@@ -167,22 +168,26 @@ impl SeriesList {
             Some(_) => _ = self.ended.remove(&listed),
             None => {}
         }
-        self.watch(sum, labels, newest.at_ms);
+        self.watch(listed, series.labels, newest.at_ms);
         if listed.is_in(self.thinned) {
             self.series.push(listed);
         }
-        if self.series.len() >= 2 * self.sorted.max(4096) {
+        if self.series.len()
+            >= (2 * self.sorted).clamp(8192, LISTED_SERIES_MAX * 5 / 4).max(self.sorted * 5 / 4)
+        {
             self.sort();
         }
     }
 
-    fn watch(&mut self, sum: u64, labels: &[Label<'_>], newest_ms: i64) {
+    fn watch(&mut self, listed: ListedSeries, labels: &[Label<'_>], newest_ms: i64) {
+        let sum = listed.sum;
         let is_full = self.watched.len() == WATCHED_MAX;
         if is_full && self.watched.last_key_value().is_some_and(|(last, _)| *last < sum) {
             return;
         }
         self.is_known &= self.watched.contains_key(&sum);
         let watched = self.watched.entry(sum).or_insert_with(|| WatchedSeries {
+            listed,
             labels: labels.iter().map(owned).collect(),
             first_ms: newest_ms,
             times_ms: Vec::new(),
@@ -340,7 +345,7 @@ impl SeriesList {
             values.insert(value);
         }
         let is_in_most = |count: usize| count * 10 >= self.watched.len() * 9;
-        let is_listed = |watched: &WatchedSeries| listed(watched.labels()).is_in(self.thinned);
+        let is_listed = |watched: &WatchedSeries| watched.listed.is_in(self.thinned);
         // Without it, a label may be all that tells two targets apart.
         if !values.get(&b"instance"[..]).is_some_and(|(count, _)| is_in_most(*count)) {
             return None;
@@ -349,9 +354,9 @@ impl SeriesList {
             let comes_again = |(sum, watched): &(&u64, &WatchedSeries)| {
                 let own = watched.labels.iter().find(|label| *label.0 == **name);
                 own.is_some_and(|(_, own)| {
-                    let without = sum.wrapping_sub(hash(&(name, own)));
+                    let without = sum.wrapping_sub(label_hash(&(name, own)));
                     let mut others = values.iter().filter(|value| **value != &**own);
-                    others.any(|value| self.has(without.wrapping_add(hash(&(name, value)))))
+                    others.any(|value| self.has(without.wrapping_add(label_hash(&(name, value)))))
                 })
             };
             // Whoever sends several values in one request is no replica's.
@@ -409,7 +414,7 @@ impl SeriesList {
         let is_missing =
             |sum: u64| !other.has(sum.wrapping_sub(left_out[0]).wrapping_add(left_out[1]));
         let (_, watched) = self.watched.iter().find(|(sum, watched)| {
-            !watched.has_ended && listed(watched.labels()).is_in(other.thinned) && is_missing(**sum)
+            !watched.has_ended && watched.listed.is_in(other.thinned) && is_missing(**sum)
         })?;
         let is_named = |name: &[u8]| names.iter().any(|it| it.as_bytes() == name);
         Some(describe(&watched.labels().filter(|(name, _)| !is_named(name)).collect::<Vec<_>>()))
@@ -482,7 +487,7 @@ impl Comparison {
         names.dedup();
         let left_out = constants.each_ref().map(|constants| {
             let left_out = constants.iter().filter(|(name, _)| names.contains(name));
-            left_out.fold(0_u64, |sum, label| sum.wrapping_add(hash(label)))
+            left_out.fold(0_u64, |sum, label| sum.wrapping_add(label_hash(label)))
         });
         let names = names.iter().map(|name| String::from_utf8_lossy(name).into_owned());
         Comparison { names: names.collect(), left_out }
@@ -490,21 +495,14 @@ impl Comparison {
 }
 
 impl ListedSeries {
+    fn of(series: &HashedSeries<'_>) -> ListedSeries {
+        let target = series.name.wrapping_add(series.job).wrapping_add(series.instance);
+        ListedSeries { sum: series.sum, place: (target >> 32) as u32 }
+    }
+
     fn is_in(self, thinned: u32) -> bool {
         self.place.trailing_zeros() >= thinned
     }
-}
-
-fn listed<'l>(labels: impl Iterator<Item = Label<'l>>) -> ListedSeries {
-    let (mut sum, mut target) = (0_u64, 0_u64);
-    for label in labels {
-        let hash = hash(&label);
-        sum = sum.wrapping_add(hash);
-        if TARGET_LABELS.contains(&label.0) {
-            target = target.wrapping_add(hash);
-        }
-    }
-    ListedSeries { sum, place: (target >> 32) as u32 }
 }
 
 /// True for the times of two senders with one interval: every other step is the same, and the ones between
@@ -523,10 +521,6 @@ fn is_uneven(times_ms: &[i64]) -> bool {
 
 fn owned(label: &Label<'_>) -> OwnedLabel {
     (label.0.into(), label.1.into())
-}
-
-fn hash((name, value): &Label<'_>) -> u64 {
-    XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(name), value)
 }
 
 #[cfg(test)]
@@ -550,7 +544,7 @@ mod tests {
                     .iter()
                     .map(|(name, value)| (name.as_bytes(), value.as_bytes()))
                     .collect();
-                list.on_series(&labels, at(second * 1000 + i64::from(target)));
+                list.on_series(&HashedSeries::of(&labels), at(second * 1000 + i64::from(target)));
             }
         }
         assert!(list.is_complete(Millis(20_000)));
@@ -582,7 +576,10 @@ mod tests {
         let federated = |replica: &str| {
             let mut list = list(&[("replica", replica)], 0..1000);
             (0..20).for_each(|number: u8| {
-                list.on_series(&[(b"instance", &[number]), (b"replica", b"federated")], at(0));
+                list.on_series(
+                    &HashedSeries::of(&[(b"instance", &[number]), (b"replica", b"federated")]),
+                    at(0),
+                );
             });
             list.finish();
             list
@@ -623,7 +620,7 @@ mod tests {
                     .collect();
                 let offset_ms = (target * 3_770 + phase_ms * (target + 1)) % 15_000;
                 list.on_request(Millis(0));
-                list.on_series(&labels, at(round * 15_000 + offset_ms));
+                list.on_series(&HashedSeries::of(&labels), at(round * 15_000 + offset_ms));
             }
         }
         list.finish();
@@ -645,7 +642,10 @@ mod tests {
         probes.on_request(Millis(0));
         for target in 0..80_u8 {
             let region: &[u8] = if target % 2 == 0 { b"eu" } else { b"us" };
-            probes.on_series(&[(b"instance", &[target / 2]), (b"region", region)], at(0));
+            probes.on_series(
+                &HashedSeries::of(&[(b"instance", &[target / 2]), (b"region", region)]),
+                at(0),
+            );
         }
         probes.finish();
         assert_eq!(probes.repeated_in(), None);
@@ -669,7 +669,7 @@ mod tests {
                         (b"instance", instance.as_bytes()),
                         (label.as_bytes(), cluster.as_bytes()),
                     ];
-                    list.on_series(&labels, at(0));
+                    list.on_series(&HashedSeries::of(&labels), at(0));
                 }
             }
             list.finish();
@@ -699,7 +699,10 @@ mod tests {
             let mut list = SeriesList::new(Millis(0));
             for number in 0..count {
                 let instance = number.to_string();
-                list.on_series(&[(b"instance", instance.as_bytes()), (b"replica", replica)], at(0));
+                list.on_series(
+                    &HashedSeries::of(&[(b"instance", instance.as_bytes()), (b"replica", replica)]),
+                    at(0),
+                );
             }
             list.finish();
             list
@@ -716,7 +719,7 @@ mod tests {
     fn a_list_is_complete_when_the_series_have_come_again() {
         let mut list = SeriesList::new(Millis(0));
         let mut come = |series: u8, at_ms: i64| {
-            list.on_series(&[(b"__name__", &[series])], at(at_ms));
+            list.on_series(&HashedSeries::of(&[(b"__name__", &[series])]), at(at_ms));
             list.is_complete(Millis(60_000))
         };
         assert!((0..100).all(|series| !come(series, 1_000)));
@@ -732,7 +735,10 @@ mod tests {
             let is_read = |round: &u64| {
                 let is_read = list.on_request(Millis(*round));
                 for series in series.clone().filter(|_| is_read) {
-                    list.on_series(&[(b"instance", &series.to_le_bytes())], at(*round as i64));
+                    list.on_series(
+                        &HashedSeries::of(&[(b"instance", &series.to_le_bytes())]),
+                        at(*round as i64),
+                    );
                 }
                 is_read
             };
@@ -750,14 +756,18 @@ mod tests {
     #[test]
     fn series_that_have_ended_are_not_listed_and_not_waited_for() {
         let mut list = SeriesList::new(Millis(0));
-        let mut come = |series: u8, newest| list.on_series(&[(b"__name__", &[series])], newest);
+        let mut come = |series: u8, newest| {
+            list.on_series(&HashedSeries::of(&[(b"__name__", &[series])]), newest)
+        };
         (0..100).for_each(|series| come(series, at(0)));
         (50..100).for_each(|series| come(series, NewestPoint { at_ms: 1, is_stale: true }));
         (0..50).for_each(|series| come(series, at(2)));
         assert!(list.is_complete(Millis(60_000)));
         list.finish();
         assert_eq!(list.series(), 50);
-        (60..70).for_each(|series| list.on_series(&[(b"__name__", &[series])], at(3)));
+        (60..70).for_each(|series| {
+            list.on_series(&HashedSeries::of(&[(b"__name__", &[series])]), at(3))
+        });
         list.finish();
         assert_eq!(list.series(), 60, "they are back");
     }

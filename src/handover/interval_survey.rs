@@ -5,11 +5,10 @@
 
 use std::collections::HashMap;
 
-use twox_hash::XxHash3_64;
-
 use crate::base::limits::SURVEYED_SERIES_MAX;
 use crate::base::time::Millis;
-use crate::wire::remote_write::series_labels::{Label, NewestPoint};
+use crate::wire::remote_write::hashed_series::HashedSeries;
+use crate::wire::remote_write::series_labels::NewestPoint;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScrapeIntervals {
@@ -30,8 +29,6 @@ pub struct IntervalSurvey {
 
 #[derive(Debug)]
 struct SurveyedSeries {
-    /// Tells most other series apart before all their labels are hashed.
-    metric_and_target: u64,
     series: u64,
     newest_ms: i64,
     /// The shortest and the longest.
@@ -41,26 +38,20 @@ struct SurveyedSeries {
 }
 
 impl IntervalSurvey {
-    pub fn on_series(&mut self, labels: &[Label<'_>], point: NewestPoint) {
-        let value = |name: &[u8]| labels.iter().find(|it| it.0 == name).map_or(&[][..], |it| it.1);
-        let job = hash(0, value(b"job"));
-        let (metric, target) = (hash(job, value(b"__name__")), hash(!job, value(b"instance")));
-        let series = || labels.iter().fold(0, |seed, (name, value)| hash(hash(seed, name), value));
+    pub fn on_series(&mut self, series: &HashedSeries<'_>, point: NewestPoint) {
+        let (metric, target) = (series.job ^ series.name, !series.job ^ series.instance);
         self.newest_ms = self.newest_ms.max(point.at_ms);
-        let (metric_and_target, delay_ms) = (metric ^ target, self.newest_ms.abs_diff(point.at_ms));
+        let delay_ms = self.newest_ms.abs_diff(point.at_ms);
         for key in [metric, target] {
             let is_full = self.watched.len() >= SURVEYED_SERIES_MAX;
             match self.watched.get_mut(&key).filter(|it| !it.has_ended || it.steps_ms.is_some()) {
-                Some(it) if it.metric_and_target == metric_and_target && it.series == series() => {
-                    it.on_point(point, delay_ms);
-                }
+                Some(it) if it.series == series.sum => it.on_point(point, delay_ms),
                 Some(_) => {}
                 None if self.is_closed || point.is_stale => {}
                 None if is_full => self.has_missed_series = true,
                 None => {
                     let new = SurveyedSeries {
-                        metric_and_target,
-                        series: series(),
+                        series: series.sum,
                         newest_ms: point.at_ms,
                         steps_ms: None,
                         delay_ms,
@@ -113,17 +104,14 @@ impl SurveyedSeries {
     }
 }
 
-fn hash(seed: u64, bytes: &[u8]) -> u64 {
-    XxHash3_64::oneshot_with_seed(seed, bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn send(survey: &mut IntervalSurvey, [name, instance]: [&str; 2], second: i64, is_stale: bool) {
         let labels = [(&b"__name__"[..], name.as_bytes()), (b"instance", instance.as_bytes())];
-        survey.on_series(&labels, NewestPoint { at_ms: second * 1000, is_stale });
+        survey
+            .on_series(&HashedSeries::of(&labels), NewestPoint { at_ms: second * 1000, is_stale });
     }
 
     /// Two minutes of a target that is scraped every 15 s, and of what `more` sends in each second.

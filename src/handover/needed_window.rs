@@ -44,7 +44,8 @@ pub struct NeededWindow {
     survey: Option<(Millis, IntervalSurvey)>,
     surveyed: Option<Millis>,
     intervals: Option<ScrapeIntervals>,
-    has_rate_changed: bool,
+    /// A rate has changed, or the last survey was given up.
+    is_due_soon: bool,
     steady_at: Millis,
     /// Bytes that each source had sent at each look, the newest first.
     sent: BTreeMap<SourceId, VecDeque<(Millis, u64)>>,
@@ -81,14 +82,28 @@ impl NeededWindow {
         if self.intervals.is_none_or(is_steady) {
             self.steady_at = now;
         } else if now.since(self.steady_at) >= UNSTEADY_MAX {
-            (self.intervals, self.survey, self.surveyed) = (None, None, Some(now));
-            self.has_rate_changed = true;
+            self.give_up(now);
         }
+    }
+
+    /// Keeps the whole window until the next survey, which comes soon.
+    pub fn give_up(&mut self, now: Millis) {
+        (self.intervals, self.survey, self.surveyed) = (None, None, Some(now));
+        self.is_due_soon = true;
+    }
+
+    pub fn survey_began(&self) -> Option<Millis> {
+        self.survey.as_ref().map(|(began, _)| *began)
+    }
+
+    /// Drops the survey under way. It stays due.
+    pub fn put_off_survey(&mut self) {
+        self.survey = None;
     }
 
     /// True if a survey was due, and has begun.
     pub fn begin_survey(&mut self, now: Millis) -> bool {
-        let pause = if self.has_rate_changed { SURVEYED_EVERY_MIN } else { SURVEYED_EVERY };
+        let pause = if self.is_due_soon { SURVEYED_EVERY_MIN } else { SURVEYED_EVERY };
         let is_due = self.survey.is_none() && self.surveyed.is_none_or(|at| now.since(at) >= pause);
         if is_due {
             self.survey = Some((now, IntervalSurvey::default()));
@@ -108,7 +123,7 @@ impl NeededWindow {
         if intervals.is_some() || length >= hold_window.after(half) {
             // A change of a rate shows only between two rounds within the window.
             self.intervals = intervals.filter(|it| it.longest < half && it.window() < hold_window);
-            (self.survey, self.surveyed, self.has_rate_changed) = (None, Some(now), false);
+            (self.survey, self.surveyed, self.is_due_soon) = (None, Some(now), false);
         }
     }
 }
@@ -131,6 +146,7 @@ fn is_steady(looks: &VecDeque<(Millis, u64)>, interval: Millis) -> bool {
 mod tests {
     use super::*;
     use crate::base::limits::HOLD_WINDOW;
+    use crate::wire::remote_write::hashed_series::HashedSeries;
     use crate::wire::remote_write::series_labels::NewestPoint;
 
     /// Each second at which the window changes, with its new length. The functions give the interval of the only
@@ -142,7 +158,10 @@ mod tests {
             needed.on_look([(SourceId(1), sent)].into_iter(), HOLD_WINDOW, Millis(second * 1000));
             needed.begin_survey(Millis(second * 1000));
             if let Some(survey) = needed.survey().filter(|_| second % interval(second) == 0) {
-                survey.on_series(&[], NewestPoint { at_ms: second as i64 * 1000, is_stale: false });
+                survey.on_series(
+                    &HashedSeries::of(&[]),
+                    NewestPoint { at_ms: second as i64 * 1000, is_stale: false },
+                );
             }
             changes.push((
                 second,

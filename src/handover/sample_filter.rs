@@ -22,8 +22,10 @@ use crate::handover::watermark::Watermark;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::filter::{self, Filter};
+use crate::wire::remote_write::hashed_series::{HashedSeries, each_hashed_series};
 use crate::wire::remote_write::points::Span;
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
+use crate::wire::remote_write::series_labels::NewestPoint;
 use crate::wire::remote_write::series_set::SeriesSet;
 use crate::wire::remote_write::snappy;
 use crate::wire::remote_write::survey::{SeriesMention, Surveyor};
@@ -125,6 +127,16 @@ impl BodyReader {
         let (limit, decoder) = (self.decoded_bytes_max, &mut self.decoder);
         let span = Span::of_block(protocol, body, limit, decoder, &mut self.times).ok()??;
         Some(SampleTimes { oldest_ms: span.oldest_ms, newest_ms: span.newest_ms })
+    }
+
+    /// See [`each_hashed_series`]. The series have no replica labels.
+    pub fn each_series(
+        &mut self,
+        request: &WriteRequest,
+        on: impl FnMut(&HashedSeries<'_>, NewestPoint),
+    ) -> Result<(), BodyError> {
+        let message = request.message(&mut self.decoder, self.decoded_bytes_max)?;
+        each_hashed_series(request.protocol(), &message, on)
     }
 
     /// The series that have passed the filter in the last request.

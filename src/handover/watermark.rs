@@ -332,6 +332,9 @@ impl Watermark {
         let slots = |bucket: &Bucket| 0..bucket.used_slots();
         let count = |bucket: &Bucket| slots(bucket).filter(|slot| stays(bucket, *slot)).count();
         let left = self.buckets.iter().map(count).sum();
+        if left == self.entries && left > 0 {
+            return;
+        }
         let old = std::mem::replace(self, Watermark::with_capacity(left));
         for bucket in &old.buckets {
             for slot in slots(bucket).filter(|slot| stays(bucket, *slot)) {

@@ -26,16 +26,12 @@ use crate::handover::io::group_census::{GroupCensus, Member, Seat};
 use crate::handover::io::lone_sources::LoneSources;
 use crate::handover::io::messages::{self, CoordinatorToCore, CoreMailbox, CoreToCoordinator};
 use crate::runtime::log::Log;
-use crate::wire::remote_write::encoding::Decoder;
-use crate::wire::remote_write::series_labels::{Label, NewestPoint, each_series};
-use crate::wire::remote_write::write_request::WriteRequest;
 
 pub struct CensusTaker {
     groups: Arc<GroupRegistry>,
     cores: Vec<Arc<CoreMailbox>>,
     coordinator: Sender<CoreToCoordinator>,
     log: Log,
-    decoder: Decoder,
     running: HashMap<GroupName, GroupCensus>,
     schedules: HashMap<GroupName, CensusSchedule>,
     /// Series of each seat's promoted source, of groups that have several seats.
@@ -44,6 +40,13 @@ pub struct CensusTaker {
     placed_early: Vec<Weak<SourceState>>,
     looked: Millis,
     lone_sources: LoneSources,
+}
+
+/// See [`LISTED_TOGETHER_MAX`].
+#[derive(Clone, Copy)]
+struct ListRoom {
+    for_census: bool,
+    for_lone_source: bool,
 }
 
 impl CensusTaker {
@@ -58,7 +61,6 @@ impl CensusTaker {
             cores,
             coordinator,
             log,
-            decoder: Decoder::default(),
             running: HashMap::new(),
             schedules: HashMap::new(),
             sketches: HashMap::new(),
@@ -68,31 +70,27 @@ impl CensusTaker {
         }
     }
 
-    /// A request of a source that is being listed has come.
-    pub fn on_listed(
-        &mut self,
-        group: &GroupState,
-        source: SourceId,
-        request: &WriteRequest,
-        decoded_bytes_max: usize,
-    ) {
+    /// A request of a source has come. Returns the list for its series, if they are wanted.
+    pub fn on_request(&mut self, group: &GroupState, source: SourceId) -> Option<&mut SeriesList> {
         let name = group.seat_of.as_ref().unwrap_or(&group.name);
-        let (decoder, now) = (&mut self.decoder, self.looked);
-        let Some(census) = self.running.get_mut(name) else {
-            if let Some(list) = self.lone_sources.list_of(name, source) {
-                list_series(list, request, decoder, decoded_bytes_max, now);
+        let list = match self.running.get_mut(name) {
+            Some(census) => {
+                let member = census.unfinished(source)?;
+                member.list.set_retried(member.is_promoted && member.source.presence().refused);
+                &mut member.list
             }
-            return;
+            None => self.lone_sources.list_of(name, source)?,
         };
-        let is_listed = |it: &&mut Member| it.source.id == source && !it.is_finished;
-        let Some(member) = census.members.iter_mut().find(is_listed) else { return };
-        member.list.set_retried(member.is_promoted && member.source.presence().refused);
-        let is_read = list_series(&mut member.list, request, decoder, decoded_bytes_max, now);
-        if !is_read && member.list.is_empty() {
-            // Nobody can be compared with it.
+        list.on_request(self.looked).then_some(list)
+    }
+
+    /// That request can't be read. If none could, nobody can be compared with its source.
+    pub fn on_unreadable(&mut self, group: &GroupState, source: SourceId) {
+        if let Some(census) = self.running.get_mut(group.seat_of.as_ref().unwrap_or(&group.name))
+            && let Some(member) = census.unfinished(source).filter(|it| it.list.is_empty())
+        {
             let seat = member.seat;
-            let others = census.members.iter_mut().filter(|it| it.seat == seat);
-            others.for_each(Member::give_up);
+            census.members.iter_mut().filter(|it| it.seat == seat).for_each(Member::give_up);
         }
     }
 
@@ -113,11 +111,13 @@ impl CensusTaker {
                 |id| groups.values().any(|it| it.id == id && !it.sources().all.is_empty());
             self.sketches.retain(|id, _| is_used(*id));
         }
-        let listed: usize = self.running.values().map(GroupCensus::series_listed).sum::<usize>()
-            + self.lone_sources.series_listed();
+        let listed: usize = self.running.values().map(GroupCensus::series_listed).sum();
+        let room = ListRoom {
+            for_census: listed < LISTED_TOGETHER_MAX,
+            for_lone_source: listed + self.lone_sources.series_listed() < LISTED_TOGETHER_MAX,
+        };
         for group in groups.values().filter(|group| group.seat_of.is_none()) {
-            let has_room = listed < LISTED_TOGETHER_MAX;
-            if let Some(census) = self.begin(group, has_room, (now, unix_now), settings) {
+            if let Some(census) = self.begin(group, room, (now, unix_now), settings) {
                 self.running.insert(group.name.clone(), census);
             }
         }
@@ -156,7 +156,7 @@ impl CensusTaker {
     fn begin(
         &mut self,
         group: &Arc<GroupState>,
-        has_room: bool,
+        room: ListRoom,
         (now, unix_now): (Millis, UnixMillis),
         settings: &ThreadSettings,
     ) -> Option<GroupCensus> {
@@ -187,7 +187,9 @@ impl CensusTaker {
         }
         match sources.all.iter().find(|source| is_promoted(source)) {
             Some(_) if self.running.contains_key(&group.name) => {}
-            Some(source) => self.lone_sources.look(group, source, has_room, now, &self.log),
+            Some(source) => {
+                self.lone_sources.look(group, source, room.for_lone_source, now, &self.log)
+            }
             None => self.lone_sources.forget(&group.name),
         }
         if seats.len() == 1 && sources.all.len() < 2 {
@@ -200,7 +202,7 @@ impl CensusTaker {
             let sources = seat.sources();
             sources.all.iter().any(|source| !source.is_placed() && !source.is_lost(now))
         };
-        if !has_room
+        if !room.for_census
             || self.running.contains_key(&group.name)
             || !schedule.is_due(now) && !seats.iter().any(has_newcomer)
         {
@@ -471,24 +473,6 @@ impl CensusTaker {
     }
 }
 
-/// Adds the series of a request to a list. False: it can't be read.
-fn list_series(
-    list: &mut SeriesList,
-    request: &WriteRequest,
-    decoder: &mut Decoder,
-    decoded_bytes_max: usize,
-    now: Millis,
-) -> bool {
-    if !list.on_request(now) {
-        return true;
-    }
-    let on_series = |labels: &[Label<'_>], newest: Option<NewestPoint>| {
-        newest.into_iter().for_each(|newest| list.on_series(labels, newest));
-    };
-    let message = request.message(decoder, decoded_bytes_max);
-    message.is_ok_and(|it| each_series(request.protocol(), &it, on_series).is_ok())
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
@@ -496,19 +480,19 @@ mod tests {
     use super::*;
     use crate::election::source::Weight;
     use crate::runtime::log::{Format, Level};
-    use crate::wire::remote_write::protocol::Protocol;
-    use crate::wire::remote_write::snappy;
-    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+    use crate::wire::remote_write::hashed_series::HashedSeries;
+    use crate::wire::remote_write::series_labels::{Label, NewestPoint};
 
-    /// A request with one sample of each target.
-    fn request(targets: std::ops::Range<u64>, second: u64) -> WriteRequest {
-        let mut message = WriteRequestBuilder::new();
-        for target in targets {
-            let sample = Sample { value: 1.0, timestamp_ms: second as i64 * 1_000 };
-            message.push(&[("__name__", "up"), ("instance", &target.to_string())], &[sample]);
+    /// Lists a request with one sample of each target.
+    fn scrape(list: Option<&mut SeriesList>, targets: std::ops::Range<u64>, second: u64) {
+        let Some(list) = list else { return };
+        for target in targets.map(|it| it.to_string()) {
+            let labels: [Label<'_>; 2] = [(b"__name__", b"up"), (b"instance", target.as_bytes())];
+            list.on_series(
+                &HashedSeries::of(&labels),
+                NewestPoint { at_ms: second as i64 * 1_000, is_stale: false },
+            );
         }
-        let body = snappy::encode(&message.finish()).expect("a small message");
-        WriteRequest::new(body, 0, Protocol::V1)
     }
 
     /// Sources with these names, which push to one group.
@@ -545,7 +529,7 @@ mod tests {
                 let at = UnixMillis(now.0 as i64);
                 source.on_heard(0, now);
                 source.on_samples(0, (at, at), None);
-                taker.on_listed(&group, source.id, &request(targets(second), second), 1 << 20);
+                scrape(taker.on_request(&group, source.id), targets(second), second);
             }
             taker.on_look(now, UnixMillis(now.0 as i64), &ThreadSettings::default());
         }
@@ -599,7 +583,7 @@ mod tests {
                 if second % 15 == phase {
                     source.on_heard(0, now);
                     if source.is_being_listed() || source.is_listed_alone() {
-                        taker.on_listed(&group, source.id, &request(0..10, second), 1 << 20);
+                        scrape(taker.on_request(&group, source.id), 0..10, second);
                     }
                 }
             }

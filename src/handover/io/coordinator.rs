@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, unbounded};
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
-use crate::base::limits::{BEAT, MESSAGES_AT_ONCE_MAX};
+use crate::base::limits::{BEAT, BODIES_PER_TURN, MESSAGES_AT_ONCE_MAX};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Event, HandoverPlan, HandoverSide, HandoverStage, NodeRole};
@@ -19,6 +19,7 @@ use crate::election::thread_settings::SharedThreadSettings;
 use crate::handover::delivery_clocks::ClockOffsets;
 use crate::handover::history::{HandoverHistory, HandoverRecord, HandoverUnderWay};
 use crate::handover::io::census_taker::CensusTaker;
+use crate::handover::io::listing_backlog::{ListedRequest, ListingBacklog};
 use crate::handover::io::messages::{CoordinatorToCore, CoreMailbox, CoreToCoordinator};
 use crate::handover::io::window_learner::WindowLearner;
 use crate::handover::kept_requests::HeldWanted;
@@ -99,23 +100,29 @@ impl HandoverCoordinator {
         // Without permission the priority stays.
         let _ = rustix::process::nice(NICE);
         let mut all = GroupHandovers::default();
+        let mut backlog = ListingBacklog::default();
         let mut is_busy = false;
         // Relaxed: see `CoordinatorThread::stop`.
         while !stops.load(Ordering::Relaxed) {
-            let timeout = if is_busy { Duration::ZERO } else { BEAT.into() };
-            match heard.recv_timeout(timeout) {
-                Ok(message) => self.on_message(&mut all, message),
-                Err(RecvTimeoutError::Timeout) => {}
+            let first = match heard.recv_timeout(if is_busy { Duration::ZERO } else { BEAT.into() })
+            {
                 Err(RecvTimeoutError::Disconnected) => return,
-            }
-            for _ in 0..MESSAGES_AT_ONCE_MAX {
-                match heard.try_recv() {
-                    Ok(message) => self.on_message(&mut all, message),
-                    Err(TryRecvError::Empty) => break,
-                    Err(TryRecvError::Disconnected) => return,
+                first => first.ok(),
+            };
+            for message in first.into_iter().chain(heard.try_iter().take(MESSAGES_AT_ONCE_MAX)) {
+                match message {
+                    CoreToCoordinator::Listed(group, source, request) => {
+                        let is_surveyed = self.window_learner.survey(group.id, source).is_some();
+                        backlog.push(ListedRequest { group, source, request, is_surveyed });
+                    }
+                    message => self.on_message(&mut all, message),
                 }
             }
-            is_busy = self.work(&mut all);
+            for listed in std::iter::from_fn(|| backlog.pop()).take(BODIES_PER_TURN) {
+                self.list(&listed.group, listed.source, &listed.request);
+            }
+            self.window_learner.on_backlog(backlog.waiting());
+            is_busy = self.work(&mut all) || backlog.waiting() > 0;
         }
     }
 
@@ -180,10 +187,22 @@ impl HandoverCoordinator {
         }
     }
 
+    /// Reads the series of a request once, for a census and for a survey.
     fn list(&mut self, group: &GroupState, source: SourceId, request: &WriteRequest) {
-        let limit = self.settings.load().decoded_bytes_max;
-        self.census_taker.on_listed(group, source, request, limit);
-        self.window_learner.on_request(group.id, source, request, limit);
+        let mut list = self.census_taker.on_request(group, source);
+        let mut survey = self.window_learner.survey(group.id, source);
+        if list.is_none() && survey.is_none() {
+            return;
+        }
+        self.body_reader.raise_decoded_bytes_max(self.settings.load().decoded_bytes_max);
+        let read = self.body_reader.each_series(request, |series, newest| {
+            list.iter_mut().for_each(|list| list.on_series(series, newest));
+            survey.iter_mut().for_each(|survey| survey.on_series(series, newest));
+        });
+        if read.is_err() {
+            survey.into_iter().for_each(|survey| survey.on_missed());
+            self.census_taker.on_unreadable(group, source);
+        }
     }
 
     fn on_view_changed(&self, active: &mut GroupHandover, now: Millis) {

@@ -366,6 +366,10 @@ impl GroupCensus {
         seats.any(|it| it.group.sources().all.iter().any(|it| it.name.without_port() == name))
     }
 
+    pub fn unfinished(&mut self, source: SourceId) -> Option<&mut Member> {
+        self.members.iter_mut().find(|it| it.source.id == source && !it.is_finished)
+    }
+
     pub fn series_listed(&self) -> usize {
         self.members.iter().map(|member| member.list.listed()).sum()
     }
@@ -430,13 +434,16 @@ mod tests {
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
     use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::wire::remote_write::hashed_series::HashedSeries;
     use crate::wire::remote_write::series_labels::{Label, NewestPoint};
 
     fn list_targets(member: &mut Member, targets: std::ops::Range<u32>, at_ms: i64) {
         for target in targets {
             let instance = target.to_string();
             let labels: [Label<'_>; 1] = [(b"instance", instance.as_bytes())];
-            member.list.on_series(&labels, NewestPoint { at_ms, is_stale: false });
+            member
+                .list
+                .on_series(&HashedSeries::of(&labels), NewestPoint { at_ms, is_stale: false });
         }
     }
 

@@ -5,6 +5,7 @@ pub mod census_taker;
 pub mod coordinator;
 pub mod group_census;
 pub mod inheritance;
+pub mod listing_backlog;
 pub mod lone_sources;
 pub mod messages;
 pub mod replay_buffer;

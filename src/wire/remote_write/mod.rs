@@ -10,6 +10,7 @@ pub mod encoding;
 pub mod error;
 pub mod filter;
 pub mod first_series;
+pub mod hashed_series;
 mod labels;
 pub mod points;
 pub mod protobuf;

@@ -110,7 +110,7 @@ impl<'a> Fields<'a> {
 impl<'a> Iterator for Fields<'a> {
     type Item = Result<(u32, FieldValue<'a>), ProtobufError>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;
@@ -123,7 +123,8 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-#[inline]
+// As a call it returns its result through memory, which takes longer than to read the field.
+#[inline(always)]
 fn take_field<'a>(rest: &mut &'a [u8]) -> Result<(u32, FieldValue<'a>), ProtobufError> {
     let tag = take_varint(rest)?;
     let number = match tag >> 3 {

@@ -7,6 +7,10 @@ use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
 use super::points::{has_stale_marker, timestamp_ms};
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::{Point, Protocol};
+use super::series::TAG_LABEL;
+
+/// Labels of a series that are remembered for the next one.
+pub(super) const LABELS_REMEMBERED_MAX: usize = 128;
 
 /// Characters of a series in the log.
 const SERIES_CHARS_MAX: usize = 500;
@@ -33,7 +37,7 @@ pub fn each_series<'m>(
     if protocol == Protocol::V2 {
         symbols.read(message, message.len())?;
     }
-    let (mut labels, mut references) = (Vec::new(), Vec::new());
+    let (mut labels, mut references, mut last) = (Vec::new(), Vec::new(), Vec::new());
     for field in Fields::of(message) {
         let (number, value) = field?;
         if number != protocol.series_field() {
@@ -42,7 +46,10 @@ pub fn each_series<'m>(
         labels.clear();
         references.clear();
         let mut newest_ms = None;
-        let series = value.bytes()?;
+        let series = match protocol {
+            Protocol::V1 => take_leading_labels(value.bytes()?, &mut last, &mut labels)?,
+            Protocol::V2 => value.bytes()?,
+        };
         for field in Fields::of(series) {
             let (number, value) = field?;
             match (number, protocol, value) {
@@ -73,6 +80,29 @@ pub fn each_series<'m>(
         on(&labels, newest_ms.map(|at_ms| newest(protocol, series, at_ms)));
     }
     Ok(())
+}
+
+/// Adds the labels at the front of a series of version 1 to `labels`, and returns the rest of it. `last` has the field
+/// and the label that came last at each position. Most come again, and are compared, not read.
+#[inline]
+fn take_leading_labels<'m>(
+    mut series: &'m [u8],
+    last: &mut Vec<(&'m [u8], Label<'m>)>,
+    labels: &mut Vec<Label<'m>>,
+) -> Result<&'m [u8], BodyError> {
+    while let [TAG_LABEL, length @ 0..0x80, ..] = series
+        && labels.len() < LABELS_REMEMBERED_MAX
+        && let Some((field, rest)) = series.split_at_checked(2 + usize::from(*length))
+    {
+        match last.get_mut(labels.len()) {
+            Some(known) if known.0 == field => {}
+            Some(known) => *known = (field, pair(&field[2..])?),
+            None => last.push((field, pair(&field[2..])?)),
+        }
+        labels.push(last[labels.len()].1);
+        series = rest;
+    }
+    Ok(series)
 }
 
 /// Labels of a series in one line, of a length that a log has room for.
