@@ -4,6 +4,7 @@
 //! from another address is another source, and the group has its standby again.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::Millis;
@@ -11,7 +12,7 @@ use crate::base::time::Millis;
 /// Live sources of a group when it last had more than one.
 #[derive(Clone, Debug, Default)]
 pub struct Companions {
-    names: BTreeSet<String>,
+    names: BTreeSet<Arc<str>>,
     last_seen: Millis,
 }
 
@@ -29,7 +30,7 @@ impl Companions {
     /// had none for as long as that is remembered.
     pub fn on_tick(
         &mut self,
-        live: BTreeSet<String>,
+        live: BTreeSet<Arc<str>>,
         known: usize,
         now: Millis,
     ) -> Option<LostStandby> {
@@ -42,13 +43,18 @@ impl Companions {
         if now.since(self.last_seen) >= STANDBY_REMEMBERED {
             self.names.clear();
         }
-        let names: Vec<String> = self.names.difference(&live).cloned().collect();
+        let names: Vec<String> = self.names.difference(&live).map(ToString::to_string).collect();
         (!names.is_empty()).then_some(LostStandby { names, since: self.last_seen })
+    }
+
+    /// True if a source is remembered that is not among these.
+    pub fn has_others(&self, live: &BTreeSet<Arc<str>>) -> bool {
+        !self.names.is_subset(live)
     }
 
     /// These sources were no standbys: they have a seat of their own.
     pub fn forget(&mut self, moved: &[String]) {
-        self.names.retain(|name| !moved.contains(name));
+        self.names.retain(|name| !moved.iter().any(|moved| **moved == **name));
     }
 }
 
@@ -61,7 +67,7 @@ mod tests {
     impl Group {
         /// Names of the lost ones, with these live sources, of which so many are known.
         fn lost(&mut self, live: &[&str], known: usize, now: u64) -> Option<String> {
-            let live = live.iter().map(|name| (*name).to_owned()).collect();
+            let live = live.iter().map(|name| (*name).into()).collect();
             self.0.on_tick(live, known, Millis(now)).map(|lost| lost.names.join(" "))
         }
     }

@@ -9,6 +9,7 @@
 //! replica.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::OnceLock;
 
 use crate::base::limits::{LIST_SPAN_MIN, LISTED_KNOWN_MAX, LISTED_SERIES_MAX};
 use crate::base::time::Millis;
@@ -55,6 +56,8 @@ pub struct SeriesList {
     ended: HashMap<ListedSeries, i64>,
     /// Series with the lowest hashes: a fair part of all.
     watched: BTreeMap<u64, WatchedSeries>,
+    /// See [`SeriesList::constants`]. Each tick of a census compares all lists.
+    constants: OnceLock<Vec<OwnedLabel>>,
     /// Number of requests that were read.
     requests: u32,
     /// Entries that have come since the last new series.
@@ -122,6 +125,7 @@ impl SeriesList {
             thinned: 0,
             ended: HashMap::new(),
             watched: BTreeMap::new(),
+            constants: OnceLock::new(),
             requests: 0,
             entries_known: 0,
             is_known: false,
@@ -185,7 +189,9 @@ impl SeriesList {
         if is_full && self.watched.last_key_value().is_some_and(|(last, _)| *last < sum) {
             return;
         }
-        self.is_known &= self.watched.contains_key(&sum);
+        if !self.watched.contains_key(&sum) {
+            (self.is_known, self.constants) = (false, OnceLock::new());
+        }
         let watched = self.watched.entry(sum).or_insert_with(|| WatchedSeries {
             listed,
             labels: labels.iter().map(owned).collect(),
@@ -423,6 +429,11 @@ impl SeriesList {
     /// Labels with one value in nearly all series. A scraped series may bring such a label along, with a
     /// value of its own.
     fn constants(&self) -> Vec<Label<'_>> {
+        let constants = self.constants.get_or_init(|| self.find_constants());
+        constants.iter().map(|(name, value)| (&**name, &**value)).collect()
+    }
+
+    fn find_constants(&self) -> Vec<OwnedLabel> {
         let mut counts: BTreeMap<Label<'_>, usize> = BTreeMap::new();
         for (name, value) in self.watched.values().flat_map(|watched| &watched.labels) {
             *counts.entry((name, value)).or_default() += 1;
@@ -430,7 +441,7 @@ impl SeriesList {
         counts.retain(|(name, _), count| {
             *count * 10 >= self.watched.len() * 9 && !TARGET_LABELS.contains(name)
         });
-        counts.into_keys().collect()
+        counts.keys().map(owned).collect()
     }
 
     /// Names of constant labels with another value in the other list, or that it does not have at all.

@@ -40,6 +40,8 @@ const NO_OFFSET: i64 = i64::MIN;
 pub struct SourceState {
     pub id: SourceId,
     pub name: SourceName,
+    /// See [`SourceName::without_port`]. Each tick asks for it.
+    pub name_without_port: Arc<str>,
     /// Its requests that were answered 503.
     pub refusals: RefusalLog,
     /// Number of its connections, over all cores; or [`FORGOTTEN`].
@@ -159,6 +161,7 @@ impl SourceState {
     ) -> SourceState {
         SourceState {
             id,
+            name_without_port: name.without_port().into(),
             name,
             refusals: RefusalLog::default(),
             attached: AtomicU32::new(0),

@@ -187,11 +187,11 @@ impl GroupMonitor {
             let presence = history.pauses.judge_connections(presence);
             let lost_after = history.pauses.lost_after(&presence, expiry);
             let is_live = lost_after.is_none_or(|after| presence.silence(now) < after);
-            if is_live && live.insert(source.name.without_port()) {
+            if is_live && live.insert(source.name_without_port.clone()) {
                 known += usize::from(history.continuity.is_known());
             }
         }
-        if !group.seats.is_empty() {
+        if self.companions.has_others(&live) {
             self.companions.forget(&group.seats.moved());
         }
         group.set_lost_standby(self.companions.on_tick(live, known, now));

@@ -1,7 +1,7 @@
 //! When the series of a group's sources are listed again: now and then, and when a source begins to
 //! send much less or much more than before.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use crate::base::limits::{
     LIST_SPAN_MIN, LISTED_EVERY_MAX, LISTED_PATIENCE_MAX, RATE_SPAN_LONG, RATE_SPAN_MIN,
@@ -29,7 +29,7 @@ pub struct CensusSchedule {
     /// `None`: there was no census yet.
     ended: Option<Millis>,
     censuses: u32,
-    sources: HashMap<SourceId, SourceRates>,
+    sources: BTreeMap<SourceId, SourceRates>,
     is_to_repeat: bool,
 }
 
@@ -41,6 +41,8 @@ struct SourceRates {
     /// Over a long one.
     long: RateWatch,
     has_changed: bool,
+    /// The look under way has found the source.
+    is_there: bool,
     /// The census under way is for a change of this source.
     has_asked: bool,
     /// The shortest pause before a census that a change asks for. It grows with each that finds nothing, so
@@ -51,16 +53,17 @@ struct SourceRates {
 impl CensusSchedule {
     /// Looks at what the sources of these seats send. To be called at each tick.
     pub fn look<'s>(&mut self, seats: impl Iterator<Item = &'s GroupState>, now: Millis) {
-        let mut known = std::mem::take(&mut self.sources);
         for seat in seats {
             for source in &seat.sources().all {
-                let mut rates = known.remove(&source.id).unwrap_or_default();
-                if source.is_lost(now) {
-                    // One that has lost most of its targets may be lost between any two scrapes. Of one that
-                    // is gone for longer, the rate is measured anew when it is back.
-                    if source.presence().silence(now) < RATE_SPAN_MIN {
-                        self.sources.insert(source.id, rates);
-                    }
+                let is_lost = source.is_lost(now);
+                // One that has lost most of its targets may be lost between any two scrapes. Of one that
+                // is gone for longer, the rate is measured anew when it is back.
+                if is_lost && source.presence().silence(now) >= RATE_SPAN_MIN {
+                    continue;
+                }
+                let rates = self.sources.entry(source.id).or_default();
+                rates.is_there = true;
+                if is_lost {
                     continue;
                 }
                 let (bytes, span) =
@@ -69,9 +72,9 @@ impl CensusSchedule {
                 rates.has_changed |= rates.short.has_changed(bytes, now, span, 30);
                 rates.has_changed |=
                     rates.long.has_changed(bytes, now, span.max(RATE_SPAN_LONG), 10);
-                self.sources.insert(source.id, rates);
             }
         }
+        self.sources.retain(|_, rates| std::mem::take(&mut rates.is_there));
     }
 
     pub fn is_due(&self, now: Millis) -> bool {

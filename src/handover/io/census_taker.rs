@@ -327,7 +327,7 @@ impl CensusTaker {
             return self.log.warn(&format!(
                 "source '{}' sends other series than the promoted one, and there is no room for a group of its \
                  own: it is not stored",
-                source.name.without_port().escape_debug()
+                source.name_without_port.escape_debug()
             ));
         };
         census.seats.push(Seat { group, sketch: None, is_filled: false });
@@ -385,7 +385,7 @@ impl CensusTaker {
         }
         // The notes on a pair stay until both are listed again, or one is forgotten.
         let is_listed =
-            |name: &str| listed().any(|it| !it.was_behind && it.source.name.without_port() == name);
+            |name: &str| listed().any(|it| !it.was_behind && *it.source.name_without_port == *name);
         let is_known = |name: &str| census.knows(name);
         // That a source is several senders takes more rounds to tell.
         let is_of_one = |note: &ReplicaNote| {
@@ -460,7 +460,7 @@ impl CensusTaker {
         self.log.info(&format!(
             "source '{}' sends other series than the promoted one of group '{}': it has a seat in group \
              '{}'",
-            member.source.name.without_port().escape_debug(),
+            member.source.name_without_port.escape_debug(),
             text(&from.name.group),
             text(&to.name.group)
         ));

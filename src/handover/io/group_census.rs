@@ -363,7 +363,7 @@ impl GroupCensus {
     /// True if a source of this name has a place in the group, listed or not.
     pub fn knows(&self, name: &str) -> bool {
         let mut seats = self.seats.iter();
-        seats.any(|it| it.group.sources().all.iter().any(|it| it.name.without_port() == name))
+        seats.any(|it| it.group.sources().all.iter().any(|it| *it.name_without_port == *name))
     }
 
     pub fn unfinished(&mut self, source: SourceId) -> Option<&mut Member> {
