@@ -1,7 +1,6 @@
 //! Runs seeds on all cores, and prints how to run a failed one again.
 
 use std::fmt::Debug;
-use std::ops::Range;
 
 /// A simulation, as its environment variables and its command name it.
 pub struct Seeds {
@@ -16,14 +15,15 @@ impl Seeds {
     }
 
     /// The seeds that the environment asks for, or the first `count`.
-    pub fn asked(&self, count: u64) -> Range<u64> {
-        match self.number("SEED") {
-            Some(seed) => seed..seed + 1,
-            None => {
-                let from = self.number("FROM").unwrap_or(0);
-                from..from + self.number("SEEDS").unwrap_or(count)
-            }
+    pub fn asked(&self, count: u64) -> Vec<u64> {
+        if let Ok(seeds) = std::env::var(format!("{}_SEED", self.prefix)) {
+            return seeds
+                .split(',')
+                .map(|seed| seed.trim().parse().expect("a seed is a number"))
+                .collect();
         }
+        let (from, step) = (self.number("FROM").unwrap_or(0), self.number("STEP").unwrap_or(1));
+        (0..self.number("SEEDS").unwrap_or(count)).map(|place| from + place * step).collect()
     }
 
     /// Asserts that no seed fails, and returns the results.
@@ -33,11 +33,11 @@ impl Seeds {
         run: impl Fn(u64) -> Result<T, String> + Sync,
     ) -> Vec<T> {
         let seeds = self.asked(count);
-        let count = seeds.end - seeds.start;
+        let count = seeds.len();
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let results: Vec<Result<T, u64>> = std::thread::scope(|scope| {
             let run_part = |part: usize| {
-                let (seeds, run) = (seeds.clone().skip(part).step_by(threads), &run);
+                let (seeds, run) = (seeds.iter().copied().skip(part).step_by(threads), &run);
                 let one = move |seed| guarded(|| run(seed)).map_err(|what| self.tell(seed, &what));
                 scope.spawn(move || seeds.map(one).collect::<Vec<_>>())
             };
