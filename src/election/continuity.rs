@@ -142,6 +142,19 @@ impl Continuity {
         self.step_granted = step_max;
     }
 
+    /// The source has moved to another seat. The step that it was granted was that of other series, so a longer
+    /// one of its own was no hole.
+    pub fn on_moved(&mut self) {
+        if self.own_jump_max() != Millis(u64::MAX) || self.step_unusual <= self.step_granted {
+            return;
+        }
+        self.steps.add(std::mem::take(&mut self.step_unusual));
+        self.steps_unusual = 0;
+        if self.holes == 0 {
+            (self.whole_since, self.hole_from) = (self.began, None);
+        }
+    }
+
     /// The request that comes now begins with a series that has come in time, as it does once in this
     /// interval; 0: it is late, or new. To be called before its step and its presence are taken in.
     pub fn on_in_time(&mut self, interval: Millis) {

@@ -74,8 +74,12 @@ impl GroupMonitor {
         if moved.0.is_empty() {
             return;
         }
-        let mut of = |id| Some((id, moved.0.remove(&id)?));
-        self.histories.extend(group.sources().all.iter().filter_map(|it| of(it.id)));
+        for source in &group.sources().all {
+            let Some(mut history) = moved.0.remove(&source.id) else { continue };
+            history.continuity.on_moved();
+            source.go_on_from(group.progress());
+            self.histories.insert(source.id, history);
+        }
     }
 
     /// Looks at all sources, and at the progress of the promoted one.
