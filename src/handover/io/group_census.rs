@@ -103,9 +103,10 @@ impl GroupCensus {
             let has_new_promoted = sources.all.iter().any(is_new);
             for source in &sources.all {
                 let (heard, presence) = (source.heard(), source.presence());
+                // The deliveries of a promoted source that has died young still tell who may follow it.
                 let is_there = heard.payload == Payload::RemoteWrite
                     && presence.last_heard != Millis(0)
-                    && !source.is_lost(now);
+                    && (!source.is_lost(now) || is_new(source));
                 if !is_there || self.members.iter().any(|it| it.source.id == source.id) {
                     continue;
                 }

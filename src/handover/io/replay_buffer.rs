@@ -130,7 +130,8 @@ impl ReplayBuffer {
         let ((now, nanos), is_certain) = (self.clock.both(), outcome.is_certain());
         if is_certain && buffer.group.marks.is_surveyed() {
             self.survey(buffer, source.id, &sent.kept.request);
-        } else if is_certain && (source.is_being_listed() || source.is_listed_alone()) {
+        } else if source.is_being_listed() || is_certain && source.is_listed_alone() {
+            // While the endpoint is down, refused requests are all that tells whose replica a standby is.
             self.list(buffer, source.id, &sent.kept.request);
         }
         self.change(buffer, |requests| {
