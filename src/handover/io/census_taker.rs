@@ -343,10 +343,14 @@ impl CensusTaker {
             self.move_member(census, *place, seat);
             census.members[*place].source.on_placed();
         }
+        // A source that was refused still has a backlog, which one that came later would cover. The election
+        // promotes the heavier one when that is delivered.
+        let has_backlog = all.iter().any(|place| census.members[*place].was_refused());
         // Among equals, the one that came first.
         all.sort_by_key(|place| {
             let source = &census.members[*place].source;
-            (source.presence().connected, source.heard().weight, Reverse(*place))
+            let weight = (!has_backlog).then_some(source.heard().weight);
+            (source.presence().connected, weight, Reverse(source.id))
         });
         let Some(promoted) = all.last() else { return };
         census.members[*promoted].is_promoted = true;

@@ -405,6 +405,10 @@ impl Member {
         self.is_promoted && !self.list.is_complete(now) && self.source.is_lost(now)
     }
 
+    pub fn was_refused(&self) -> bool {
+        self.refused_at.is_some()
+    }
+
     /// True for a standby that is lost, and whose place needs no list, or that has none.
     fn is_gone(&self, now: Millis) -> bool {
         self.source.is_lost(now)
