@@ -265,6 +265,11 @@ pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
 pub const REPLAY_BACKOFF_MAX: Millis = Millis(5_000);
 /// Bodies that a hand-over reads before another group gets its turn.
 pub const BODIES_PER_TURN: usize = 16;
+/// Held bytes up to which a replay of several sources reads their series, to tell a pause between two rounds from a
+/// hole. It takes a quarter of a second; sources with more have sent enough rounds to tell by their times.
+pub const REGULAR_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Held bytes up to which all of those series are looked at, some ten thousand samples. Of more, a part is.
+pub const REGULAR_BYTES_WHOLE: usize = 256 * 1024;
 /// Past hand-overs that are remembered for the status page.
 pub const HANDOVERS_REMEMBERED_MAX: usize = 256;
 /// Largest decoded body unless `--max-decoded` says otherwise.

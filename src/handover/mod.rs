@@ -22,6 +22,7 @@ pub mod memory;
 pub mod needed_window;
 pub mod procedure;
 pub mod progress;
+mod regular_sources;
 pub mod replay;
 pub mod replay_dispatch;
 pub mod sample_filter;

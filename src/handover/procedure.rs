@@ -22,7 +22,7 @@ use crate::election::source::SourceId;
 use crate::handover::delivery_clocks::{ClockOffsets, DeliveryClocks};
 use crate::handover::kept_requests::{DeliveryOutcome, GatheredRequests, HeldWanted, KeptRequest};
 use crate::handover::progress::{HandoverProgress, HandoverWait};
-use crate::handover::replay::{FormerSources, doubted, replay_order};
+use crate::handover::replay::{FormerSources, doubted, read_spells, replay_order};
 use crate::handover::replay_dispatch::{ReplayDispatch, ReplayId, ReplayedRequest};
 use crate::handover::sample_filter::{
     BodyReader, FilterResult, FilteredRequest, NoteDelivered, SampleFilter,
@@ -542,8 +542,8 @@ impl Handover {
         let mut gathered = std::mem::take(&mut self.gathered);
         // The doubts stay until all is replayed: this hand-over may be overtaken before.
         gathered.doubts.extend(self.doubts.iter().cloned());
-        self.to_filter = replay_order(gathered, self.plan, &self.former_sources, |request| {
-            reader.times_of(request)
+        self.to_filter = replay_order(gathered, self.plan, &self.former_sources, |held| {
+            read_spells(held, reader)
         });
         self.cost.has_common_series = self.has_common_series(reader);
         self.sample_filter.forget_taken_over();

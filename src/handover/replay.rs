@@ -12,8 +12,9 @@ use crate::base::time::Nanos;
 use crate::election::group_view::{HandoverPlan, HandoverSide};
 use crate::election::source::SourceId;
 use crate::handover::kept_requests::{GatheredRequests, KeptRequest};
-use crate::handover::spells::{SampleTimes, Spell, spells};
-use crate::wire::remote_write::write_request::WriteRequest;
+use crate::handover::regular_sources::join_regular;
+use crate::handover::sample_filter::BodyReader;
+use crate::handover::spells::{Spell, spells};
 
 /// Sources that were replaced before their hand-over was done, and when.
 pub type FormerSources = BTreeMap<SourceId, Nanos>;
@@ -23,12 +24,21 @@ pub fn doubted(plan: Option<HandoverPlan>, former_sources: &FormerSources) -> Op
     plan?.from.filter(|_| former_sources.is_empty())
 }
 
+/// Parts the held requests of each source where it was away.
+pub fn read_spells(held: Vec<(SourceId, Vec<KeptRequest>)>, reader: &mut BodyReader) -> Vec<Spell> {
+    let spells = spells(held, |request| reader.times_of(request));
+    join_regular(spells, |request, on| {
+        // An unreadable body belongs to no series.
+        let _ = reader.each_series(request, |series, newest| on(series.sum, newest.at_ms));
+    })
+}
+
 /// Puts the gathered requests into the order in which they are replayed, with their sources.
 pub fn replay_order(
     gathered: GatheredRequests,
     plan: Option<HandoverPlan>,
     former_sources: &FormerSources,
-    times_of: impl FnMut(&WriteRequest) -> Option<SampleTimes>,
+    spells_of: impl FnOnce(Vec<(SourceId, Vec<KeptRequest>)>) -> Vec<Spell>,
 ) -> VecDeque<(HandoverSide, Option<SourceId>, KeptRequest)> {
     let GatheredRequests { mut doubts, mut held, .. } = gathered;
     let (to, fallback) = plan.map_or((None, None), |plan| (plan.to, plan.fallback));
@@ -46,7 +56,7 @@ pub fn replay_order(
     let mut ordered: VecDeque<_> =
         doubts.into_iter().map(|kept| (HandoverSide::Old, doubted, kept)).collect();
     held.retain(|(_, kept)| !kept.is_empty());
-    let mut spells = spells(held, times_of);
+    let mut spells = spells_of(held);
     let new = to.and_then(|to| spells.iter().rposition(|spell| spell.source == to));
     let new = new.map(|place| spells.remove(place));
     // A former source goes on where it was: another leader may have delivered more of it than is known here.
@@ -75,7 +85,9 @@ pub fn replay_order(
 mod tests {
     use super::*;
     use crate::election::group_view::{Cause, Epoch, ReplayFrom};
+    use crate::handover::spells::SampleTimes;
     use crate::wire::remote_write::protocol::Protocol;
+    use crate::wire::remote_write::write_request::WriteRequest;
 
     const A: SourceId = SourceId(1);
     const B: SourceId = SourceId(2);
@@ -108,7 +120,8 @@ mod tests {
         };
         // All bring a sample of each series at the same time.
         let times_of = |_: &WriteRequest| Some(SampleTimes { oldest_ms: 0, newest_ms: 0 });
-        let ordered = replay_order(gathered, Some(plan), former_sources, times_of);
+        let ordered =
+            replay_order(gathered, Some(plan), former_sources, |held| spells(held, times_of));
         ordered.into_iter().map(|(side, _, kept)| (side, kept.arrived.0)).collect()
     }
 
@@ -141,7 +154,9 @@ mod tests {
             let at_ms = i64::from(request.body()[0] - b'0') * 1000;
             Some(SampleTimes { oldest_ms: at_ms, newest_ms: at_ms })
         };
-        let ordered = replay_order(gathered, Some(PLAN), &FormerSources::new(), times_of);
+        let ordered = replay_order(gathered, Some(PLAN), &FormerSources::new(), |held| {
+            spells(held, times_of)
+        });
         let seconds: Vec<u64> = ordered.iter().map(|(.., kept)| kept.arrived.0).collect();
         assert_eq!(seconds, [0, 1, 2, 1, 2, 3, 4, 5, 6, 7, 8, 9, 8, 9]);
     }
