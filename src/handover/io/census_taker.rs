@@ -130,6 +130,7 @@ impl CensusTaker {
                 self.running.insert(name, census);
                 continue;
             }
+            census.drop_forgotten_seats();
             let known = census.members.len();
             census.join_newcomers(now, unix_now);
             self.list_kept(&census, known);
@@ -313,7 +314,12 @@ impl CensusTaker {
         match placement {
             Placement::Replica(seat, _) => {
                 self.move_member(census, place, seat);
-                census.members[place].source.on_placed();
+                let member = &mut census.members[place];
+                match member.seat == seat {
+                    true => member.source.on_placed(),
+                    // That seat has just been forgotten.
+                    false => member.reopen(),
+                }
             }
             Placement::Vacant => self.fill_seat(census, place, census.members[place].seat),
             Placement::NewSeat => self.fill_new_seat(census, place),

@@ -79,6 +79,16 @@ impl GroupCensus {
             && self.members.iter().any(|member| member.is_promoted)
     }
 
+    /// A census may outlast a further seat. Its sources come back as newcomers, and nobody can follow them there.
+    pub fn drop_forgotten_seats(&mut self) {
+        for (number, seat) in
+            self.seats.iter_mut().enumerate().filter(|it| it.1.group.is_forgotten())
+        {
+            seat.sketch = None;
+            self.members.retain(|member| member.seat != number);
+        }
+    }
+
     /// Adds the sources that are not listed yet, and lists those anew that are back.
     pub fn join_newcomers(&mut self, now: Millis, unix_now: UnixMillis) {
         for member in self.members.iter_mut().filter(|member| !member.is_finished) {
@@ -421,7 +431,7 @@ impl Member {
         self.finish();
     }
 
-    fn reopen(&mut self) {
+    pub fn reopen(&mut self) {
         self.is_finished = false;
         self.source.set_being_listed(true);
     }
