@@ -326,7 +326,10 @@ impl GroupState {
     /// Takes a source in that had its seat in another group. False: this one has just been forgotten.
     fn take_in(&self, source: &Arc<SourceState>) -> bool {
         let before = self.sources.rcu(|sources| {
-            let others = sources.all.iter().filter(|other| other.name != source.name);
+            let others = sources
+                .all
+                .iter()
+                .filter(|other| other.name != source.name || source.is_forgotten());
             let more = [source].into_iter().filter(|_| !sources.is_closed);
             let all = others.chain(more).cloned().collect();
             KnownSources { all, is_closed: sources.is_closed }
@@ -636,6 +639,8 @@ impl GroupRegistry {
         }
         let groups = self.groups.load();
         match &to.seat_of {
+            // Its name may be that of a new source by now, which has a place of its own.
+            _ if source.is_forgotten() => {}
             Some(name) => {
                 let group = groups.get(name);
                 group.iter().for_each(|it| it.seats.assign(source.name.clone(), to.name.clone()));

@@ -178,3 +178,26 @@ fn every_cause_is_counted_by_itself() {
     let counts: Vec<u64> = Cause::ALL.iter().map(|cause| groups.promotions(*cause)).collect();
     assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8]);
 }
+
+#[test]
+fn a_forgotten_source_that_is_moved_leaves_a_new_one_of_its_name_alone_and_is_forgotten_again() {
+    let groups = GroupRegistry::new(1, 10);
+    let name = SourceName::Named((*b"a").into());
+    let attach = || {
+        let attached =
+            groups.attach(&GroupName::default(), &name, Weight(0), ([10, 0, 0, 1], 1).into());
+        attached.expect("there is room")
+    };
+    let (group, old) = attach();
+    old.detach();
+    group.forget(|_| true);
+    let (_, new) = attach();
+    let seat = groups.open_seat(&group, NodeRole::Leader).expect("there is room");
+    for [from, to] in [[&group, &seat], [&seat, &group]] {
+        assert!(groups.move_source(&old, from, to));
+        let (found_in, found) = attach();
+        assert_eq!((found_in.id, found.id), (group.id, new.id));
+    }
+    group.forget(|_| true);
+    assert_eq!(group.sources().all.iter().map(|it| it.id).collect::<Vec<_>>(), [new.id]);
+}

@@ -244,7 +244,15 @@ impl SourceState {
     /// Marks the source as forgotten, if no connection is attached.
     pub fn forget(&self) -> bool {
         // AcqRel: see `attach`.
-        self.attached.compare_exchange(0, FORGOTTEN, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        let before =
+            self.attached.compare_exchange(0, FORGOTTEN, Ordering::AcqRel, Ordering::Acquire);
+        matches!(before, Ok(_) | Err(FORGOTTEN))
+    }
+
+    /// A census may still move it, so that what is held of it goes out.
+    pub fn is_forgotten(&self) -> bool {
+        // Relaxed: it never changes back, and guards no other data.
+        self.attached.load(Ordering::Relaxed) == FORGOTTEN
     }
 
     /// A whole request has come.
