@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crossbeam::channel::Sender;
 
-use crate::base::limits::{LOW_MARK_SLACK, PARK_MAX, RECONNECT_MAX};
+use crate::base::limits::{LOW_MARK_SLACK, PARK_MAX, PROMOTION_RESERVED, RECONNECT_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceStatus};
 use crate::cluster::io::seat_statuses::{GroupMap, lowest_mark, seat_statuses, source_status};
@@ -258,7 +258,7 @@ impl ClusterSync {
         if !led_last {
             self.go_on_from(group, status.low_mark);
         }
-        let promoted = status.promoted.and_then(|it| self.expect(&status.group, it, now));
+        let promoted = status.promoted.and_then(|it| self.expect(&status.group, it, led_last, now));
         if let Some((from, source, _)) = &promoted {
             self.place(source, from, group);
         }
@@ -278,12 +278,15 @@ impl ClusterSync {
         &self,
         group: &GroupName,
         status: SourceStatus,
+        led_last: bool,
         now: Millis,
     ) -> Option<(Arc<GroupState>, Arc<SourceState>, HeardSource)> {
         let SourceStatus { name, weight, address, payload, silence_max } = status;
         let (seat, source) = self.groups.attach(group, &name, weight, address).ok()?;
         if !self.has_heard(&source, silence_max, now) {
-            source.expect(now, silence_max);
+            // Its pauses are known here, and its connections. If it has died meanwhile, it may be back with a hole
+            // before a longer silence is over.
+            source.expect(now, if led_last { PROMOTION_RESERVED } else { silence_max });
         }
         if payload == Payload::RemoteWrite {
             source.on_remote_write();
@@ -322,7 +325,8 @@ impl ClusterSync {
     ) {
         let mut restored = vec![group.id];
         for SeatStatus { number, epoch, low_mark, sources } in seats {
-            let expected = sources.into_iter().filter_map(|it| self.expect(&group.name, it, now));
+            let expected =
+                sources.into_iter().filter_map(|it| self.expect(&group.name, it, led_last, now));
             let expected: Vec<_> = expected.collect();
             let seat = match expected.first() {
                 None => continue,
