@@ -11,7 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::OnceLock;
 
-use crate::base::limits::{LIST_SPAN_MIN, LISTED_KNOWN_MAX, LISTED_SERIES_MAX};
+use crate::base::limits::{
+    LIST_SPAN_MIN, LISTED_KNOWN_MAX, LISTED_SERIES_MAX, SCRAPE_INTERVAL_MAX,
+};
 use crate::base::time::Millis;
 use crate::wire::remote_write::hashed_series::{HashedSeries, label_hash};
 use crate::wire::remote_write::series_labels::{Label, NewestPoint, describe};
@@ -257,6 +259,15 @@ impl SeriesList {
     fn has_come_often(&self) -> bool {
         let often = self.watched.values().filter(|watched| watched.count > SENT_AGAIN_MAX).count();
         often * 10 >= self.watched.len() * 9
+    }
+
+    /// The longest first step of a series: a round takes no longer, however fast a backlog of it has come.
+    pub fn round(&self) -> Millis {
+        let steps_ms = self
+            .watched
+            .values()
+            .filter_map(|it| Some(it.times_ms.get(1)?.abs_diff(it.times_ms[0])));
+        Millis(steps_ms.max().unwrap_or(0)).min(SCRAPE_INTERVAL_MAX)
     }
 
     pub fn began(&self) -> Millis {

@@ -325,10 +325,11 @@ impl GroupCensus {
     fn awaits_promoted(&self, seat: usize, standby: &Member, now: Millis) -> bool {
         let promoted = self.members.iter().find(|it| it.is_promoted && it.seat == seat);
         let Some(promoted) = promoted.filter(|_| !self.is_known(seat, now)) else { return false };
-        // It has had twice the time that the standby took.
+        // It has had twice the time that the standby took, and a round at least.
         let listed_at = standby.listed_at.unwrap_or(now);
         let free_since = listed_at.max(promoted.refused_at.unwrap_or_default());
-        let is_over = now.since(free_since) >= listed_at.since(standby.list.began());
+        let took = listed_at.since(standby.list.began()).max(standby.list.round());
+        let is_over = now.since(free_since) >= took;
         (promoted.list.is_empty() || !is_over) && !promoted.source.is_lost(now)
     }
 
