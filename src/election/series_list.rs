@@ -221,7 +221,8 @@ impl SeriesList {
 
     fn sort(&mut self) {
         let added = self.series.len() - self.sorted;
-        self.series.sort_unstable();
+        // This sort finds the part that is in order already.
+        self.series.sort();
         self.series.dedup();
         self.entries_known =
             if self.series.len() > self.sorted { 0 } else { self.entries_known + added };

@@ -286,6 +286,16 @@ impl Handover {
         self.to_fold.extend(delivered);
     }
 
+    /// The floor covers requests that arrived before this, and the cores have released theirs. If more is handed over
+    /// than can be read, the memory would else stay full of them, and standbys be refused.
+    pub fn drop_unfolded(&mut self, before: Nanos) {
+        while self.phase == Phase::Idle
+            && self.to_fold.front().is_some_and(|kept| kept.arrived < before)
+        {
+            self.to_fold.pop_front();
+        }
+    }
+
     /// The promoted source has delivered everything up to these bounds.
     pub fn on_released(&mut self, bounds: DeliveredBounds) {
         if self.phase != Phase::Idle {

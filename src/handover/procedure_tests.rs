@@ -271,6 +271,16 @@ fn what_was_delivered_before_something_was_let_go_of_does_not_count_wherever_it_
 }
 
 #[test]
+fn requests_that_were_released_before_they_could_be_folded_take_no_memory() {
+    let mut machine = Machine::new();
+    let [old, new] = [kept(1, &[("a", 10)]), kept(2, &[("a", 20)])];
+    let (mark, bytes) = (new.arrived, new.request.bytes_allocated());
+    machine.handover.on_folded(vec![old, new]);
+    machine.handover.drop_unfolded(mark);
+    assert_eq!(machine.handover.bytes(), bytes);
+}
+
+#[test]
 fn what_is_in_doubt_is_sent_by_a_later_hand_over_if_the_one_that_had_it_is_overtaken() {
     let mut machine = Machine::new();
     machine.begin(plan(2, A, B, None), GatheredRequests::default());

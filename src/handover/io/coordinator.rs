@@ -118,7 +118,9 @@ impl HandoverCoordinator {
                     message => self.on_message(&mut all, message),
                 }
             }
-            for listed in std::iter::from_fn(|| backlog.pop()).take(BODIES_PER_TURN) {
+            // As many as all groups fold in a turn: surveys are what ends the folding.
+            let turn = BODIES_PER_TURN * all.0.len().max(1);
+            for listed in std::iter::from_fn(|| backlog.pop()).take(turn) {
                 self.list(&listed.group, listed.source, &listed.request);
             }
             self.window_learner.on_backlog(backlog.waiting());
@@ -235,7 +237,9 @@ impl HandoverCoordinator {
             active.handover.on_lead_lost();
         }
         if active.group.view().stage == HandoverStage::Steady {
-            active.handover.on_released(active.group.marks.bounds());
+            let bounds = active.group.marks.bounds();
+            active.handover.on_released(bounds);
+            active.handover.drop_unfolded(self.clock.nanos_at(bounds.floor));
         }
         let mut is_busy = false;
         while let Some(effect) = active.handover.poll(&mut self.body_reader, now) {
