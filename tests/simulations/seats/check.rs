@@ -54,7 +54,8 @@ impl Record<'_> {
     fn check_covered(&self) -> Result<(), String> {
         let interval = self.plan.interval as i64;
         let waits = self.plan.members.iter().map(|member| member.batch_wait as i64);
-        let under_way = 2 * interval + DELAY_MAX + waits.max().unwrap_or(0);
+        let batch_wait = waits.max().unwrap_or(0);
+        let under_way = 2 * interval + DELAY_MAX + batch_wait;
         let mut acknowledged: BTreeMap<usize, Vec<&Acknowledged>> = BTreeMap::new();
         for it in self.acknowledged {
             acknowledged.entry(it.point.series).or_default().push(it);
@@ -68,9 +69,9 @@ impl Record<'_> {
             let ends: BTreeSet<i64> =
                 stored.iter().filter(|it| it.by.is_none()).map(|it| it.at).collect();
             let is_near_end = |at: i64| ends.range(at - interval..=at + interval).next().is_some();
-            // The first scrape of a standby may be older than that of the promoted source.
+            // The first batch of a standby may come after newer samples of the promoted source are stored.
             let first = times.first().copied().unwrap_or(i64::MAX);
-            let is_first = |at: i64| at < first && first <= at + 2 * interval;
+            let is_first = |at: i64| at < first && first <= at + 2 * interval + batch_wait;
             let is_missing = |it: &&&Acknowledged| {
                 let at = it.point.at;
                 let near = if self.has_shrunk(set, at) { SHRINK_NOTICED_MAX } else { 0 } + interval;

@@ -286,6 +286,17 @@ impl Proxy {
         self.groups.all().values().any(|group| group.view().closed_plan().is_some())
     }
 
+    /// True while it is not known whose replica a standby is.
+    pub fn has_unplaced(&self) -> bool {
+        let is_unplaced = |group: &GroupState, it: &SourceState| {
+            !it.is_forgotten() && group.unplaced().contains(&it.id)
+        };
+        self.groups
+            .all()
+            .values()
+            .any(|group| group.sources().all.iter().any(|it| is_unplaced(group, it)))
+    }
+
     /// A member has opened the connection of a shard.
     pub fn connect(&mut self, member: usize, shard: usize, plan: &Plan) {
         if self.connections.contains_key(&(member, shard)) {

@@ -14,6 +14,9 @@ use crate::sender::Point;
 
 const REQUEST_BYTES_MAX: usize = 4096;
 
+/// A newcomer that finds the memory full waits for its place until an open hand-over has ended: two windows at most.
+const OVERTIME_MAX: u64 = 300_000;
+
 #[derive(Clone, Debug)]
 enum Happens {
     /// Member, generation, place of the target.
@@ -49,8 +52,8 @@ pub struct World {
     pub kept_at_fault: i64,
     acknowledged: Vec<Acknowledged>,
     is_coordinator_due: bool,
-    /// When a hand-over was last under way.
-    replayed_at: u64,
+    /// When a hand-over was last under way, or a source had no place.
+    delayed_at: u64,
 }
 
 pub fn is_traced() -> bool {
@@ -83,7 +86,7 @@ impl World {
             kept_at_fault: 0,
             acknowledged: Vec::new(),
             is_coordinator_due: false,
-            replayed_at: 0,
+            delayed_at: 0,
             plan,
         }
     }
@@ -118,11 +121,15 @@ impl World {
         // The promoted sources may overdraw it by a quarter, and by the requests that are under way.
         let shards: usize = self.plan.members.iter().map(|it| it.shards).sum();
         let memory_max = self.plan.hold_bytes * 5 / 4 + shards * REQUEST_BYTES_MAX;
+        let end_max = self.plan.end + OVERTIME_MAX;
         while let Some((at, happens)) = self.agenda.next() {
             if at > self.plan.end {
-                // Requests that wait at the senders for a hand-over come after it.
-                if at > self.replayed_at + 40_000 {
+                // Requests that wait at the senders, for a hand-over or a place, come after it.
+                if at > self.delayed_at + 40_000 {
                     break;
+                }
+                if at > end_max {
+                    return Err(format!("requests still wait at {at}"));
                 }
                 self.plan.end = at;
             }
@@ -188,8 +195,10 @@ impl World {
             Happens::Core(core) => self.proxy.on_core(core, self.now),
             Happens::Beat => {
                 self.proxy.on_beat(self.now);
-                if self.proxy.is_replaying() {
-                    self.replayed_at = self.now;
+                if self.proxy.is_replaying()
+                    || self.now > self.plan.end - 1_000 && self.proxy.has_unplaced()
+                {
+                    self.delayed_at = self.now;
                 }
                 self.wake_coordinator();
                 self.after(self.beat(), Happens::Beat);
