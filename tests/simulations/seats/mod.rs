@@ -25,7 +25,7 @@ mod world;
 
 use crate::seeds::Seeds;
 use mutation::Mutation;
-use plan::{Naming, Plan};
+use plan::{Naming, Plan, Scale};
 
 /// Seeds without `SEATS_SEEDS`: all must pass.
 const SEEDS: u64 = 10_000;
@@ -33,10 +33,15 @@ const SEEDS: u64 = 10_000;
 const SEEDS_OF_MUTATION: u64 = 3_000;
 
 const SEATS: Seeds = Seeds { prefix: "SEATS", module: "seats" };
+const SMALL: Seeds = Seeds { prefix: "SMALL_SEATS", module: "seats::small" };
 
 /// Runs one seed; `Err` names the violated promise.
 fn run(seed: u64, mutation: Mutation) -> Result<(), String> {
-    world::World::new(Plan::of(seed, mutation)).run()
+    world::World::new(Plan::of(seed, &Scale::LARGE, mutation)).run()
+}
+
+fn run_small(seed: u64, mutation: Mutation) -> Result<(), String> {
+    world::World::new(Plan::of(seed, &Scale::SMALL, mutation)).run()
 }
 
 #[test]
@@ -49,8 +54,19 @@ fn seeds_that_have_found_a_fault_hold() {
     let ended_after_common_series = [92_604, 322_456];
     let began_with_common_series = [437_823, 852_503, 889_627];
     let first_rounds_as_backlog = [130_263, 234_207, 335_863];
-    let all: [&[u64]; 3] =
-        [&ended_after_common_series, &began_with_common_series, &first_rounds_as_backlog];
+    let steps_of_another_shard = [25_207, 30_879, 318_423];
+    let storage_down_from_the_start = [158_559, 318_967];
+    let heavier_one_joined_in_backlog = [112_407];
+    let first_rounds_in_turns = [17_231, 114_079, 364_351];
+    let all: [&[u64]; 7] = [
+        &ended_after_common_series,
+        &began_with_common_series,
+        &first_rounds_as_backlog,
+        &steps_of_another_shard,
+        &storage_down_from_the_start,
+        &heavier_one_joined_in_backlog,
+        &first_rounds_in_turns,
+    ];
     for seed in all.concat() {
         assert_eq!(run(seed, Mutation::None), Ok(()), "SEED={seed}");
     }
@@ -81,4 +97,35 @@ fn replicas_that_share_an_address_without_names_are_noticed() {
 #[test]
 fn every_mutation_is_caught() {
     SEATS.assert_all_caught(SEEDS_OF_MUTATION, Mutation::ALL, run);
+}
+
+mod small {
+    use super::*;
+
+    #[test]
+    fn no_seed_loses_or_doubles_a_series_while_sources_are_placed() {
+        SMALL.assert_all_hold(SEEDS, |seed| run_small(seed, Mutation::None));
+    }
+
+    #[test]
+    fn seeds_that_have_found_a_fault_hold() {
+        let seat_forgotten_in_a_census = [8, 2_545, 14_205];
+        let died_as_the_lease_ended = [653, 26_706];
+        let backlog_faster_than_a_round = [30_382, 30_526, 44_886];
+        let died_before_the_census = [47_612, 104_861, 111_621];
+        let all: [&[u64]; 4] = [
+            &seat_forgotten_in_a_census,
+            &died_as_the_lease_ended,
+            &backlog_faster_than_a_round,
+            &died_before_the_census,
+        ];
+        for seed in all.concat() {
+            assert_eq!(run_small(seed, Mutation::None), Ok(()), "SEED={seed}");
+        }
+    }
+
+    #[test]
+    fn every_mutation_is_caught() {
+        SMALL.assert_all_caught(SEEDS_OF_MUTATION, Mutation::ALL, run_small);
+    }
 }

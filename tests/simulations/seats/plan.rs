@@ -95,6 +95,48 @@ pub struct Plan {
     pub dice: Dice,
 }
 
+/// The ranges from which a plan is drawn.
+pub struct Scale {
+    intervals: &'static [u64],
+    sets: &'static [usize],
+    targets: &'static [u64],
+    overlapping_targets_max: u64,
+    /// Sources join, and the storage fails, within this time.
+    joins_max: u64,
+    /// The first fault of a set comes within so many rounds.
+    quiet_rounds_max: u64,
+    /// The fewest and the most of each set.
+    faults: (u64, u64),
+    /// A run without faults lasts so long, and twelve rounds and 45 s more.
+    watched_min: u64,
+}
+
+impl Scale {
+    /// Up to twelve sources, with one fault after the other.
+    pub const LARGE: Scale = Scale {
+        intervals: &[1_000, 5_000, 5_000, 15_000],
+        sets: &[1, 2, 2, 3, 4],
+        targets: &[1, 3, 6, 12],
+        overlapping_targets_max: 12,
+        joins_max: 60_000,
+        quiet_rounds_max: 10,
+        faults: (0, 3),
+        watched_min: 60_000,
+    };
+    /// Few sources, whose faults come while they are being placed. Most that has gone wrong needed no more, and a run
+    /// takes a fraction of the time.
+    pub const SMALL: Scale = Scale {
+        intervals: &[2_000, 5_000, 5_000, 5_000, 5_000, 5_000, 15_000, 30_000],
+        sets: &[1, 2, 2],
+        targets: &[1, 2, 3, 6],
+        overlapping_targets_max: 6,
+        joins_max: 15_000,
+        quiet_rounds_max: 4,
+        faults: (1, 1),
+        watched_min: 0,
+    };
+}
+
 /// Time in which a source that has lost targets gives up its seat.
 const SHRINK_SPAN_MIN: u64 = 150_000;
 
@@ -107,18 +149,18 @@ const PLENTY_BYTES: usize = 64 << 20;
 const SAMPLE_BYTES: u64 = 400;
 
 impl Plan {
-    pub fn of(seed: u64, mutation: Mutation) -> Plan {
+    pub fn of(seed: u64, scale: &Scale, mutation: Mutation) -> Plan {
         match seed % 8 {
-            6 => Plan::with_any_overlap(seed, mutation),
-            7 => Plan::with_scarce_memory(seed, mutation),
-            _ => Plan::of_sets(seed, mutation),
+            6 => Plan::with_any_overlap(seed, scale, mutation),
+            7 => Plan::with_scarce_memory(seed, scale, mutation),
+            _ => Plan::of_sets(seed, scale, mutation),
         }
     }
 
     /// Two sources with none to all of their targets in common.
-    fn with_any_overlap(seed: u64, mutation: Mutation) -> Plan {
-        let Plan { cores, interval, naming, mut dice, .. } = Plan::of_sets(seed, mutation);
-        let count = dice.between(4, 12) as usize;
+    fn with_any_overlap(seed: u64, scale: &Scale, mutation: Mutation) -> Plan {
+        let Plan { cores, interval, naming, mut dice, .. } = Plan::of_sets(seed, scale, mutation);
+        let count = dice.between(4, scale.overlapping_targets_max) as usize;
         let shared = dice.between(0, count as u64) as usize;
         let are_replicas = shared * 100 / count >= REPLICA_PERCENT_MIN;
         let mut member = |set, first: usize| MemberPlan {
@@ -146,13 +188,13 @@ impl Plan {
     }
 
     /// The storage is away for longer than the memory lasts, perhaps before all sources have their seats.
-    fn with_scarce_memory(seed: u64, mutation: Mutation) -> Plan {
-        let mut plan = Plan::of_sets(seed, mutation);
+    fn with_scarce_memory(seed: u64, scale: &Scale, mutation: Mutation) -> Plan {
+        let mut plan = Plan::of_sets(seed, scale, mutation);
         let (dice, interval) = (&mut plan.dice, plan.interval);
         let targets: u64 = plan.members.iter().map(|it| it.targets.len() as u64).sum();
         let lasts = dice.between(10_000, 30_000) + 2 * interval;
         plan.hold_bytes = (SAMPLE_BYTES * targets * lasts / interval).max(20_000) as usize;
-        let from = dice.between(1_000, 60_000);
+        let from = dice.between(1_000, scale.joins_max);
         let to = from + dice.between(lasts, 3 * lasts);
         let joined = plan.members.iter().map(|it| it.joins).max().unwrap_or(0);
         plan.end = to.max(joined) + 6 * interval + 60_000;
@@ -161,9 +203,9 @@ impl Plan {
     }
 
     /// Sets of replicas, each with its own faults.
-    fn of_sets(seed: u64, mutation: Mutation) -> Plan {
+    fn of_sets(seed: u64, scale: &Scale, mutation: Mutation) -> Plan {
         let mut dice = Dice::new(seed);
-        let interval = dice.one_of(&[1_000, 5_000, 5_000, 15_000]);
+        let interval = dice.one_of(scale.intervals);
         let namings =
             [Naming::ReplicaLabels, Naming::UnknownLabels, Naming::Addresses, Naming::Names];
         let mut plan = Plan {
@@ -184,13 +226,13 @@ impl Plan {
             end: 0,
             dice: dice.clone(),
         };
-        for set in 0..dice.one_of(&[1, 2, 2, 3, 4]) {
-            plan.make_set(set, &mut dice);
+        for set in 0..dice.one_of(scale.sets) {
+            plan.make_set(set, scale, &mut dice);
         }
         plan.add_common(&mut dice);
-        let last = plan.draw_faults(&mut dice);
+        let last = plan.draw_faults(scale, &mut dice);
         if dice.chance(15) {
-            let from = dice.between(1_000, 60_000);
+            let from = dice.between(1_000, scale.joins_max);
             plan.outages.push((from, from + dice.between(500, 8_000)));
         }
         plan.end = last + 6 * interval + 45_000;
@@ -203,7 +245,7 @@ impl Plan {
 
     /// The proxy dies and comes back with its files, and one replica of a set may die with it.
     pub fn with_restarts(seed: u64, mutation: Mutation) -> Plan {
-        let mut plan = Plan::of_sets(seed, mutation);
+        let mut plan = Plan::of_sets(seed, &Scale::LARGE, mutation);
         let (mut dice, interval) = (Dice::new(seed ^ 0x401d), plan.interval);
         (plan.faults, plan.outages, plan.has_lease) = (Vec::new(), Vec::new(), false);
         // The smaller one is so small that files are used again.
@@ -316,13 +358,13 @@ impl Plan {
     }
 
     /// The replicas of one shard, of a ruler, or of another team.
-    fn make_set(&mut self, set: usize, dice: &mut Dice) {
+    fn make_set(&mut self, set: usize, scale: &Scale, dice: &mut Dice) {
         let first = set * SET_SIZE;
-        let count = dice.one_of(&[1, 3, 6, 12]) as usize;
+        let count = dice.one_of(scale.targets) as usize;
         let targets: BTreeSet<usize> = (first..first + count).collect();
         let replicas = dice.one_of(&[1, 2, 2, 3]);
         let (shards, batch_wait) = (dice.one_of(&[1, 1, 2, 4]), dice.one_of(&[50, 800, 5_000]));
-        let joins = if dice.chance(30) { dice.between(0, 60_000) } else { 0 };
+        let joins = if dice.chance(30) { dice.between(0, scale.joins_max) } else { 0 };
         // One of them may scrape other targets too, by a mistake in its configuration.
         let odd = if replicas > 1 && count >= 6 && dice.chance(20) { count / 2 } else { 0 };
         for replica in 0..replicas {
@@ -339,7 +381,11 @@ impl Plan {
                 phase: dice.between(0, self.interval - 1),
                 shards,
                 batch_wait,
-                joins: if dice.chance(15) { joins + dice.between(0, 40_000) } else { joins },
+                joins: if dice.chance(15) {
+                    joins + dice.between(0, scale.joins_max * 2 / 3)
+                } else {
+                    joins
+                },
             });
         }
     }
@@ -358,15 +404,15 @@ impl Plan {
 
     /// Each set has one fault after the other: a sample that nobody has scraped and kept can't be
     /// stored. Returns the end of the last one.
-    fn draw_faults(&mut self, dice: &mut Dice) -> u64 {
+    fn draw_faults(&mut self, scale: &Scale, dice: &mut Dice) -> u64 {
         let sets = self.members.last().map_or(0, |member| member.set + 1);
-        let mut last = 60_000 + 6 * self.interval;
+        let mut last = scale.watched_min + 6 * self.interval;
         for set in 0..sets {
             let of_set: Vec<usize> =
                 (0..self.members.len()).filter(|it| self.members[*it].set == set).collect();
             let joined = of_set.iter().map(|it| self.members[*it].joins).max().unwrap_or(0);
-            let mut at = joined + dice.between(0, 10) * self.interval + 2_000;
-            for _ in 0..dice.between(0, 3) {
+            let mut at = joined + dice.between(0, scale.quiet_rounds_max) * self.interval + 2_000;
+            for _ in 0..dice.between(scale.faults.0, scale.faults.1) {
                 let victim = dice.one_of(&of_set);
                 let length = 3 * self.interval + dice.between(2_000, 20_000);
                 let (begin, end) = match dice.between(0, 9) {
