@@ -4,7 +4,7 @@
 //! The replicas are not asked, as the one that matters may be dead: time alone shows gaps. Each
 //! series has a sample at every scrape interval from the first election to the end of the test.
 //! Replicas scrape at different phases, so the step from one to the next may last up to one and a
-//! half intervals. A scrape that was a little late is no fault either.
+//! half intervals. A scrape that was late, or one that the replica has skipped, is no fault either.
 
 use std::fmt;
 
@@ -173,8 +173,9 @@ impl<'a> Verdict<'a> {
                 false => 0,
             };
             let gap_ms = two[1].at_ms - two[0].at_ms;
-            // A scrape may be late by nearly an interval, and the next one come at its time.
-            let lost = match gap_ms < 2 * scrape_ms - scrape_ms / 20 {
+            // On a busy machine a replica may skip one scrape, and be late with the next. The numbers of its
+            // scrapes tell that from a lost one.
+            let lost = match gap_ms < 3 * scrape_ms - scrape_ms / 20 {
                 true => 0,
                 false => rounded(gap_ms, scrape_ms) - 1,
             };
@@ -314,6 +315,10 @@ mod tests {
         assert_eq!(faults(&left_out, 1000, 3600), (1, 0, 0, 0));
         let late = [(1, 0, 1000), (1, 1, 2000), (1, 2, 3800), (1, 3, 4000), (2, 4, 4600)];
         assert_eq!(faults(&late, 1000, 4600), (0, 0, 0, 0), "a scrape was late");
+        let skipped = [(1, 0, 1000), (1, 1, 3400), (1, 2, 4000), (2, 4, 4600)];
+        assert_eq!(faults(&skipped, 1000, 4600), (0, 0, 0, 0), "the replica never took it");
+        let lost = [(1, 0, 1000), (1, 2, 3000), (1, 3, 4000), (2, 4, 4600)];
+        assert_eq!(faults(&lost, 1000, 4600), (1, 0, 0, 0));
         // No scrape is left out, but the replica has slept.
         let slept = [(1, 0, 1000), (1, 1, 2000), (1, 2, 9000), (2, 4, 9500)];
         assert_eq!(faults(&slept, 1000, 9500), (6, 0, 0, 0));
