@@ -25,7 +25,7 @@ use crate::runner::bench::{Folder, free_ports, wait_until_ready};
 use crate::runner::child::{Child, Pipes, Recipe};
 use crate::runner::http::Client;
 use crate::runner::{machine, proc};
-use crate::scrape::{SAMPLES, Sheet};
+use crate::scrape::{SAMPLES, Sheet, labels, ten_labels};
 
 /// Compare the costs of two endpoints with disk queues.
 #[derive(FromArgs)]
@@ -51,7 +51,7 @@ pub struct Options {
     /// only these, of direct, queued and vmagent, with commas between them (default: all)
     #[argh(option)]
     only: Option<String>,
-    /// take this label out of all series, such as `prometheus`
+    /// take this label out of all series, such as `prometheus`; they have 10 labels then, else 12
     #[argh(option)]
     drop_label: Option<String>,
     /// always, 200ms or never (default 200ms)
@@ -307,7 +307,8 @@ impl Bodies {
         let Some(body_bytes) = options.body_bytes else {
             let series = shard * SAMPLES..(shard + 1) * SAMPLES;
             let now_ms = i64::try_from(now_ms).during("the clock")?;
-            return Ok(Bodies::Scrapes(Box::new(Sheet::new(series, 1)), now_ms));
+            let labels = if options.drop_label.is_some() { ten_labels } else { labels };
+            return Ok(Bodies::Scrapes(Box::new(Sheet::with_labels(series, 1, labels)), now_ms));
         };
         let body = body::write_request(body_bytes, now_ms);
         let middle = body.len() / 2;

@@ -78,6 +78,11 @@ pub fn labels(number: usize) -> Vec<u8> {
     labels_without(number, "", &[])
 }
 
+/// Labels for taking one of them out.
+pub fn ten_labels(number: usize) -> Vec<u8> {
+    labels_without(number, "", &["node", "service"])
+}
+
 /// Labels of a more usual installation, whose metric names are less alike: 29 bytes a sample compressed.
 pub fn nine_labels(number: usize) -> Vec<u8> {
     let word = format!("{:04x}", next_random(&mut ((number % TARGET_SERIES) as u64)) >> 48);
