@@ -5,10 +5,21 @@
 //! clock. Senders, network and storage are simulated. Each series is checked on its own: nothing that a
 //! source was acknowledged is missing, and nobody's data comes twice. Memory stays within its bound.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 68 of the first 310 000. 25 miss samples, 26 change the
-//! replica too often, 9 store samples out of order, and 8 do not name an unknown label.
+//! Seeds beyond the default ones can fail, when faults meet: 23 of the first 450 000 small ones. 5 miss samples, 15 store
+//! samples out of order, 2 change the replica too often, and one has a seat too many. In most, a source or the storage
+//! fails within the first scrapes of a source. These show the kinds:
 //!
-//! `SEATS_SEEDS=n` runs so many seeds, from `SEATS_FROM=n` on; `SEATS_SEED=n` runs one alone, and
+//! | seeds | cause |
+//! |---|---|
+//! | 149553, 238458 | Only a series that all shards send is listed of a source, so it counts as another shard's replica. In 238458 that other shard is not stored until the end. |
+//! | 56720, 215185, 431490 | A newcomer takes a vacant seat before its place is known. |
+//! | 167709, 270635, 346443 | The promoted source dies, and a source of another shard follows it before its place is known. |
+//! | 263948, 443200 | A young source's hole is not filled after an outage of the storage. |
+//!
+//! The large seeds 371023, 408932 and 422727 fail too.
+//!
+//! `SEATS_SEEDS=n` runs so many seeds, from `SEATS_FROM=n` on, each `SEATS_STEP=n`-th; `SEATS_SEED=n,m` runs some alone.
+//! For the small plans these begin with `SMALL_SEATS`.
 //! `SEATS_TRACE=1` prints its steps, `SEATS_TARGET=n` what is stored of one target, and when.
 
 mod check;
