@@ -341,7 +341,7 @@ impl CensusTaker {
     }
 
     /// Gives a vacant seat to a source and all its replicas, as far as they are known. The heaviest live
-    /// one is promoted, and all that is held of any of them goes out.
+    /// one is promoted, or the first if one has a backlog, and all that is held of any of them goes out.
     fn fill_seat(&self, census: &mut GroupCensus, place: usize, seat: usize) {
         census.seats[seat].is_filled = true;
         let mut all = census.replicas(place);
