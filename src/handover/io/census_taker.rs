@@ -371,6 +371,8 @@ impl CensusTaker {
         now: Millis,
         settings: &ThreadSettings,
     ) -> Finding {
+        // First of all: a seat may have a promoted source with other series than its last sketch.
+        self.keep_sketches(census, now);
         let joined = census::find_joined(&census.promoted(now), census.has_replica_labels);
         if let Some((seat, to)) = joined {
             self.join_seats(census, seat, to);
@@ -412,7 +414,6 @@ impl CensusTaker {
             }
         }
         group.set_replica_notes(notes);
-        self.keep_sketches(census, now);
         census.displace_absent();
         // A source that has sent nothing meanwhile stays as it is.
         let mut finding = match listed().any(|it| {

@@ -124,11 +124,13 @@ mod small {
         let died_as_the_lease_ended = [653, 26_706];
         let backlog_faster_than_a_round = [30_382, 30_526, 44_886];
         let died_before_the_census = [47_612, 104_861, 111_621];
-        let all: [&[u64]; 4] = [
+        let sketch_of_an_earlier_source = [179_657, 238_458];
+        let all: [&[u64]; 5] = [
             &seat_forgotten_in_a_census,
             &died_as_the_lease_ended,
             &backlog_faster_than_a_round,
             &died_before_the_census,
+            &sketch_of_an_earlier_source,
         ];
         for seed in all.concat() {
             assert_eq!(run_small(seed, Mutation::None), Ok(()), "SEED={seed}");
