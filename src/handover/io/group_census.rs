@@ -156,9 +156,14 @@ impl GroupCensus {
         self.members.iter_mut().for_each(|member| member.list.finish());
         for seat in 0..self.seats.len() {
             let (promoted, is_silent) = (self.list_of(seat, now), self.is_silent(seat, now));
+            let is_held_up = self.is_held_up(seat, now);
             for (place, standby) in self.members.iter().enumerate().filter(|it| is_open(it.1)) {
-                let percent =
-                    promoted.map(|it| standby.list.likeness(it, self.has_replica_labels).percent());
+                let likeness =
+                    promoted.map(|it| standby.list.likeness(it, self.has_replica_labels));
+                let percent = likeness.map(|likeness| match is_held_up {
+                    true => likeness.coverage_percent()[1],
+                    false => likeness.percent(),
+                });
                 if !standby.source.awaits_place(true) {
                     // Its first series may have been those that all shards send.
                     if standby.seat == seat && percent.is_some_and(|it| it < REPLICA_PERCENT_MIN) {
@@ -198,6 +203,13 @@ impl GroupCensus {
         let mut promoted = self.members.iter().filter(|it| it.is_promoted && it.seat == seat);
         let is_steady = self.seats[seat].group.view().stage == HandoverStage::Steady;
         is_steady && promoted.any(|it| it.refused_at == Some(now) && !it.source.is_lost(now))
+    }
+
+    /// True if the promoted source of a seat lives, but refusals have kept most of its series back. The few that
+    /// are listed may be those that all shards send.
+    fn is_held_up(&self, seat: usize, now: Millis) -> bool {
+        let mut promoted = self.members.iter().filter(|it| it.is_promoted && it.seat == seat);
+        promoted.any(|it| it.was_refused() && !it.source.is_lost(now)) && !self.is_known(seat, now)
     }
 
     /// True if a seat is vacant, or about to be.

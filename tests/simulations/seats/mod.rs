@@ -125,12 +125,14 @@ mod small {
         let backlog_faster_than_a_round = [30_382, 30_526, 44_886];
         let died_before_the_census = [47_612, 104_861, 111_621];
         let sketch_of_an_earlier_source = [179_657, 238_458];
-        let all: [&[u64]; 5] = [
+        let refused_after_common_series = [280_479, 292_655, 399_287, 410_751];
+        let all: [&[u64]; 6] = [
             &seat_forgotten_in_a_census,
             &died_as_the_lease_ended,
             &backlog_faster_than_a_round,
             &died_before_the_census,
             &sketch_of_an_earlier_source,
+            &refused_after_common_series,
         ];
         for seed in all.concat() {
             assert_eq!(run_small(seed, Mutation::None), Ok(()), "SEED={seed}");
