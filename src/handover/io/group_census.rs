@@ -227,7 +227,19 @@ impl GroupCensus {
         self.members[member].listed_at.get_or_insert(now);
         let (placement, is_sure) = self.judge_place(member, now)?;
         let standby = &self.members[member];
-        (is_sure || !self.awaits_promoted(standby.seat, standby, now)).then_some(placement)
+        let waits =
+            self.awaits_promoted(standby.seat, standby, now) || self.awaits_successor(standby);
+        (is_sure || !waits).then_some(placement)
+    }
+
+    /// True if the promoted source of a standby's seat has no list, and the standby may follow it. The standby is
+    /// compared with the source that does.
+    fn awaits_successor(&self, standby: &Member) -> bool {
+        let Member { seat, source, .. } = standby;
+        let mut promoted = self.members.iter().filter(|it| it.is_promoted && it.seat == *seat);
+        promoted.any(|it| it.list.is_empty() && !it.source.is_placed())
+            && self.seats[*seat].group.view().promoted.is_some()
+            && !source.awaits_place(true)
     }
 
     /// The place of a standby of which new series come to the end, such as a backfill, by those that were

@@ -126,13 +126,15 @@ mod small {
         let died_before_the_census = [47_612, 104_861, 111_621];
         let sketch_of_an_earlier_source = [179_657, 238_458];
         let refused_after_common_series = [280_479, 292_655, 399_287, 410_751];
-        let all: [&[u64]; 6] = [
+        let died_without_a_list = [167_709, 270_635, 346_443];
+        let all: [&[u64]; 7] = [
             &seat_forgotten_in_a_census,
             &died_as_the_lease_ended,
             &backlog_faster_than_a_round,
             &died_before_the_census,
             &sketch_of_an_earlier_source,
             &refused_after_common_series,
+            &died_without_a_list,
         ];
         for seed in all.concat() {
             assert_eq!(run_small(seed, Mutation::None), Ok(()), "SEED={seed}");
