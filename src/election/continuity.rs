@@ -301,6 +301,11 @@ impl Continuity {
         self.pauses.longest()
     }
 
+    /// The longest step of its samples that has not counted as a hole.
+    pub fn step(&self) -> Millis {
+        self.steps.longest
+    }
+
     /// The largest jump of the timestamps that is no hole. A longer pause may be the endpoint's
     /// fault; a jump is the source's own.
     pub fn jump_max(&self) -> Millis {

@@ -223,7 +223,9 @@ impl GroupSnapshot<'_> {
 
     /// True if the samples of a standby would cover older ones that only the promoted source has.
     fn lacks_backlog(&self, standby: &Candidate, promoted: &Candidate) -> bool {
-        self.has_joined_in_backlog(standby, promoted) || self.has_hole_in_backlog(standby, promoted)
+        self.has_joined_in_backlog(standby, promoted)
+            || self.has_hole_in_backlog(standby, promoted)
+            || may_have_longer_hole(standby, promoted)
     }
 
     /// True if a standby lacks more of the promoted source's backlog than it could fill of a hole in it. The jump may be
@@ -283,7 +285,9 @@ impl GroupSnapshot<'_> {
         let from = |it: &Candidate| it.continuity.back_from();
         let fills =
             |it: &&Candidate| from(it).is_some_and(|from| from.after(HOLE_FILLED_MIN) <= hole_to);
+        let promoted = self.promoted()?;
         let back = self.standbys_back(expiry, progress).filter(fills);
+        let back = back.filter(|it| !may_have_longer_hole(it, promoted));
         let successor = back.max_by_key(|it| {
             (std::cmp::Reverse(from(it).map(|from| from.max(progress.newest))), rank(it))
         })?;
@@ -499,6 +503,16 @@ enum HoleEvidence {
 /// The smallest part of a hole that is worth another promotion. Two late scrapes may make a pause
 /// look longer by less than that.
 const HOLE_FILLED_MIN: Millis = Millis(2 * UNUSUAL_PAUSE_MIN.0);
+
+/// True if the samples of a young standby have made a far longer step than the promoted source's hole. The first steps
+/// of a source count as its interval, but this one may be a restart, during which the promoted source has sent samples.
+fn may_have_longer_hole(standby: &Candidate, promoted: &Candidate) -> bool {
+    let (of_standby, of_promoted) = (&standby.continuity, &promoted.continuity);
+    let Some(hole_from) = of_promoted.hole_from() else { return false };
+    let hole = Millis(of_promoted.whole_since().0.abs_diff(hole_from.0));
+    !of_standby.is_known()
+        && of_standby.step() > hole.max(of_promoted.pause()).max(of_promoted.step()).times(2)
+}
 
 fn sends_remote_write(candidate: &Candidate) -> bool {
     candidate.heard.payload == Payload::RemoteWrite

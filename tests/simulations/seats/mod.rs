@@ -127,7 +127,8 @@ mod small {
         let sketch_of_an_earlier_source = [179_657, 238_458];
         let refused_after_common_series = [280_479, 292_655, 399_287, 410_751];
         let died_without_a_list = [167_709, 270_635, 346_443];
-        let all: [&[u64]; 7] = [
+        let young_standby_restarted = [263_948, 340_685, 443_200];
+        let all: [&[u64]; 8] = [
             &seat_forgotten_in_a_census,
             &died_as_the_lease_ended,
             &backlog_faster_than_a_round,
@@ -135,6 +136,7 @@ mod small {
             &sketch_of_an_earlier_source,
             &refused_after_common_series,
             &died_without_a_list,
+            &young_standby_restarted,
         ];
         for seed in all.concat() {
             assert_eq!(run_small(seed, Mutation::None), Ok(()), "SEED={seed}");
