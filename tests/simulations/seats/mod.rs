@@ -5,16 +5,18 @@
 //! clock. Senders, network and storage are simulated. Each series is checked on its own: nothing that a
 //! source was acknowledged is missing, and nobody's data comes twice. Memory stays within its bound.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 23 of the first 450 000 small ones. 5 miss samples, 15 store
-//! samples out of order, 2 change the replica too often, and one has a seat too many. In most, a source or the storage
-//! fails within the first scrapes of a source. These show the kinds:
+//! Seeds beyond the default ones can fail, when faults meet: 36 of the first million small ones. 9 miss samples, 24 store
+//! samples out of order, and 3 change the replica too often. In each, a source or the storage fails within the first
+//! scrapes of a source. These show the kinds:
 //!
 //! | seeds | cause |
 //! |---|---|
-//! | 149553, 238458 | Only a series that all shards send is listed of a source, so it counts as another shard's replica. In 238458 that other shard is not stored until the end. |
-//! | 56720, 215185, 431490 | A newcomer takes a vacant seat before its place is known. |
-//! | 167709, 270635, 346443 | The promoted source dies, and a source of another shard follows it before its place is known. |
-//! | 263948, 443200 | A young source's hole is not filled after an outage of the storage. |
+//! | 56720, 215185, 569024 | A newcomer takes a vacant seat before its place is known. |
+//! | 361893, 560480, 621769 | Two shards have one seat in turn, and the samples of one cover the other's in a series that both send. |
+//! | 149553, 789993 | Only a series that all shards send is listed of a source, so it follows another shard. In 789993 that one misses a minute. |
+//! | 397298, 998496 | A source of another shard follows the promoted one before its place is known. |
+//! | 744033, 747080, 793157 | A young promoted source dies or is cut off, and its first hole is not filled. |
+//! | 166279, 325999 | The backlog after an outage of the storage looks like holes. |
 //!
 //! The large seeds 371023, 408932 and 422727 fail too.
 //!
