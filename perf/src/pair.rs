@@ -244,18 +244,18 @@ fn table(
             (all[all.len() / 2], all[0], all[all.len() - 1])
         };
         let peers = (0..candidates.len()).filter(|column| !candidates[*column].is_highlander());
-        let best = peers.map(|column| of(column, |it| it.cpu_s_per_10k).0).fold(f64::NAN, f64::min);
+        let best = peers.map(|column| of(column, |it| it.cpu_s_per_10k).0).reduce(f64::min);
         for (column, candidate) in candidates.iter().enumerate() {
             let (cpu, least, most) = of(column, |it| it.cpu_s_per_10k);
             let (p50, p99) = (of(column, |it| it.p50_us).0, of(column, |it| it.p99_us).0);
+            let ratio = best.map_or("-".to_owned(), |best| format!("{:.2}", cpu / best));
             let _ = writeln!(
                 text,
                 "| {} × {} a second × {} samples | {candidate} | {cpu:.3} ({least:.3}..{most:.3}) \
-                 | {:.2} | {p50:.0} | {p99:.0} | {:.0} |",
+                 | {ratio} | {p50:.0} | {p99:.0} | {:.0} |",
                 load.sources.len(),
                 load.rate,
                 load.samples,
-                cpu / best,
                 of(column, |it| it.peak_mib).0,
             );
         }
