@@ -44,6 +44,8 @@ pub struct Continuity {
     hole_ended: Millis,
     /// Steps from one first sample to the next.
     steps: Rhythm,
+    /// The sample behind the longest step that was learned.
+    longest_step_ended: UnixMillis,
     /// A longer step, and the number of steps of about that length.
     step_unusual: Millis,
     steps_unusual: u32,
@@ -79,6 +81,7 @@ impl Continuity {
             holes: 0,
             hole_ended: Millis(0),
             steps: Rhythm::default(),
+            longest_step_ended: UnixMillis(0),
             step_unusual: Millis(0),
             steps_unusual: 0,
             last_unusual_step: UnixMillis(0),
@@ -185,6 +188,9 @@ impl Continuity {
         let usual = self.steps.usual().0;
         let is_learned = self.own_jump_max() == Millis(u64::MAX) && step <= jump_max;
         if step.0 <= usual + usual / 2 || is_learned {
+            if step > self.steps.longest {
+                self.longest_step_ended = first;
+            }
             self.steps.add(step);
             return;
         }
@@ -304,6 +310,11 @@ impl Continuity {
     /// The longest step of its samples that has not counted as a hole.
     pub fn step(&self) -> Millis {
         self.steps.longest
+    }
+
+    /// The sample behind [`Continuity::step`].
+    pub fn step_ended(&self) -> UnixMillis {
+        self.longest_step_ended
     }
 
     /// The largest jump of the timestamps that is no hole. A longer pause may be the endpoint's

@@ -506,11 +506,13 @@ const HOLE_FILLED_MIN: Millis = Millis(2 * UNUSUAL_PAUSE_MIN.0);
 
 /// True if the samples of a young standby have made a far longer step than the promoted source's hole. The first steps
 /// of a source count as its interval, but this one may be a restart, during which the promoted source has sent samples.
+/// A step before that hole does no harm.
 fn may_have_longer_hole(standby: &Candidate, promoted: &Candidate) -> bool {
     let (of_standby, of_promoted) = (&standby.continuity, &promoted.continuity);
     let Some(hole_from) = of_promoted.hole_from() else { return false };
     let hole = Millis(of_promoted.whole_since().0.abs_diff(hole_from.0));
     !of_standby.is_known()
+        && of_standby.step_ended() > hole_from
         && of_standby.step() > hole.max(of_promoted.pause()).max(of_promoted.step()).times(2)
 }
 

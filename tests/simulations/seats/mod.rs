@@ -5,7 +5,7 @@
 //! clock. Senders, network and storage are simulated. Each series is checked on its own: nothing that a
 //! source was acknowledged is missing, and nobody's data comes twice. Memory stays within its bound.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 36 of the first million small ones. 9 miss samples, 24 store
+//! Seeds beyond the default ones can fail, when faults meet: 36 of a million small ones at commit 533603c. 9 miss samples, 24 store
 //! samples out of order, and 3 change the replica too often. In each, a source or the storage fails within the first
 //! scrapes of a source. These show the kinds:
 //!
@@ -71,7 +71,9 @@ fn seeds_that_have_found_a_fault_hold() {
     let storage_down_from_the_start = [158_559, 318_967];
     let heavier_one_joined_in_backlog = [112_407];
     let first_rounds_in_turns = [17_231, 114_079, 364_351];
-    let all: [&[u64]; 7] = [
+    let standby_restarted_before_the_hole = [6_978];
+    let all: [&[u64]; 8] = [
+        &standby_restarted_before_the_hole,
         &ended_after_common_series,
         &began_with_common_series,
         &first_rounds_as_backlog,
