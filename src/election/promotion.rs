@@ -216,7 +216,8 @@ impl GroupSnapshot<'_> {
         };
         let successor = self.standbys(expiry).filter(is_there).max_by_key(|it| {
             let source = std::cmp::Reverse(it.heard.source);
-            (self.has_no_hole(it), self.is_up_to_date(it), it.heard.weight, source)
+            let is_placed = !it.is_being_placed;
+            (self.has_no_hole(it), self.is_up_to_date(it), is_placed, it.heard.weight, source)
         })?;
         Some(self.with_fallback(successor, expiry))
     }
@@ -432,10 +433,12 @@ impl GroupSnapshot<'_> {
     }
 
     /// The heaviest live standby; among equals the one heard last. A source without a hole comes
-    /// first: it alone has the samples that the lost one could not push.
+    /// first: it alone has the samples that the lost one could not push. A known replica comes before a source that is
+    /// being placed, which may belong to another shard.
     fn successor(&self, expiry: &Expiry) -> Option<Successor> {
         let key = |it: &&Candidate| {
-            (self.has_no_hole(it), self.is_up_to_date(it), !it.lacks_series, rank(it))
+            let is_placed = !it.is_being_placed;
+            (self.has_no_hole(it), self.is_up_to_date(it), is_placed, !it.lacks_series, rank(it))
         };
         let successor = self.standbys(expiry).max_by_key(key)?;
         Some(self.with_fallback(successor, expiry))

@@ -105,6 +105,18 @@ fn the_heaviest_live_standby_inherits_and_the_freshest_among_equals() {
 }
 
 #[test]
+fn a_known_replica_follows_before_a_heavier_source_that_is_being_placed() {
+    let newcomer = Candidate { is_being_placed: true, ..writer(2, 50, 0, 99_000) };
+    let all = [writer(1, 10, 0, 99_000), newcomer, writer(3, 5, 0, 99_000)];
+    let group = group(&all, 60_000);
+    let after_silence = group.successor(&EXPIRY);
+    let after_hole = group.successor_without_hole(&EXPIRY, HoleEvidence::Jump);
+    for successor in [after_silence, after_hole] {
+        assert_eq!(successor.map(|it| it.heard.source), Some(SourceId(3)));
+    }
+}
+
+#[test]
 fn without_a_live_standby_no_source_is_promoted() {
     let all = [candidate(1, 50, 1000), candidate(2, 5, 1200)];
     let view = after_tick(&view_of(&all[0]), &all, 10_000).expect("it was silent for 9 s");

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | 56720, 215185, 569024 | A newcomer takes a vacant seat before its place is known. |
 //! | 361893, 560480, 621769 | Two shards have one seat in turn, and the samples of one cover the other's in a series that both send. |
-//! | 149553, 789993 | Only a series that all shards send is listed of a source, so it follows another shard. In 789993 that one misses a minute. |
+//! | 149553 | Only a series that all shards send is listed of a source, so it follows another shard. |
 //! | 397298, 998496 | A source of another shard follows the promoted one before its place is known. |
 //! | 744033, 747080, 793157 | A young promoted source dies or is cut off, and its first hole is not filled. |
 //! | 166279, 325999 | The backlog after an outage of the storage looks like holes. |
@@ -132,7 +132,9 @@ mod small {
         let refused_after_common_series = [280_479, 292_655, 399_287, 410_751];
         let died_without_a_list = [167_709, 270_635, 346_443];
         let young_standby_restarted = [263_948, 340_685, 443_200];
-        let all: [&[u64]; 8] = [
+        let unplaced_beside_a_replica = [789_993, 889_169];
+        let all: [&[u64]; 9] = [
+            &unplaced_beside_a_replica,
             &seat_forgotten_in_a_census,
             &died_as_the_lease_ended,
             &backlog_faster_than_a_round,
