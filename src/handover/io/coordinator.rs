@@ -344,3 +344,55 @@ fn clock_offsets(group: &GroupState) -> ClockOffsets {
     let offset_ms = |state: &Arc<SourceState>| (state.id, state.clock_offset_ms());
     group.sources().all.iter().map(offset_ms).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::time::Nanos;
+    use crate::election::group_state::GroupRegistry;
+    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::election::thread_settings::ThreadSettings;
+    use crate::handover::kept_requests::KeptRequest;
+    use crate::handover::memory::HandoverMemory;
+    use crate::runtime::log::{Format, Level};
+    use crate::wire::remote_write::protocol::Protocol;
+    use crate::wire::remote_write::series::SeriesHasher;
+
+    fn coordinator(groups: &Arc<GroupRegistry>, clock: Clock) -> HandoverCoordinator {
+        let memory = Arc::new(HandoverMemory::new(1 << 30));
+        let log = Log::start(Level::Error, Format::Text).expect("a thread");
+        HandoverCoordinator {
+            cores: Vec::new(),
+            settings: ThreadSettings::default().shared(),
+            body_reader: BodyReader::new(SeriesHasher::new(1), 1 << 20),
+            census_taker: CensusTaker::new(groups.clone(), Vec::new(), channel().0, log.clone()),
+            window_learner: WindowLearner::new(groups.clone(), memory.clone(), log.clone()),
+            memory_share: MemoryShare::new(memory),
+            history: Arc::default(),
+            clock,
+            log,
+            counters: Arc::new(Counters::of_endpoints(1)),
+        }
+    }
+
+    #[test]
+    fn requests_that_wait_to_be_folded_give_up_their_memory_once_they_are_released() {
+        let (groups, clock) = (Arc::new(GroupRegistry::new(1, 10)), Clock::start());
+        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
+        let attached = groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let (group, _source) = attached.expect("there is room");
+        let (mut coordinator, mut all) = (coordinator(&groups, clock), GroupHandovers::default());
+
+        const BODY_BYTES: usize = 100_000;
+        let request = WriteRequest::new(vec![0; BODY_BYTES], 0, Protocol::V1);
+        let kept = |_| KeptRequest { arrived: Nanos(0), request: request.clone() };
+        let delivered = (0..10 * BODIES_PER_TURN).map(kept).collect();
+        coordinator.on_message(&mut all, CoreToCoordinator::Folded(group.clone(), delivered));
+        coordinator.work(&mut all);
+        assert!(coordinator.memory_share.bytes() >= 9 * BODIES_PER_TURN * BODY_BYTES);
+
+        group.marks.raise_release(clock.unix_now().after(Millis(1000)));
+        coordinator.work(&mut all);
+        assert!(coordinator.memory_share.bytes() < BODY_BYTES);
+    }
+}
