@@ -5,7 +5,7 @@
 //! clock. Senders, network and storage are simulated. Each series is checked on its own: nothing that a
 //! source was acknowledged is missing, and nobody's data comes twice. Memory stays within its bound.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 36 of a million small ones at commit 533603c. 9 miss samples, 24 store
+//! Seeds beyond the default ones can fail, when faults meet: 34 of a million small ones at commit 13dc814. 8 miss samples, 23 store
 //! samples out of order, and 3 change the replica too often. In each, a source or the storage fails within the first
 //! scrapes of a source. These show the kinds:
 //!
