@@ -184,9 +184,16 @@ impl<'a> Verdict<'a> {
         for (change, two) in runs.windows(2).enumerate() {
             let gap_ms = two[1][0].at_ms - two[0][two[0].len() - 1].at_ms;
             let holes = if is_expected { &mut self.changes[change] } else { &mut self.within };
-            holes.add(gap_ms, rounded(gap_ms, scrape_ms) - 1);
+            let late_ms = lateness_of_first_ms(two[1], scrape_ms);
+            holes.add(gap_ms, rounded(gap_ms - late_ms, scrape_ms) - 1);
         }
     }
+}
+
+/// The time by which the first scrape of a replica's run was late, as the next one shows.
+fn lateness_of_first_ms(run: &[Sample], scrape_ms: i64) -> i64 {
+    let [first, second, ..] = run else { return 0 };
+    (scrape_ms - (second.at_ms - first.at_ms)).clamp(0, scrape_ms / 2)
 }
 
 impl fmt::Display for Verdict<'_> {
@@ -302,6 +309,17 @@ mod tests {
     fn the_judge_finds_no_fault_in_replicas_that_follow_each_other() {
         assert_eq!(faults(&WHOLE, 1000, 5900), (0, 0, 0, 0));
         assert_eq!(faults(&WHOLE, 0, 7000), (0, 0, 0, 0));
+    }
+
+    #[test]
+    fn the_judge_tells_a_late_scrape_after_a_change_from_a_missing_one() {
+        let missing = |first_ms, second_ms| {
+            let samples = [(1, 0, 1000), (1, 1, 2000), (2, 4, first_ms), (2, 5, second_ms)];
+            faults(&samples, 1000, 4000).0
+        };
+        assert_eq!(missing(3501, 4487), 0);
+        assert_eq!(missing(3501, 4501), 1);
+        assert_eq!(missing(3900, 4520), 1);
     }
 
     #[test]
