@@ -11,7 +11,7 @@
 
 #![no_main]
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -21,6 +21,8 @@ use highlander::config::endpoint::EndpointSetting;
 use highlander::config::file::parse;
 use highlander::config::queue::Delivery;
 use highlander::wire::http::head::{Framing, Head, header_room};
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 /// The content of every readable file.
@@ -30,7 +32,7 @@ fuzz_target!(|bytes: &[u8]| {
     let knows_it = String::from_utf8_lossy(bytes).contains("z9");
     match parse(bytes, read) {
         Ok(endpoints) => {
-            let names: HashSet<&str> = endpoints.iter().map(|it| it.name.as_str()).collect();
+            let names: BTreeSet<&str> = endpoints.iter().map(|it| it.name.as_str()).collect();
             assert_eq!(names.len(), endpoints.len());
             assert!(knows_it || !format!("{endpoints:?}").contains(SECRET));
             endpoints.iter().for_each(check);

@@ -26,11 +26,8 @@ use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
 use highlander::wire::remote_write::survey::Surveyor;
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::made::{Body, World, spoil};
-use highlander_fuzz::memory::Counting;
+use highlander_fuzz::memory::MEMORY;
 use libfuzzer_sys::fuzz_target;
-
-#[global_allocator]
-static MEMORY: Counting = Counting::new();
 
 fuzz_target!(|bytes: &[u8]| {
     let choices = &mut Choices::of(bytes);

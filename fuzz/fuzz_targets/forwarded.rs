@@ -14,6 +14,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use highlander::wire::http::forwarded;
 use httparse::Header;
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 const HOP: ([u8; 4], u16) = ([127, 0, 0, 1], 1);

@@ -6,6 +6,8 @@
 
 use highlander::journal::record::{COPY_SALT, Records};
 use highlander::wire::remote_write::write_request::digest_of;
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|fields: &[u8]| {

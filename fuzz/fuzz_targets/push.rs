@@ -14,6 +14,8 @@
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::snappy::{self, SnappyError};
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder, walk};
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 use prost::Message as _;
 

@@ -12,6 +12,8 @@ use highlander::cluster::relay_token::RelayToken;
 use highlander::wire::http::head::{Head, header_room};
 use highlander::wire::http::rewrite::Route;
 use highlander::wire::seal::{Seal, Stamp};
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 use base64::Engine as _;

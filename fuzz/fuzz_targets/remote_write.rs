@@ -25,12 +25,9 @@ use highlander::wire::remote_write::survey::{SeriesMention, Surveyor};
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::cuts;
 use highlander_fuzz::made::{Body, World, spoil, written};
-use highlander_fuzz::memory::Counting;
+use highlander_fuzz::memory::MEMORY;
 use highlander_fuzz::schema::{self, Request};
 use libfuzzer_sys::fuzz_target;
-
-#[global_allocator]
-static MEMORY: Counting = Counting::new();
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((how, rest)) = bytes.split_first() else { return };

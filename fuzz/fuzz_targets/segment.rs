@@ -18,6 +18,8 @@ use highlander::queue::io::disk::Disk;
 use highlander::queue::io::reader::{SegmentStep, SegmentWalk};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 const SALT: Salt = Salt(0xfeed);

@@ -22,11 +22,8 @@ use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::snappy::{self, SnappyError};
 use highlander_fuzz::blocks;
 use highlander_fuzz::choices::Choices;
-use highlander_fuzz::memory::Counting;
+use highlander_fuzz::memory::MEMORY;
 use libfuzzer_sys::fuzz_target;
-
-#[global_allocator]
-static MEMORY: Counting = Counting::new();
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((how, rest)) = bytes.split_first() else { return };

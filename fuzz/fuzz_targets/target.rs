@@ -10,6 +10,8 @@
 #![no_main]
 
 use highlander::wire::http::target::{EndpointPath, Parameters, TargetMapping};
+// Links the allocator that bounds memory, and the fixed hash keys.
+use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|target: &[u8]| {

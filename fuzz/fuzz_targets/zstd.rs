@@ -14,12 +14,9 @@ use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::{snappy, zstd};
-use highlander_fuzz::memory::Counting;
+use highlander_fuzz::memory::MEMORY;
 use libfuzzer_sys::fuzz_target;
 use zstd_safe::CParameter::{ChecksumFlag, ContentSizeFlag};
-
-#[global_allocator]
-static MEMORY: Counting = Counting::new();
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((how, rest)) = bytes.split_first() else { return };
@@ -41,6 +38,9 @@ fuzz_target!(|bytes: &[u8]| {
 
 /// Limits that are often reached, and one that a fuzzer's input rarely reaches.
 const LIMITS: [usize; 4] = [0, 100, 4096, 1 << 20];
+
+/// Above every message here. Without a limit, a frame of many small blocks may take 128 KiB for each.
+const POINTS_BYTES_MAX: usize = 4 << 20;
 
 fn check_frame(frame: &[u8]) {
     for limit in LIMITS {
@@ -70,8 +70,9 @@ fn check_points(frame: &[u8], message: &[u8]) {
     let block = snappy::encode(message).expect("it is short");
     for protocol in [Protocol::V1, Protocol::V2] {
         let read = |body| {
-            let counts = Counts::of_block(protocol, body, usize::MAX, &mut Decoder::default());
-            (counts, first_timestamp(protocol, body, usize::MAX, &mut Vec::new()))
+            let counts =
+                Counts::of_block(protocol, body, POINTS_BYTES_MAX, &mut Decoder::default());
+            (counts, first_timestamp(protocol, body, POINTS_BYTES_MAX, &mut Vec::new()))
         };
         assert_eq!(read(frame), read(&block));
     }

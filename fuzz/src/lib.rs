@@ -6,6 +6,7 @@
 pub mod blocks;
 pub mod choices;
 pub mod cuts;
+mod hash_keys;
 pub mod lines;
 pub mod made;
 pub mod memory;
