@@ -12,7 +12,7 @@
 use highlander::base::time::Millis;
 use highlander::cluster::node::Node;
 use highlander::cluster::swim::Swim;
-use highlander::wire::seal::{PAYLOAD_BYTES_MAX, Seal, Stamp};
+use highlander::wire::seal::{ClusterKeys, PAYLOAD_BYTES_MAX, Seal, Stamp};
 use highlander_fuzz::choices::Choices;
 use libfuzzer_sys::fuzz_target;
 
@@ -22,11 +22,15 @@ const KEYS: [&str; 2] = [
 ];
 
 fuzz_target!(|bytes: &[u8]| {
-    let ours = Seal::of_file(KEYS[0], "a").expect("a good key");
+    let ours = seal_of(KEYS[0], "a");
     assert!(ours.open(bytes).is_err());
     check_seal(&ours, bytes);
     check_messages(bytes);
 });
+
+fn seal_of(key: &str, name: &str) -> Seal {
+    Seal::with_keys(&ClusterKeys::parse(key).expect("a good key"), name)
+}
 
 fn check_seal(ours: &Seal, bytes: &[u8]) {
     let mut choices = Choices::of(bytes);
@@ -37,8 +41,7 @@ fn check_seal(ours: &Seal, bytes: &[u8]) {
         return assert!(bytes.len() > PAYLOAD_BYTES_MAX);
     };
     assert_eq!(ours.open(&datagram), Ok((stamp, bytes.to_vec())));
-    let others = [Seal::of_file(KEYS[1], "a"), Seal::of_file(KEYS[0], "b")];
-    for other in others.into_iter().flatten().chain([Seal::without_key("a")]) {
+    for other in [seal_of(KEYS[1], "a"), seal_of(KEYS[0], "b"), Seal::without_key("a")] {
         assert!(other.open(&datagram).is_err());
     }
     let mut changed = datagram.clone();

@@ -1,14 +1,14 @@
-//! A request without the samples that a watermark covers.
+//! The filter of a hand-over: a request without the samples that were delivered.
 //!
 //! Claims, for requests made up of few series, so that they meet, some of them with bytes changed:
-//! * A watermark that has learned bodies, at once or merged of several, has the newest time of each
-//!   of their series, and no other series. Of a malformed body it has the batches before the fault.
-//! * No sample or histogram passes unless it is newer than the watermark, and no newer one is
-//!   removed. An exemplar follows its series. Both are judged here point by point, and by the
-//!   reference.
+//! * No sample or histogram passes unless it is newer than all delivered ones of its series, and no
+//!   newer one is removed. An exemplar follows its series. Both are judged here point by point, and
+//!   by the reference. That holds for live and held requests of the new source, whichever source has
+//!   delivered, and for requests that the old source sends again.
+//! * A malformed body that was delivered is noted up to the batch with the fault.
 //! * The rest stays byte for byte and in order: metadata, unknown fields, series that lose nothing
 //!   and series without points. The filtered body can be decoded, and is shorter.
-//! * A filtered request passes whole through the same watermark. Once it was noted, no sample or
+//! * A filtered request passes whole through the same filter. Once it was noted, no sample or
 //!   histogram passes, and a request that had nothing else is dropped.
 //! * A malformed body is refused, and memory is a small multiple of the body.
 
@@ -16,14 +16,18 @@
 
 use std::collections::BTreeMap;
 
-use highlander::handover::watermark::Watermark;
+use highlander::election::group_view::HandoverSide;
+use highlander::handover::sample_filter::{
+    BodyReader, FilterResult, FilteredRequest, NoteDelivered, SampleFilter,
+};
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::filter::{FilterOutcome, Filtered};
-use highlander::wire::remote_write::points::Counts;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::reference::{self, DatedPoint, Labels, Part, PlainSeries};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
+use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::survey::Surveyor;
+use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::made::{Body, World, spoil};
 use highlander_fuzz::memory::MEMORY;
@@ -36,14 +40,17 @@ fuzz_target!(|bytes: &[u8]| {
     for _ in 0..choices.below(4) {
         let all = world.series(choices);
         let body = Body::make(choices, &all);
-        delivered.learn(&body, choices.once_in(2));
+        let side = if choices.once_in(2) { HandoverSide::New } else { HandoverSide::Old };
+        delivered.note(side, &body);
     }
     let all = world.series(choices);
     let mut body = Body::make(choices, &all);
-    check_request(&mut delivered.clone(), &body);
+    let well_formed = body.clone();
     spoil(choices, &mut body.bytes);
-    check_learned_in_part(&body);
-    check_request(&mut delivered, &body);
+    let arrival = choices.one_of(&[Arrival::Live, Arrival::Held, Arrival::Repeated]);
+    check_request(&mut delivered.clone(), arrival, &well_formed);
+    check_noted_in_part(&body);
+    check_request(&mut delivered, arrival, &body);
 });
 
 /// Above the size of a made body, its labels written out included.
@@ -61,24 +68,37 @@ fn hasher() -> SeriesHasher {
     SeriesHasher::new(7)
 }
 
-fn surveyor() -> Surveyor {
-    Surveyor::new(hasher(), DECODED_BYTES_MAX)
+fn reader() -> BodyReader {
+    BodyReader::new(hasher(), DECODED_BYTES_MAX)
 }
 
-/// The watermark of the delivered samples, and the plain map that it is compared with.
+fn request_of(body: &Body) -> WriteRequest {
+    let block = snappy::encode(&body.bytes).expect("it is short");
+    let head = format!("POST / HTTP/1.1\r\nContent-Length: {}\r\n\r\n", block.len());
+    WriteRequest::new([head.as_bytes(), &block].concat(), head.len(), body.protocol)
+}
+
+/// The way of a request to the filter.
+#[derive(Clone, Copy, PartialEq)]
+enum Arrival {
+    /// The new source waits for the answer.
+    Live,
+    /// The new source sent it as a standby, and it is replayed.
+    Held,
+    /// The old source sends it again, before the new one has delivered anything.
+    Repeated,
+}
+
+/// The delivered requests, and the plain map that the filter is compared with.
 #[derive(Clone, Default)]
 struct Delivered {
-    watermark: Watermark,
+    requests: Vec<(HandoverSide, WriteRequest)>,
     newest: BTreeMap<Labels, i64>,
 }
 
 impl Delivered {
-    /// Notes a well-formed body, by itself and then merged, or in place.
-    fn learn(&mut self, body: &Body, merged: bool) {
-        let mut own = Watermark::new();
-        let into = if merged { &mut own } else { &mut self.watermark };
-        into.learn(body.protocol, &body.bytes, &mut surveyor()).expect("well-formed");
-        self.watermark.merge(&own);
+    fn note(&mut self, side: HandoverSide, body: &Body) {
+        self.requests.push((side, request_of(body)));
         let parts = reference::decode(body.protocol, &body.bytes).expect("well-formed");
         for series in parts.iter().filter_map(|(_, series)| series.as_ref()) {
             for point in series.points.iter().filter(|it| it.point != Point::Exemplar) {
@@ -87,43 +107,65 @@ impl Delivered {
                 *newest_ms = point.timestamp_ms.max(*newest_ms);
             }
         }
-        self.check();
     }
 
-    fn check(&self) {
-        assert_eq!(self.watermark.len(), self.newest.len());
-        for (labels, newest_ms) in &self.newest {
-            let id = reference::identity(&hasher(), labels);
-            assert_eq!(self.watermark.newest(id), Some(*newest_ms));
-        }
-        let bytes_max = ENTRY_BYTES_MAX * (self.newest.len() + BATCH_SERIES);
-        assert!(self.watermark.bytes() <= bytes_max, "{} bytes", self.watermark.bytes());
-    }
-
+    /// The filter takes the lowest time for "nothing delivered", so a point at that time never passes.
     fn passes(&self, labels: &Labels, timestamp_ms: i64) -> bool {
-        self.newest.get(labels).is_none_or(|newest_ms| timestamp_ms > *newest_ms)
+        timestamp_ms > self.newest.get(labels).copied().unwrap_or(i64::MIN)
     }
 
-    fn filter(&self, body: &Body) -> Result<FilterOutcome, BodyError> {
-        self.watermark.filter(body.protocol, &body.bytes, &mut surveyor(), &mut Vec::new())
+    /// Filters with a fresh filter, because each request changes it. Returns the memory taken too.
+    fn filter(&self, arrival: Arrival, body: &Body) -> (Result<FilterResult, BodyError>, usize) {
+        let (mut filter, mut noting) = (SampleFilter::new(), reader());
+        for (side, request) in &self.requests {
+            let side = if arrival == Arrival::Repeated { HandoverSide::Old } else { *side };
+            filter.note_delivered(&mut noting, side, request).expect("well-formed");
+            filter.join_new_source();
+        }
+        assert_eq!(filter.newest().map(|it| it.0), self.newest.values().copied().max());
+        let bytes_max = ENTRY_BYTES_MAX * (self.newest.len() + BATCH_SERIES);
+        assert!(filter.bytes() <= bytes_max, "{} bytes", filter.bytes());
+        filter.set_repeated(arrival == Arrival::Repeated);
+        let (side, note) = match arrival {
+            Arrival::Live => (HandoverSide::New, NoteDelivered::Later),
+            Arrival::Held => (HandoverSide::New, NoteDelivered::AtOnce),
+            Arrival::Repeated => (HandoverSide::Old, NoteDelivered::Later),
+        };
+        let request = request_of(body);
+        MEMORY.peak_of(|| filter.filter(&mut reader(), side, note, &request))
     }
 }
 
-fn check_request(delivered: &mut Delivered, body: &Body) {
-    let (outcome, peak) = MEMORY.peak_of(|| delivered.filter(body));
-    assert!(peak <= 6 * body.bytes.len() + FIXED_BYTES, "{peak} bytes taken");
+/// Decodes the request that has passed.
+fn filtered(result: &FilterResult) -> Filtered {
+    match &result.passed {
+        FilteredRequest::Nothing => Filtered::NothingNew,
+        FilteredRequest::All => Filtered::AllNew,
+        FilteredRequest::Some(left) => {
+            Filtered::New(snappy::decode(left.body(), DECODED_BYTES_MAX).expect("ours is good"))
+        }
+    }
+}
+
+fn check_request(delivered: &mut Delivered, arrival: Arrival, body: &Body) {
+    let (result, peak) = delivered.filter(arrival, body);
+    // The body is decoded, filtered, encoded and put behind its head; the rest is lists of its series.
+    assert!(peak <= 10 * body.bytes.len() + FIXED_BYTES, "{peak} bytes taken");
     let Some(parts) = reference::decode(body.protocol, &body.bytes) else {
-        assert!(outcome.is_err(), "malformed, and yet filtered");
+        assert!(result.is_err(), "malformed, and yet filtered");
         return;
     };
-    let outcome = outcome.expect("well-formed");
+    let result = result.expect("well-formed");
     let passes = |labels: &Labels, timestamp_ms| delivered.passes(labels, timestamp_ms);
-    assert_eq!(outcome, reference::filtered(body.protocol, &parts, &passes));
-    check_point_by_point(delivered, body.protocol, &parts, &outcome.filtered);
-    if let Filtered::New(left) = &outcome.filtered {
+    let expected = reference::filtered(body.protocol, &parts, &passes);
+    assert_eq!(filtered(&result), expected.filtered);
+    assert_eq!(result.passed_points, u64::from(expected.kept.dated()));
+    assert_eq!(result.skipped_points, u64::from(expected.skipped.dated()));
+    check_point_by_point(delivered, body.protocol, &parts, &expected.filtered);
+    if let Filtered::New(left) = &expected.filtered {
         assert!(left.len() < body.bytes.len());
     }
-    check_again(delivered, body, &outcome, has_metadata(body.protocol, &parts));
+    check_again(delivered, arrival, body, &expected, has_metadata(body.protocol, &parts));
 }
 
 /// The points of a series that must stay.
@@ -210,10 +252,12 @@ fn has_metadata(protocol: Protocol, parts: &[Part]) -> bool {
 /// Filters the filtered request again, before and after it was noted.
 fn check_again(
     delivered: &mut Delivered,
+    arrival: Arrival,
     body: &Body,
     outcome: &FilterOutcome,
     has_metadata: bool,
 ) {
+    let (kept, skipped) = (u64::from(outcome.kept.dated()), u64::from(outcome.skipped.dated()));
     let left = match &outcome.filtered {
         Filtered::NothingNew => None,
         Filtered::AllNew => Some(body.bytes.clone()),
@@ -221,46 +265,33 @@ fn check_again(
     };
     if let Some(bytes) = left {
         let left = Body { protocol: body.protocol, bytes };
-        let again = delivered.filter(&left).expect("well-formed");
-        assert_eq!((again.kept.dated(), again.skipped.dated()), (outcome.kept.dated(), 0));
+        let again = delivered.filter(arrival, &left).0.expect("well-formed");
+        assert_eq!((again.passed_points, again.skipped_points), (kept, 0));
         if outcome.kept.exemplars == 0 {
-            assert_eq!(again.filtered, Filtered::AllNew);
+            assert_eq!(filtered(&again), Filtered::AllNew);
         }
-        delivered.learn(&left, false);
+        delivered.note(HandoverSide::New, &left);
     }
-    let (all, last) = (sum(outcome), delivered.filter(body).expect("well-formed"));
-    assert_eq!(last.kept.dated(), 0);
-    assert_eq!(sum(&last), all);
-    if all.exemplars == 0 && !has_metadata {
-        let expected = if all.is_empty() { Filtered::AllNew } else { Filtered::NothingNew };
-        assert_eq!(last.filtered, expected);
-    }
-}
-
-fn sum(outcome: &FilterOutcome) -> Counts {
-    let FilterOutcome { kept, skipped, .. } = outcome;
-    Counts {
-        samples: kept.samples + skipped.samples,
-        histograms: kept.histograms + skipped.histograms,
-        exemplars: kept.exemplars + skipped.exemplars,
+    let last = delivered.filter(arrival, body).0.expect("well-formed");
+    assert_eq!((last.passed_points, last.skipped_points), (0, kept + skipped));
+    if outcome.kept.exemplars + outcome.skipped.exemplars == 0 && !has_metadata {
+        let expected = if kept + skipped == 0 { Filtered::AllNew } else { Filtered::NothingNew };
+        assert_eq!(filtered(&last), expected);
     }
 }
 
-/// Learns a body that may be malformed: the batches before the fault must be noted.
-fn check_learned_in_part(body: &Body) {
-    let mut watermark = Watermark::new();
-    let learned = watermark.learn(body.protocol, &body.bytes, &mut surveyor());
+/// Notes a body that may be malformed: the batches before the fault must be noted.
+fn check_noted_in_part(body: &Body) {
+    let mut filter = SampleFilter::new();
+    let noted = filter.note_delivered(&mut reader(), HandoverSide::Old, &request_of(body));
     let mut newest: BTreeMap<SeriesId, i64> = BTreeMap::new();
-    let walked = walk(body, &mut newest);
-    assert_eq!(learned, walked);
-    assert_eq!(watermark.len(), newest.len());
-    for (id, newest_ms) in newest {
-        assert_eq!(watermark.newest(id), Some(newest_ms));
-    }
+    assert_eq!(noted, walk(body, &mut newest));
+    assert_eq!(filter.series_not_taken_over(), newest.len());
+    assert_eq!(filter.newest().map(|it| it.0), newest.into_values().max());
 }
 
 fn walk(body: &Body, newest: &mut BTreeMap<SeriesId, i64>) -> Result<(), BodyError> {
-    let mut surveyor = surveyor();
+    let mut surveyor = Surveyor::new(hasher(), DECODED_BYTES_MAX);
     let mut survey = surveyor.open(body.protocol, &body.bytes)?;
     loop {
         let batch = survey.next_batch()?;

@@ -10,12 +10,12 @@
 
 use highlander::base::time::UnixMillis;
 use highlander::queue::format::{
-    FRAME_BYTES, Frame, RecordMeta, Salt, SegmentHead, SentMark, Sequence, SourceKey,
-    append_record, find_record,
+    FRAME_BYTES, Frame, RecordMeta, Salt, SegmentHead, SentMark, Sequence, SourceKey, find_record,
 };
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander_fuzz::choices::Choices;
+use highlander_fuzz::records;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -31,7 +31,7 @@ fuzz_target!(|bytes: &[u8]| {
         source: SourceKey(number << 40),
     };
     let mut record = Vec::new();
-    append_record(label, &push, salt, &mut record).expect("heads here are short");
+    records::append(label, &push, salt, &mut record);
     let read = read(&record, salt).expect("it is whole");
     assert_eq!(read.0, label);
     assert_eq!(&read.1.bytes().0[..], bytes);

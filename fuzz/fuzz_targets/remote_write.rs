@@ -5,7 +5,7 @@
 //!   refers to. It refuses for a bound only a body beyond it, and none that is within.
 //! * The survey finds the same as the slow reference: the series that carry a point, in order, each
 //!   with its identity, its counts and its newest time. A surveyor that was used before finds the
-//!   same. Counts, newest time, first time and filter agree too, and so do refusals.
+//!   same. Counts, span of times, first time and filter agree too, and so do refusals.
 //! * The parser made from the schemas reads it alike. Only groups, references to nothing, and
 //!   faults in labels of series without a point divide the two.
 //! * A made request has the series that it was made of, the same in both versions.
@@ -14,11 +14,13 @@
 
 use std::collections::BTreeMap;
 
+use highlander::wire::remote_write::encoding::Decoder;
 use highlander::wire::remote_write::error::BodyError;
-use highlander::wire::remote_write::points::{Counts, first_timestamp, newest_timestamp};
+use highlander::wire::remote_write::filter::Filter;
+use highlander::wire::remote_write::points::{Counts, Span, first_timestamp};
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::reference::{self, Labels};
+use highlander::wire::remote_write::reference::{self, Labels, Part};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::survey::{SeriesMention, Surveyor};
@@ -171,12 +173,10 @@ fn check_low_limit(
 
 /// Calls that are allowed for any bytes; their results mean nothing if the body is malformed.
 fn check_anything(protocol: Protocol, body: &[u8]) {
-    let counts = Counts::of(protocol, body);
-    let newest_ms = newest_timestamp(protocol, body);
-    if let (Ok(counts), Ok(newest_ms)) = (counts, newest_ms) {
-        assert_eq!(counts.dated() > 0, newest_ms.is_some());
-    }
     let block = snappy::encode(body).expect("it is short");
+    if let (Ok(counts), Ok(span)) = (Counts::of(protocol, body), span(protocol, &block)) {
+        assert_eq!(counts.dated() > 0, span.is_some());
+    }
     let mut decoded = Vec::new();
     let mut shown = |block| first_timestamp(protocol, block, usize::MAX, &mut decoded);
     let whole = shown(&block);
@@ -186,6 +186,10 @@ fn check_anything(protocol: Protocol, body: &[u8]) {
     }
 }
 
+fn span(protocol: Protocol, block: &[u8]) -> Result<Option<Span>, BodyError> {
+    Span::of_block(protocol, block, usize::MAX, &mut Decoder::default(), &mut Vec::new())
+}
+
 fn check_reference_agrees(
     protocol: Protocol,
     body: &[u8],
@@ -193,20 +197,12 @@ fn check_reference_agrees(
     variant: usize,
 ) {
     let parts = reference::decode(protocol, body);
-    let series: Vec<&reference::PlainSeries> =
-        parts.iter().flatten().filter_map(|(_, series)| series.as_ref()).collect();
-    // Some series get one of their own times, or the one before, so that some points are newer.
-    let mut newest: BTreeMap<&Labels, i64> = BTreeMap::new();
-    for (number, series) in series.iter().enumerate() {
-        let place = (number + variant) % 5;
-        if let Some(point) = series.points.get(place / 2) {
-            newest.insert(&series.labels, point.timestamp_ms.saturating_sub((place % 2) as i64));
-        }
-    }
-    let outcome = reference::check(protocol, body, |labels| newest.get(labels).copied());
-    assert_eq!(outcome.is_some(), surveyed.is_ok());
-    let Ok(mentions) = surveyed else { return };
-    let series: Vec<_> = series.into_iter().filter(|it| !it.points.is_empty()).collect();
+    assert_eq!(parts.is_some(), surveyed.is_ok());
+    let (Some(parts), Ok(mentions)) = (parts, surveyed) else { return };
+    check_counts_and_times(protocol, body, &parts);
+    check_filter(protocol, body, &parts, variant);
+    let series = parts.iter().filter_map(|(_, series)| series.as_ref());
+    let series: Vec<_> = series.filter(|it| !it.points.is_empty()).collect();
     assert_eq!(mentions.len(), series.len());
     for (mention, series) in mentions.iter().zip(series) {
         assert_eq!(mention.id, reference::identity(&hasher(), &series.labels));
@@ -216,6 +212,44 @@ fn check_reference_agrees(
         };
         check_mention(mention, &times);
     }
+}
+
+fn check_counts_and_times(protocol: Protocol, body: &[u8], parts: &[Part]) {
+    let points = || parts.iter().filter_map(|(_, it)| it.as_ref()).flat_map(|it| &it.points);
+    let [samples, histograms, exemplars] = [Point::Sample, Point::Histogram, Point::Exemplar]
+        .map(|point| points().filter(|it| it.point == point).count() as u32);
+    assert_eq!(Counts::of(protocol, body), Ok(Counts { samples, histograms, exemplars }));
+    let times = || points().filter(|it| it.point != Point::Exemplar).map(|it| it.timestamp_ms);
+    let block = snappy::encode(body).expect("it is short");
+    let span = span(protocol, &block).expect("well-formed");
+    assert_eq!(span.map(|it| (it.oldest_ms, it.newest_ms)), times().min().zip(times().max()));
+    assert_eq!(first_timestamp(protocol, &block, body.len(), &mut Vec::new()), times().next());
+}
+
+/// Calls `Filter` as a hand-over does, batch by batch, with a newest time for some of the series.
+fn check_filter(protocol: Protocol, body: &[u8], parts: &[Part], variant: usize) {
+    // Some series get one of their own times, or the one before, so that some points are newer.
+    let mut newest: BTreeMap<SeriesId, i64> = BTreeMap::new();
+    let id = |labels: &Labels| reference::identity(&hasher(), labels);
+    for (number, series) in parts.iter().filter_map(|(_, it)| it.as_ref()).enumerate() {
+        let place = (number + variant) % 5;
+        if let Some(point) = series.points.get(place / 2) {
+            let newest_ms = point.timestamp_ms.saturating_sub((place % 2) as i64);
+            newest.insert(id(&series.labels), newest_ms);
+        }
+    }
+    let passes = |id, timestamp_ms| newest.get(&id).is_none_or(|it| timestamp_ms > *it);
+    let mut surveyor = Surveyor::new(hasher(), DECODED_BYTES_MAX);
+    let mut survey = surveyor.open(protocol, body).expect("well-formed");
+    let mut filter = Filter::of(protocol, body);
+    while let batch @ [_, ..] = survey.next_batch().expect("well-formed") {
+        for mention in batch {
+            filter.take(mention, |at_ms| passes(mention.id, at_ms)).expect("well-formed");
+        }
+    }
+    let expected =
+        reference::filtered(protocol, parts, &|it: &Labels, at_ms| passes(id(it), at_ms));
+    assert_eq!(filter.finish(survey.has_metadata()), expected);
 }
 
 fn check_mention(mention: &SeriesMention, times: &dyn Fn(Point) -> Vec<i64>) {

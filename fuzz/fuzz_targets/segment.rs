@@ -11,15 +11,12 @@
 use std::io;
 
 use highlander::base::time::UnixMillis;
-use highlander::queue::format::{
-    HEAD_BYTES, RecordMeta, Salt, SegmentHead, Sequence, SourceKey, append_record,
-};
+use highlander::queue::format::{HEAD_BYTES, RecordMeta, Salt, SegmentHead, Sequence, SourceKey};
 use highlander::queue::io::disk::Disk;
 use highlander::queue::io::reader::{SegmentStep, SegmentWalk};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
+use highlander_fuzz::records;
 use libfuzzer_sys::fuzz_target;
 
 const SALT: Salt = Salt(0xfeed);
@@ -69,7 +66,7 @@ fn build(bytes: &[u8], out: &mut Vec<u8>) -> Vec<Sequence> {
         let label = RecordMeta { sequence, time: UnixMillis(0), source: SourceKey(3) };
         let push = WriteRequest::new(part.to_vec(), part.len() / 3, Protocol::V1);
         let from = out.len();
-        append_record(label, &push, SALT, out).expect("heads here are short");
+        records::append(label, &push, SALT, out);
         match kind % 4 {
             1 if is_old => {}
             1 => whole.push(sequence),

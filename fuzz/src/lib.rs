@@ -10,5 +10,6 @@ mod hash_keys;
 pub mod lines;
 pub mod made;
 pub mod memory;
+pub mod records;
 pub mod schema;
 pub mod second;
