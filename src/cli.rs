@@ -107,7 +107,7 @@ pub struct Cli {
     pub trusted_proxies: Vec<String>,
 
     /// header that names a tenant, besides X-Scope-OrgID, THANOS-TENANT, AccountID and ProjectID;
-    /// repeatable (default none)
+    /// with Authorization each user or token is a tenant; repeatable (default none)
     #[argh(option, arg_name = "name")]
     pub tenant_headers: Vec<String>,
 

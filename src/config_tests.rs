@@ -417,9 +417,10 @@ fn headers_that_name_tenants_are_read_unless_they_could_not_or_should_not() {
     assert_eq!(of(&["none"]), Ok(TenantHeaders::default()));
     let two = TenantHeaders::with(&["x-area".into(), "x-team".into()]);
     assert_eq!(of(&["X-Team, X-Area"]), Ok(two));
-    let found = of(&["Authorization", "Host", "a:b"]).expect_err("none of them is good");
+    assert!(of(&["Authorization", "Api-Key", "X-Api-Key", "X-Auth-Token"]).is_ok());
+    let found = of(&["Cookie", "Host", "a:b"]).expect_err("none of them is good");
     let expected = [
-        "--tenant-headers 'Authorization' holds a secret, and",
+        "--tenant-headers 'Cookie' holds a secret, and",
         "--tenant-headers 'Host' does not reach the endpoint",
         "--tenant-headers 'a:b' is no name of a header",
     ];

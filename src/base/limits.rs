@@ -348,6 +348,9 @@ pub const GOSSIP_EVERY: Millis = Millis(200);
 pub const GOSSIP_WHOLE: Millis = Millis(10_000);
 /// Interval at which low marks are told. Requests that they release can wait this long.
 pub const MARKS_EVERY: Millis = Millis(1_000);
+/// A member that has not announced its release for this long is of an earlier one. Several announcements
+/// in a row may be lost before that.
+pub const ANNOUNCEMENT_AWAITED: Millis = Millis(5 * MARKS_EVERY.0);
 /// A further seat of a group that its leader has not told for this long is closed.
 pub const SEAT_TOLD_MAX: Millis = Millis(4 * MARKS_EVERY.0);
 /// Age of a group's progress when the process that has told it ends: it is told once a second, by

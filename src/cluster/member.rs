@@ -12,6 +12,7 @@ use crate::base::limits::{
     PROBE_REPLY_MAX, SUSPECT_MAX,
 };
 use crate::base::time::{Millis, UnixMillis};
+use crate::cluster::earlier_nodes::EarlierNodes;
 use crate::cluster::group_status::{
     GroupKey, GroupLeader, GroupStatus, SeatStatus, SourceStatus, Term,
 };
@@ -77,6 +78,7 @@ pub struct ClusterMember {
     others: BTreeSet<Node>,
     /// Addresses at which other nodes take copies. Those of earlier releases take none.
     copies_at: BTreeMap<Node, SocketAddr>,
+    earlier_nodes: EarlierNodes,
     /// The last node that was asked for a leader.
     last_asked: Node,
     peers: Vec<SocketAddr>,
@@ -115,6 +117,7 @@ impl ClusterMember {
             me,
             others: BTreeSet::new(),
             copies_at: BTreeMap::new(),
+            earlier_nodes: EarlierNodes::default(),
             last_asked: me,
             peers: Vec::new(),
             unresolved_peers: 0,
@@ -197,13 +200,18 @@ impl ClusterMember {
                 self.copies_at.insert(from, listen);
                 self.copies_at.retain(|node, _| self.others.contains(node));
             }
+            ClusterMessage::ReadsUrlTenants(from) => self.earlier_nodes.on_announcement(from, now),
             // A node that still needs a leader asks again.
             ClusterMessage::LeaderWanted(group) => _ = self.leadership.on_group_added(&group, now),
             // A configured peer may be this node itself by another address: it knows nothing new.
             ClusterMessage::StatusRequest(from, _) | ClusterMessage::StatusReply(from, ..)
                 if from.address == self.me.address => {}
-            ClusterMessage::StatusRequest(from, after) => self.on_status_request(from, after),
+            ClusterMessage::StatusRequest(from, after) => {
+                self.earlier_nodes.on_status_message(from, now);
+                self.on_status_request(from, after);
+            }
             ClusterMessage::StatusReply(from, after, statuses, more) => {
+                self.earlier_nodes.on_status_message(from, now);
                 let last = statuses.last().map(GroupStatus::key);
                 statuses.into_iter().for_each(|it| self.leadership.on_status(it, now));
                 let settling = self.settling.as_mut();
@@ -249,6 +257,7 @@ impl ClusterMember {
             let is_alive = |node| self.others.iter().any(|other| other.address == node);
             let is_over = settling.is_over(is_alive, now);
             for (to, after) in requests {
+                self.send(to, &ClusterMessage::ReadsUrlTenants(self.me));
                 self.send(to, &ClusterMessage::StatusRequest(self.me, after));
             }
             if is_over {
@@ -269,6 +278,8 @@ impl ClusterMember {
         }
         if now >= self.next_low_marks {
             self.next_low_marks = now.after(MARKS_EVERY);
+            self.earlier_nodes.on_members(&self.others, now);
+            self.broadcast(&ClusterMessage::ReadsUrlTenants(self.me));
             let marks: Vec<(GroupKey, UnixMillis)> = self.leadership.low_marks().collect();
             for some in marks.chunks(KEYS_PER_MESSAGE_MAX) {
                 self.broadcast(&ClusterMessage::LowMarks(self.me, some.to_vec()));
@@ -382,6 +393,11 @@ impl ClusterMember {
         self.copies_at.get(candidates.iter().find(|node| **node != self.me)?).copied()
     }
 
+    /// True while a living node is of an [earlier release](crate::cluster::earlier_nodes).
+    pub fn has_earlier_node(&self, now: Millis) -> bool {
+        self.earlier_nodes.is_any_among(&self.others, now)
+    }
+
     /// This node in its current generation.
     pub fn me(&self) -> Node {
         self.me
@@ -432,6 +448,7 @@ impl ClusterMember {
         let is_full = statuses.len() == KEYS_PER_MESSAGE_MAX;
         let some = take_fitting(&mut statuses);
         let more = if statuses.is_empty() && !is_full { MoreFollows::No } else { MoreFollows::Yes };
+        self.send(from.address, &ClusterMessage::ReadsUrlTenants(self.me));
         self.send(from.address, &ClusterMessage::StatusReply(self.me, after, some, more));
     }
 
@@ -442,6 +459,7 @@ impl ClusterMember {
         let Some(node) = next.or(self.others.first()).copied() else { return };
         self.last_asked = node;
         let before = vacant.0.checked_sub(1).map(GroupKey);
+        self.send(node.address, &ClusterMessage::ReadsUrlTenants(self.me));
         self.send(node.address, &ClusterMessage::StatusRequest(self.me, before));
     }
 

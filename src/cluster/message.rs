@@ -50,6 +50,9 @@ pub enum ClusterMessage {
     Seat(Node, GroupKey, SeatStatus),
     /// The sender takes copies of requests at this address.
     TakesCopies(Node, SocketAddr),
+    /// The sender reads tenants from `extra_label` and behind a prefix, see
+    /// [`earlier_nodes`](crate::cluster::earlier_nodes).
+    ReadsUrlTenants(Node),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,6 +161,10 @@ impl ClusterMessage {
                 put_node(from, &mut buf);
                 put_address(*listen, &mut buf);
             }
+            ClusterMessage::ReadsUrlTenants(from) => {
+                buf.put_u8(14);
+                put_node(from, &mut buf);
+            }
         }
         buf
     }
@@ -224,6 +231,7 @@ impl ClusterMessage {
                 ClusterMessage::Seat(from, key, seat)
             }
             13 => ClusterMessage::TakesCopies(read_node(&mut buf)?, read_address(&mut buf)?),
+            14 => ClusterMessage::ReadsUrlTenants(read_node(&mut buf)?),
             _ => return Err(CodecError::Unknown),
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }
@@ -508,6 +516,7 @@ mod tests {
             ClusterMessage::NewerGeneration(statuses[0].leader),
             ClusterMessage::Progress(node, vec![(GroupKey(1), PROGRESS)]),
             ClusterMessage::Seat(node, GroupKey(1), seat(3, 2)),
+            ClusterMessage::ReadsUrlTenants(node),
         ]
     }
 

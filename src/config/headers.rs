@@ -78,14 +78,12 @@ fn reason_against(name: &str) -> Option<&'static str> {
 
 /// Returns why a header can't name a tenant.
 pub fn reason_against_tenant(name: &str) -> Option<&'static str> {
-    const SECRETS: [&str; 5] = ["authorization", "cookie", "api-key", "x-api-key", "x-auth-token"];
-    let is_among = |names: &[&str]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
     match name {
         _ if !is_name(name) => Some("is no name of a header"),
-        _ if is_among(&SECRETS) => {
+        _ if name.eq_ignore_ascii_case("cookie") => {
             Some("holds a secret, and names of tenants stand in metrics and log")
         }
-        _ if is_hop_by_hop(name) || is_among(&["host"]) => {
+        _ if is_hop_by_hop(name) || name.eq_ignore_ascii_case("host") => {
             Some("does not reach the endpoint, which could tell no tenants by it")
         }
         _ => None,

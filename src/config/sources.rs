@@ -39,7 +39,8 @@ pub fn recognition(cli: &Cli, source_rules: SourceRules, faults: &mut Faults) ->
             &[("true", WeightPolicy::FromSource), ("false", WeightPolicy::FromRules)],
         ),
         source_rules,
-        tenant_headers: tenant_headers(&cli.tenant_headers, faults),
+        tenant_headers: tenant_headers(&cli.tenant_headers, faults)
+            .with_replica_labels(&cli.replica_labels),
         replica_labels: Arc::new(replica_labels(&cli.replica_labels, faults)),
     }
 }

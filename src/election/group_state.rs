@@ -396,6 +396,7 @@ pub struct GroupRegistry {
     initial_view: GroupView,
     /// Changes of the promoted source in all groups, by cause.
     promotions: [AtomicU64; Cause::ALL.len()],
+    has_earlier_node: AtomicBool,
 }
 
 /// A group that had a standby, and was forgotten because all of its sources are lost.
@@ -433,7 +434,24 @@ impl GroupRegistry {
             progress_before: ArcSwap::default(),
             initial_view,
             promotions: Default::default(),
+            has_earlier_node: AtomicBool::new(false),
         }
+    }
+
+    /// True while tenants must have the names that a node of an earlier release gives them.
+    pub fn has_earlier_node(&self) -> bool {
+        // Relaxed: a lone flag that guards no other data.
+        self.has_earlier_node.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether that is a change. Only the cluster's thread calls it.
+    pub fn set_has_earlier_node(&self, has_earlier_node: bool) -> bool {
+        let is_change = self.has_earlier_node() != has_earlier_node;
+        if is_change {
+            // Relaxed: see `has_earlier_node`. Read first: the line is shared by all cores.
+            self.has_earlier_node.store(has_earlier_node, Ordering::Relaxed);
+        }
+        is_change
     }
 
     /// Groups and sources beyond a lower bound stay.

@@ -40,7 +40,7 @@ pub struct SourceResolver {
     connection: u64,
     /// Parts of the last head that identify its source, compared with those of the next.
     target: Vec<u8>,
-    tenant: Vec<u8>,
+    tenant_lines: Vec<u8>,
     relay_token: Vec<u8>,
     forwarded: Option<SocketAddr>,
     /// A trusted proxy has sent a PROXY header without a client.
@@ -52,6 +52,8 @@ pub struct SourceResolver {
     token_checked_at: Millis,
     /// The rules that `claimed` was found by.
     identity_config: Arc<IdentityConfig>,
+    /// `claimed` has the tenant's name of an earlier release.
+    has_earlier_node: bool,
     claimed: Option<ClaimedIdentity>,
     /// With replica labels only: the identity without them, and the last request's replica.
     by_head: Option<ClaimedIdentity>,
@@ -157,7 +159,7 @@ impl Drop for InFlightGuard {
 
 impl SourceResolver {
     pub fn new(core: Rc<Core>, peer: SocketAddr, connection: u64) -> SourceResolver {
-        let (target, tenant, relay_token) = (Vec::new(), Vec::new(), Vec::new());
+        let (target, tenant_lines, relay_token) = (Vec::new(), Vec::new(), Vec::new());
         let identity_config = core.config().identity_config.clone();
         SourceResolver {
             is_unnamed: false,
@@ -167,11 +169,12 @@ impl SourceResolver {
             peer,
             connection,
             target,
-            tenant,
+            tenant_lines,
             relay_token,
             forwarded: None,
             relay_token_made: None,
             token_checked_at: Millis(0),
+            has_earlier_node: false,
             claimed: None,
             by_head: None,
             replica: None,
@@ -237,16 +240,19 @@ impl SourceResolver {
     /// Finds the source that a head names.
     pub fn identify(&mut self, head: &Head<'_>) -> Result<(), Refusal> {
         let config = self.core.config();
-        let tenant = config.identity_config.tenant_headers.tenant(head);
+        let tenant_lines = || config.identity_config.tenant_headers.lines(head);
         let token = head.relay_token.filter(|_| config.relay.is_some()).unwrap_or_default();
-        let has_new_rules = !Arc::ptr_eq(&self.identity_config, &config.identity_config);
+        let has_earlier_node = self.core.groups.has_earlier_node();
+        let has_new_rules = !Arc::ptr_eq(&self.identity_config, &config.identity_config)
+            || self.has_earlier_node != has_earlier_node;
         if has_new_rules {
+            self.has_earlier_node = has_earlier_node;
             self.identity_config = config.identity_config.clone();
             self.is_through_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
         }
         let forwarded = self.forwarded_client(head);
         let is_same_head = self.target == head.target
-            && self.tenant == *tenant
+            && is_joined_of(&self.tenant_lines, tenant_lines())
             && self.relay_token == token
             && self.forwarded == forwarded
             && !has_new_rules;
@@ -257,7 +263,7 @@ impl SourceResolver {
             // Copies with an unknown key must not reach the endpoint as a source's request.
             None if head.expects_copies() => return Err(Refusal::RelayTokenForeign),
             Some((claimed, made)) => (claimed, Some(made)),
-            None => (self.claimed_by_head(head, &tenant, forwarded.unwrap_or(self.peer))?, None),
+            None => (self.claimed_by_head(head, forwarded.unwrap_or(self.peer))?, None),
         };
         self.relay_token_made = made;
         if self.identity_config.replica_labels.is_empty() {
@@ -274,14 +280,12 @@ impl SourceResolver {
             self.by_head = Some(claimed);
         }
         self.forwarded = forwarded;
-        for (last, now) in [
-            (&mut self.target, head.target),
-            (&mut self.tenant, &*tenant),
-            (&mut self.relay_token, token),
-        ] {
+        for (last, now) in [(&mut self.target, head.target), (&mut self.relay_token, token)] {
             last.clear();
             last.extend_from_slice(now);
         }
+        self.tenant_lines.clear();
+        tenant_lines().for_each(|line| self.tenant_lines.extend_from_slice(line));
         Ok(())
     }
 
@@ -388,9 +392,12 @@ impl SourceResolver {
     fn claimed_by_head(
         &self,
         head: &Head<'_>,
-        tenant: &[u8],
         address: SocketAddr,
     ) -> Result<ClaimedIdentity, Refusal> {
+        let tenant = match self.has_earlier_node {
+            true => self.identity_config.tenant_headers.earlier_tenant(head),
+            false => self.identity_config.tenant_headers.tenant(head),
+        };
         let parameters = Parameters::read(head.target);
         let sender = SenderInfo {
             user: self.login.user.as_deref(),
@@ -405,7 +412,7 @@ impl SourceResolver {
             SourceName::Named(name) => name,
             SourceName::Address(..) | SourceName::Connection(..) => &b""[..],
         };
-        if [tenant, &group, source_name].iter().any(|name| name.len() > NAME_BYTES_MAX) {
+        if [&*tenant, &group, source_name].iter().any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(Refusal::NameTooLong);
         }
         if has_bad_weight {
@@ -646,4 +653,9 @@ impl SourceResolver {
     fn resolved(&self) -> &ResolvedSource {
         self.resolved.as_ref().expect("a whole request was heard before")
     }
+}
+
+/// True if `whole` is these parts, one after the other.
+fn is_joined_of<'p>(whole: &[u8], mut parts: impl Iterator<Item = &'p [u8]>) -> bool {
+    parts.try_fold(whole, |rest, part| rest.strip_prefix(part)).is_some_and(<[u8]>::is_empty)
 }

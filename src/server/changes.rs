@@ -54,7 +54,10 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         ("--admin-web-config", web(admin) != web(&now.admin)),
         ("--instance-id", *instance_id != now.instance_id),
         ("--source-identity", recognition.identity != now.recognition.identity),
-        ("--tenant-headers", recognition.tenant_headers != now.recognition.tenant_headers),
+        (
+            "--tenant-headers",
+            recognition.tenant_headers.names() != now.recognition.tenant_headers.names(),
+        ),
         ("--trust-weight", recognition.weight_policy != now.recognition.weight_policy),
         ("--state", *state != now.state),
         ("--hold-dir", *hold_dir != now.hold_dir),

@@ -122,6 +122,13 @@ impl GossipThread {
                 transfer_leads(&mut transfers, &mut member, &sync, now, &log);
             }
             member.on_time(now);
+            let has_earlier_node = member.has_earlier_node(now);
+            if sync.groups.set_has_earlier_node(has_earlier_node) {
+                log.info(match has_earlier_node {
+                    true => "a node is of an earlier release: tenants are told apart as there",
+                    false => "no node is of an earlier release any more",
+                });
+            }
             // The groups change before any other node hears of it.
             apply_effects(&mut member, &mut sync, &mut lease_sync, now);
             // Leases are given back after the groups know: another node may have them at once.

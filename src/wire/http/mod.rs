@@ -7,6 +7,7 @@
 pub mod accept;
 pub mod answer;
 pub mod body;
+pub mod credentials;
 pub mod date;
 pub mod forwarded;
 pub mod head;

@@ -142,7 +142,8 @@ pub fn pairs(target: &[u8]) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]
     })
 }
 
-fn path(target: &[u8]) -> &[u8] {
+/// Returns `target` without its query.
+pub fn path(target: &[u8]) -> &[u8] {
     &target[..memchr::memchr(b'?', target).unwrap_or(target.len())]
 }
 

@@ -1,19 +1,28 @@
 //! The tenant of a request: the owner of its data, as receivers read it.
 //!
 //! Mimir, Cortex and Loki take it from `X-Scope-OrgID`, Thanos from `THANOS-TENANT`, VictoriaMetrics
-//! from `AccountID` and `ProjectID` or, in its cluster, from the path. A request that has only the
-//! first is named by its value alone. Any other name says where each part comes from, so that two
-//! tenants never share one: `thanos-tenant=a`, `accountid=1&projectid=2`, `/insert/42`.
+//! from `AccountID` and `ProjectID`, from `extra_label` parameters or, in its cluster, from the path.
+//! A request that has only the first is named by its value alone. Any other name says where each
+//! part comes from, so that two tenants never share one: `thanos-tenant=a`,
+//! `accountid=1&projectid=2`, `/insert/42`, `extra_label=site=eu`, `authorization=user:ann`.
+//!
+//! The sender's request alone decides, even if an endpoint replaces its path or a header. Otherwise a
+//! reload of the endpoints would move sources into other groups.
 
 use std::borrow::Cow;
 
+use percent_encoding::percent_encode_byte;
 use twox_hash::XxHash3_128;
 
 use crate::base::limits::NAME_BYTES_MAX;
+use crate::wire::http::credentials::{is_credential, owner_name};
 use crate::wire::http::head::{Head, TENANT_HEADERS};
+use crate::wire::http::target;
 
 /// Path before the tenant in VictoriaMetrics' cluster.
 const PATH: &[u8] = b"/insert/";
+/// Parameter whose value, `name=value`, VictoriaMetrics adds to every series as a label.
+const EXTRA_LABEL: &[u8] = b"extra_label";
 /// Beginning of a name that would be too long.
 const HASH: &[u8] = b"/hash/";
 
@@ -22,6 +31,8 @@ const HASH: &[u8] = b"/hash/";
 pub struct TenantHeaders {
     /// In lower case and sorted, so that every node makes the same name of the same headers.
     names: Vec<String>,
+    /// An `extra_label` with one of these names makes no tenant.
+    replica_labels: Vec<String>,
 }
 
 impl Default for TenantHeaders {
@@ -37,7 +48,16 @@ impl TenantHeaders {
             known.chain(further.iter().map(|name| name.to_ascii_lowercase())).collect();
         names.sort();
         names.dedup();
-        TenantHeaders { names }
+        TenantHeaders { names, replica_labels: Vec::new() }
+    }
+
+    /// Leaves out the `extra_label` parameters that only tell replicas apart.
+    pub fn with_replica_labels(self, names: &[String]) -> TenantHeaders {
+        TenantHeaders { replica_labels: names.to_vec(), ..self }
+    }
+
+    pub fn names(&self) -> &[String] {
+        &self.names
     }
 
     /// Returns whether a header names a tenant.
@@ -45,10 +65,35 @@ impl TenantHeaders {
         self.names.iter().any(|name| name.as_bytes().eq_ignore_ascii_case(header))
     }
 
-    /// Returns the name of a request's tenant, empty if it has none.
+    /// Returns the header lines that name a tenant, secrets included. Two heads with the same lines
+    /// and target have the same tenant.
+    pub fn lines<'h>(&self, head: &Head<'h>) -> impl Iterator<Item = &'h [u8]> {
+        let names_tenant = |at: &usize| self.contain(head.headers[*at].name.as_bytes());
+        (0..head.headers.len()).filter(names_tenant).map(|at| &head.raw[head.line(at)])
+    }
+
+    /// Returns the name of a request's tenant, empty if it has none. It holds no secret of a
+    /// [credential](is_credential). This decodes the query and may take a digest: compare
+    /// [`TenantHeaders::lines`] to avoid that for each request.
     pub fn tenant<'h>(&self, head: &Head<'h>) -> Cow<'h, [u8]> {
-        let of_path = of_path(head.target);
+        self.name(head, of_path(head.target), &self.extra_labels(head.target))
+    }
+
+    /// Returns the name that an earlier release gives the tenant: it reads no `extra_label`, and no
+    /// path behind a prefix.
+    pub fn earlier_tenant<'h>(&self, head: &Head<'h>) -> Cow<'h, [u8]> {
+        let has_no_prefix = |path: &&[u8]| memchr::memrchr(b'/', path) == Some(PATH.len() - 1);
+        self.name(head, of_path(head.target).filter(has_no_prefix), &[])
+    }
+
+    fn name<'h>(
+        &self,
+        head: &Head<'h>,
+        of_path: Option<&[u8]>,
+        extra_labels: &[Cow<'_, [u8]>],
+    ) -> Cow<'h, [u8]> {
         let has_others = of_path.is_some()
+            || !extra_labels.is_empty()
             || head.has_other_tenant
             || self.names.len() > TENANT_HEADERS.len() && self.has_others(head);
         let alone = head.tenant.unwrap_or_default();
@@ -57,18 +102,19 @@ impl TenantHeaders {
         }
         let mut joined = Vec::new();
         if let Some(tenant) = of_path {
-            joined.extend_from_slice(PATH);
-            joined.extend_from_slice(tenant);
+            put_escaped(tenant, &mut joined);
+        }
+        for label in extra_labels {
+            put_part(EXTRA_LABEL, label, &mut joined);
         }
         for name in &self.names {
             let of_name = |header: &&httparse::Header<'_>| header.name.eq_ignore_ascii_case(name);
             for header in head.headers.iter().filter(of_name) {
-                if !joined.is_empty() {
-                    joined.push(b'&');
-                }
-                joined.extend_from_slice(name.as_bytes());
-                joined.push(b'=');
-                put_escaped(header.value, &mut joined);
+                let value: Cow<'_, [u8]> = match is_credential(name) {
+                    true => owner_name(header.value).into(),
+                    false => header.value.into(),
+                };
+                put_part(name.as_bytes(), &value, &mut joined);
             }
         }
         if joined.len() > NAME_BYTES_MAX {
@@ -76,6 +122,20 @@ impl TenantHeaders {
             joined = [HASH, hash.as_bytes()].concat();
         }
         joined.into()
+    }
+
+    /// Returns the decoded `name=value` of each `extra_label`, sorted by name.
+    fn extra_labels<'h>(&self, target: &'h [u8]) -> Vec<Cow<'h, [u8]>> {
+        let is_of_replica =
+            |label: &[u8]| self.replica_labels.iter().any(|it| it.as_bytes() == name_of(label));
+        let mut labels: Vec<_> = target::pairs(target)
+            .filter(|(parameter, label)| **parameter == *EXTRA_LABEL && !is_of_replica(label))
+            .map(|(_, label)| label)
+            .collect();
+        // Stable: among several values of one name, the order may decide which one is stored.
+        labels.sort_by(|one, other| name_of(one).cmp(name_of(other)));
+        labels.dedup();
+        labels
     }
 
     fn has_others(&self, head: &Head<'_>) -> bool {
@@ -88,25 +148,46 @@ impl TenantHeaders {
     /// Returns whether a value could be taken for a joined name.
     fn looks_joined(&self, value: &[u8]) -> bool {
         let name = memchr::memchr(b'=', value).map(|at| &value[..at]);
-        [PATH, HASH].iter().any(|start| value.starts_with(start))
-            || name.is_some_and(|name| self.contain(name))
+        value.starts_with(HASH)
+            || value.starts_with(b"/") && memchr::memmem::find(value, PATH).is_some()
+            || name.is_some_and(|name| name == EXTRA_LABEL || self.contain(name))
     }
 }
 
-/// Returns the tenant in `/insert/TENANT/…`: an account, and its project unless that is 0.
+/// Returns `PREFIX/insert/TENANT` of a path that goes on behind it. The tenant is an account, and its
+/// project unless that is 0. The prefix counts, because a gateway may choose the storage by it.
 fn of_path(target: &[u8]) -> Option<&[u8]> {
-    let rest = target.strip_prefix(PATH)?;
-    let tenant = &rest[..memchr::memchr(b'/', rest)?];
+    let path = target::path(target);
     let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
-    let is_tenant = tenant.splitn(2, |byte| *byte == b':').all(is_number);
-    is_tenant.then(|| tenant.strip_suffix(b":0").unwrap_or(tenant))
+    memchr::memchr_iter(b'/', path).find_map(|start| {
+        let rest = path[start..].strip_prefix(PATH)?;
+        let tenant = &rest[..memchr::memchr(b'/', rest)?];
+        let is_tenant = tenant.splitn(2, |byte| *byte == b':').all(is_number);
+        let tenant = tenant.strip_suffix(b":0").unwrap_or(tenant);
+        is_tenant.then(|| &path[..start + PATH.len() + tenant.len()])
+    })
+}
+
+fn name_of(label: &[u8]) -> &[u8] {
+    &label[..memchr::memchr(b'=', label).unwrap_or(label.len())]
+}
+
+fn put_part(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    if !out.is_empty() {
+        out.push(b'&');
+    }
+    out.extend_from_slice(name);
+    out.push(b'=');
+    put_escaped(value, out);
 }
 
 fn put_escaped(value: &[u8], out: &mut Vec<u8>) {
     for byte in value {
         match byte {
-            b'%' => out.extend_from_slice(b"%25"),
-            b'&' => out.extend_from_slice(b"%26"),
+            // A decoded label or user may hold control characters, which no header can but the tab.
+            b'%' | b'&' | 0x00..=0x08 | 0x0a..=0x1f | 0x7f => {
+                out.extend_from_slice(percent_encode_byte(*byte).as_bytes());
+            }
             _ => out.push(*byte),
         }
     }
@@ -143,6 +224,18 @@ mod tests {
             ("/insert/42", "", ""),
             ("/insert//a", "", ""),
             ("/w", "Team: a\r\n", ""),
+            ("/w", "Authorization: Bearer a\r\n", ""),
+            ("/vm/insert/42:0/prometheus", "", "/vm/insert/42"),
+            ("/insert/insert/42:7/prometheus", "", "/insert/insert/42:7"),
+            ("/reinsert/42/prometheus", "", ""),
+            ("/w?next=/insert/42/prometheus", "", ""),
+            ("/w?extra_label=a=1&other=2&my_extra_label=b=3", "", "extra_label=a=1"),
+            ("/w?extra_label=a=%0A%26", "", "extra_label=a=%0A%26"),
+            (
+                "/insert/1/w?extra_label=a=1",
+                "AccountID: 2\r\n",
+                "/insert/1&extra_label=a=1&accountid=2",
+            ),
         ];
         for (target, lines, expected) in cases {
             assert_eq!(tenant(&known, target, lines), expected, "{target} {lines}");
@@ -150,6 +243,46 @@ mod tests {
         let further = TenantHeaders::with(&["Team".to_owned(), "accountID".to_owned()]);
         assert_eq!(tenant(&further, "/w", "tEAM: a\r\nAccountID: 1\r\n"), "accountid=1&team=a");
         assert_eq!(tenant(&further, "/w", "X-Scope-OrgID: team-a\r\n"), "team-a");
+    }
+
+    #[test]
+    fn extra_labels_name_one_tenant_in_any_order_and_encoding() {
+        let headers = TenantHeaders::default().with_replica_labels(&["replica".to_owned()]);
+        for query in [
+            "extra_label=a=x+y&extra_label=b=2",
+            "extra_label=b%3D2&highlander_source=s&extra%5Flabel=%61=x%20y",
+            "extra_label=b=2&extra_label=a=x+y&extra_label=b=2&extra_label=replica=r",
+        ] {
+            let name = tenant(&headers, &format!("/w?{query}"), "");
+            assert_eq!(name, "extra_label=a=x y&extra_label=b=2", "{query}");
+        }
+        assert_eq!(tenant(&headers, "/w?extra_label=replica=r", "X-Scope-OrgID: t\r\n"), "t");
+        assert_eq!(tenant(&headers, "/w?extra_label=replicas=3", ""), "extra_label=replicas=3");
+    }
+
+    #[test]
+    fn the_earlier_name_leaves_out_extra_labels_and_a_path_behind_a_prefix() {
+        for (target, expected) in [
+            ("/insert/42/w?extra_label=a=1", "/insert/42&x-scope-orgid=t"),
+            ("/vm/insert/42/w?extra_label=a=1", "t"),
+            ("/insert/insert/42/w", "t"),
+        ] {
+            let text = format!("POST {target} HTTP/1.1\r\nHost: a\r\nX-Scope-OrgID: t\r\n\r\n");
+            let mut room = header_room();
+            let head = Head::parse(text.as_bytes(), &mut room).expect("good").expect("whole");
+            assert_eq!(TenantHeaders::default().earlier_tenant(&head), expected.as_bytes());
+        }
+    }
+
+    #[test]
+    fn credentials_name_a_tenant_without_their_secret() {
+        let headers = TenantHeaders::with(&["Authorization".to_owned(), "X-API-Key".to_owned()]);
+        // The user `ann` with the password `one`.
+        assert_eq!(
+            tenant(&headers, "/w", "Authorization: Basic YW5uOm9uZQ==\r\nx-api-key: abc\r\n"),
+            "authorization=user:ann&x-api-key=sha256:ba7816bf8f01cfea414140de5dae2223"
+        );
+        assert_eq!(tenant(&headers, "/w", ""), "");
     }
 
     #[test]
@@ -164,11 +297,27 @@ mod tests {
             "AccountID: 1%26projectid=2\r\n".to_owned(),
             "AccountID: 1\r\nProjectID: 2\r\n".to_owned(),
             "X-Scope-OrgID: /insert/42\r\n".to_owned(),
+            "X-Scope-OrgID: /vm/insert/42\r\n".to_owned(),
+            "X-Scope-OrgID: extra_label=a=1\r\n".to_owned(),
             long("b"),
             long("c"),
         ];
         let mut names: Vec<String> = lines.iter().map(|it| tenant(&known, "/w", it)).collect();
-        names.push(tenant(&known, "/insert/42/w", ""));
+        let long = |end: &str| format!("/w?extra_label=a={}{end}", "a".repeat(300));
+        let targets = [
+            "/insert/42/w",
+            "/vm/insert/42/w",
+            "/eu/insert/42/w",
+            "/insert/42/w?extra_label=a=/insert/1",
+            "/w?extra_label=a=1",
+            "/w?extra_label=a=1&extra_label=b=2",
+            "/w?extra_label=a=1%26extra_label=b=2",
+            "/w?extra_label=a=1&extra_label=a=2",
+            "/w?extra_label=a=2&extra_label=a=1",
+            &long("b"),
+            &long("c"),
+        ];
+        names.extend(targets.map(|target| tenant(&known, target, "")));
         assert!(names.iter().all(|name| name.len() <= NAME_BYTES_MAX));
         let count = names.len();
         names.sort();

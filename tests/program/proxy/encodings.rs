@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use highlander::base::time::Millis;
 use highlander::cluster::member::{ClusterMember, LeaseKind, MemberSettings};
+use highlander::cluster::message::ClusterMessage;
 use highlander::cluster::node::Node;
 use highlander::election::source::GroupName;
 use highlander::runtime::metrics::Counter;
@@ -276,12 +277,12 @@ fn a_node_relays_zstd_as_it_came() {
 }
 
 /// States of a played node, after 0 for its start.
-const LEADS: usize = 1;
-const OVER: usize = 2;
+pub const LEADS: usize = 1;
+pub const OVER: usize = 2;
 
-/// Plays a node that leads the group without a name, and takes requests at `listen`. It ends
-/// when `state` says so.
-fn lead(port: u16, peer: u16, listen: SocketAddr, state: &AtomicUsize) {
+/// Plays a node of an earlier release that leads the group without a name, and takes requests at
+/// `listen`. It ends when `state` says so.
+pub fn lead(port: u16, peer: u16, listen: SocketAddr, state: &AtomicUsize) {
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let socket = UdpSocket::bind(address(port)).expect("the port is free");
     socket.set_read_timeout(Some(Duration::from_millis(10))).expect("a live socket");
@@ -309,6 +310,11 @@ fn lead(port: u16, peer: u16, listen: SocketAddr, state: &AtomicUsize) {
             let _ = state.compare_exchange(0, LEADS, Ordering::Relaxed, Ordering::Relaxed);
         }
         for datagram in member.take_datagrams() {
+            if let Ok(ClusterMessage::ReadsUrlTenants(_)) =
+                ClusterMessage::decode(&datagram.payload)
+            {
+                continue;
+            }
             stamp.sequence += 1;
             let mut nonce = [0; 24];
             nonce[..8].copy_from_slice(&stamp.sequence.to_le_bytes());

@@ -27,6 +27,7 @@ mod replicas;
 mod requests;
 mod shards;
 mod source_access;
+mod tenants;
 mod tls;
 mod tls_faults;
 mod told;

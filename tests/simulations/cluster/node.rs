@@ -288,7 +288,10 @@ impl Node {
             }
         }
         for OutgoingDatagram { to, payload } in self.member.take_datagrams() {
-            self.say(to, payload);
+            // No tenants are simulated, and each datagram draws from the dice of all later faults.
+            if !matches!(ClusterMessage::decode(&payload), Ok(ClusterMessage::ReadsUrlTenants(_))) {
+                self.say(to, payload);
+            }
         }
         self.forward_view_changes();
     }

@@ -1,0 +1,97 @@
+//! Nodes of a release for which `extra_label` and a path behind a prefix make no tenant.
+//!
+//! Two nodes that name a sender's tenant differently put its requests into two groups. If these
+//! promote different replicas, a request that each replica sends to the group in which it is the
+//! standby is never stored: behind a balancer a quarter of all samples. So every node keeps the
+//! earlier names while such a node lives.
+//!
+//! An earlier node can't say what it is. Later ones announce themselves once a second, and right
+//! before each status request and reply. A node that starts therefore knows its peers when it has
+//! settled, before it forwards anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use crate::base::limits::ANNOUNCEMENT_AWAITED;
+use crate::base::time::Millis;
+use crate::cluster::node::Node;
+
+/// The release of each other node, as far as it is known.
+#[derive(Debug, Default)]
+pub struct EarlierNodes(BTreeMap<SocketAddr, KnownNode>);
+
+#[derive(Clone, Copy, Debug)]
+struct KnownNode {
+    node: Node,
+    /// Time from which it counts as earlier. `None`: it has announced itself.
+    earlier_from: Option<Millis>,
+    noted: Millis,
+}
+
+impl EarlierNodes {
+    pub fn on_announcement(&mut self, node: Node, now: Millis) {
+        self.0.insert(node.address, KnownNode { node, earlier_from: None, noted: now });
+    }
+
+    /// A status request or reply has come, before which a later node would have announced itself.
+    pub fn on_status_message(&mut self, node: Node, now: Millis) {
+        self.note(node, now, now);
+    }
+
+    /// Begins to wait for the announcements of new members, and forgets the nodes that have gone.
+    pub fn on_members(&mut self, members: &BTreeSet<Node>, now: Millis) {
+        members.iter().for_each(|node| self.note(*node, now.after(ANNOUNCEMENT_AWAITED), now));
+        self.0.retain(|_, known| now.since(known.noted) < ANNOUNCEMENT_AWAITED);
+    }
+
+    pub fn is_any_among(&self, members: &BTreeSet<Node>, now: Millis) -> bool {
+        let mut known = members.iter().filter_map(|node| self.0.get(&node.address));
+        known.any(|known| known.earlier_from.is_some_and(|from| from <= now))
+    }
+
+    fn note(&mut self, node: Node, earlier_from: Millis, now: Millis) {
+        let new = KnownNode { node, earlier_from: Some(earlier_from), noted: now };
+        let known = self.0.entry(node.address).or_insert(new);
+        if node.is_later_process_than(known.node) {
+            *known = new;
+        }
+        known.earlier_from = known.earlier_from.map(|from| from.min(earlier_from));
+        known.noted = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(generation: u64) -> Node {
+        Node { address: SocketAddr::from(([10, 0, 0, 2], 6746)), generation }
+    }
+
+    #[test]
+    fn a_node_is_earlier_from_its_first_status_message_until_it_is_upgraded_or_gone() {
+        let (mut nodes, members) = (EarlierNodes::default(), BTreeSet::from([node(1)]));
+        nodes.on_status_message(node(1), Millis(5));
+        assert!(nodes.is_any_among(&members, Millis(5)));
+        assert!(!nodes.is_any_among(&BTreeSet::new(), Millis(5)));
+        nodes.on_announcement(node(9000), Millis(6));
+        nodes.on_status_message(node(9000), Millis(6));
+        nodes.on_members(&members, Millis(7));
+        assert!(!nodes.is_any_among(&members, Millis(900_000)));
+        nodes.on_status_message(node(9001), Millis(8));
+        assert!(!nodes.is_any_among(&members, Millis(8)), "it was only taken for dead");
+        nodes.on_status_message(node(20_000), Millis(9));
+        assert!(nodes.is_any_among(&members, Millis(9)), "it was downgraded");
+    }
+
+    #[test]
+    fn a_new_member_has_time_to_announce_itself() {
+        let (mut nodes, members) = (EarlierNodes::default(), BTreeSet::from([node(1)]));
+        for now in (0..2 * ANNOUNCEMENT_AWAITED.0).step_by(500).map(Millis) {
+            nodes.on_members(&members, now);
+            assert_eq!(nodes.is_any_among(&members, now), now >= ANNOUNCEMENT_AWAITED);
+        }
+        nodes.on_members(&BTreeSet::new(), Millis(900_000));
+        assert!(nodes.0.is_empty());
+    }
+}
