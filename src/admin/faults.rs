@@ -56,6 +56,8 @@ pub enum FaultKind {
     NoCommonSeries,
     /// A replica has a label or series of its own.
     OddReplica,
+    /// A standby has other credentials than the promoted source: it may be another tenant.
+    OtherCredentials,
     ClockOff,
 }
 
@@ -78,6 +80,7 @@ impl FaultKind {
         FaultKind::RestlessSeat,
         FaultKind::NoCommonSeries,
         FaultKind::OddReplica,
+        FaultKind::OtherCredentials,
         FaultKind::ClockOff,
     ];
 
@@ -101,6 +104,7 @@ impl FaultKind {
             FaultKind::RestlessSeat => "restless_seat",
             FaultKind::NoCommonSeries => "no_common_series",
             FaultKind::OddReplica => "odd_replica",
+            FaultKind::OtherCredentials => "other_credentials",
             FaultKind::ClockOff => "clock_off",
         }
     }
@@ -211,6 +215,12 @@ impl AdminState {
             group_faults::foreign_sources(it, last.get(&it.name)?)
         }));
         faults.extend(each(&groups, OddReplica, group_faults::odd_replicas));
+        let upstreams = self.upstreams.load();
+        let is_passed_on =
+            |name: &str| upstreams.endpoints.iter().any(|it| !it.route.replaces(name));
+        faults.extend(each(&groups, OtherCredentials, |it| {
+            group_faults::other_credentials(it, is_passed_on, now)
+        }));
         faults.extend(each(&groups, ClockOff, group_faults::clocks_off));
         faults
     }

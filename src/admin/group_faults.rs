@@ -1,5 +1,6 @@
 //! Faults of one group in plain words.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::admin::state::{describe_group, source_name};
@@ -146,6 +147,42 @@ pub fn odd_replicas(group: &GroupState) -> Vec<String> {
     let is_led = group.view().role == NodeRole::Leader;
     let notes = group.replica_notes();
     notes.iter().filter(|_| is_led).map(ToString::to_string).collect()
+}
+
+/// Names the standbys whose credentials differ from the promoted source's, in a header that
+/// `is_passed_on` to an endpoint. A group with a name has no such fault: the name says that its
+/// sources are replicas.
+pub fn other_credentials(
+    group: &GroupState,
+    is_passed_on: impl Fn(&str) -> bool,
+    now: Millis,
+) -> Option<String> {
+    let view = **group.view();
+    let is_named = !group.seat_of.as_ref().unwrap_or(&group.name).group.is_empty();
+    let promoted = view.promoted.filter(|_| view.role == NodeRole::Leader && !is_named)?;
+    let sources = group.sources();
+    let promoted = sources.all.iter().find(|source| source.id == promoted.source)?;
+    let (mut names, mut headers) = (Vec::new(), BTreeSet::new());
+    // A source that awaits its place may still get a seat of its own.
+    for standby in sources.all.iter().filter(|it| !it.is_lost(now) && !it.awaits_place(false)) {
+        let mut differences = standby.credentials.differences(&promoted.credentials, now);
+        differences.retain(|header| is_passed_on(header));
+        if !differences.is_empty() {
+            names.push(source_name(&standby.name));
+            headers.extend(differences);
+        }
+    }
+    (!names.is_empty()).then(|| {
+        format!(
+            "in {} the credentials of standby {} differ from those of the promoted {}, and only \
+             that one is stored (if they are different tenants, set --tenant-headers {}; if they \
+             are replicas, give them the same highlander_group)",
+            describe_group(&group.name),
+            describe_sources(names),
+            describe_sources(vec![source_name(&promoted.name)]),
+            Vec::from_iter(headers).join(",")
+        )
+    })
 }
 
 /// Names the source whose clock is furthest off, and how many others there are.

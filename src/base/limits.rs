@@ -39,6 +39,14 @@ pub const REPLICA_LABELS_MAX: usize = 16;
 pub const ANSWERS_CAPTURED_BYTES_MAX: usize = 64 * 1024;
 /// Headers in `--tenant-headers`. Each request is searched for all of them.
 pub const TENANT_HEADERS_MAX: usize = 16;
+/// Credentials of a source are compared once it has sent the same for this long. Signatures of single
+/// requests never last so long.
+pub const CREDENTIAL_SETTLED_AFTER: Millis = Millis(10_000);
+/// Time for the second replica to get new shared credentials: a secret reaches two pods minutes apart.
+pub const CREDENTIAL_CHANGE_GRACE: Millis = Millis(600_000);
+/// A source that has replaced its token counts as rotating for this long: twice the life of a token
+/// that is issued for a day.
+pub const TOKEN_ROTATION_REMEMBERED: Millis = Millis(48 * 3_600_000);
 /// Networks in `--trusted-proxies`. Each request is compared with all of them.
 pub const TRUSTED_PROXIES_MAX: usize = 64;
 /// Addresses of `X-Forwarded-For` that are read: nobody chains that many proxies.

@@ -8,12 +8,14 @@
 //! * [`clock_offset`]: a source's clock that is off.
 //! * [`census`]: which sources are replicas of each other, by a [`series_list`] of each. [`seats`]: the
 //!   places of those that are none; [`replica_notes`]: what is odd about the others.
+//! * [`credential_log`]: sources whose credentials differ, which may be two tenants.
 //! * [`refusals`]: requests that were answered 503.
 //! * [`seat_history`], [`lost_standby`]: faults of a group that only its past tells.
 
 pub mod census;
 pub mod clock_offset;
 pub mod continuity;
+pub mod credential_log;
 pub mod delivered_bounds;
 pub mod delivery_marks;
 pub mod expiry;

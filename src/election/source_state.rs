@@ -12,6 +12,7 @@ use crossbeam::utils::CachePadded;
 
 use crate::base::limits::{LOW_MARK_SPAN_MIN, PROMOTION_RESERVED};
 use crate::base::time::{Millis, UnixMillis};
+use crate::election::credential_log::CredentialLog;
 use crate::election::expiry::Presence;
 use crate::election::group_view::HeardSource;
 use crate::election::inherited::InheritedSource;
@@ -44,6 +45,7 @@ pub struct SourceState {
     pub name_without_port: Arc<str>,
     /// Its requests that were answered 503.
     pub refusals: RefusalLog,
+    pub credentials: CredentialLog,
     /// Number of its connections, over all cores; or [`FORGOTTEN`].
     attached: AtomicU32,
     /// A balancer sends its requests, and those of others, over shared connections.
@@ -164,6 +166,7 @@ impl SourceState {
             name_without_port: name.without_port().into(),
             name,
             refusals: RefusalLog::default(),
+            credentials: CredentialLog::default(),
             attached: AtomicU32::new(0),
             is_behind_balancer: AtomicBool::new(false),
             has_ended_connection: AtomicBool::new(false),

@@ -18,12 +18,13 @@ use crate::cluster::relay_token::{self, RelayToken, RelayTokenError};
 use crate::election::group_state::{GroupState, RegistryFull};
 use crate::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
 use crate::election::identity::{IdentityConfig, SourceIdentity};
-use crate::election::source::{GroupName, Payload, SenderInfo, SourceName, Weight};
+use crate::election::source::{GroupName, IdentityMode, Payload, SenderInfo, SourceName, Weight};
 use crate::election::source_state::{AnswerEffect, SourceState};
 use crate::election::timestamp_sampler::{SampleDepth, TimestampSampler};
 use crate::handover::io::replay_buffer::GroupBuffer;
 use crate::proxy::core::{BodyScratch, Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
+use crate::wire::http::credentials::CredentialReader;
 use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Persistence};
 use crate::wire::http::reply::Refusal;
@@ -61,6 +62,7 @@ pub struct SourceResolver {
     /// The rules have changed since it was named.
     has_new_rules: bool,
     login: VerifiedIdentity,
+    credentials: CredentialReader,
     /// The connection has carried requests of several sources: a balancer holds it, no source.
     is_shared: bool,
     resolved: Option<ResolvedSource>,
@@ -180,6 +182,7 @@ impl SourceResolver {
             replica: None,
             has_new_rules: false,
             login: VerifiedIdentity::default(),
+            credentials: CredentialReader::default(),
             is_shared: false,
             resolved: None,
             timestamp_sampler: Cell::default(),
@@ -249,6 +252,10 @@ impl SourceResolver {
             self.has_earlier_node = has_earlier_node;
             self.identity_config = config.identity_config.clone();
             self.is_through_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
+        }
+        // With this identity the operator has said that users are sources, and so no tenants.
+        if self.identity_config.identity != IdentityMode::User {
+            self.credentials.on_head(head);
         }
         let forwarded = self.forwarded_client(head);
         let is_same_head = self.target == head.target
@@ -454,9 +461,11 @@ impl SourceResolver {
         if self.is_shared {
             source.on_shared_connection();
         }
-        source.on_heard(self.core.handle.index, self.core.now());
+        let now = self.core.now();
+        source.on_heard(self.core.handle.index, now);
         if payload == Payload::RemoteWrite {
             source.on_remote_write();
+            source.credentials.on_request(self.credentials.fingerprints(), now);
         }
         self.decide(payload)
     }

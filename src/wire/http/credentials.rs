@@ -8,12 +8,61 @@ use std::fmt::Write as _;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ring::digest;
+use twox_hash::XxHash3_64;
+
+use crate::wire::http::head::Head;
 
 /// Headers whose values are secrets, by which a storage or its gateway may tell tenants apart.
 pub const CREDENTIAL_HEADERS: [&str; 4] = ["Authorization", "Api-Key", "X-Api-Key", "X-Auth-Token"];
 
 /// Bytes of SHA-256 in a name: 128 bits do not collide by chance, and fit a column of the status.
 const DIGEST_BYTES: usize = 16;
+
+/// Stands for the owner of a credential in comparisons. The hash is not cryptographic, so it is
+/// never shown, stored or sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fingerprint {
+    #[default]
+    Absent,
+    User(u64),
+    Token(u64),
+}
+
+/// One fingerprint for each of [`CREDENTIAL_HEADERS`].
+pub type Fingerprints = [Fingerprint; CREDENTIAL_HEADERS.len()];
+
+/// Reads the credentials of one connection. A value is decoded only if it differs from the last one.
+#[derive(Debug, Default)]
+pub struct CredentialReader {
+    hashes: [Option<u64>; CREDENTIAL_HEADERS.len()],
+    fingerprints: Fingerprints,
+}
+
+impl CredentialReader {
+    pub fn on_head(&mut self, head: &Head<'_>) {
+        let mut values = [None; CREDENTIAL_HEADERS.len()];
+        for header in head.headers {
+            if let Some(place) = place_of(header.name) {
+                values[place].get_or_insert(header.value);
+            }
+        }
+        for (place, value) in values.into_iter().enumerate() {
+            let hash = value.map(XxHash3_64::oneshot);
+            if std::mem::replace(&mut self.hashes[place], hash) != hash {
+                self.fingerprints[place] = match value.map(Owner::of) {
+                    None => Fingerprint::Absent,
+                    Some(Owner::User(name)) => Fingerprint::User(XxHash3_64::oneshot(&name)),
+                    Some(Owner::Token(token)) => Fingerprint::Token(XxHash3_64::oneshot(&token)),
+                };
+            }
+        }
+    }
+
+    /// The fingerprints of the last head.
+    pub fn fingerprints(&self) -> &Fingerprints {
+        &self.fingerprints
+    }
+}
 
 pub fn is_credential(header: &str) -> bool {
     place_of(header).is_some()
@@ -68,6 +117,8 @@ fn basic_user(encoded: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
+    use crate::wire::http::head::header_room;
+
     fn name(value: &str) -> String {
         String::from_utf8(owner_name(value.as_bytes())).expect("text")
     }
@@ -88,5 +139,22 @@ mod tests {
         let names: std::collections::BTreeSet<String> = values.map(name).collect();
         assert_eq!(names.len(), secrets.len() + others.len());
         assert!(names.iter().all(|name| name.starts_with("sha256:")), "{names:?}");
+    }
+
+    #[test]
+    fn fingerprints_follow_the_last_head_and_leave_out_the_password() {
+        let mut reader = CredentialReader::default();
+        let mut read = |lines: &str| {
+            let text = format!("POST /w HTTP/1.1\r\nHost: a\r\n{lines}\r\n\r\n");
+            let mut room = header_room();
+            reader.on_head(&Head::parse(text.as_bytes(), &mut room).expect("good").expect("whole"));
+            *reader.fingerprints()
+        };
+        let ann = read(&format!("authorization: {}", basic("ann:one")));
+        assert_eq!(read(&format!("Authorization: {}", basic("ann:two"))), ann);
+        assert_ne!(read(&format!("Authorization: {}", basic("bob:two"))), ann);
+        let key = read("X-API-Key: k");
+        assert!(matches!(key, [Fingerprint::Absent, _, Fingerprint::Token(_), _]), "{key:?}");
+        assert_eq!(read("A: b"), Fingerprints::default());
     }
 }

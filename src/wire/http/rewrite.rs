@@ -294,13 +294,15 @@ impl Route {
     /// Tells whether this route keeps everything of the source's head that the common one keeps.
     /// Only then [`Route::common_head`] can restore the common one.
     pub fn keeps_all(&self, head: &Head<'_>) -> bool {
-        let replaces = |name: &str| {
-            self.added.replaces(name)
-                || (self.authorization.is_some() && name.eq_ignore_ascii_case("authorization"))
-        };
         let replaces_any = self.authorization.is_some() || !self.added.lines().is_empty();
         self.target.keeps_path(head.target)
-            && !(replaces_any && head.headers.iter().any(|header| replaces(header.name)))
+            && !(replaces_any && head.headers.iter().any(|header| self.replaces(header.name)))
+    }
+
+    /// Tells whether the endpoint gets a configured header of this name in place of the source's.
+    pub fn replaces(&self, name: &str) -> bool {
+        self.added.replaces(name)
+            || (self.authorization.is_some() && name.eq_ignore_ascii_case("authorization"))
     }
 
     /// Restores the head that [`Route::common`] would have written, from a complete head that this

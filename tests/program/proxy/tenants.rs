@@ -1,13 +1,15 @@
 //! Tenants whose series have the same names, and that the storage tells apart by the URL or by
-//! credentials: each is stored.
+//! credentials: each is stored, or the status says what to set.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use highlander::base::limits::CREDENTIAL_SETTLED_AFTER;
 use highlander::cli::Cli;
 use highlander::wire::remote_write::protocol::Protocol;
+use serde_json::Value;
 
 use crate::proxy::admin::*;
 use crate::proxy::cluster::{ask, node, ports};
@@ -171,4 +173,64 @@ fn a_sender_stays_in_the_group_of_an_earlier_node_for_as_long_as_that_lives() {
         assert!(metrics.contains("tenant=\"extra_label=cluster=c2\""), "{metrics}");
         proxy.running.stop();
     });
+}
+
+fn remarks(proxy: &Proxy) -> Vec<String> {
+    let answer = get(&mut admin(proxy), "/api/v1/status");
+    let status: Value = serde_json::from_slice(&answer.body).expect("it is JSON");
+    let texts = status["wrong"].as_array().expect("a list").iter().filter_map(Value::as_str);
+    texts.filter(|text| text.contains("credentials")).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica() {
+    let endpoint = Endpoint::storage();
+    let pair = |target: &str, logins: [&str; 2]| {
+        [1, 2].map(|number: u8| Sender {
+            line: basic(logins[usize::from(number) - 1]),
+            ..Sender::at(number, target)
+        })
+    };
+    let users = ["team1:hush", "team2:hush"];
+    let own_login = |cli: &mut Cli| {
+        cli.remote_user = Some("ours".into());
+        cli.remote_password = "made-up".parse().ok();
+    };
+    let by_user = |cli: &mut Cli| cli.source_identity = Some("user".into());
+    // The pair that is named comes last, so that the others have had at least as long.
+    let scenes = [
+        (with_admin(&endpoint), pair("/w?highlander_group=g", users)),
+        (with_admin(&endpoint), pair("/w", ["team1:old", "team1:new"])),
+        (with_admin_and(&endpoint, own_login), pair("/w", users)),
+        (with_admin_and(&endpoint, by_user), pair("/w", users)),
+        (with_admin(&endpoint), pair("/w", users)),
+    ];
+    let mut clients = scenes.each_ref().map(|(proxy, _)| [proxy.connect(), proxy.connect()]);
+    let [silent @ .., (named, _)] = &scenes;
+    let deadline = Instant::now() + Duration::from(CREDENTIAL_SETTLED_AFTER) + PATIENCE;
+    let mut rounds_named = 0;
+    while rounds_named < 3 {
+        assert!(Instant::now() < deadline, "the standby is not named");
+        for ((_, senders), clients) in scenes.iter().zip(&mut clients) {
+            for (sender, client) in senders.iter().zip(clients) {
+                assert_eq!(client.ask(&sender.request()).status, 204);
+            }
+        }
+        rounds_named += remarks(named).len();
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    let remark = "in the group without a name the credentials of standby source 's2' differ from \
+                  those of the promoted source 's1', and only that one is stored (if they are \
+                  different tenants, set --tenant-headers Authorization; if they are replicas, \
+                  give them the same highlander_group)";
+    assert_eq!(remarks(named), [remark]);
+    let metrics = text(&get(&mut admin(named), "/metrics"));
+    assert_eq!(value(&metrics, "highlander_faults{kind=\"other_credentials\"}"), Some(1.0));
+    for (place, (proxy, _)) in silent.iter().enumerate() {
+        assert_eq!(remarks(proxy), Vec::<String>::new(), "scene {place}");
+    }
+    drop(clients);
+    for (proxy, _) in scenes {
+        proxy.running.stop();
+    }
 }

@@ -1,0 +1,161 @@
+//! The credentials that a source has sent, to find two tenants that are taken for replicas.
+//!
+//! Different credentials are a hint and no proof, so they decide nothing: the status names them.
+//! The hint must not come and go with each new token:
+//!
+//! | the two sources | verdict |
+//! |---|---|
+//! | keep different users or tokens | they differ |
+//! | share a token, and one gets the next one some minutes before the other | alike |
+//! | have both replaced a token, as with OAuth 2.0 | alike: such tokens tell no owner |
+//! | sign each request, as with SigV4 | unknown: no value lasts |
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use crate::base::limits::{
+    CREDENTIAL_CHANGE_GRACE, CREDENTIAL_SETTLED_AFTER, TOKEN_ROTATION_REMEMBERED,
+};
+use crate::base::time::Millis;
+use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprints};
+
+/// Shortest time between two notes of a change: signatures must not make the cores contend.
+const NOTED_EVERY: Millis = Millis(1_000);
+
+type Histories = [History; CREDENTIAL_HEADERS.len()];
+
+/// One source's credentials, by header; `None` before its first request. Any thread may write and
+/// read. Of two writes at once one is lost, and the next request makes up for it.
+#[derive(Debug, Default)]
+pub struct CredentialLog(ArcSwap<Option<Histories>>);
+
+/// The values of one header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct History {
+    current: Fingerprint,
+    since: Millis,
+    previous: Option<Fingerprint>,
+    /// Some value has lasted for [`CREDENTIAL_SETTLED_AFTER`].
+    is_settled: bool,
+}
+
+impl CredentialLog {
+    /// Writes only while a source is new, or when its credentials change.
+    pub fn on_request(&self, sent: &Fingerprints, now: Millis) {
+        let next = match &**self.0.load() {
+            None => sent.map(|sent| History::new(sent, now)),
+            Some(known) if known.iter().zip(sent).all(|(it, sent)| it.is_steady(*sent)) => return,
+            Some(known) => {
+                let next = std::array::from_fn(|place| known[place].step(sent[place], now));
+                if next == *known {
+                    return;
+                }
+                next
+            }
+        };
+        self.0.store(Arc::new(Some(next)));
+    }
+
+    /// Lists the headers in which the credentials of two sources differ.
+    pub fn differences(&self, other: &CredentialLog, now: Millis) -> Vec<&'static str> {
+        let Some((own, other)) = (**self.0.load()).zip(**other.0.load()) else { return Vec::new() };
+        let places = (0..own.len()).filter(|place| own[*place].differs(&other[*place], now));
+        places.map(|place| CREDENTIAL_HEADERS[place]).collect()
+    }
+}
+
+impl History {
+    fn new(current: Fingerprint, since: Millis) -> History {
+        History { current, since, previous: None, is_settled: false }
+    }
+
+    fn is_steady(&self, sent: Fingerprint) -> bool {
+        self.is_settled && self.current == sent
+    }
+
+    fn step(self, sent: Fingerprint, now: Millis) -> History {
+        let age = now.since(self.since);
+        if sent == self.current {
+            History { is_settled: self.is_settled || age >= CREDENTIAL_SETTLED_AFTER, ..self }
+        } else if age >= NOTED_EVERY {
+            History { current: sent, since: now, previous: Some(self.current), ..self }
+        } else {
+            self
+        }
+    }
+
+    fn differs(&self, other: &History, now: Millis) -> bool {
+        let is_alike = self.current == other.current
+            || self.has_just_left(other.current, now)
+            || other.has_just_left(self.current, now)
+            || self.rotates(now) && other.rotates(now);
+        self.is_settled && other.is_settled && !is_alike
+    }
+
+    fn has_just_left(&self, value: Fingerprint, now: Millis) -> bool {
+        self.previous == Some(value) && now.since(self.since) < CREDENTIAL_CHANGE_GRACE
+    }
+
+    fn rotates(&self, now: Millis) -> bool {
+        let change = (self.previous, self.current);
+        matches!(change, (Some(Fingerprint::Token(_)), Fingerprint::Token(_)))
+            && now.since(self.since) < TOKEN_ROTATION_REMEMBERED
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use Fingerprint::{Absent, Token, User};
+
+    /// Two sources push every 5 s for three hours. Returns the seconds at which the verdict changes.
+    fn changes(one: impl Fn(u64) -> Fingerprint, other: impl Fn(u64) -> Fingerprint) -> Vec<u64> {
+        let logs = [CredentialLog::default(), CredentialLog::default()];
+        let mut changes = Vec::new();
+        for second in (0..3 * 3600).step_by(5) {
+            let now = Millis(second * 1000);
+            logs[0].on_request(&[one(second), Absent, Absent, Absent], now);
+            logs[1].on_request(&[other(second), Absent, Absent, Absent], now);
+            let headers = logs[0].differences(&logs[1], now);
+            assert_eq!(headers, logs[1].differences(&logs[0], now));
+            if (headers == ["Authorization"]) != (changes.len() % 2 == 1) {
+                changes.push(second);
+            }
+        }
+        changes
+    }
+
+    #[test]
+    fn credentials_that_stay_different_are_named_for_good() {
+        assert_eq!(changes(|_| User(1), |_| User(2)), [10]);
+        assert_eq!(changes(|_| Token(1), |_| Absent), [10]);
+        assert_eq!(changes(|_| Token(99), |at| Token(at / 600)), [10], "only one rotates");
+        assert_eq!(changes(|at| User(at / 600), |at| User(99 + at / 600)), [10]);
+    }
+
+    #[test]
+    fn shared_credentials_may_change_in_one_source_first() {
+        assert!(changes(|_| Absent, |_| Absent).is_empty());
+        assert!(changes(|at| Token(at / 3600), |at| Token((at + 300) / 3600)).is_empty());
+        assert_eq!(changes(|_| User(1), |at| User(1 + u64::from(at >= 60))), [660], "it stays");
+    }
+
+    #[test]
+    fn tokens_that_both_replace_are_named_only_until_that_shows() {
+        assert_eq!(changes(|at| Token(at / 900), |at| Token(99 + (at + 60) / 900)), [10, 900]);
+        assert!(changes(Token, |at| Token(at + 1)).is_empty(), "signatures");
+    }
+
+    #[test]
+    fn steady_credentials_are_not_written_again() {
+        let log = CredentialLog::default();
+        let sent = [User(1), Absent, Absent, Absent];
+        log.on_request(&sent, Millis(0));
+        log.on_request(&sent, CREDENTIAL_SETTLED_AFTER);
+        let before = log.0.load_full();
+        log.on_request(&sent, Millis(900_000));
+        assert!(Arc::ptr_eq(&before, &log.0.load_full()));
+    }
+}
