@@ -8,9 +8,10 @@
 
 #![no_main]
 
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
 use highlander::queue::format::{
-    FRAME_BYTES, Frame, RecordMeta, Salt, SegmentHead, SentMark, Sequence, SourceKey, find_record,
+    FRAME_BYTES, Frame, RecordMeta, Salt, SegmentHead, SentMark, Sequence, find_record,
 };
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;

@@ -10,8 +10,9 @@
 
 use std::io;
 
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
-use highlander::queue::format::{HEAD_BYTES, RecordMeta, Salt, SegmentHead, Sequence, SourceKey};
+use highlander::queue::format::{HEAD_BYTES, RecordMeta, Salt, SegmentHead, Sequence};
 use highlander::queue::io::disk::Disk;
 use highlander::queue::io::reader::{SegmentStep, SegmentWalk};
 use highlander::wire::remote_write::protocol::Protocol;

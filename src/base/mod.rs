@@ -4,6 +4,7 @@ pub mod amount;
 pub mod limits;
 pub mod net;
 pub mod secret;
+pub mod source_key;
 pub mod text;
 pub mod time;
 pub mod word;

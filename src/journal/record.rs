@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 
 use bytes::{Buf as _, BufMut as _};
 
+use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::membership_codec::{CodecError, put_address, read_address, read_u8};
 use crate::cluster::message::{
@@ -25,7 +26,7 @@ use crate::election::group_view::Epoch;
 use crate::election::inherited::{SeatSummary, SourceSummary};
 use crate::election::progress::GroupProgress;
 use crate::election::source::{GroupName, SourceName, Weight};
-use crate::queue::format::{Salt, SourceKey};
+use crate::queue::format::Salt;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 

@@ -17,12 +17,12 @@ use std::task::Poll;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
 use crate::base::limits::{COPIES_DEADLINE, SALVAGE_MAX};
+use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::handover::kept_requests::DeliveryOutcome;
 use crate::proxy::core::{ConfigSnapshot, Core, CoreSettings};
 use crate::proxy::{hang_watch, journaling};
-use crate::queue::format::SourceKey;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::inbox::Append;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};

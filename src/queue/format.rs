@@ -37,6 +37,7 @@ use std::fmt;
 use memchr::memmem;
 use twox_hash::XxHash3_64;
 
+use crate::base::source_key::SourceKey;
 use crate::base::time::UnixMillis;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
@@ -54,22 +55,6 @@ impl Sequence {
 impl fmt::Display for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
-    }
-}
-
-/// Identifies the source of a record, also after a restart.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SourceKey(pub u64);
-
-impl SourceKey {
-    /// Hashes the names that identify a source together.
-    pub fn of(names: &[&[u8]]) -> SourceKey {
-        let mut all = Vec::new();
-        for name in names {
-            all.extend_from_slice(&(name.len() as u64).to_le_bytes());
-            all.extend_from_slice(name);
-        }
-        SourceKey(XxHash3_64::oneshot(&all))
     }
 }
 

@@ -7,7 +7,8 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::base::limits::QUEUE_RECENT_MAX;
-use crate::queue::format::{Sequence, SourceKey};
+use crate::base::source_key::SourceKey;
+use crate::queue::format::Sequence;
 
 type BodyKey = (SourceKey, u128);
 

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::limits::{HOLD_SEGMENT_BYTES, HOLD_SLOW_WRITE, QUEUE_RETRY, QUEUE_SLOW_FOR};
+use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::NodeRole;
 use crate::election::source_state::SourceState;
 use crate::journal::record::{END, Record, Records, SEGMENT_HEAD};
-use crate::queue::format::{Salt, SourceKey};
+use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
 

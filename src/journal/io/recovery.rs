@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::base::limits::LARGE_BODIES_BYTES_MAX;
+use crate::base::source_key::SourceKey;
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupRegistry;
 use crate::election::source::GroupName;
@@ -18,7 +19,7 @@ use crate::journal::io::hold_dir::{
 };
 use crate::journal::io::summaries::{inherited_of, take_in};
 use crate::journal::record::{END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD};
-use crate::queue::format::{Salt, SourceKey};
+use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;

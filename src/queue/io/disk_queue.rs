@@ -13,9 +13,10 @@ use std::io;
 use crate::base::limits::{
     QUEUE_FRESH_AGE_MAX, QUEUE_FRESH_BYTES_MAX, QUEUE_PASSING_BYTES_MAX, QUEUE_RETRY,
 };
+use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::queue::cursor::{Cursor, SendState};
-use crate::queue::format::{FRAME_BYTES, Frame, Salt, Sequence, SourceKey};
+use crate::queue::format::{FRAME_BYTES, Frame, Salt, Sequence};
 use crate::queue::io::disk::{Disk, DiskFault, DiskHealth};
 use crate::queue::io::inbox::{Append, AppendOutcome, AppendRefusal};
 use crate::queue::io::notice::QueueNotice;

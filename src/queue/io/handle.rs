@@ -22,8 +22,9 @@ use crate::base::limits::{
     QUEUE_FRESH_OUT_MAX, QUEUE_GROUP_BYTES_MAX, QUEUE_GROUP_MAX, QUEUE_INBOX_BYTES_MAX,
     QUEUE_INBOX_MAX, QUEUE_READS_PER_TURN,
 };
+use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
-use crate::queue::format::{Salt, Sequence, SourceKey};
+use crate::queue::format::{Salt, Sequence};
 use crate::queue::io::disk::{Disk, DiskPace, LockedDir};
 use crate::queue::io::disk_queue::DiskQueue;
 use crate::queue::io::inbox::{

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
+use crate::base::source_key::SourceKey;
 use crate::base::time::UnixMillis;
-use crate::queue::format::{RecordMeta, Sequence, SourceKey};
+use crate::queue::format::{RecordMeta, Sequence};
 use crate::queue::io::disk::DiskFault;
 use crate::wire::remote_write::write_request::WriteRequest;
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
-use highlander::queue::format::SourceKey;
 use highlander::queue::io::inbox::Append;
 use highlander::wire::remote_write::{snappy, v1};
 

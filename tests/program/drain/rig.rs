@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
 use highlander::base::limits::BEAT;
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::config;
 use highlander::config::queue::Delivery;
-use highlander::queue::format::{Salt, SourceKey};
+use highlander::queue::format::Salt;
 use highlander::queue::io::handle::RunningQueue;
 use highlander::queue::io::inbox::{Append, AppendOutcome, AppendTicket, OutcomeSender};
 use highlander::queue::io::sender::{

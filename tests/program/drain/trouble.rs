@@ -4,8 +4,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
-use highlander::queue::format::SourceKey;
 use highlander::queue::io::inbox::Append;
 use highlander::queue::io::sender::{CoreSenders, UnstartedSender};
 use highlander::runtime::driver::{self, DriverChoice};

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highlander::base::limits::RETRY_AFTER_MAX;
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::queue::cursor::{Cursor, OutOfTurn, SendState};
 use highlander::queue::dispatch::{Dispatch, SendSettings};
-use highlander::queue::format::{RecordMeta, Sequence, SourceKey};
+use highlander::queue::format::{RecordMeta, Sequence};
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::series_set::SeriesSet;

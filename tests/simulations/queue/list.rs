@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highlander::queue::format::{Sequence, SourceKey};
+use highlander::base::source_key::SourceKey;
+use highlander::queue::format::Sequence;
 use highlander::queue::settings::OutOfOrder;
 
 /// A source, and the number of its request.

@@ -11,10 +11,9 @@ mod mutation;
 mod real;
 mod world;
 
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
-use highlander::queue::format::{
-    MARK_FILE_BYTES, Salt, Sequence, SourceKey, segment_name, spare_file_name,
-};
+use highlander::queue::format::{MARK_FILE_BYTES, Salt, Sequence, segment_name, spare_file_name};
 use highlander::queue::io::disk::{Disk, DiskFault};
 use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::inbox::{Append, AppendOutcome, AppendRefusal};

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
-use highlander::queue::format::{Salt, SegmentHead, Sequence, SourceKey, segment_name};
+use highlander::queue::format::{Salt, SegmentHead, Sequence, segment_name};
 use highlander::queue::io::disk::LockedDir;
 use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::handle::{QueueEngine, RunningQueue};

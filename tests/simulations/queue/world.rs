@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
-use highlander::queue::format::{MARK_FILE_BYTES, Salt, Sequence, SourceKey};
+use highlander::queue::format::{MARK_FILE_BYTES, Salt, Sequence};
 use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::inbox::{Append, AppendOutcome};
 use highlander::queue::io::notice::QueueNotice;
