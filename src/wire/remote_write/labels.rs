@@ -16,7 +16,7 @@ pub(super) const SERIES_LABELS: u32 = 1;
 
 /// Most labels of a series on the slow path. A Prometheus with a hundred of them would be a strange
 /// one.
-const LABELS_MAX: usize = 4096;
+pub(super) const LABELS_MAX: usize = 4096;
 
 /// Most bytes of a label in canonical text besides its name and value.
 const LABEL_OVERHEAD_BYTES: usize = 18;

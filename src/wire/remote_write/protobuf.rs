@@ -82,6 +82,9 @@ impl<'a> FieldValue<'a> {
     }
 }
 
+/// The number of a field, its value, and all of its bytes.
+pub type WholeField<'a> = (u32, FieldValue<'a>, &'a [u8]);
+
 /// Fields of one message in their order. The iterator ends after the first error.
 #[derive(Clone, Debug)]
 pub struct Fields<'a> {
@@ -95,10 +98,15 @@ impl<'a> Fields<'a> {
 
     /// Returns the number of the next field, and all of its bytes.
     pub fn next_whole(&mut self) -> Option<Result<(u32, &'a [u8]), ProtobufError>> {
+        Some(self.next_with_bytes()?.map(|(number, _, bytes)| (number, bytes)))
+    }
+
+    #[inline]
+    pub fn next_with_bytes(&mut self) -> Option<Result<WholeField<'a>, ProtobufError>> {
         let before = self.rest;
         let field = self.next()?;
         let bytes = before.get(..before.len() - self.rest.len()).unwrap_or_default();
-        Some(field.map(|(number, _)| (number, bytes)))
+        Some(field.map(|(number, value)| (number, value, bytes)))
     }
 
     /// Returns the bytes behind the last field, none after an error.

@@ -36,6 +36,15 @@ impl Protocol {
             _ => None,
         }
     }
+
+    /// Field of a series that holds this kind of point.
+    pub(super) fn point_field(self, point: Point) -> u32 {
+        match (self, point) {
+            (_, Point::Sample) => 2,
+            (Protocol::V1, Point::Exemplar) | (Protocol::V2, Point::Histogram) => 3,
+            (Protocol::V1, Point::Histogram) | (Protocol::V2, Point::Exemplar) => 4,
+        }
+    }
 }
 
 impl Point {

@@ -14,6 +14,8 @@ use super::error::BodyError;
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
 use super::snappy::{self, BlockEncoder};
+use super::transcode::Message;
+use crate::base::source_key::SourceKey;
 use crate::wire::http::rewrite::HeadForm;
 
 /// Head and body of a request in one buffer.
@@ -29,6 +31,7 @@ pub struct WriteRequest {
     replica_labels: Option<Arc<ReplicaLabels>>,
     /// See [`WriteRequest::received_digest`].
     received: Option<u64>,
+    source: SourceKey,
 }
 
 /// Copies a head for another body, a snappy block. Without `block_bytes` the length stays as it is.
@@ -47,6 +50,25 @@ pub fn head_for_block(head: &[u8], block_bytes: Option<usize>) -> Vec<u8> {
             // A vmagent says this instead of the other when it speaks zstd.
             out.extend_from_slice(b"X-Prometheus-Remote-Write-Version: 0.1.0\r\n");
         } else {
+            out.extend_from_slice(line);
+        }
+    }
+    out
+}
+
+/// Copies a complete head with the content type and the version of remote write 1.0.
+fn head_for_version_1(head: &[u8]) -> Vec<u8> {
+    const OLD: [&[u8]; 3] =
+        [b"content-type", b"x-prometheus-remote-write-version", VICTORIA_METRICS_VERSION_HEADER];
+    const NEW: &[u8] =
+        b"Content-Type: application/x-protobuf\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n";
+    let mut out = Vec::with_capacity(head.len() + NEW.len());
+    for line in head.split_inclusive(|byte| *byte == b'\n') {
+        let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
+        if line == b"\r\n" {
+            out.extend_from_slice(NEW);
+        }
+        if !OLD.iter().any(|old| name.eq_ignore_ascii_case(old)) {
             out.extend_from_slice(line);
         }
     }
@@ -90,6 +112,7 @@ impl WriteRequest {
             form: HeadForm::Common,
             replica_labels: None,
             received: None,
+            source: SourceKey::default(),
         }
     }
 
@@ -151,6 +174,15 @@ impl WriteRequest {
         WriteRequest { received: Some(digest), ..self }
     }
 
+    /// Declares the source that has sent the request. Copies with another head or body keep it.
+    pub fn with_source(self, source: SourceKey) -> WriteRequest {
+        WriteRequest { source, ..self }
+    }
+
+    pub fn source(&self) -> SourceKey {
+        self.source
+    }
+
     pub fn form(&self) -> HeadForm {
         self.form
     }
@@ -162,6 +194,7 @@ impl WriteRequest {
     /// Copies the body behind another head, of the common form.
     pub fn with_common_head(&self, head: &[u8]) -> WriteRequest {
         WriteRequest::new([head, self.body()].concat(), head.len(), self.protocol)
+            .with_source(self.source)
     }
 
     /// Digest of the body. Different bodies have different digests.
@@ -175,16 +208,42 @@ impl WriteRequest {
 
     /// Copies the request with another body, a snappy block. The head then says so.
     pub fn with_body(&self, block: &[u8]) -> WriteRequest {
-        let mut bytes = head_for_block(self.head(), Some(block.len()));
+        self.with_head_and_block(head_for_block(self.head(), Some(block.len())), block)
+    }
+
+    fn with_head_and_block(&self, mut bytes: Vec<u8>, block: &[u8]) -> WriteRequest {
         let head_bytes = bytes.len();
         bytes.extend_from_slice(block);
-        WriteRequest::new(bytes, head_bytes, self.protocol).with_form(self.form)
+        let request = WriteRequest::new(bytes, head_bytes, self.protocol);
+        request.with_form(self.form).with_source(self.source)
+    }
+
+    /// Copies the request with another message, which is compressed for it.
+    pub fn with_message(&self, message: &[u8]) -> Result<WriteRequest, BodyError> {
+        Ok(self.with_body(&snappy::encode(message)?))
     }
 
     /// Copies the request with its body in snappy, which every receiver takes.
     pub fn in_snappy(&self, decoded_bytes_max: usize) -> Result<WriteRequest, BodyError> {
-        let message = encoding::decode(self.body(), decoded_bytes_max)?;
-        Ok(self.with_body(&snappy::encode(&message)?))
+        self.with_message(&encoding::decode(self.body(), decoded_bytes_max)?)
+    }
+
+    /// Copies the request in remote write 1.0 and snappy.
+    pub fn in_version_1(&self, decoded_bytes_max: usize) -> Result<WriteRequest, BodyError> {
+        let bytes = encoding::decode(self.body(), decoded_bytes_max)?;
+        let message = Message { protocol: self.protocol, bytes: &bytes, decoded_bytes_max };
+        let block = snappy::encode(&message.in_version_1()?)?;
+        let head = head_for_block(&head_for_version_1(self.head()), Some(block.len()));
+        Ok(WriteRequest { protocol: Protocol::V1, ..self.with_head_and_block(head, &block) })
+    }
+
+    /// Copies the first and the second half of the request. `None`: it has a single sample.
+    pub fn halves(&self, decoded_bytes_max: usize) -> Result<Option<[WriteRequest; 2]>, BodyError> {
+        let bytes = encoding::decode(self.body(), decoded_bytes_max)?;
+        let message = Message { protocol: self.protocol, bytes: &bytes, decoded_bytes_max };
+        let items @ 2.. = message.items()? else { return Ok(None) };
+        let half = |items| self.with_message(&message.part(items)?);
+        Ok(Some([half(0..items / 2)?, half(items / 2..items)?]))
     }
 
     pub fn encoding(&self) -> Encoding {

@@ -1,0 +1,385 @@
+//! Writes a decoded request anew: in version 1.0, without some series, or only a part of it.
+//!
+//! Samples and histograms are copied as they are, because both versions encode them alike. In
+//! version 2.0 the new message gets a table of its own symbols. The old table can be most of a
+//! request, so a half that kept it would hardly be smaller.
+//!
+//! A part is a range of *items*: samples, histograms, metadata of 1.0, and series without a sample or
+//! histogram. So even one long series can be halved. Exemplars go with the last item of their series.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+
+use super::error::BodyError;
+use super::labels::{LABELS_MAX, SERIES_LABELS, Symbols, pair, take_reference};
+use super::protobuf::{FieldValue, Fields, put_bytes, put_int64, put_varint};
+use super::protocol::{Point, Protocol};
+use super::series::{LABEL_NAME, LABEL_VALUE};
+use super::series_labels::Label;
+
+// Field numbers of prometheus.WriteRequest and MetricMetadata.
+const V1_METADATA: u32 = 3;
+const V1_FAMILY_NAME: u32 = 2;
+const V1_HELP: u32 = 4;
+const V1_UNIT: u32 = 5;
+// Field numbers of io.prometheus.write.v2.Request, TimeSeries and Metadata.
+const V2_SYMBOL: u32 = 4;
+const V2_METADATA: u32 = 5;
+const V2_HELP: u32 = 3;
+const V2_UNIT: u32 = 4;
+/// Field of the metric's type in both versions. The types have the same numbers too.
+const METADATA_TYPE: u32 = 1;
+const HISTOGRAM: i64 = 3;
+const GAUGE_HISTOGRAM: i64 = 4;
+const SUMMARY: i64 = 5;
+
+/// Bytes of a string in version 1.0 besides its text: its tag and length, and half of its label's.
+const STRING_OVERHEAD_BYTES: usize = 3;
+
+const ALL_ITEMS: Range<usize> = 0..usize::MAX;
+
+/// A decoded request.
+#[derive(Clone, Copy, Debug)]
+pub struct Message<'m> {
+    pub protocol: Protocol,
+    pub bytes: &'m [u8],
+    /// Bound on all labels of a 2.0 message when they are written out.
+    pub decoded_bytes_max: usize,
+}
+
+impl<'m> Message<'m> {
+    pub fn items(self) -> Result<usize, BodyError> {
+        let mut items = 0;
+        for field in Fields::of(self.bytes) {
+            items += match (field?, self.protocol) {
+                ((number, series), protocol) if number == protocol.series_field() => {
+                    self.samples_in(series.bytes()?)?.max(1)
+                }
+                ((V1_METADATA, _), Protocol::V1) => 1,
+                _ => 0,
+            };
+        }
+        Ok(items)
+    }
+
+    /// Writes these items as a message of the same version.
+    pub fn part(self, items: Range<usize>) -> Result<Vec<u8>, BodyError> {
+        self.transcode(self.protocol, items, |_, _| true)
+    }
+
+    /// Writes the message in version 1.0. Metadata moves from the series to the request, once for each
+    /// metric family. Start timestamps have no place in 1.0, and are not stored.
+    pub fn in_version_1(self) -> Result<Vec<u8>, BodyError> {
+        self.transcode(Protocol::V1, ALL_ITEMS, |_, _| true)
+    }
+
+    /// Writes the series for which `keeps` returns true. It gets their labels, which it may change,
+    /// and their number of samples and histograms.
+    pub fn retain(
+        self,
+        keeps: impl FnMut(&mut [Label<'m>], usize) -> bool,
+    ) -> Result<Vec<u8>, BodyError> {
+        self.transcode(self.protocol, ALL_ITEMS, keeps)
+    }
+
+    fn transcode(
+        self,
+        to: Protocol,
+        items: Range<usize>,
+        mut keeps: impl FnMut(&mut [Label<'m>], usize) -> bool,
+    ) -> Result<Vec<u8>, BodyError> {
+        let mut transcoder = Transcoder { strings: Strings::of(self)?, output: Output::new(to) };
+        let (mut fields, mut labels, mut item) = (Fields::of(self.bytes), Vec::new(), 0);
+        while let Some(field) = fields.next_with_bytes() {
+            let (number, value, whole) = field?;
+            match (number, self.protocol) {
+                _ if number == self.protocol.series_field() => {
+                    let series = value.bytes()?;
+                    let samples = self.samples_in(series)?;
+                    let (first, end) = (item, item + samples.max(1));
+                    item = end;
+                    if end <= items.start || first >= items.end {
+                        continue;
+                    }
+                    transcoder.strings.read_labels(series, &mut labels)?;
+                    if keeps(&mut labels, samples) {
+                        let wanted = items.start.saturating_sub(first)..items.end - first;
+                        transcoder.put_series(series, &labels, wanted, end <= items.end)?;
+                    }
+                }
+                (V1_METADATA, Protocol::V1) => {
+                    if items.contains(&item) {
+                        transcoder.output.message.extend_from_slice(whole);
+                    }
+                    item += 1;
+                }
+                (V2_SYMBOL, Protocol::V2) => {}
+                // An unknown field means nothing in the other version.
+                _ if self.protocol != to => {}
+                _ => transcoder.output.message.extend_from_slice(whole),
+            }
+        }
+        Ok(transcoder.output.finish())
+    }
+
+    /// Counts the samples and histograms of a series.
+    fn samples_in(self, series: &[u8]) -> Result<usize, BodyError> {
+        let mut samples = 0;
+        for field in Fields::of(series) {
+            let point = self.protocol.point(field?.0);
+            samples += usize::from(point.is_some_and(|point| point != Point::Exemplar));
+        }
+        Ok(samples)
+    }
+}
+
+struct Transcoder<'m> {
+    strings: Strings<'m>,
+    output: Output<'m>,
+}
+
+impl<'m> Transcoder<'m> {
+    /// Appends a series with the `wanted` ones of its samples and histograms.
+    fn put_series(
+        &mut self,
+        series: &'m [u8],
+        labels: &[Label<'m>],
+        wanted: Range<usize>,
+        has_exemplars: bool,
+    ) -> Result<(), BodyError> {
+        let (from, to) = (self.strings.message.protocol, self.output.protocol);
+        let mut out = std::mem::take(&mut self.output.series);
+        out.clear();
+        self.output.put_labels(labels, &mut out);
+        let (mut fields, mut place, mut is_native) = (Fields::of(series), 0, false);
+        let mut metadata = None;
+        while let Some(field) = fields.next_with_bytes() {
+            let (number, value, whole) = field?;
+            match (from.point(number), number, from) {
+                (Some(Point::Exemplar), ..) if !has_exemplars => {}
+                (Some(Point::Exemplar), ..) => self.put_exemplar(value.bytes()?, &mut out)?,
+                (Some(point), ..) => {
+                    if wanted.contains(&place) {
+                        put_bytes(&mut out, to.point_field(point), value.bytes()?);
+                    }
+                    place += 1;
+                    is_native |= point == Point::Histogram;
+                }
+                (None, SERIES_LABELS, _) => {}
+                (None, V2_METADATA, Protocol::V2) => {
+                    metadata = Some(self.strings.read_metadata(value.bytes()?)?);
+                }
+                (None, ..) if from == to => out.extend_from_slice(whole),
+                (None, ..) => {}
+            }
+        }
+        match (metadata, to) {
+            (None, _) => {}
+            (Some(metadata), Protocol::V1) => self.output.put_family(labels, metadata, is_native),
+            (Some(metadata), Protocol::V2) => self.output.put_metadata(metadata, &mut out),
+        }
+        put_bytes(&mut self.output.message, to.series_field(), &out);
+        self.output.series = out;
+        Ok(())
+    }
+
+    /// Both versions have an exemplar's labels in the field in which a series has them.
+    fn put_exemplar(&mut self, exemplar: &'m [u8], series: &mut Vec<u8>) -> Result<(), BodyError> {
+        let (mut labels, mut out) = (Vec::new(), Vec::new());
+        self.strings.read_labels(exemplar, &mut labels)?;
+        self.output.put_labels(&labels, &mut out);
+        let mut fields = Fields::of(exemplar);
+        while let Some(field) = fields.next_whole() {
+            let (number, whole) = field?;
+            if number != SERIES_LABELS {
+                out.extend_from_slice(whole);
+            }
+        }
+        put_bytes(series, self.output.protocol.point_field(Point::Exemplar), &out);
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Metadata<'m> {
+    metric_type: i64,
+    help: &'m [u8],
+    unit: &'m [u8],
+}
+
+/// Reads the labels and metadata of the old message.
+struct Strings<'m> {
+    message: Message<'m>,
+    symbols: Symbols,
+    /// See [`BodyError::LabelsTooLong`].
+    bytes_left: usize,
+}
+
+impl<'m> Strings<'m> {
+    fn of(message: Message<'m>) -> Result<Strings<'m>, BodyError> {
+        let mut symbols = Symbols::default();
+        if message.protocol == Protocol::V2 {
+            symbols.read(message.bytes, message.decoded_bytes_max)?;
+        }
+        Ok(Strings { message, symbols, bytes_left: message.decoded_bytes_max })
+    }
+
+    /// Replaces `labels` with those of a series or an exemplar.
+    fn read_labels(&mut self, of: &'m [u8], labels: &mut Vec<Label<'m>>) -> Result<(), BodyError> {
+        labels.clear();
+        let mut push = |label| {
+            labels.push(label);
+            if labels.len() > LABELS_MAX { Err(BodyError::TooManyLabels) } else { Ok(()) }
+        };
+        let mut name = None;
+        for field in Fields::of(of) {
+            let (SERIES_LABELS, value) = field? else { continue };
+            if self.message.protocol == Protocol::V1 {
+                push(pair(value.bytes()?)?)?;
+                continue;
+            }
+            let mut take = |reference| {
+                let text = self.symbol(reference)?;
+                match name.replace(text) {
+                    None => Ok(()),
+                    Some(label_name) => {
+                        name = None;
+                        push((label_name, text))
+                    }
+                }
+            };
+            // Protobuf allows a list one by one, or in several pieces.
+            if let FieldValue::Varint(reference) = value {
+                take(reference)?;
+                continue;
+            }
+            let mut packed = value.bytes()?;
+            while !packed.is_empty() {
+                take(take_reference(&mut packed)?)?;
+            }
+        }
+        name.map_or(Ok(()), |_| Err(BodyError::OddReferences))
+    }
+
+    fn read_metadata(&mut self, bytes: &[u8]) -> Result<Metadata<'m>, BodyError> {
+        let mut metadata = Metadata::default();
+        for field in Fields::of(bytes) {
+            match field? {
+                (METADATA_TYPE, value) => metadata.metric_type = value.int64()?,
+                (V2_HELP, FieldValue::Varint(reference)) => {
+                    metadata.help = self.symbol(reference)?
+                }
+                (V2_UNIT, FieldValue::Varint(reference)) => {
+                    metadata.unit = self.symbol(reference)?
+                }
+                _ => {}
+            }
+        }
+        Ok(metadata)
+    }
+
+    fn symbol(&mut self, reference: u64) -> Result<&'m [u8], BodyError> {
+        let text = self.symbols.symbol(self.message.bytes, reference)?.bytes();
+        let left = self.bytes_left.checked_sub(text.len() + STRING_OVERHEAD_BYTES);
+        self.bytes_left = left.ok_or(BodyError::LabelsTooLong)?;
+        Ok(text)
+    }
+}
+
+/// The new message.
+struct Output<'m> {
+    protocol: Protocol,
+    /// All fields but the symbols of 2.0, and the metadata that 1.0 gets from 2.0.
+    message: Vec<u8>,
+    symbols: Vec<u8>,
+    references: HashMap<&'m [u8], u64>,
+    families: Vec<u8>,
+    family_names: HashSet<&'m [u8]>,
+    /// Scratch memory for messages, whose length is written before them.
+    series: Vec<u8>,
+    part: Vec<u8>,
+}
+
+impl<'m> Output<'m> {
+    fn new(protocol: Protocol) -> Output<'m> {
+        let (message, symbols, references, families, family_names, series, part) =
+            Default::default();
+        let mut output =
+            Output { protocol, message, symbols, references, families, family_names, series, part };
+        if protocol == Protocol::V2 {
+            // The protocol wants the empty symbol first.
+            output.reference(b"");
+        }
+        output
+    }
+
+    fn put_labels(&mut self, labels: &[Label<'m>], out: &mut Vec<u8>) {
+        self.part.clear();
+        for (name, value) in labels {
+            match self.protocol {
+                Protocol::V1 => {
+                    self.part.clear();
+                    put_bytes(&mut self.part, LABEL_NAME, name);
+                    put_bytes(&mut self.part, LABEL_VALUE, value);
+                    put_bytes(out, SERIES_LABELS, &self.part);
+                }
+                Protocol::V2 => {
+                    for reference in [self.reference(name), self.reference(value)] {
+                        put_varint(&mut self.part, reference);
+                    }
+                }
+            }
+        }
+        if self.protocol == Protocol::V2 && !labels.is_empty() {
+            put_bytes(out, SERIES_LABELS, &self.part);
+        }
+    }
+
+    fn put_metadata(&mut self, metadata: Metadata<'m>, series: &mut Vec<u8>) {
+        let (help, unit) = (self.reference(metadata.help), self.reference(metadata.unit));
+        self.part.clear();
+        put_int64(&mut self.part, METADATA_TYPE, metadata.metric_type);
+        put_int64(&mut self.part, V2_HELP, help.cast_signed());
+        put_int64(&mut self.part, V2_UNIT, unit.cast_signed());
+        put_bytes(series, V2_METADATA, &self.part);
+    }
+
+    /// Appends the metadata of a series' metric family, unless it is empty or there already.
+    fn put_family(&mut self, labels: &[Label<'m>], metadata: Metadata<'m>, is_native: bool) {
+        let Some((_, name)) = labels.iter().find(|(name, _)| *name == b"__name__") else { return };
+        let suffixes: &[&[u8]] = match metadata.metric_type {
+            _ if is_native => &[],
+            HISTOGRAM | SUMMARY => &[b"_bucket", b"_sum", b"_count"],
+            GAUGE_HISTOGRAM => &[b"_bucket", b"_gsum", b"_gcount", b"_sum", b"_count"],
+            _ => &[],
+        };
+        let family = suffixes.iter().find_map(|suffix| name.strip_suffix(*suffix)).unwrap_or(name);
+        if metadata == Metadata::default() || !self.family_names.insert(family) {
+            return;
+        }
+        self.part.clear();
+        put_int64(&mut self.part, METADATA_TYPE, metadata.metric_type);
+        let texts = [(V1_FAMILY_NAME, family), (V1_HELP, metadata.help), (V1_UNIT, metadata.unit)];
+        for (number, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
+            put_bytes(&mut self.part, number, text);
+        }
+        put_bytes(&mut self.families, V1_METADATA, &self.part);
+    }
+
+    /// Returns the number of a symbol, and appends the symbol if it is new.
+    fn reference(&mut self, text: &'m [u8]) -> u64 {
+        let next = self.references.len() as u64;
+        *self.references.entry(text).or_insert_with(|| {
+            put_bytes(&mut self.symbols, V2_SYMBOL, text);
+            next
+        })
+    }
+
+    fn finish(self) -> Vec<u8> {
+        [self.symbols, self.message, self.families].concat()
+    }
+}
+
+#[cfg(test)]
+#[path = "transcode_tests.rs"]
+mod tests;

@@ -1,0 +1,129 @@
+use super::*;
+use crate::wire::remote_write::points::Counts;
+use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
+use crate::wire::remote_write::v2::RequestBuilder;
+
+fn message(protocol: Protocol, bytes: &[u8]) -> Message<'_> {
+    Message { protocol, bytes, decoded_bytes_max: 1 << 20 }
+}
+
+/// A field that holds a string or a message.
+fn field(number: u32, parts: &[&[u8]]) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_bytes(&mut out, number, &parts.concat());
+    out
+}
+
+fn label(name: &str, value: &str) -> Vec<u8> {
+    field(1, &[&field(1, &[name.as_bytes()]), &field(2, &[value.as_bytes()])])
+}
+
+const SAMPLE: &[u8] = b"\x09\x02\0\0\0\0\0\xf0\x7f\x10\x07";
+/// A count, a schema and a timestamp.
+const NATIVE: &[u8] = b"\x08\x05\x20\x06\x78\x07";
+/// The value and the timestamp of an exemplar.
+const EXEMPLAR: &[u8] = b"\x11\0\0\0\0\0\0\xf0\x3f\x18\x06";
+
+/// Two series of a classic histogram, the first with an exemplar, a native one, and one without metadata.
+fn everything_in_version_2() -> Vec<u8> {
+    let symbols = ["", "__name__", "t_bucket", "le", "1", "trace", "abc", "Time.", "seconds"];
+    let symbols = symbols.into_iter().chain(["t_count", "n_sum", "up"]);
+    let symbols: Vec<u8> = symbols.flat_map(|it| field(4, &[it.as_bytes()])).collect();
+    let (sample, metadata) = (field(2, &[SAMPLE]), field(5, &[b"\x08\x03\x18\x07\x20\x08"]));
+    let exemplar = field(4, &[&field(1, &[&[5, 6]]), EXEMPLAR]);
+    let created = b"\x30\x01";
+    [
+        symbols,
+        field(5, &[&field(1, &[&[1, 2, 3, 4]]), &sample, &exemplar, created, &metadata]),
+        field(5, &[&field(1, &[&[1, 9]]), &sample, &metadata]),
+        field(5, &[&field(1, &[&[1, 10]]), &field(3, &[NATIVE]), &metadata]),
+        field(5, &[&field(1, &[&[1, 11]]), &sample, &field(5, &[])]),
+    ]
+    .concat()
+}
+
+#[test]
+fn version_1_gets_samples_histograms_exemplars_and_the_metadata_of_each_family() {
+    let sample = field(2, &[SAMPLE]);
+    let exemplar = field(3, &[&label("trace", "abc"), EXEMPLAR]);
+    let family = |name: &[u8]| {
+        field(
+            3,
+            &[b"\x08\x03", &field(2, &[name]), &field(4, &[b"Time."]), &field(5, &[b"seconds"])],
+        )
+    };
+    let expected = [
+        field(1, &[&label("__name__", "t_bucket"), &label("le", "1"), &sample, &exemplar]),
+        field(1, &[&label("__name__", "t_count"), &sample]),
+        field(1, &[&label("__name__", "n_sum"), &field(4, &[NATIVE])]),
+        field(1, &[&label("__name__", "up"), &sample]),
+        family(b"t"),
+        family(b"n_sum"),
+    ];
+    let two = everything_in_version_2();
+    assert_eq!(message(Protocol::V2, &two).in_version_1(), Ok(expected.concat()));
+}
+
+#[test]
+fn a_message_that_is_written_whole_stays_as_it_was() {
+    let two = everything_in_version_2();
+    let one = message(Protocol::V2, &two).in_version_1().expect("it is well-formed");
+    for (protocol, bytes) in [(Protocol::V1, one), (Protocol::V2, two)] {
+        assert_eq!(message(protocol, &bytes).part(ALL_ITEMS), Ok(bytes.clone()), "{protocol:?}");
+    }
+}
+
+#[test]
+fn two_parts_hold_each_point_once_wherever_they_meet() {
+    let two = everything_in_version_2();
+    let one = message(Protocol::V2, &two).in_version_1().expect("it is well-formed");
+    for (protocol, bytes, items) in [(Protocol::V1, one, 6), (Protocol::V2, two, 4)] {
+        let whole = message(protocol, &bytes);
+        assert_eq!(whole.items(), Ok(items));
+        for middle in 0..=items {
+            let parts = [0..middle, middle..items].map(|it| whole.part(it).expect("it was read"));
+            let mut counts = Counts::of(protocol, &parts[0]).expect("it is well-formed");
+            counts.add(Counts::of(protocol, &parts[1]).expect("it is well-formed"));
+            assert_eq!(counts, Counts { samples: 3, histograms: 1, exemplars: 1 });
+            assert_eq!(message(protocol, &parts[0]).items(), Ok(middle));
+            if protocol == Protocol::V1 {
+                assert_eq!(parts.concat(), bytes);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_part_is_what_its_sender_would_have_written_for_those_samples() {
+    let value = f64::from_bits(STALE_MARKER);
+    let samples: Vec<Sample> = (1..6).map(|timestamp_ms| Sample { value, timestamp_ms }).collect();
+    let both = |series: &[(&str, &[Sample])]| {
+        let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
+        for (name, samples) in series {
+            one.push(&[("__name__", name)], samples);
+            two.push(&[("__name__", name)], samples);
+        }
+        [(Protocol::V1, one.finish()), (Protocol::V2, two.finish())]
+    };
+    let whole = both(&[("a", &samples[..1]), ("b", &samples), ("c", &[]), ("d", &samples)]);
+    let expected = both(&[("b", &samples[3..]), ("c", &[]), ("d", &samples[..1])]);
+    for ((protocol, whole), (_, expected)) in whole.into_iter().zip(expected) {
+        assert_eq!(message(protocol, &whole).part(4..8), Ok(expected), "{protocol:?}");
+    }
+}
+
+#[test]
+fn a_long_symbol_that_is_named_again_and_again_meets_the_bound() {
+    let series = field(5, &[&field(1, &[&[1, 1]]), &field(2, &[SAMPLE])]);
+    let bytes = [field(4, &[]), field(4, &[&[b'a'; 10_000]]), series.repeat(100)].concat();
+    assert_eq!(message(Protocol::V2, &bytes).in_version_1(), Err(BodyError::LabelsTooLong));
+}
+
+#[test]
+fn references_that_lead_nowhere_are_errors() {
+    let of = |references: &[u8]| [field(4, &[]), field(5, &[&field(1, &[references])])].concat();
+    let error = |bytes: Vec<u8>| message(Protocol::V2, &bytes).in_version_1().err();
+    assert_eq!(error(of(&[0, 1])), Some(BodyError::NoSuchSymbol));
+    assert_eq!(error(of(&[0])), Some(BodyError::OddReferences));
+    assert_eq!(error(of(&[0; 2 * LABELS_MAX + 2])), Some(BodyError::TooManyLabels));
+}
