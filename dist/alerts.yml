@@ -92,7 +92,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'Endpoint {{ $labels.endpoint }} answers {{ $labels.code }} to {{ $labels.instance }}: samples are lost'
+          summary: 'Endpoint {{ $labels.endpoint }} answers {{ $labels.code }} to {{ $labels.instance }}: without a queue, samples are lost'
           runbook: RUNBOOK.md#highlanderendpointrejects
 
       - alert: HighlanderEndpointSlow

@@ -343,9 +343,10 @@ admin_command! {
     /// Steer a running node: promote a source, keep it promoted whatever the weights are (pin, unpin),
     /// replace it wherever it is promoted (drain), let another node lead the groups (handover), or read
     /// the configuration again (reload). Waits until that is done without losing a sample; exits 0 if it is.
+    /// Only skip loses data: it drops the request that holds up a queue, and prints what was in it.
     #[argh(subcommand, name = "ctl")]
     Ctl {
-        /// promote, pin, unpin, drain, handover or reload
+        /// promote, pin, unpin, drain, handover, reload or skip
         #[argh(positional)]
         pub act: String,
 
@@ -360,6 +361,14 @@ admin_command! {
         /// the source, as the status calls it
         #[argh(option, arg_name = "name")]
         pub source: Option<String>,
+
+        /// for skip: the endpoint, if several have a queue
+        #[argh(option, arg_name = "name")]
+        pub endpoint: Option<String>,
+
+        /// for skip: drop all requests of a source that is set aside
+        #[argh(switch)]
+        pub all: bool,
 
         /// do not wait until it is done
         #[argh(switch)]

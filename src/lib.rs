@@ -23,9 +23,12 @@
 //!    Retry-After, so that the sender's WAL keeps the data; never 429, which Prometheus drops.
 //! 6. **Byte for byte.** The promoted source's request reaches the endpoint unchanged, but for
 //!    `Host`, hop-by-hop headers, `X-Highlander-Instance` and the `highlander_*` parameters. Its
-//!    answer comes back unchanged. Only an endpoint that refuses zstd gets the same body in snappy.
+//!    answer comes back unchanged. Only an endpoint that refuses zstd, version 2.0 or an invalid series
+//!    gets the body written anew ([`upstream`]).
 //! 7. **Any payload.** The election works for any HTTP request. What is not remote write is switched
 //!    without a hand-over.
+//! 8. **Never worse than writing directly.** A storage gets, sooner or later, what it would have taken
+//!    from a Prometheus. A 5xx is never a reason to drop a valid sample.
 //!
 //! # Words
 //!
@@ -56,6 +59,7 @@
 //! | journal, copy, inherited | records of held and sent requests for another process; those sent to the next leader; those taken in |
 //! | endpoint, edition | a remote write receiver; one version of its configuration |
 //! | queue, segment, record | an endpoint's backlog on disk; one of its files; one request in it |
+//! | denied, set aside | a request that is answered 401, 403 or 404; such a record, moved out of its queue's way ([`queue::set_aside`]) |
 //! | mark | position up to which a queue has been sent |
 //!
 //! # Where things are
@@ -68,7 +72,7 @@
 //! # Five ways through the program
 //!
 //! **A request** stays on one core. [`proxy`] lists its steps. It ends at the endpoint
-//! ([`upstream::exchange`]), in queues ([`queue::io::handle`]), or among the held ones
+//! ([`upstream::delivery`]), in queues ([`queue::io::handle`]), or among the held ones
 //! ([`handover::io::replay_buffer`]). It takes no lock, but for the short one of a queue.
 //!
 //! **A tick**, every `--health-tick`: [`proxy::ticker`] checks the silence of all sources and has

@@ -49,6 +49,7 @@ use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
+use crate::upstream::known_sources::KnownSources;
 use crate::wire::remote_write::series::SeriesHasher;
 
 use cluster_setup::cluster_setup;
@@ -123,7 +124,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let opened = queues::open(config.endpoints.iter())?;
     let handles = opened.iter().map(|it| it.handle(registry.endpoints())).collect();
     let settings = Arc::new(registry.core_settings(&config, &shared, handles));
+    let known_sources = Arc::new(KnownSources::default());
     let worker_settings = WorkerSettings {
+        known_sources: known_sources.clone(),
         headroom: endpoint_registry::headroom(&settings),
         memory: memory.clone(),
         idle_bytes_max: config.hold_bytes_max / BODY_POOL_PART / cores.max(1),
@@ -218,6 +221,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let began = clock.unix_now().before(clock.now());
     let admin_state = Arc::new(AdminState {
         groups,
+        known_sources,
         cores: workers.iter().map(|worker| worker.handle.clone()).collect(),
         counters: counters.into(),
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),

@@ -1,5 +1,5 @@
 //! Actions of operators: promote or pin a source, drain one for maintenance, transfer the lead,
-//! reload.
+//! reload, skip a request in a queue.
 //!
 //! A change of the promoted source is not done here. It is left as a request at the group, and
 //! [`crate::proxy::ticker`] carries it out as soon as that costs no sample; the status tells what
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::admin::state::{AdminState, describe_group, lossy_text, source_name};
+use crate::admin::state::{AdminState, EndpointQueue, describe_group, lossy_text, source_name};
 use crate::base::limits::OPERATOR_REQUEST_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
@@ -18,6 +18,7 @@ use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::promotion::WantedSource;
 use crate::election::source::GroupName;
 use crate::election::source_state::SourceState;
+use crate::queue::io::handle::SkipScope;
 use crate::wire::http::page::{Page, PageStatus};
 use crate::wire::http::target;
 
@@ -33,6 +34,8 @@ pub enum Action {
     /// Another node takes the lead of one group, or of all.
     TransferLead,
     Reload,
+    /// Drops a request that an endpoint does not take out of its queue.
+    Skip,
 }
 
 impl Action {
@@ -44,6 +47,7 @@ impl Action {
             b"/-/drain" => Some(Action::Drain),
             b"/-/handover" => Some(Action::TransferLead),
             b"/-/reload" => Some(Action::Reload),
+            b"/-/skip" => Some(Action::Skip),
             _ => None,
         }
     }
@@ -60,12 +64,13 @@ pub fn run_action(
     reload: &ReloadConfig,
     who: &str,
 ) -> Page {
-    let done = ActionArguments::read(target).and_then(|arguments| match action {
+    let done = ActionArguments::read(action, target).and_then(|arguments| match action {
         Action::Promote => promote(&arguments, state, who),
         Action::Pin => pin(&arguments, state, who),
         Action::Unpin => unpin(&arguments, state, who),
         Action::Drain => drain(&arguments, state, who),
         Action::TransferLead => transfer_lead(&arguments, state, who),
+        Action::Skip => skip(&arguments, state, who),
         Action::Reload if arguments.has_any() => {
             refuse(PageStatus::BadRequest, "all of the configuration is read, or nothing")
         }
@@ -95,20 +100,26 @@ struct ActionArguments<'t> {
     tenant: Option<Cow<'t, [u8]>>,
     group: Option<Cow<'t, [u8]>>,
     source: Option<Cow<'t, [u8]>>,
+    endpoint: Option<Cow<'t, [u8]>>,
+    all: Option<Cow<'t, [u8]>>,
 }
 
 impl<'t> ActionArguments<'t> {
     /// An unknown or repeated name is refused: a misspelt one must not reach another group.
-    fn read(target: &'t [u8]) -> Result<ActionArguments<'t>, ActionError> {
+    fn read(action: Action, target: &'t [u8]) -> Result<ActionArguments<'t>, ActionError> {
         let mut arguments = ActionArguments::default();
         for (key, value) in target::pairs(target) {
+            let is_skip = action == Action::Skip;
             let place = match &*key {
-                b"tenant" => &mut arguments.tenant,
-                b"group" => &mut arguments.group,
+                b"tenant" if !is_skip => &mut arguments.tenant,
+                b"group" if !is_skip => &mut arguments.group,
                 b"source" => &mut arguments.source,
+                b"endpoint" if is_skip => &mut arguments.endpoint,
+                b"all" if is_skip => &mut arguments.all,
                 other => {
                     let other = lossy_text(other).escape_debug().to_string();
-                    let why = format!("'{other}' is none of tenant, group and source");
+                    let known = if is_skip { "endpoint, all" } else { "tenant, group" };
+                    let why = format!("'{other}' is none of {known} and source");
                     return refuse(PageStatus::BadRequest, why);
                 }
             };
@@ -419,6 +430,33 @@ fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
     }
     let count = led.len();
     Ok((PageStatus::Accepted, format!("{count} of its groups are given to other nodes")))
+}
+
+/// The endpoint may be left out if only one has a queue.
+fn skip(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
+    let scope = match arguments.all.as_deref() {
+        None => SkipScope::First,
+        Some(b"true") => SkipScope::All,
+        Some(_) => return refuse(PageStatus::BadRequest, "say all=true, or leave it out"),
+    };
+    let upstreams = state.upstreams.load_full();
+    let names: Vec<&str> = upstreams.queues.iter().map(|it| it.endpoint.as_str()).collect();
+    let queue = match (&arguments.endpoint, &upstreams.queues[..]) {
+        (_, []) => return refuse(PageStatus::NotFound, "no endpoint has a queue"),
+        (None, [only]) => Some(only),
+        (None, _) => None,
+        (Some(name), all) => all.iter().find(|it| it.endpoint.as_bytes() == &**name),
+    };
+    let Some(EndpointQueue { endpoint, queue, .. }) = queue else {
+        let why = format!("which endpoint? these have a queue: {}", names.join(", "));
+        return refuse(PageStatus::BadRequest, why);
+    };
+    let source = arguments.source.as_deref().map(|source| lossy_text(source).into_owned());
+    let skipped = queue.skip(source, scope, state.clock.now());
+    let skipped = skipped.map_err(|why| ActionError(PageStatus::Conflict, why))?;
+    let line = format!("{who} skips in the queue of endpoint '{endpoint}': {skipped}");
+    state.log.warn(&line.replace(char::is_control, "\u{fffd}"));
+    Ok((PageStatus::Ok, skipped))
 }
 
 fn promoted_source(led: &ActionGroup) -> Result<Arc<SourceState>, ActionError> {

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::admin::group_faults;
 use crate::admin::state::{AdminState, EndpointQueue, beat_age, describe_group};
+use crate::admin::{group_faults, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
@@ -176,7 +176,7 @@ impl AdminState {
         let queued = upstreams.endpoints.iter().filter_map(|it| missing_address(it));
         let further: Vec<Fault> = queued.filter(|it| !faults.contains(it)).collect();
         faults.extend(further);
-        faults.extend(upstreams.endpoints.iter().filter_map(|it| trouble(it, self.clock.now())));
+        faults.extend(upstreams.endpoints.iter().flat_map(|it| self.endpoint_faults(it)));
         let at = self.clock.unix_now();
         faults.extend(upstreams.queues.iter().filter_map(|queue| queue_behind(queue, at)));
         let of_cores = |trouble: fn(&CoreHandle) -> &LatestTrouble| {
@@ -195,6 +195,16 @@ impl AdminState {
         }));
         faults.extend(self.group_faults());
         faults
+    }
+
+    /// Names the requests that wait for an endpoint, and its latest trouble if that is another.
+    fn endpoint_faults(&self, endpoint: &Endpoint) -> Vec<Fault> {
+        let (name, all) = (&endpoint.name, waiting::of_endpoint(self, endpoint));
+        let trouble = endpoint.trouble.recent(self.clock.now());
+        let trouble = trouble.filter(|words| all.iter().all(|it| it.words != *words));
+        let texts = trouble.map(|words| format!("endpoint '{name}' {words}")).into_iter();
+        let texts = texts.chain(all.iter().map(|it| waiting::sentence(self, name, it)));
+        texts.map(|text| FaultKind::Endpoint.fault(text)).collect()
     }
 
     fn group_faults(&self) -> Vec<Fault> {
@@ -258,11 +268,6 @@ fn missing_address(endpoint: &Endpoint) -> Option<Fault> {
     let is_known = !endpoint.addresses.now().is_empty();
     let text = || format!("no address of endpoint '{}' is known", endpoint.name);
     (!is_known).then(|| FaultKind::NoAddress.fault(text()))
-}
-
-fn trouble(endpoint: &Endpoint, now: Millis) -> Option<Fault> {
-    let text = endpoint.trouble.recent(now)?;
-    Some(FaultKind::Endpoint.fault(format!("endpoint '{}' {text}", endpoint.name)))
 }
 
 fn queue_behind(

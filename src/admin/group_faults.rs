@@ -259,6 +259,7 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         Refusal::RelayTokenForeign => {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
+        Refusal::EndpointPauses(_) => Some("see what the endpoints answer"),
         // These end with a hand-over, which is a fault of its own if it takes long.
         Refusal::PromotionChanged
         | Refusal::HandOver
@@ -266,6 +267,7 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         | Refusal::ShuttingDown => None,
         // These are not answered 503.
         Refusal::Head(_)
+        | Refusal::EndpointTakesVersion1
         | Refusal::ProxyHeader(_)
         | Refusal::Body(_)
         | Refusal::BodyTooLarge

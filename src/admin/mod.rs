@@ -12,6 +12,7 @@ pub mod state;
 pub mod status;
 pub mod status_page;
 pub mod stream;
+mod waiting;
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -22,9 +22,11 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
+use crate::upstream::known_sources::KnownSources;
 
 pub struct AdminState {
     pub groups: Arc<GroupRegistry>,
+    pub known_sources: Arc<KnownSources>,
     pub cores: Vec<Arc<CoreHandle>>,
     /// Counters of all threads but the cores and the senders of queues.
     pub counters: Vec<Arc<Counters>>,

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use crate::admin::faults;
 use crate::admin::state::{AdminState, beat_age, lossy_text, source_name};
+use crate::admin::{faults, waiting};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HandoverStage, HeardSource, NodeRole, PinState};
@@ -159,6 +159,7 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
                 state.all_counters().map(|counters| counters.endpoint_answers(place, *class)).sum();
             (count > 0).then(|| (class.name().to_owned(), Value::from(count)))
         };
+        let waiting = waiting::of_endpoint(state, endpoint);
         json!({
             "name": endpoint.name,
             "addresses": known.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -166,6 +167,7 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
                 let depth = it.queue.depth();
                 json!({ "bytes": depth.bytes(), "requests": depth.records() })
             }),
+            "waiting": waiting.iter().map(|it| waiting::json(state, it)).collect::<Vec<_>>(),
             "removed": queue.is_some_and(|it| it.is_removed),
             "said": AnswerClass::ALL.iter().filter_map(said).collect::<serde_json::Map<_, _>>(),
         })

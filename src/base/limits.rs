@@ -135,9 +135,9 @@ pub const TROUBLE_SHOWN: Millis = Millis(60_000);
 /// Servers to which one endpoint may redirect and keep its connections. A balancer that names one
 /// of its backends has some; with more, the oldest is let go of.
 pub const REDIRECT_SERVERS_MAX: usize = 16;
-/// An endpoint that has refused zstd gets snappy for so long: its server may be upgraded, and then
-/// gets each request as its source has written it.
-pub const ZSTD_REFUSAL_REMEMBERED: Millis = Millis(3_600_000);
+/// An endpoint that has refused zstd or remote write 2.0 gets snappy or 1.0 for so long: its server may
+/// be upgraded, and then gets each request as its source has written it.
+pub const FORMAT_REFUSAL_REMEMBERED: Millis = Millis(3_600_000);
 /// Another node that has refused zstd gets snappy for so long. It is of an earlier release, and is
 /// about to be upgraded.
 pub const NODE_ZSTD_REFUSAL_REMEMBERED: Millis = Millis(60_000);
@@ -252,17 +252,17 @@ pub const BODY_POOL_PART: usize = 16;
 /// Part of `--hold-memory` that a core reserves at a time, so that cores do not contend for one
 /// counter on every request.
 pub const HOLD_GRANT_BYTES: usize = 256 * 1024;
-/// Requests that an endpoint refuses again and again, remembered by each thread. Further ones are
-/// only tried again.
-pub const STUCK_REQUESTS_MAX: usize = 256;
-/// Series that an endpoint does not take, remembered by each thread. Others are searched for anew.
-pub const REFUSED_SERIES_KNOWN_MAX: usize = 10_000;
-/// Longest search for the series of a request that an endpoint does not take, if it is not clear
-/// that only they are at fault: what waits for it has an end.
-pub const SALVAGE_MAX: Millis = Millis(20_000);
-/// Longest search in a queue. No source waits for it, so a part of the endpoint may be down for that
-/// long.
-pub const QUEUE_SALVAGE_MAX: Millis = Millis(600_000);
+/// Requests that the status names as waiting for one endpoint without a queue. Five senders have so many
+/// shards; further requests wait unnamed.
+pub const WAITING_REQUESTS_MAX: usize = 256;
+/// Sources whose names and newest credentials are remembered. Beyond, the ones that were added first are
+/// forgotten until their next request.
+pub const KNOWN_SOURCES_MAX: usize = 32 * 1024;
+/// Wait for the body of an error whose head has come. Its source gets the head only afterwards.
+pub const ERROR_BODY_DEADLINE: Millis = Millis(5_000);
+/// Time for which a replay is tried again after 401, 403 and 404. All sources of its group wait meanwhile,
+/// and wrong credentials of one must not stop the others for good.
+pub const REPLAY_DENIED_MAX: Millis = Millis(60_000);
 /// A request that waits for a hand-over is refused after this. Its source gives up after 30 s.
 pub const PARK_MAX: Millis = Millis(10_000);
 /// Requests of one replay that are in flight at once. A Prometheus has up to 50 shards by default.
@@ -560,6 +560,11 @@ pub const ADMIN_IDLE_MAX: Millis = Millis(150_000);
 pub const ADMIN_TURN_MAX: Millis = Millis(10_000);
 /// Longest request body at the admin listener. No request needs one.
 pub const ADMIN_BODY_BYTES_MAX: u64 = 64 * 1024;
+/// Time for which a request that is denied holds up its queue, before its source is set aside. After a
+/// restart, the source needs about as long to show its newest credentials.
+pub const QUEUE_DENIED_MAX: Millis = Millis(10_000);
+/// Pause between two tries of a source that is set aside. The rest of the queue is sent in it.
+pub const QUEUE_SET_ASIDE_PAUSE: Millis = Millis(5_000);
 /// A queue whose oldest request has waited for so long is behind: retries and restarts of an endpoint
 /// take less.
 pub const QUEUE_BEHIND: Millis = Millis(60_000);

@@ -40,10 +40,11 @@ pub fn status(options: &Status) -> ExitCode {
 
 /// Has a node do an action, and waits until it is done.
 pub fn ctl(options: &Ctl) -> ExitCode {
-    if !["promote", "pin", "unpin", "drain", "handover", "reload"].contains(&options.act.as_str()) {
+    const ACTIONS: [&str; 7] = ["promote", "pin", "unpin", "drain", "handover", "reload", "skip"];
+    if !ACTIONS.contains(&options.act.as_str()) {
         let action = table::plain(&options.act);
         eprintln!(
-            "highlander: '{action}' is none of promote, pin, unpin, drain, handover and reload"
+            "highlander: '{action}' is none of promote, pin, unpin, drain, handover, reload and skip"
         );
         return ExitCode::from(USAGE);
     }
@@ -72,8 +73,14 @@ pub fn ctl(options: &Ctl) -> ExitCode {
 
 fn target(options: &Ctl) -> String {
     let mut target = format!("/-/{}", options.act);
-    let parts =
-        [("tenant", &options.tenant), ("group", &options.group), ("source", &options.source)];
+    let all = options.all.then(|| "true".to_owned());
+    let parts = [
+        ("tenant", &options.tenant),
+        ("group", &options.group),
+        ("source", &options.source),
+        ("endpoint", &options.endpoint),
+        ("all", &all),
+    ];
     for (name, value) in parts {
         if let Some(value) = value {
             target.push(if target.contains('?') { '&' } else { '?' });

@@ -115,10 +115,6 @@ impl ReplayDispatch {
         if let Some(attempt) = self.under_way.iter_mut().find(|it| it.id == id) {
             attempt.replayed.points = attempt.replayed.points.saturating_sub(samples);
         }
-        if samples > 0 {
-            // Requests that are taken apart side by side share the time for that.
-            self.further_max /= 2;
-        }
     }
 
     pub fn on_failed(&mut self, id: ReplayId, now: Millis) {

@@ -32,6 +32,7 @@ use crate::handover::io::messages::{self, CoreMailbox};
 use crate::handover::io::replay_buffer::ReplayBuffer;
 use crate::journal::io::hold_dir::HoldDir;
 use crate::journal::outbox::Outbox;
+use crate::proxy::failed_replays::FailedReplays;
 use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
@@ -45,7 +46,7 @@ use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
 use crate::upstream::endpoint::{Endpoints, LatestTrouble, SendContext};
-use crate::upstream::salvage::StuckRequests;
+use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
 use crate::wire::http::rewrite::{HeadForm, Route, RouteId};
@@ -72,7 +73,8 @@ pub struct Core {
     pub replay_buffer: ReplayBuffer,
     pub journal: CoreJournal,
     pub appends: PendingAppends,
-    pub stuck: StuckRequests,
+    pub known_sources: Arc<KnownSources>,
+    pub failed_replays: FailedReplays,
     /// The queue senders that run on this core.
     pub senders: CoreSenders,
     /// `None`: everybody may push.
@@ -157,7 +159,7 @@ impl Core {
             // The listeners of all nodes are alike.
             nodes_tls: nodes_tls.filter(|_| listeners_speak_tls()),
             decoded_bytes_max: config.decoded_bytes_max,
-            timeout: None,
+            sources: &self.known_sources,
         }
     }
 

@@ -8,16 +8,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::base::limits::COPIES_DEADLINE;
+use crate::base::time::Nanos;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
+use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
+use crate::handover::inherited_requests::Inherited;
 use crate::handover::low_mark::MemoryPressure;
 use crate::journal::io::hold_dir::HoldDirFault;
 use crate::journal::io::summaries::{has_lone_source, inherited_of, record_of, sender_of, take_in};
 use crate::journal::outbox::{CopyBatch, Outbox};
 use crate::journal::record::{COPY_SALT, Record, RecordContent, Records};
 use crate::proxy::core::Core;
+use crate::proxy::source_keys;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::runtime::metrics::Counter;
 use crate::runtime::pending_replies::PendingReply;
@@ -96,7 +100,7 @@ pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
             // Its source is noted all the same, so that earlier copies of it are not forgotten.
             continue;
         }
-        core.replay_buffer.inherit(&seat, source.id, inherited, core.clock.nanos());
+        inherit(core, &seat, source.id, inherited, core.clock.nanos());
         // After all nodes have restarted, this one may be the first to lead. A fault is told there.
         let _ = append(core, &mut Record { time, ..record }, &seat, &source);
     }
@@ -104,6 +108,26 @@ pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
         return Err(Refusal::HoldFull);
     }
     if records.rest().is_empty() { Ok(()) } else { Err(Refusal::CopiesUnreadable) }
+}
+
+/// Keeps a record of an earlier process, or of the node that leads, for a hand-over.
+pub fn inherit(
+    core: &Core,
+    seat: &Arc<GroupState>,
+    source: SourceId,
+    inherited: Inherited,
+    arrived: Nanos,
+) {
+    let keyed = |request| match seat.source_name(source) {
+        Some(name) => source_keys::of_inherited(seat, &name, request),
+        None => request,
+    };
+    let inherited = match inherited {
+        Inherited::Held(request) => Inherited::Held(keyed(request)),
+        Inherited::Sent(request) => Inherited::Sent(keyed(request)),
+        Inherited::Answered(digest) => Inherited::Answered(digest),
+    };
+    core.replay_buffer.inherit(seat, source, inherited, arrived);
 }
 
 pub fn on_beat(core: &Core) {
@@ -195,13 +219,14 @@ async fn send_batch(
     let config = core.config();
     let context = core.send_context(&config);
     let sent = exchange::relay(&context, slot, (to, COPIES_CONNECTION), outgoing).await;
-    let (conn, answer) = sent.map_err(|_| "it can't be reached")?;
-    let text = exchange::read_text(&context, slot, conn, &answer).await;
-    if answer.status == 204 {
-        Ok(())
-    } else {
-        Err(format!("it answers {} ({text})", answer.status))
+    let (mut conn, answer) = sent.map_err(|_| "it can't be reached")?;
+    let mut taken = Ok(());
+    if answer.status != 204 {
+        exchange::await_words(&context, slot, &mut conn, &answer).await;
+        taken = Err(format!("it {}", exchange::answer_words(&conn, &answer)));
     }
+    exchange::discard(&context, conn, &answer);
+    taken
 }
 
 fn tell_of_hold_dir(core: &Core, fault: &HoldDirFault) {

@@ -5,10 +5,10 @@
 //! 3. [`source_resolver`] finds its source and decides its route.
 //! 4. `conn/write_request.rs` follows the route:
 //!    * **forward**: [`fan_out`] sends the request to the endpoints over
-//!      [`upstream::exchange`](crate::upstream::exchange), and to queues over
-//!      [`queue::io::handle`](crate::queue::io::handle), whose `sender.rs` empties them.
+//!      [`upstream::delivery`](crate::upstream::delivery), and `queueing.rs` puts it into their queues,
+//!      which [`queue::io::sender`](crate::queue::io::sender) empties.
 //!    * **hold**: [`handover::io::replay_buffer`](crate::handover::io::replay_buffer) keeps it. After a
-//!      failover, [`handover::io::coordinator`](crate::handover::io::coordinator) has it sent.
+//!      failover, [`handover::io::coordinator`](crate::handover::io::coordinator) has [`replay`] send it.
 //!    * **park**, **filter**, **relay**: it waits for a hand-over, passes the filter of one, or goes to the
 //!      leader.
 //! 5. `conn/answer.rs` sends the answer back.
@@ -26,10 +26,13 @@ pub mod acceptor;
 pub mod authenticator;
 pub mod conn;
 pub mod core;
+pub mod failed_replays;
 pub mod fan_out;
 pub mod group_monitor;
-mod hang_watch;
 pub mod journaling;
+mod queueing;
+pub mod replay;
+mod source_keys;
 pub mod source_resolver;
 pub mod source_stream;
 pub mod ticker;

@@ -19,13 +19,12 @@ use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
 use crate::handover::io::messages::{CoordinatorToCore, CoreToCoordinator};
 use crate::handover::io::replay_buffer::ReplayBuffer;
-use crate::handover::kept_requests::DeliveryOutcome;
 use crate::handover::memory::{HandoverMemory, MemoryShare};
 use crate::journal::io::hold_dir::HoldDir;
 use crate::proxy::conn;
 use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
-use crate::proxy::fan_out;
-use crate::proxy::journaling;
+use crate::proxy::failed_replays::FailedReplays;
+use crate::proxy::{journaling, replay};
 use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::PendingAppends;
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
@@ -35,13 +34,14 @@ use crate::runtime::driver::{self, DriverChoice, DriverKind};
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::ConnPool;
-use crate::upstream::salvage::StuckRequests;
+use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 
 #[derive(Clone)]
 pub struct WorkerSettings {
     pub settings: Arc<CoreSettings>,
     pub groups: Arc<GroupRegistry>,
+    pub known_sources: Arc<KnownSources>,
     pub clock: Clock,
     pub log: Log,
     pub driver: DriverChoice,
@@ -140,7 +140,8 @@ fn new_core(
             ..CoreJournal::default()
         },
         appends,
-        stuck: StuckRequests::default(),
+        known_sources: start.known_sources,
+        failed_replays: FailedReplays::default(),
         senders: CoreSenders::default(),
         password_checker: start.password_checker,
         password_checks,
@@ -206,6 +207,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         }
         if is_beat {
             journaling::on_beat(&core);
+            core.failed_replays.on_beat(now);
             core.senders.on_beat();
             core.date.set(HttpDate::at(core.clock.unix_now()));
             last_beat = now;
@@ -235,7 +237,7 @@ fn on_message(core: &Rc<Core>, message: CoordinatorToCore) {
         CoordinatorToCore::Replayed(group, to) => core.replay_buffer.on_replayed(&group, to),
         CoordinatorToCore::List(group, source) => core.replay_buffer.on_list(&group, source),
         CoordinatorToCore::Inherit(group, source, inherited, at) => {
-            core.replay_buffer.inherit(&group, source, inherited, at)
+            journaling::inherit(core, &group, source, inherited, at)
         }
         CoordinatorToCore::Move { source, from, to } => {
             core.replay_buffer.on_move(source, &from, &to)
@@ -243,16 +245,7 @@ fn on_message(core: &Rc<Core>, message: CoordinatorToCore) {
         CoordinatorToCore::Send(group, id, request) => {
             let core = core.clone();
             monoio::spawn(async move {
-                if !group.may_send(|| core.now()) {
-                    return core.replay_buffer.tell_coordinator(CoreToCoordinator::ReplaySent(
-                        group,
-                        id,
-                        DeliveryOutcome::Unsent,
-                        0,
-                    ));
-                }
-                let slot = core.deadlines.slot();
-                let (outcome, dropped) = fan_out::send_held(&core, &slot, &group, &request).await;
+                let (outcome, dropped) = replay::send_held(&core, &group, &request).await;
                 core.replay_buffer
                     .tell_coordinator(CoreToCoordinator::ReplaySent(group, id, outcome, dropped));
             });

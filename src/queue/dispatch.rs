@@ -120,7 +120,7 @@ impl Dispatch {
     /// Returns the next request that may be sent now. It is in flight until [`Dispatch::on_ended`]
     /// or [`Dispatch::on_failed`].
     pub fn poll_start(&mut self, now: Millis) -> Option<(Sequence, WriteRequest)> {
-        if now < self.closed_until {
+        if self.is_paused(now) {
             return None;
         }
         let has_slot = self.started() < self.settings.in_flight_max;
@@ -205,6 +205,27 @@ impl Dispatch {
             SendStage::InFlight | SendStage::Ended => None,
         });
         due.filter(|due| *due > now).min()
+    }
+
+    /// Returns whether the endpoint's `Retry-After` forbids any request now.
+    pub fn is_paused(&self, now: Millis) -> bool {
+        now < self.closed_until
+    }
+
+    /// Returns the backoff after so many failed tries, for a record that is not in here.
+    pub fn pause_after(&mut self, tries: u32) -> Millis {
+        self.backoff.pause(tries)
+    }
+
+    /// Returns `None` if the record has ended, or was dropped to make room.
+    pub fn meta(&self, sequence: Sequence) -> Option<RecordMeta> {
+        let item =
+            self.items().find(|it| it.sequence == sequence && it.stage != SendStage::Ended)?;
+        Some(RecordMeta { sequence, time: item.time, source: item.source })
+    }
+
+    pub fn is_in_flight(&self, sequence: Sequence) -> bool {
+        self.items().any(|item| item.sequence == sequence && item.stage == SendStage::InFlight)
     }
 
     pub fn in_flight(&self) -> usize {

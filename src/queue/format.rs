@@ -22,6 +22,8 @@
 //! can be trusted even where the body is damaged. Behind a damaged frame, the next record is found
 //! by marker and checksum.
 //!
+//! A record that is set aside has a file of its own: a segment with that record alone, and the salt 0.
+//!
 //! The mark has three slots, each in a page of its own:
 //!
 //! ```text
@@ -93,6 +95,7 @@ pub const HEAD_BYTES: usize = 40;
 const SUFFIX: &str = ".segment";
 /// Ends the name of a sent segment's file that waits to be reused.
 const SPARE_SUFFIX: &str = ".spare";
+const ASIDE_SUFFIX: &str = ".aside";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHead {
@@ -178,6 +181,20 @@ pub fn parse_segment_name(text: &str) -> Option<Sequence> {
     let digits = text.strip_suffix(SUFFIX)?;
     let number = u64::from_str_radix(digits, 16).ok().map(Sequence)?;
     (segment_name(number) == text).then_some(number)
+}
+
+/// Returns the file name of a record that is set aside.
+pub fn aside_name(RecordMeta { sequence, time, source }: RecordMeta) -> String {
+    format!("{:016x}-{source}-{:016x}{ASIDE_SUFFIX}", sequence.0, time.0)
+}
+
+/// Returns `None` for other files.
+pub fn parse_aside_name(name: &str) -> Option<RecordMeta> {
+    let mut numbers =
+        name.strip_suffix(ASIDE_SUFFIX)?.split('-').map(|it| u64::from_str_radix(it, 16).ok());
+    let (sequence, source) = (Sequence(numbers.next()??), SourceKey(numbers.next()??));
+    let meta = RecordMeta { sequence, source, time: UnixMillis(numbers.next()??.cast_signed()) };
+    (aside_name(meta) == name).then_some(meta)
 }
 
 /// Begins each record: no text, snappy block or protobuf message begins like this.

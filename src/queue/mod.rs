@@ -9,6 +9,7 @@
 //! | What does a queue delete, and when? | [`io::deletion`] |
 //! | When is something synced? | [`sync_schedule`] |
 //! | Which record may be sent now, and when is it retried? | [`dispatch`], by [`crate::wire::remote_write::series_set`] |
+//! | What becomes of records that the endpoint denies? | [`set_aside`], [`io::aside_files`] |
 //! | How far has the queue been sent? | [`cursor`], [`io::progress`] |
 //! | What happens at the start? | [`io::recovery`] |
 //! | Is a repeated request stored again? | [`recent`] |
@@ -22,5 +23,6 @@ pub mod format;
 pub mod io;
 pub mod recent;
 pub mod segment_list;
+pub mod set_aside;
 pub mod settings;
 pub mod sync_schedule;

@@ -31,6 +31,8 @@ pub struct SegmentList {
     segments: VecDeque<SegmentInfo>,
     bytes: u64,
     bytes_max: u64,
+    /// Space of the records that are [set aside](super::set_aside).
+    aside_bytes: u64,
     segment_bytes: u64,
     /// The last segment is still written. Segments from before the start are never continued,
     /// because the bytes behind their end are unknown.
@@ -45,6 +47,7 @@ impl SegmentList {
             segments: segments.into(),
             bytes,
             bytes_max,
+            aside_bytes: 0,
             segment_bytes,
             is_last_open: false,
         }
@@ -55,11 +58,19 @@ impl SegmentList {
         let open = self.segments.back().filter(|_| self.is_last_open);
         let fits = open.is_some_and(|segment| segment.bytes + bytes <= self.segment_bytes);
         let head = if fits { 0 } else { HEAD_BYTES as u64 };
+        // Whatever is set aside, the other sources keep a segment, and an empty queue takes any request.
+        let kept = self.segment_bytes.max(bytes + HEAD_BYTES as u64).min(self.bytes_max);
         match self.bytes + bytes + head {
-            all if all > self.bytes_max => SegmentChoice::Full,
+            all if all > self.bytes_max.saturating_sub(self.aside_bytes).max(kept) => {
+                SegmentChoice::Full
+            }
             _ if fits => SegmentChoice::CurrentSegment,
             _ => SegmentChoice::NewSegment,
         }
+    }
+
+    pub fn set_aside_bytes(&mut self, bytes: u64) {
+        self.aside_bytes = bytes;
     }
 
     /// Returns whether an empty queue could hold records of this many bytes.
@@ -77,7 +88,7 @@ impl SegmentList {
     /// segments and `others` bytes of spare files, the segment that is written must be able to grow
     /// to its end.
     pub fn spare_file_bytes(&self, others: u64) -> Option<u64> {
-        let all = self.bytes + others + 2 * self.segment_bytes;
+        let all = self.bytes + self.aside_bytes + others + 2 * self.segment_bytes;
         (all <= self.bytes_max).then_some(self.segment_bytes)
     }
 

@@ -14,6 +14,7 @@ use chrono::{DateTime, Local, SecondsFormat};
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use crate::base::limits::LOG_LINES_MAX;
+use crate::base::time::UnixMillis;
 
 /// Severity of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,10 +116,18 @@ fn write_lines(received: &Receiver<LogEntry>) {
     }
 }
 
+const TIME_FORMAT: &str = "%Y/%m/%d %H:%M:%S";
+
+/// Formats a moment as the log does, so that an operator can find it there.
+pub fn local_time(at: UnixMillis) -> String {
+    let at = DateTime::from_timestamp_millis(at.0).unwrap_or_default();
+    at.with_timezone(&Local).format(TIME_FORMAT).to_string()
+}
+
 /// Formats a line of the log, with its line end.
 pub fn format_line(format: Format, level: Level, message: &str, at: &DateTime<Local>) -> String {
     match format {
-        Format::Text => format!("{} {message}\n", at.format("%Y/%m/%d %H:%M:%S")),
+        Format::Text => format!("{} {message}\n", at.format(TIME_FORMAT)),
         Format::Json => {
             let level = match level {
                 Level::Error => "error",

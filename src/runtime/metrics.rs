@@ -69,9 +69,10 @@ counters! {
     SamplesReplayed = "highlander_handover_samples_replayed_total": "Held samples that were sent on.",
     SamplesSkipped = "highlander_handover_samples_skipped_total":
         "Held samples that had been delivered already.",
-    SamplesLost = "highlander_handover_samples_lost_total": "Held samples that the endpoint rejected.",
+    SamplesLost = "highlander_handover_samples_lost_total":
+        "Held samples in requests that an endpoint rejected; it may have stored a part of them.",
     SamplesRefused = "highlander_samples_refused_total":
-        "Samples of series that an endpoint refused again and again while it took others: dropped.",
+        "Samples of invalid series, taken out of a request after an endpoint answered it 5xx.",
     BridgedMillis = "highlander_handover_bridged_seconds_total":
         "From the newest sample delivered before a hand-over to the newest one sent on.",
     HandOverMillis = "highlander_handover_duration_seconds_total":
@@ -120,6 +121,12 @@ counters! {
         "Requests sent again because a reused connection was dead.",
     Reencoded = "highlander_requests_reencoded_total":
         "Requests in zstd that were sent in snappy, because an endpoint or node takes nothing else.",
+    Downgraded = "highlander_requests_downgraded_total":
+        "Requests in remote write 2.0 that were sent in 1.0, because an endpoint takes nothing else.",
+    Halved = "highlander_requests_halved_total":
+        "Queued or held requests, and pieces of them, that were halved after a 413.",
+    CredentialsRenewed = "highlander_requests_credentials_renewed_total":
+        "Queued or held requests that were sent with the newest credentials of their source.",
     EndpointConnections = "highlander_endpoint_connections_total": "Connections to the endpoint.",
     QueueStored = "highlander_queue_requests_stored_total": "Requests stored in a queue.",
     QueueStoredBytes = "highlander_queue_stored_bytes_total": "Body bytes of those.",
@@ -135,7 +142,11 @@ counters! {
         "Requests out of a queue that their endpoint has taken.",
     QueueSentBytes = "highlander_queue_sent_bytes_total": "Body bytes of those.",
     QueueRejected = "highlander_queue_requests_rejected_total":
-        "Requests out of a queue that their endpoint answered 4xx, and that were dropped.",
+        "Requests out of a queue that their endpoint has rejected for good, as with 400 or 409.",
+    QueueSetAside = "highlander_queue_requests_set_aside_total":
+        "Requests in a queue that were set aside, because the endpoint denies their source.",
+    QueueSkipped = "highlander_queue_requests_skipped_total":
+        "Requests in a queue that an operator has dropped with ctl skip.",
     QueueUnsendable = "highlander_queue_requests_unsendable_total":
         "Requests out of a queue that can't be sent, and were dropped.",
     QueueRetried = "highlander_queue_retries_total":

@@ -14,7 +14,7 @@ use crate::runtime::buffers::LargeBodyBudget;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::upstream::conn::{Edition, EndpointId};
-use crate::upstream::endpoint::{Endpoint, Endpoints, LatestTrouble, ZstdRefusal};
+use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LatestTrouble};
 use crate::upstream::redirect_servers::Redirects;
 use crate::wire::http::rewrite::{RELAY_LINES_BYTES_MAX, Route};
 
@@ -140,7 +140,7 @@ impl EndpointRegistry {
             addresses: addresses.map_err(EndpointError::Thread)?,
             tls,
             remote_timeout: setting.remote_timeout,
-            zstd_refusal: ZstdRefusal::default(),
+            history: AnswerHistory::default(),
             redirects: redirects(setting),
             trouble: LatestTrouble::default(),
         })

@@ -19,7 +19,8 @@ use crate::proxy::core::{ConfigChange, CoreSettings};
 use crate::queue::dispatch::SendSettings;
 use crate::queue::format::Salt;
 use crate::queue::io::handle::{QueueHandle, RunningQueue};
-use crate::queue::io::sender::{QueueSender, SenderSetup, SenderWaker, WakeReceiver};
+use crate::queue::io::sender::{QueueSender, SenderSetup};
+use crate::queue::io::waker::{SenderWaker, WakeReceiver};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
@@ -153,6 +154,7 @@ impl OpenedQueue {
         let setup = SenderSetup {
             endpoint: endpoint.clone(),
             send,
+            sources: resources.admin_state.known_sources.clone(),
             decoded_bytes_max: resources.decoded_bytes_max,
             seed: random_seed(),
             clock: resources.clock,

@@ -39,6 +39,7 @@ use crate::base::time::Millis;
 use crate::runtime::driver::DriverKind;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::{SEAL_CHUNK_BYTES, TlsSession};
+use crate::wire::http::answer::AnswerHead;
 
 /// Number of an endpoint's name, for as long as the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -127,6 +128,11 @@ impl UpstreamConn {
         let socket = ReadSocket { half: Some(read), pending: None };
         let reader = UpstreamReader { bytes: Vec::with_capacity(FIRST_READ_BYTES), socket, tls };
         UpstreamConn { destination, reader, writer: UpstreamWriter { half, mode }, wrote_all: true }
+    }
+
+    /// Returns the bytes of the head that has just been read.
+    pub fn head_of(&self, answer: &AnswerHead) -> &[u8] {
+        self.reader.bytes.get(..answer.bytes).unwrap_or_default()
     }
 
     /// Tells whether the next request may be written: the last one was written and answered to the

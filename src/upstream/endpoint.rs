@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 
-use crate::base::limits::{TROUBLE_SHOWN, ZSTD_REFUSAL_REMEMBERED};
+use crate::base::limits::{FORMAT_REFUSAL_REMEMBERED, TROUBLE_SHOWN};
 use crate::base::time::Millis;
 use crate::runtime::clock::Clock;
 use crate::runtime::driver::DriverKind;
@@ -14,7 +14,9 @@ use crate::runtime::metrics::Counters;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::upstream::conn::{ConnPool, Destination, Edition, EndpointId};
+use crate::upstream::known_sources::KnownSources;
 use crate::upstream::redirect_servers::Redirects;
+use crate::upstream::waiting::WaitingRequests;
 use crate::wire::http::rewrite::Route;
 
 /// One endpoint, shared by all threads. A reload that changes it makes a new one.
@@ -30,7 +32,7 @@ pub struct Endpoint {
     pub tls: Option<ClientTls>,
     /// Longest wait for the endpoint to connect, to take a request and to answer, each.
     pub remote_timeout: Millis,
-    pub zstd_refusal: ZstdRefusal,
+    pub history: AnswerHistory,
     pub redirects: Redirects,
     pub trouble: LatestTrouble,
 }
@@ -57,24 +59,49 @@ impl LatestTrouble {
     }
 }
 
-/// Memory of an endpoint's refusal to take zstd, for all threads that send to it.
+/// Lessons from an endpoint's answers, for all threads that send to it.
 #[derive(Debug, Default)]
-pub struct ZstdRefusal {
-    /// The end of the refusal, in milliseconds.
+pub struct AnswerHistory {
+    pub zstd_refusal: FormatRefusal,
+    pub version_2_refusal: FormatRefusal,
+    pub waiting: WaitingRequests,
+    pub invalid_series_lines: LinePause,
+    pub rejection_lines: LinePause,
+}
+
+/// Limits log lines about a loss that each scrape may bring again. Holds the time of the next one.
+#[derive(Debug, Default)]
+pub struct LinePause(AtomicU64);
+
+impl LinePause {
+    /// Returns true once a minute.
+    pub fn allows(&self, now: Millis) -> bool {
+        let next = |due| (now.0 >= due).then_some(now.after(TROUBLE_SHOWN).0);
+        // Relaxed: a lone number.
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+    }
+}
+
+/// An endpoint's refusal to take an encoding or a version.
+#[derive(Debug, Default)]
+pub struct FormatRefusal {
+    /// The end of the refusal, in milliseconds. 0: there has been none.
     until: AtomicU64,
 }
 
-impl ZstdRefusal {
+impl FormatRefusal {
     pub fn is_on(&self, now: Millis) -> bool {
-        // Relaxed: a lone number.
+        // Relaxed, as all of these: a lone number.
         now.0 < self.until.load(Ordering::Relaxed)
     }
 
-    /// Begins a refusal. Returns whether there was none.
+    /// Begins a refusal. Returns whether it is the first.
     pub fn begin(&self, now: Millis) -> bool {
-        let until = now.after(ZSTD_REFUSAL_REMEMBERED).0;
-        // Relaxed: a lone number.
-        self.until.swap(until, Ordering::Relaxed) <= now.0
+        self.until.swap(now.after(FORMAT_REFUSAL_REMEMBERED).0, Ordering::Relaxed) == 0
+    }
+
+    pub fn end(&self) {
+        self.until.fetch_min(1, Ordering::Relaxed);
     }
 }
 
@@ -152,21 +179,10 @@ pub struct SendContext<'o> {
     pub nodes_tls: Option<&'o ClientTls>,
     /// The largest message that a body may decode to.
     pub decoded_bytes_max: usize,
-    /// A shorter wait than the configured one, for a request over which the endpoint may hang.
-    pub timeout: Option<Millis>,
+    pub sources: &'o KnownSources,
 }
 
 impl SendContext<'_> {
-    /// Name of an endpoint in the log.
-    pub fn name_of(&self, to: Destination) -> &str {
-        match to {
-            Destination::Endpoint(id, _) | Destination::Redirected(id, ..) => {
-                self.endpoints.find(id).map_or("", |it| &it.name)
-            }
-            Destination::Node(..) => "",
-        }
-    }
-
     pub fn now(&self) -> Millis {
         self.clock.now()
     }
@@ -182,8 +198,7 @@ impl SendContext<'_> {
             Destination::Node(..) => None,
         };
         let all = || self.endpoints.all().iter().map(|endpoint| endpoint.remote_timeout).max();
-        let configured = known.map_or_else(|| all().unwrap_or_default(), |it| it.remote_timeout);
-        self.timeout.map_or(configured, |shorter| shorter.min(configured))
+        known.map_or_else(|| all().unwrap_or_default(), |it| it.remote_timeout)
     }
 }
 
@@ -205,7 +220,7 @@ mod tests {
                     .expect("an address"),
                 tls: None,
                 remote_timeout: Millis(seconds * 1000),
-                zstd_refusal: ZstdRefusal::default(),
+                history: AnswerHistory::default(),
                 redirects: Redirects::default(),
                 trouble: LatestTrouble::default(),
             })
@@ -236,12 +251,14 @@ mod tests {
 
     #[test]
     fn a_refusal_lasts_for_an_hour_after_the_last_one() {
-        let refusal = ZstdRefusal::default();
-        let hour = ZSTD_REFUSAL_REMEMBERED;
+        let refusal = FormatRefusal::default();
+        let hour = FORMAT_REFUSAL_REMEMBERED;
         assert!(!refusal.is_on(Millis(0)));
         assert!(refusal.begin(Millis(5)) && refusal.is_on(Millis(5)));
         assert!(!refusal.begin(Millis(9)), "it is no news");
         assert!(refusal.is_on(hour.after(Millis(8))) && !refusal.is_on(hour.after(Millis(9))));
-        assert!(refusal.begin(hour.after(Millis(9))));
+        assert!(!refusal.begin(hour.after(Millis(9))), "the log has said it");
+        refusal.end();
+        assert!(!refusal.is_on(hour.after(Millis(9))));
     }
 }

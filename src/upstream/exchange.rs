@@ -4,6 +4,7 @@
 //! early, with an answer and a close; a sender that writes to the end first would find the answer
 //! lost to a reset.
 
+use std::fmt;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -11,7 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use crate::base::limits::PARK_MAX;
+use crate::base::limits::{ERROR_BODY_DEADLINE, PARK_MAX};
 use crate::base::time::Millis;
 use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
 use crate::runtime::metrics::{AnswerClass, Counter};
@@ -26,8 +27,7 @@ use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::rewrite::Route;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Reasons for a request without an answer. All are the endpoint's fault but
-/// [`SendError::NotLeading`].
+/// Reasons for a request without an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
     /// No address accepted a connection, or it broke off before an answer.
@@ -41,18 +41,34 @@ pub enum SendError {
     NotLeading,
     /// The endpoint redirects, and that can't be followed.
     Redirected,
+    /// The request's common head is none of ours.
+    Head(HeadError),
+    /// The endpoint takes only remote write 1.0, and the request in 2.0 can't be read.
+    NotConvertible,
 }
 
 impl SendError {
-    /// The endpoint's behaviour in a few words. `None`: it is not at fault.
-    fn text(self) -> Option<String> {
-        Some(match self {
-            SendError::Unreachable => "can't be reached".to_owned(),
-            SendError::Tls(fault) => format!("fails: {fault}"),
-            SendError::Unreadable => "answers something that is not HTTP".to_owned(),
-            SendError::TimedOut => "does not answer in time".to_owned(),
-            SendError::NotLeading | SendError::Redirected => return None,
-        })
+    /// Returns whether the request is at fault, so that another try can't help.
+    pub fn is_final(self) -> bool {
+        matches!(self, SendError::Head(_) | SendError::NotConvertible)
+    }
+}
+
+/// Completes a sentence that begins with the endpoint's name.
+impl fmt::Display for SendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SendError::Unreachable => f.write_str("can't be reached"),
+            SendError::Tls(fault) => write!(f, "fails: {fault}"),
+            SendError::Unreadable => f.write_str("answers something that is not HTTP"),
+            SendError::TimedOut => f.write_str("does not answer in time"),
+            SendError::NotLeading => f.write_str("was not asked, as this node has lost the lead"),
+            SendError::Redirected => f.write_str("redirects, which is not followed"),
+            SendError::Head(error) => write!(f, "can't be given the request's head ({error:?})"),
+            SendError::NotConvertible => f.write_str(
+                "takes only remote write 1.0, and the body is malformed or above --max-decoded",
+            ),
+        }
     }
 }
 
@@ -191,7 +207,12 @@ fn answer_class(result: &SendResult) -> Option<AnswerClass> {
         Err(SendError::Tls(_)) => Some(AnswerClass::Tls),
         Err(SendError::Unreadable) => Some(AnswerClass::Unreadable),
         Err(SendError::TimedOut) => Some(AnswerClass::Timeout),
-        Err(SendError::NotLeading | SendError::Redirected) => None,
+        Err(
+            SendError::NotLeading
+            | SendError::Redirected
+            | SendError::Head(_)
+            | SendError::NotConvertible,
+        ) => None,
     }
 }
 
@@ -209,12 +230,27 @@ pub async fn relay(
 /// Returns a connection to the pool without using the answer's body. Only a body that has already
 /// arrived is skipped; a longer one costs the connection.
 pub fn discard(context: &SendContext<'_>, mut conn: UpstreamConn, answer: &AnswerHead) {
-    let AnswerFraming::Length(length) = answer.framing else { return };
-    let is_whole = conn.reader.bytes.len() as u64 == (answer.bytes as u64).saturating_add(length);
+    let is_whole = body_end(&conn.reader.bytes, answer) == Some(conn.reader.bytes.len());
     if is_whole && answer.persistence == Persistence::KeepAlive {
         conn.reader.bytes.clear();
         context.pool.give(conn, context.now());
     }
+}
+
+/// Returns the end of an answer's body in `bytes`, which begin with its head. `None`: more has to come.
+fn body_end(bytes: &[u8], answer: &AnswerHead) -> Option<usize> {
+    let body = bytes.get(answer.bytes..)?;
+    let length = match answer.framing {
+        AnswerFraming::Length(length) => {
+            usize::try_from(length).ok().filter(|it| *it <= body.len())?
+        }
+        AnswerFraming::Chunked => {
+            let mut chunks = Chunks::default();
+            chunks.feed(body, |_| {}).ok().filter(|_| chunks.is_done())?
+        }
+        AnswerFraming::UntilClose => return None,
+    };
+    Some(answer.bytes + length)
 }
 
 async fn try_send(
@@ -271,8 +307,8 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         Some(SendError::Tls(fault)) => Some(*fault),
         _ => None,
     };
-    if let Some(text) = error.and_then(|error| error.text()) {
-        context.endpoints.of(id).trouble.note(context.now(), || text);
+    if let Some(error) = error.filter(|error| **error != SendError::NotLeading) {
+        context.endpoints.of(id).trouble.note(context.now(), || error.to_string());
     }
     if !context.pool.note_result(id, error.is_some(), tls) {
         return;
@@ -293,8 +329,13 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         Some(SendError::TimedOut) => {
             context.log.warn(&format!("endpoint does not answer in time ({place})"));
         }
-        // Losing the lead says nothing about the endpoint, and a redirect is logged by itself.
-        Some(SendError::NotLeading | SendError::Redirected) => {}
+        // A redirect is logged by itself, and the others say nothing about the endpoint.
+        Some(
+            SendError::NotLeading
+            | SendError::Redirected
+            | SendError::Head(_)
+            | SendError::NotConvertible,
+        ) => {}
         None => context.log.info(&format!("endpoint answers again ({place})")),
     }
 }
@@ -500,63 +541,69 @@ fn has_answered(bytes: &mut Vec<u8>, method: RequestMethod) -> bool {
     }
 }
 
-/// Logged characters of an answer.
-pub const REASON_CHARS_MAX: usize = 1000;
-
-/// Characters of an answer in the status.
-const STATUS_CHARS_MAX: usize = 300;
+/// Characters of an answer in log and status.
+const WORDS_CHARS_MAX: usize = 1000;
+/// A character takes at most four bytes.
+const WORDS_BYTES_MAX: usize = 4 * WORDS_CHARS_MAX;
 
 /// Longer answers are not read to their end, which costs the connection.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// Reads an answer to its end, returns the connection to the pool, and the start of the answer as
-/// text. Faults of the body do not change what the status means.
-pub async fn read_text(
-    out: &SendContext<'_>,
+/// Reads an answer to its end, and returns the connection to the pool. Faults of the body do not
+/// change what the status means.
+pub async fn drain(
+    context: &SendContext<'_>,
     slot: &DeadlineSlot,
     mut conn: UpstreamConn,
     answer: &AnswerHead,
-) -> String {
-    let mut body = Vec::new();
-    let mut chunks = Chunks::default();
-    conn.reader.bytes.drain(..answer.bytes);
-    let due = out.now().after(out.remote_timeout(conn.destination));
-    let is_whole = loop {
-        let read = &mut conn.reader.bytes;
-        let is_done = match answer.framing {
-            AnswerFraming::Length(length) => {
-                let left = usize::try_from(length).unwrap_or(usize::MAX).saturating_sub(body.len());
-                body.extend(read.drain(..left.min(read.len())));
-                body.len() as u64 == length
-            }
-            AnswerFraming::Chunked => {
-                let Ok(taken) = chunks.feed(read, |piece| body.extend_from_slice(piece)) else {
-                    break false;
-                };
-                read.drain(..taken);
-                chunks.is_done()
-            }
-            AnswerFraming::UntilClose => {
-                body.append(read);
-                false
-            }
-        };
-        if is_done || body.len() > ANSWER_BYTES_MAX {
-            break is_done;
-        }
-        match read_more(&mut conn, slot, due).await {
-            Ok(0) | Err(_) => break false,
-            Ok(_) => {}
-        }
-    };
-    if is_whole && conn.reader.bytes.is_empty() && answer.persistence == Persistence::KeepAlive {
-        out.pool.give(conn, out.now());
-    }
-    in_one_line(&body)
+) {
+    read_body(context, slot, &mut conn, answer, ANSWER_BYTES_MAX).await;
+    discard(context, conn, answer);
 }
 
-/// Start of an answer as far as it has come, without being read.
-pub(super) fn first_words(conn: &UpstreamConn, answer: &AnswerHead) -> String {
+/// Waits for the beginning of an answer's body, which [`answer_words`] needs. The answer can still be
+/// passed on afterwards.
+pub async fn await_words(
+    context: &SendContext<'_>,
+    slot: &DeadlineSlot,
+    conn: &mut UpstreamConn,
+    answer: &AnswerHead,
+) {
+    read_body(context, slot, conn, answer, WORDS_BYTES_MAX).await;
+}
+
+/// Reads behind the head until the body is complete, has `bytes_max` bytes, or is late.
+async fn read_body(
+    context: &SendContext<'_>,
+    slot: &DeadlineSlot,
+    conn: &mut UpstreamConn,
+    answer: &AnswerHead,
+    bytes_max: usize,
+) {
+    let mut due = None;
+    while body_end(&conn.reader.bytes, answer).is_none()
+        && conn.reader.bytes.len() < answer.bytes + bytes_max
+    {
+        let patience = ERROR_BODY_DEADLINE.min(context.remote_timeout(conn.destination));
+        let due = *due.get_or_insert_with(|| context.now().after(patience));
+        // A read that times out keeps its buffer, so it gets an empty one.
+        let mut bytes = std::mem::take(&mut conn.reader.bytes);
+        let read = read_more(conn, slot, due).await;
+        bytes.append(&mut conn.reader.bytes);
+        conn.reader.bytes = bytes;
+        if !matches!(read, Ok(1..)) {
+            return;
+        }
+    }
+}
+
+/// Returns the status and the beginning of the body in one line, as in "answers 400: out of order".
+pub fn answer_words(conn: &UpstreamConn, answer: &AnswerHead) -> String {
+    format!("answers {}: {}", answer.status, answer_text(conn, answer))
+}
+
+/// Returns the beginning of an answer's body in one line.
+pub(super) fn answer_text(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     let came = conn.reader.bytes.get(answer.bytes..).unwrap_or_default();
     let mut text = Vec::new();
     match answer.framing {
@@ -566,14 +613,12 @@ pub(super) fn first_words(conn: &UpstreamConn, answer: &AnswerHead) -> String {
         }
         AnswerFraming::Length(_) | AnswerFraming::UntilClose => text.extend_from_slice(came),
     }
-    in_one_line(&text).chars().take(STATUS_CHARS_MAX).collect()
+    in_one_line(&text)
 }
 
 fn in_one_line(body: &[u8]) -> String {
-    // A character takes at most four bytes.
-    let front = &body[..body.len().min(4 * REASON_CHARS_MAX)];
-    let text = String::from_utf8_lossy(front);
-    let signs = text.trim().chars().take(REASON_CHARS_MAX);
+    let text = String::from_utf8_lossy(&body[..body.len().min(WORDS_BYTES_MAX)]);
+    let signs = text.trim().chars().take(WORDS_CHARS_MAX);
     // An endpoint's text must not look like a log line of this program.
     signs.map(|sign| if sign.is_control() { ' ' } else { sign }).collect()
 }
@@ -581,6 +626,22 @@ fn in_one_line(body: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::remote_write::protocol::Protocol;
+
+    #[test]
+    fn all_endpoints_get_one_body_and_none_the_head_of_another() {
+        let head = "POST /w HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n";
+        let bytes = format!("rest {head}body").into_bytes();
+        let request = WriteRequest::with_offset(5, bytes, head.len(), Protocol::V1);
+        for host in ["one", "other"] {
+            let route = Route { host: host.into(), ..Route::default() };
+            let own = OutgoingRequest::with_head_of(&route, &request).expect("a head");
+            assert!(Arc::ptr_eq(&own.bytes, &request.bytes().0));
+            assert_eq!(&own.bytes[own.range], b"body");
+            let own_head = String::from_utf8(own.head.expect("a head").to_vec());
+            assert_eq!(own_head, Ok(head.replace("Host: a", &format!("Host: {host}"))));
+        }
+    }
 
     #[test]
     fn a_reason_is_one_line_of_a_thousand_signs() {

@@ -11,7 +11,7 @@ use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn};
 use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{
-    self, OutgoingRequest, SendError, SendResult, first_words, send, send_to,
+    self, OutgoingRequest, SendError, SendResult, answer_words, await_words, send, send_to,
 };
 use crate::upstream::redirect_servers::RedirectServer;
 use crate::wire::http::answer::AnswerHead;
@@ -21,7 +21,7 @@ use crate::wire::http::redirect::{
 use crate::wire::http::url::{Scheme, Url, redacted};
 
 /// Sends remote write to an endpoint and waits for the head of its answer. Redirects are followed
-/// as in Prometheus.
+/// as in Prometheus. The beginning of an error's body is waited for too.
 pub async fn send_write(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -29,20 +29,18 @@ pub async fn send_write(
     may_send: impl Fn() -> bool,
     outgoing: OutgoingRequest,
 ) -> SendResult {
-    let (conn, answer) = send(context, slot, endpoint, &may_send, &outgoing).await?;
-    match answer.status {
-        200..=299 => Ok((conn, answer)),
+    let (mut conn, mut answer) = send(context, slot, endpoint, &may_send, &outgoing).await?;
+    if (300..=399).contains(&answer.status) {
         // Boxed: the usual way must not get longer for it.
-        300..=399 => {
-            let redirected = (conn, answer);
-            Box::pin(follow(context, slot, endpoint, may_send, &outgoing, redirected)).await
-        }
-        status => {
-            let note = || format!("answers {status}: {}", first_words(&conn, &answer));
-            context.endpoints.of(endpoint).trouble.note(context.now(), note);
-            Ok((conn, answer))
-        }
+        let followed = follow(context, slot, endpoint, may_send, &outgoing, (conn, answer));
+        (conn, answer) = Box::pin(followed).await?;
     }
+    if answer.status >= 400 {
+        Box::pin(await_words(context, slot, &mut conn, &answer)).await;
+        let trouble = &context.endpoints.of(endpoint).trouble;
+        trouble.note(context.now(), || answer_words(&conn, &answer));
+    }
+    Ok((conn, answer))
 }
 
 /// Takes a request on from an answer that redirects it. Whatever can't be followed is an error, so
@@ -74,8 +72,7 @@ async fn follow(
     let first_host = url.host.clone();
     let mut credentials = Credentials::Kept;
     for _ in 0..HOPS_MAX {
-        let raw = conn.reader.bytes.get(..answer.bytes).unwrap_or_default();
-        let location = location(raw).map(str::to_owned);
+        let location = location(conn.head_of(&answer)).map(str::to_owned);
         exchange::discard(context, conn, &answer);
         let give_up = |why: &str| give_up(answer.status, location.as_deref(), why);
         url = next_url(answer.status, location.as_deref(), &url)
@@ -108,8 +105,10 @@ async fn follow(
         let to = Destination::Redirected(id, endpoint.edition, server.number);
         let outgoing = outgoing.with_other_head(redirected_head(head, &url, credentials));
         (conn, answer) = send_to(context, slot, (to, id), &may_send, &outgoing).await?;
-        if !(300..=399).contains(&answer.status) {
+        if answer.status < 300 {
             endpoint.trouble.note(context.now(), advice);
+        }
+        if !(300..=399).contains(&answer.status) {
             return Ok((conn, answer));
         }
     }

@@ -6,6 +6,9 @@ mod browser;
 mod check;
 mod demo;
 mod dependencies;
+#[path = "../simulations/dice.rs"]
+#[allow(dead_code, reason = "the simulations use all of it")]
+mod dice;
 mod dist;
 mod drain;
 mod etcd;

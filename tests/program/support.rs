@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 use highlander::cli::Cli;
 use highlander::config::Config;
 use highlander::server::{self, RunningServer};
+use highlander::wire::remote_write::encoding::Decoder;
+use highlander::wire::remote_write::points::Counts;
+use highlander::wire::remote_write::protocol::Protocol;
 
 /// Longer than any deliberate wait of a test; shorter than a person waits for a test.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -273,8 +276,9 @@ impl Endpoint {
         })
     }
 
+    /// Takes everything, in both versions.
     pub fn storage() -> Endpoint {
-        Endpoint::start(|_| b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())
+        Endpoint::start(taken)
     }
 
     /// A port at which nothing listens.
@@ -308,6 +312,19 @@ impl Endpoint {
     pub fn got(&self) -> Vec<Got> {
         self.got.lock().expect("no test panics in here").clone()
     }
+}
+
+/// A storage's 204, which counts the points of a request in version 2.
+pub fn taken(got: &Got) -> Vec<u8> {
+    if !got.head.contains("io.prometheus.write.v2.Request") {
+        return b"HTTP/1.1 204 No Content\r\n\r\n".to_vec();
+    }
+    let counts = Counts::of_block(Protocol::V2, &got.body, 8 << 20, &mut Decoder::default());
+    let samples = counts.unwrap_or_default().samples;
+    format!(
+        "HTTP/1.1 204 No Content\r\nX-Prometheus-Remote-Write-Samples-Written: {samples}\r\n\r\n"
+    )
+    .into_bytes()
 }
 
 /// Reads one request with a Content-Length, `None` at the end of the connection.

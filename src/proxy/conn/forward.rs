@@ -7,12 +7,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::election::group_view::RouteDecision;
-use crate::handover::kept_requests::{KeptRequest, SentRequest};
 use crate::proxy::conn::answer::FORWARDED;
+use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::fan_out::{outcome_of, refusal_of};
 use crate::runtime::buffers::BudgetShare;
 use crate::upstream::conn::EndpointId;
+use crate::upstream::delivery::Delivery;
 use crate::upstream::exchange::{self, OutgoingRequest, SendResult};
 use crate::upstream::redirect;
 use crate::wire::http::head::{Framing, Persistence};
@@ -21,7 +22,7 @@ use crate::wire::http::rewrite::{HeadForm, finish_head};
 use crate::wire::remote_write::announcement::Announcement;
 use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::protocol::Protocol;
-use crate::wire::remote_write::write_request::WriteRequest;
+use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 
 /// The buffer of a request that is on its way to the endpoint, or to another node.
 pub(super) struct LentBuffer {
@@ -73,9 +74,13 @@ impl SourceConn {
         body: ReceivedBody,
         protocol: Protocol,
     ) -> Result<Persistence, RequestError> {
-        // A request in zstd may have to be written again in snappy.
-        let is_snappy = Encoding::of(self.content(&body)) == Encoding::Snappy;
-        let only = request.config.only_endpoint().filter(|_| is_snappy);
+        // A request in zstd may have to be written again in snappy, and one of 2.0 in 1.0.
+        let goes_as_it_is = |(id, _): &(EndpointId, _)| {
+            let refusal = &request.config.endpoints.of(*id).history.version_2_refusal;
+            Encoding::of(self.content(&body)) == Encoding::Snappy
+                && (protocol == Protocol::V1 || !refusal.is_on(self.core.just_now()))
+        };
+        let only = request.config.only_endpoint().filter(goes_as_it_is);
         let Some((endpoint, _)) = only.filter(|(_, own)| request.form == HeadForm::Own(*own))
         else {
             return self.handle_write(request, body, protocol, RouteDecision::Forward).await;
@@ -89,26 +94,32 @@ impl SourceConn {
         self.core.replay_buffer.on_sent(&buffer, &source, first_sample);
         let body_bytes = body.bytes;
         let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
-        let (core, outcome) = (&self.core, outcome_of(&sent));
+        let (core, sent_bytes) = (self.core.clone(), lent.range.len());
         let counters = &core.handle.counters;
-        let sent_bytes = lent.range.len();
-        if buffer.may_forget(outcome) {
-            core.replay_buffer.on_unkept(&buffer, &source, first_sample, sent_bytes, counters);
-        } else {
-            // Only now is it copied: the endpoint may or may not have it.
-            let mut bytes = core.replay_buffer.body_buffer(lent.head.len() + sent_bytes);
-            bytes.extend_from_slice(&lent.head);
-            bytes.extend_from_slice(&lent.bytes[lent.range.clone()]);
-            let head_bytes = bytes.len() - body_bytes;
-            let kept = WriteRequest::new(bytes, head_bytes, protocol).with_form(request.form);
-            let kept = KeptRequest { arrived: core.clock.nanos(), request: kept };
-            let kept = SentRequest { kept, first_sample };
-            let look = |it: &WriteRequest| self.resolver.first_timestamp(it.protocol(), it.body());
-            core.replay_buffer.on_forwarded(&buffer, &source, kept, outcome, counters, look);
-        }
+        let sent = match sent {
+            Ok((upstream, answer))
+                if !Delivery::is_unfinished(protocol, &upstream, &answer)
+                    && buffer.may_forget(outcome_of(&answer)) =>
+            {
+                core.replay_buffer.on_unkept(&buffer, &source, first_sample, sent_bytes, counters);
+                let body = &lent.bytes[lent.range.end - body_bytes..lent.range.end];
+                let history = &request.config.endpoints.of(endpoint).history;
+                history.waiting.on_ended(|| digest_of(body), || core.now());
+                self.take_back(lent);
+                return self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
+            }
+            sent => sent,
+        };
+        // Only now is it copied: it has to be sent again, or the endpoint may or may not have it.
+        let mut bytes = core.replay_buffer.body_buffer(lent.head.len() + sent_bytes);
+        bytes.extend_from_slice(&lent.head);
+        bytes.extend_from_slice(&lent.bytes[lent.range.clone()]);
         self.take_back(lent);
-        let (upstream, answer) = sent.map_err(refusal_of)?;
-        self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
+        let head_bytes = bytes.len() - body_bytes;
+        let copy = WriteRequest::new(bytes, head_bytes, protocol).with_form(request.form);
+        let handler = WriteRequestHandler::new(self, request, copy);
+        // Boxed: the usual way must not get longer for it.
+        Box::pin(handler.resume_forward(endpoint, sent, first_sample)).await
     }
 
     /// Makes a common head the endpoint's own. It then names the body's length, also where the body

@@ -15,6 +15,7 @@ use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{
     InboundRequest, LeaderAnswer, ReceivedBody, RelayRoom, RequestError, SourceConn,
 };
+use crate::proxy::source_keys;
 use crate::runtime::metrics::Counter;
 use crate::upstream::exchange::{self, OutgoingRequest, SendError};
 use crate::wire::http::head::{Framing, Persistence};
@@ -46,6 +47,11 @@ impl SourceConn {
                 None => Err(Refusal::NoLeader.into()),
             };
         };
+        if !request.config.queued.is_empty() {
+            // This node may have led before, and still have requests of the source in its queues.
+            let (seat, source) = (self.resolver.group(), self.resolver.source());
+            source_keys::on_head(&self.core, seat, &source.name, &self.endpoint_head);
+        }
         let (plain_head, body_bytes) = (self.endpoint_head.clone(), body.bytes);
         let (framing, persistence) = (request.framing, request.persistence);
         add_relay_token(framing, persistence, &token, &mut self.endpoint_head);
@@ -100,7 +106,7 @@ impl SourceConn {
             core.log_tls_fault(fault, &format!("node at {to}"));
         }
         if let Some(Ok((upstream, answer))) = relayed {
-            let head = upstream.reader.bytes.get(..answer.bytes).unwrap_or_default();
+            let head = upstream.head_of(&answer);
             if encoding == Encoding::Zstd && answer.status == EXPECTATION_FAILED {
                 core.zstd_refused_by.borrow_mut().insert(to, core.now());
                 return LeaderAnswer::WantsSnappy;

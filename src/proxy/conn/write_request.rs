@@ -17,11 +17,14 @@ use crate::handover::procedure::{FilterVerdict, LiveRequestId};
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::{BodyScratch, Core};
-use crate::proxy::fan_out::{self, FanOutResult, Origin};
+use crate::proxy::fan_out::{self, EndpointResult, FanOutResult};
 use crate::proxy::journaling::{self, PendingCopy};
+use crate::proxy::source_keys;
 use crate::runtime::metrics::{Counter, RequestOutcome};
-use crate::upstream::conn::UpstreamConn;
-use crate::upstream::exchange::{self, OutgoingRequest};
+use crate::upstream::conn::{EndpointId, UpstreamConn};
+use crate::upstream::delivery::Delivery;
+use crate::upstream::exchange::{self, OutgoingRequest, SendResult};
+use crate::upstream::recipient::Recipient;
 use crate::wire::http::answer::{AnswerHead, RequestMethod};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
@@ -96,6 +99,8 @@ impl<'c> WriteRequestHandler<'c> {
         inbound: &'c InboundRequest,
         request: WriteRequest,
     ) -> WriteRequestHandler<'c> {
+        let (seat, source) = (conn.resolver.group(), conn.resolver.source());
+        let request = source_keys::on_request(&conn.core, seat, &source.name, request);
         WriteRequestHandler { conn, inbound, request, is_held: false, has_parked: false }
     }
 
@@ -174,11 +179,39 @@ impl<'c> WriteRequestHandler<'c> {
         }
         let (buffer, source) = (resolver.buffer(), resolver.source());
         core.replay_buffer.on_sent(buffer, source, first_sample);
-        let FanOutResult { answer, outcome, .. } = {
+        let result = {
             let _in_flight = resolver.in_flight();
-            fan_out::send(core, &self.conn.slot, resolver.group(), &self.request, Origin::Source)
-                .await
+            fan_out::send(core, &self.conn.slot, resolver.group(), &self.request).await
         };
+        self.on_forwarded(result, first_sample).await
+    }
+
+    /// Goes on with a request that was sent to the only endpoint from where it was read, and not taken.
+    pub(super) async fn resume_forward(
+        mut self,
+        id: EndpointId,
+        sent: SendResult,
+        first_sample: Option<UnixMillis>,
+    ) -> Result<Persistence, RequestError> {
+        let SourceConn { core, resolver, slot, .. } = &*self.conn;
+        let context = core.send_context(&self.inbound.config);
+        let may_send = || resolver.group().may_send(|| core.now());
+        let to = Recipient { context: &context, slot, id, may_send: &may_send };
+        let delivery = {
+            let _in_flight = resolver.in_flight();
+            Delivery::resume(&self.request, to, sent).await
+        };
+        let result = EndpointResult::of(delivery, to, &self.request).alone(core);
+        self.on_forwarded(result, first_sample).await
+    }
+
+    async fn on_forwarded(
+        &mut self,
+        FanOutResult { answer, outcome }: FanOutResult,
+        first_sample: Option<UnixMillis>,
+    ) -> Result<Persistence, RequestError> {
+        let (core, resolver) = (&self.conn.core, &self.conn.resolver);
+        let (buffer, source) = (resolver.buffer(), resolver.source());
         let counters = &core.handle.counters;
         let has_waited = self.is_held || self.has_parked;
         if !has_waited && resolver.keeps_nothing() && buffer.may_forget(outcome) {
@@ -193,8 +226,7 @@ impl<'c> WriteRequestHandler<'c> {
         self.answer(answer?).await
     }
 
-    /// Answers with the endpoint's answer. `None`: the request lies in queues, and is answered by
-    /// us.
+    /// Answers with the endpoint's answer, see [`fan_out::SourceAnswer`].
     async fn answer(
         &mut self,
         answer: Option<(UpstreamConn, AnswerHead)>,
@@ -383,8 +415,8 @@ impl<'c> WriteRequestHandler<'c> {
         request: &WriteRequest,
     ) -> Result<Option<(UpstreamConn, AnswerHead)>, RequestError> {
         let (core, group) = (&self.conn.core, self.conn.resolver.group());
-        let FanOutResult { answer, outcome, .. } =
-            fan_out::send(core, &self.conn.slot, group, request, Origin::Source).await;
+        let FanOutResult { answer, outcome } =
+            fan_out::send(core, &self.conn.slot, group, request).await;
         let done = CoreToCoordinator::LiveRequestDone(group.clone(), id, outcome);
         core.replay_buffer.tell_coordinator(done);
         Ok(answer?)

@@ -88,6 +88,11 @@ impl<D: Disk + Clone> DiskQueue<D> {
         &self.progress
     }
 
+    /// Takes the space of records that are set aside off `max_size`.
+    pub fn set_aside_bytes(&mut self, bytes: u64) {
+        self.segments.set_aside_bytes(bytes);
+    }
+
     /// Stores a batch in order, with one write and at most one sync.
     pub fn append(&mut self, appends: &[Append], now: Millis) -> Vec<AppendOutcome> {
         self.delete_sent_segments(now);
@@ -137,7 +142,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         now: Millis,
     ) -> AppendOutcome {
         let append = &appends[place];
-        let known = append.hash.and_then(|hash| self.recent.sequence_of(append.source, hash));
+        let known = append.hash.and_then(|hash| self.recent.sequence_of(append.group, hash));
         if let Some(sequence) = known {
             return AppendOutcome::AlreadyStored(sequence);
         }
@@ -174,7 +179,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
         self.progress.lock().next = sequence.next();
         if let Some(hash) = append.hash {
-            self.recent.on_stored(append.source, hash, sequence);
+            self.recent.on_stored(append.group, hash, sequence);
         }
         AppendOutcome::Stored(sequence)
     }

@@ -25,6 +25,7 @@ use crate::base::limits::{
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::queue::format::{Salt, Sequence};
+use crate::queue::io::aside_files::{AsideFiles, AsideThread};
 use crate::queue::io::disk::{Disk, DiskPace, LockedDir};
 use crate::queue::io::disk_queue::DiskQueue;
 use crate::queue::io::inbox::{
@@ -35,6 +36,7 @@ use crate::queue::io::notice::QueueNotice;
 use crate::queue::io::progress::{Depth, SharedProgress};
 use crate::queue::io::reader::{QueuedRequest, ReadResult};
 use crate::queue::io::recovery::OpenError;
+use crate::queue::set_aside::AsideRecord;
 use crate::queue::settings::StoreSettings;
 use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
 use crate::runtime::metrics::{Counter, Counters};
@@ -53,7 +55,30 @@ pub struct QueueHandle {
     depth: Arc<Depth>,
     pace: Arc<DiskPace>,
     wake_sender: WakeCallback,
+    skips: Sender<SkipRequest>,
 }
+
+/// An operator's request to drop what the endpoint does not take.
+#[derive(Debug)]
+pub struct SkipRequest {
+    /// Name or key of the source, as the status shows it.
+    pub source: Option<String>,
+    pub scope: SkipScope,
+    /// Nothing is dropped after this time.
+    pub due: Millis,
+    /// Gets a sentence about what was dropped, or about why nothing was.
+    pub reply: Sender<Result<String, String>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SkipScope {
+    First,
+    /// All requests of a source that is set aside.
+    All,
+}
+
+/// A sender looks for skips ten times a second.
+const SKIP_DEADLINE: Millis = Millis(2_000);
 
 /// Wakes the queue's sender.
 #[derive(Clone)]
@@ -167,6 +192,22 @@ impl QueueHandle {
         sent
     }
 
+    /// Has the sender drop a request, and waits for its reply. Not to be called on a core.
+    pub fn skip(
+        &self,
+        source: Option<String>,
+        scope: SkipScope,
+        now: Millis,
+    ) -> Result<String, String> {
+        let (reply, replied) = bounded(1);
+        let request = SkipRequest { source, scope, due: now.after(SKIP_DEADLINE), reply };
+        self.skips.try_send(request).map_err(|_| "another skip is under way".to_owned())?;
+        let replied = replied.recv_timeout(SKIP_DEADLINE.times(2).into());
+        replied.unwrap_or_else(|_| {
+            Err("the queue's sender does not answer: see the status".to_owned())
+        })
+    }
+
     pub fn pace(&self) -> &DiskPace {
         &self.pace
     }
@@ -181,6 +222,11 @@ impl QueueHandle {
 pub struct RunningQueue {
     pub queue: QueueHandle,
     pub outputs: EngineOutputs,
+    pub(super) settings: StoreSettings,
+    /// Records that an earlier process has set aside.
+    pub(super) found_aside: Vec<AsideRecord>,
+    pub(super) aside_thread: AsideThread,
+    pub(super) skips: Receiver<SkipRequest>,
     thread: JoinHandle<()>,
 }
 
@@ -194,20 +240,26 @@ impl RunningQueue {
         salt: Salt,
         wake: Arc<dyn Fn() + Send + Sync>,
     ) -> Result<RunningQueue, OpenError> {
-        let queue = DiskQueue::open(LockedDir::open(path)?, settings, salt)?;
+        let dir = LockedDir::open(path)?;
+        let queue = DiskQueue::open(dir.clone(), settings, salt)?;
+        let mut aside_files = AsideFiles::new(dir, settings.sync);
+        let found_aside = aside_files.list()?;
+        let aside_thread = AsideThread::start(aside_files)?;
         let (inbox, progress) = (Arc::new(Inbox::new(QUEUE_INBOX_MAX)), queue.progress().clone());
         let (engine, outputs) = QueueEngine::new(queue, settings);
         let (depth, pace) = (engine.depth(), engine.pace());
         let engine = Arc::new(Mutex::new(Some(engine)));
-        let queue =
-            QueueHandle { inbox, engine, progress, depth, pace, wake_sender: WakeCallback(wake) };
+        depth.set_aside(found_aside.len() as u64, found_aside.iter().map(|it| it.file_bytes).sum());
+        let (wake_sender, (skip, skips)) = (WakeCallback(wake), bounded(1));
+        let queue = QueueHandle { inbox, engine, progress, depth, pace, wake_sender, skips: skip };
         let own = QueueThread(queue.clone());
         let thread = thread::Builder::new().name("queue".into()).spawn(move || own.run())?;
-        Ok(RunningQueue { queue, outputs, thread })
+        Ok(RunningQueue { queue, outputs, settings, found_aside, aside_thread, skips, thread })
     }
 
     /// Stores what is on its way, syncs, and ends the thread.
     pub fn stop(self) {
+        self.aside_thread.stop();
         self.queue.inbox.end();
         let _ = self.thread.join();
     }
@@ -355,6 +407,8 @@ pub struct QueueEngine<D: Disk> {
     requests: Sender<QueuedRequest>,
     fresh_requests: Sender<QueuedRequest>,
     notices: Sender<QueueNotice>,
+    /// The source of the last record that this process has stored.
+    newest_source: Option<SourceKey>,
     depth: Arc<Depth>,
     pace: Arc<DiskPace>,
 }
@@ -408,6 +462,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
             requests: requests_out,
             fresh_requests: fresh_out,
             notices: notices_out,
+            newest_source: None,
             depth,
             pace,
         };
@@ -435,6 +490,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
 
     /// Stores a batch from the inbox, does what is due, and hands records to the sender.
     pub fn do_due_work(&mut self, inbox: &Inbox<QueueMessage>) -> WorkDone {
+        self.queue.set_aside_bytes(self.depth.aside_bytes());
         let (is_over, is_mark_written) = self.store_batch(inbox);
         let now = self.now();
         self.queue.do_due_work(now);
@@ -451,9 +507,11 @@ impl<D: Disk + Clone> QueueEngine<D> {
         if self.pace.is_slow(now) {
             return None;
         }
+        self.queue.set_aside_bytes(self.depth.aside_bytes());
         let (due, is_all_read) = (self.queue.due(), self.queue.is_all_read());
         let queue = &mut self.queue;
         let outcome = self.pace.measure(now, || queue.append_quickly(append, now))?;
+        self.note_sources(std::slice::from_ref(append), &[outcome]);
         let mut count = self.hand_out_fresh();
         // Behind a backlog, the thread reads the record when its turn comes.
         if is_all_read {
@@ -511,6 +569,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         }
         if !batch.is_empty() {
             let outcomes = self.queue.append(&batch, self.now());
+            self.note_sources(&batch, &outcomes);
             self.depth.on_arrived(bytes as u64);
             // A core that hears of its record must see a queue that holds it.
             self.publish_depth();
@@ -519,6 +578,16 @@ impl<D: Disk + Clone> QueueEngine<D> {
             send_outcomes(&tickets, outcomes);
         }
         (is_over, is_mark_written)
+    }
+
+    fn note_sources(&mut self, appends: &[Append], outcomes: &[AppendOutcome]) {
+        for (append, outcome) in appends.iter().zip(outcomes) {
+            if let AppendOutcome::Stored(sequence) = outcome
+                && self.newest_source.replace(append.source) != Some(append.source)
+            {
+                self.depth.set_one_source_from(*sequence);
+            }
+        }
     }
 
     /// Hands records to the sender, and returns how many were looked at.

@@ -115,25 +115,27 @@ pub struct Append {
     /// Head and body as they are to be sent.
     pub request: WriteRequest,
     pub source: SourceKey,
+    /// A retry is recognised within its group: a sender's address may change between two tries.
+    pub group: SourceKey,
     pub time: UnixMillis,
     /// Digest of the body, see [`WriteRequest::digest`]: made once for all queues that get the
     /// request.
     pub digest: u128,
-    /// Hash of the request. A request that was stored lately for this source is not stored again,
+    /// Hash of the request. A request that was stored lately for this group is not stored again,
     /// until
     /// [`DiskQueue::on_stored_everywhere`](super::disk_queue::DiskQueue::on_stored_everywhere).
     pub hash: Option<u128>,
 }
 
 impl Append {
-    /// Makes the digest, too.
+    /// Makes the digest, too. The source is a group of its own.
     pub fn of(
         request: WriteRequest,
         source: SourceKey,
         time: UnixMillis,
         hash: Option<u128>,
     ) -> Append {
-        Append { digest: request.digest(), request, source, time, hash }
+        Append { digest: request.digest(), request, source, group: source, time, hash }
     }
 
     pub fn record_meta(&self, sequence: Sequence) -> RecordMeta {

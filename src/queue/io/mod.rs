@@ -4,10 +4,10 @@
 //! ready for production, and can't tell how far records were sent. `yaque` (0.6.6) writes its state
 //! only when it is dropped, and syncs nothing. `queue-file` (1.4) is one ring without checksums.
 
+pub mod aside_files;
 pub mod deletion;
 pub mod disk;
 pub mod disk_queue;
-pub mod exchange;
 pub mod handle;
 pub mod inbox;
 pub mod notice;
@@ -16,4 +16,5 @@ pub mod reader;
 pub mod recovery;
 pub mod sender;
 pub mod spare_files;
+pub mod waker;
 pub mod writer;

@@ -3,7 +3,6 @@
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::io::disk::DiskFault;
-use crate::queue::io::exchange::EndpointReply;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 
@@ -32,6 +31,8 @@ pub struct QueueLogger {
     rejected: LineLimiter,
     unsendable: LineLimiter,
     refused: LineLimiter,
+    set_aside: LineLimiter,
+    dropped_aside: LineLimiter,
     behind_at: Option<Millis>,
 }
 
@@ -56,19 +57,27 @@ impl LineLimiter {
 
 impl QueueLogger {
     pub fn new(name: &str, log: Log) -> QueueLogger {
-        let (rejected, unsendable, refused) = Default::default();
-        QueueLogger { name: name.to_owned(), log, rejected, unsendable, refused, behind_at: None }
+        let (rejected, unsendable, refused, set_aside, dropped_aside) = Default::default();
+        let (name, behind_at) = (name.to_owned(), None);
+        QueueLogger {
+            name,
+            log,
+            rejected,
+            unsendable,
+            refused,
+            set_aside,
+            dropped_aside,
+            behind_at,
+        }
     }
 
     /// The endpoint does not take a request, which is dropped.
-    pub fn on_rejected(&mut self, reason: &EndpointReply, now: Millis) {
+    pub fn on_rejected(&mut self, words: &str, now: Millis) {
         if let Some(silent) = self.rejected.poll(now) {
-            let EndpointReply { status, text } = reason;
-            let name = &self.name;
-            self.log.error(&format!(
-                "endpoint '{name}' rejected a request, which is dropped{}: {status}: {text}",
-                more(silent)
-            ));
+            let (name, more, reason) = (&self.name, more(silent), reason(words));
+            let line =
+                format!("endpoint '{name}' rejected a request, which is dropped{more}: {reason}");
+            self.log.error(&line);
         }
     }
 
@@ -84,12 +93,30 @@ impl QueueLogger {
     }
 
     /// A request will be tried again.
-    pub fn on_refused(&mut self, reason: &EndpointReply, now: Millis) {
+    pub fn on_refused(&mut self, words: &str, now: Millis) {
         if let Some(silent) = self.refused.poll(now) {
-            let (EndpointReply { status, text }, name) = (reason, &self.name);
+            let (name, more, reason) = (&self.name, more(silent), reason(words));
+            self.log.warn(&format!("endpoint '{name}' takes no requests now{more}: {reason}"));
+        }
+    }
+
+    /// The endpoint has denied a request, which is set aside.
+    pub fn on_set_aside(&mut self, source: &str, words: &str, now: Millis) {
+        if let Some(silent) = self.set_aside.poll(now) {
+            let (name, more, source) = (&self.name, more(silent), source.escape_debug());
             self.log.warn(&format!(
-                "endpoint '{name}' takes no requests now{}: {status}: {text}",
-                more(silent)
+                "endpoint '{name}' {words}; the requests of source '{source}' are set aside, and \
+                 tried again while the others go on{more}"
+            ));
+        }
+    }
+
+    /// A request that was set aside has made room for a newer one.
+    pub fn on_dropped_aside(&mut self, now: Millis) {
+        if let Some(silent) = self.dropped_aside.poll(now) {
+            let (name, more) = (&self.name, more(silent));
+            self.log.error(&format!(
+                "queue of endpoint '{name}': a request that was set aside was dropped to make room{more}"
             ));
         }
     }
@@ -159,6 +186,11 @@ impl QueueLogger {
             }
         }
     }
+}
+
+/// Returns an endpoint's words from the status on, as in "400: out of order".
+fn reason(words: &str) -> &str {
+    words.strip_prefix("answers ").unwrap_or(words)
 }
 
 fn more(silent: u64) -> String {

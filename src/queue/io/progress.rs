@@ -7,7 +7,10 @@ use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
+use arc_swap::ArcSwap;
+
 use crate::base::limits::QUEUE_SYNC_EVERY;
+use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::cursor::{Cursor, OutOfTurn};
 use crate::queue::format::{MARK_FILE_BYTES, Salt, SentMark, Sequence};
@@ -15,6 +18,7 @@ use crate::queue::io::disk::{Disk, DiskFault, DiskHealth};
 use crate::queue::io::notice::QueueNotice;
 use crate::queue::settings::Sync;
 use crate::queue::sync_schedule::SyncTimer;
+use crate::upstream::waiting::Waiting;
 
 /// Progress behind a lock that is never held for longer than a write to the page cache.
 #[derive(Debug)]
@@ -293,6 +297,14 @@ pub struct Depth {
     sent: AtomicU64,
     /// Arrival time of the oldest unsent record, or [`NONE`].
     oldest: AtomicI64,
+    /// All records from this one on are of one source.
+    one_source_from: AtomicU64,
+    /// Records that are [set aside](crate::queue::set_aside), and their bytes.
+    aside_records: AtomicU64,
+    aside_bytes: AtomicU64,
+    /// Sources that are set aside, while they have no room for more. Sorted.
+    refused_sources: ArcSwap<Vec<SourceKey>>,
+    waiting: ArcSwap<Vec<Waiting>>,
 }
 
 /// No record is known to wait.
@@ -301,14 +313,66 @@ const NONE: i64 = i64::MAX;
 impl Default for Depth {
     fn default() -> Depth {
         let (bytes, incoming, records, sent) = Default::default();
-        Depth { bytes, incoming, records, sent, oldest: AtomicI64::new(NONE) }
+        let (aside_records, aside_bytes, refused_sources, waiting) = Default::default();
+        let (oldest, one_source_from) = (AtomicI64::new(NONE), AtomicU64::new(u64::MAX));
+        Depth {
+            bytes,
+            incoming,
+            records,
+            sent,
+            oldest,
+            one_source_from,
+            aside_records,
+            aside_bytes,
+            refused_sources,
+            waiting,
+        }
     }
 }
 
 impl Depth {
     pub fn bytes(&self) -> u64 {
         // Relaxed, as all of these: lone numbers that guard no other data.
-        self.bytes.load(Ordering::Relaxed)
+        self.bytes.load(Ordering::Relaxed) + self.aside_bytes()
+    }
+
+    /// Returns whether a record of another source may lie behind this one. That is unknown, and so true,
+    /// for the records of an earlier process.
+    pub fn has_others_behind(&self, sequence: Sequence) -> bool {
+        sequence.0 < self.one_source_from.load(Ordering::Relaxed)
+    }
+
+    pub fn set_one_source_from(&self, sequence: Sequence) {
+        self.one_source_from.store(sequence.0, Ordering::Relaxed);
+    }
+
+    pub fn aside_bytes(&self) -> u64 {
+        self.aside_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn set_aside(&self, records: u64, bytes: u64) {
+        self.aside_records.store(records, Ordering::Relaxed);
+        self.aside_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns whether the queue is full for this source, though not for others.
+    pub fn refuses(&self, source: SourceKey) -> bool {
+        self.aside_bytes() > 0 && self.refused_sources.load().binary_search(&source).is_ok()
+    }
+
+    pub fn set_refused_sources(&self, sources: Vec<SourceKey>) {
+        self.refused_sources.store(Arc::new(sources));
+    }
+
+    /// Returns the records that the endpoint has not taken, by source.
+    pub fn waiting(&self) -> Arc<Vec<Waiting>> {
+        self.waiting.load_full()
+    }
+
+    pub fn set_waiting(&self, waiting: Vec<Waiting>) {
+        if **self.waiting.load() != waiting {
+            self.waiting.store(Arc::new(waiting));
+        }
     }
 
     /// Returns the last record of the unbroken row of sent or dropped ones.
@@ -322,7 +386,7 @@ impl Depth {
     }
 
     pub fn records(&self) -> u64 {
-        self.records.load(Ordering::Relaxed)
+        self.records.load(Ordering::Relaxed) + self.aside_records.load(Ordering::Relaxed)
     }
 
     pub fn incoming(&self) -> u64 {

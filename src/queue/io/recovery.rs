@@ -7,8 +7,8 @@ use std::{fmt, io};
 
 use crate::base::limits::QUEUE_UNSYNCED_SEGMENTS_MAX;
 use crate::queue::format::{
-    HEAD_BYTES, Salt, SegmentHead, SegmentHeadError, SentMark, Sequence, parse_segment_name,
-    segment_name,
+    HEAD_BYTES, Salt, SegmentHead, SegmentHeadError, SentMark, Sequence, parse_aside_name,
+    parse_segment_name, segment_name,
 };
 use crate::queue::io::disk::Disk;
 use crate::queue::io::progress::{MARK_FILE, MarkFile};
@@ -75,7 +75,9 @@ pub fn recover<D: Disk>(
     let mut tail = read_last(disk, &plan, salt)?;
     // Old records of a reused file are no damage.
     tail.is_damaged &= !heads.is_last_unbegun || tail.last.is_some();
-    let next = plan.next_sequence(tail.last);
+    // A record that was set aside may have survived a power cut that its segment has not.
+    let aside = files.iter().filter_map(|(name, _)| Some(parse_aside_name(name)?.sequence));
+    let next = plan.next_sequence(aside.chain(tail.last).max());
     spare_files::delete_leftovers(disk, &files)?;
     let is_mark_lost = mark.is_none() && !plan.segments.is_empty();
     // This syncs the directory, too.

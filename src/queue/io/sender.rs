@@ -3,43 +3,47 @@
 //! A core does it, not a thread of its own: a record that this core has stored is on its way at
 //! once, and the loop that waits for the endpoint's answer waits for the next request anyway.
 //!
-//! [`crate::queue::dispatch`] decides which record goes when, and [`crate::queue::io::exchange`]
-//! what an answer means.
+//! [`crate::queue::dispatch`] decides which record goes when, and `sender/attempts.rs` what an answer
+//! means for it.
+
+mod attempts;
+mod skip;
 
 use std::cell::RefCell;
-use std::future::pending;
-use std::io::{self, Write as _};
-use std::os::unix::net;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use monoio::io::AsyncReadRent as _;
 use monoio::net::UnixStream;
 
-use crate::base::limits::{BEAT, QUEUE_SALVAGE_MAX, QUEUE_TAKEN_PER_TURN};
+use crate::base::limits::{BEAT, QUEUE_TAKEN_PER_TURN};
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::dispatch::{Dispatch, SendSettings};
-use crate::queue::format::Sequence;
-use crate::queue::io::exchange::{AttemptResult, EndpointReply, send_once};
-use crate::queue::io::handle::{EngineOutputs, QueueHandle, RunningQueue};
+use crate::queue::format::{RecordMeta, Sequence};
+use crate::queue::io::aside_files::AsideJobs;
+use crate::queue::io::handle::{EngineOutputs, QueueHandle, RunningQueue, SkipRequest};
 use crate::queue::io::notice::QueueLogger;
 use crate::queue::io::reader::QueuedRequest;
-use crate::runtime::clock::{Clock, DeadlineSlot, Deadlines, WaitKind};
+use crate::queue::io::waker::{SenderWaker, WakeReceiver, WakeTimer};
+use crate::queue::set_aside::{AsideRecord, SetAside};
+use crate::queue::settings::StoreSettings;
+use crate::runtime::clock::{Clock, Deadlines};
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
-use crate::runtime::metrics::{Counter, Counters};
+use crate::runtime::metrics::Counters;
+use crate::runtime::pending_replies::PendingReplies;
 use crate::upstream::conn::{ConnPool, EndpointId};
 use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext};
-use crate::upstream::exchange::SendError;
-use crate::upstream::salvage::{FailedTry, Patience, StuckRequests, take_apart};
-use crate::wire::remote_write::salvage::PieceAnswer;
+use crate::upstream::known_sources::KnownSources;
+use crate::upstream::redelivery::Redelivery;
+use crate::upstream::waiting::WaitingPlace;
 use crate::wire::remote_write::series::SeriesHasher;
 use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
-use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Controls a sender from another thread.
 #[derive(Debug)]
@@ -56,6 +60,7 @@ pub struct QueueSender {
 pub struct SenderSetup {
     pub endpoint: Arc<Endpoint>,
     pub send: SendSettings,
+    pub sources: Arc<KnownSources>,
     /// A request with a larger message is sent alone.
     pub decoded_bytes_max: usize,
     /// Random number for the jitter and the identities of series.
@@ -72,6 +77,10 @@ pub struct UnstartedSender {
     setup: SenderSetup,
     queue: QueueHandle,
     outputs: EngineOutputs,
+    store: StoreSettings,
+    found_aside: Vec<AsideRecord>,
+    aside_jobs: AsideJobs,
+    skips: Receiver<SkipRequest>,
     endpoint_changes: Receiver<Arc<Endpoint>>,
     stop_time: StopTime,
     wake_receiver: WakeReceiver,
@@ -136,6 +145,10 @@ impl QueueSender {
             setup,
             queue: running.queue.clone(),
             outputs: running.outputs.clone(),
+            store: running.settings,
+            found_aside: running.found_aside.clone(),
+            aside_jobs: running.aside_thread.jobs.clone(),
+            skips: running.skips.clone(),
             endpoint_changes: changes,
             stop_time: stop_time.clone(),
             wake_receiver,
@@ -188,7 +201,15 @@ impl UnstartedSender {
             thread_name: format!("queue of '{name}'"),
             endpoints: RefCell::new(Endpoints::new(vec![setup.endpoint.clone()])),
             dispatch: RefCell::new(Dispatch::new(setup.send, setup.seed)),
-            stuck: StuckRequests::default(),
+            failed: RefCell::default(),
+            store: self.store,
+            aside: RefCell::new(SetAside::new(self.found_aside)),
+            aside_jobs: self.aside_jobs,
+            disk_replies: PendingReplies::new(),
+            // Holds no more than the requests in flight.
+            disk_finished: unbounded(),
+            skips: self.skips,
+            skipped_in_flight: RefCell::default(),
             series_reader: RefCell::new(SeriesSetReader::new(hasher, setup.decoded_bytes_max)),
             logger: RefCell::new(QueueLogger::new(name, setup.log.clone())),
             queue: self.queue,
@@ -202,6 +223,7 @@ impl UnstartedSender {
             timer: self.timer,
             setup,
         };
+        state.publish_aside();
         Ok(SenderTask { handle: SenderHandle(Rc::new(state)), wakes, ended: self.ended })
     }
 
@@ -284,13 +306,36 @@ struct QueueSenderState {
     endpoints: RefCell<Endpoints>,
     dispatch: RefCell<Dispatch>,
     series_reader: RefCell<SeriesSetReader>,
-    stuck: StuckRequests,
+    failed: RefCell<BTreeMap<Sequence, FailedRecord>>,
+    store: StoreSettings,
+    aside: RefCell<SetAside>,
+    aside_jobs: AsideJobs,
+    /// Tasks that wait for the thread of `aside_jobs`, and the numbers of those whose job is done.
+    disk_replies: PendingReplies<()>,
+    disk_finished: (Sender<u64>, Receiver<u64>),
+    skips: Receiver<SkipRequest>,
+    /// Records that end with their present try, whatever its result.
+    skipped_in_flight: RefCell<BTreeSet<Sequence>>,
     logger: RefCell<QueueLogger>,
     connections: ConnPool,
     driver: DriverKind,
     deadlines: Deadlines,
     waker: SenderWaker,
     timer: WakeTimer,
+}
+
+/// A record whose last try has failed.
+#[derive(Debug)]
+struct FailedRecord {
+    meta: RecordMeta,
+    /// [`WaitingPlace::Queue`] or [`WaitingPlace::SetAside`].
+    place: WaitingPlace,
+    /// The pieces that the last try has left.
+    redelivery: Redelivery,
+    words: String,
+    since: UnixMillis,
+    tries: u32,
+    denied_since: Option<Millis>,
 }
 
 /// Handle of a sender on the same loop. Cheap to clone.
@@ -305,9 +350,13 @@ impl SenderHandle {
         let mut buffer = vec![0; 64];
         loop {
             state.deadlines.resume_yielded();
+            for number in state.disk_finished.1.try_iter() {
+                // The task may have stopped waiting.
+                let _ = state.disk_replies.deliver(number, ());
+            }
             if !state.may_end() {
                 self.send_pending();
-            } else if state.dispatch.borrow().in_flight() == 0 {
+            } else if state.is_idle() {
                 break;
             } else {
                 // The loop outlives the sender. Requests in flight must not go on, and arrive
@@ -326,7 +375,12 @@ impl SenderHandle {
 
     /// Looks at the deadlines, and sends what is pending. To be called ten times a second.
     pub fn on_beat(&self) {
-        self.0.on_beat(self.0.now());
+        let now = self.0.now();
+        self.0.on_beat(now);
+        // The operator of a late request has been told that nothing was done.
+        for skip in self.0.skips.try_iter().filter(|skip| now < skip.due) {
+            self.spawn(async |state| state.skip(skip).await);
+        }
         self.send_pending();
     }
 
@@ -374,37 +428,36 @@ impl SenderHandle {
     }
 
     fn start_requests(&self) {
-        loop {
-            let started = self.0.dispatch.borrow_mut().poll_start(self.0.now());
-            let Some((sequence, request)) = started else { return };
-            let sender = self.clone();
-            monoio::spawn(async move {
-                let state = &*sender.0;
-                let slot = state.deadlines.slot();
-                let endpoints = state.endpoints.borrow().clone();
-                let id = state.setup.endpoint.id;
-                let timeout = state.stuck.timeout(
-                    &request,
-                    || state.setup.decoded_bytes_max,
-                    state.setup.clock,
-                );
-                let context = SendContext { timeout, ..state.send_context(&endpoints) };
-                let mut result = send_once(&context, &slot, id, &request).await;
-                if let Some(failed) = failed_try(&result) {
-                    state.stuck.on_failed(&request, failed, state.now());
-                    if state.stuck.is_due(&request, || state.now())
-                        && let Some(ended) = state.send_in_pieces(&context, &slot, &request).await
-                    {
-                        result = ended;
-                    }
-                }
-                if matches!(result, AttemptResult::Taken) {
-                    state.stuck.on_taken(&request);
-                }
-                state.on_result(sequence, &request, result, endpoints.of(id));
-                sender.send_pending();
-            });
+        let (state, now) = (&*self.0, self.0.now());
+        if state.aside.borrow().holds_up_queue(now) {
+            // A record in flight may be moving aside, and the round has to send it in its turn.
+            let dispatch = state.dispatch.borrow();
+            if dispatch.in_flight() > 0 || dispatch.is_paused(now) {
+                return;
+            }
+            drop(dispatch);
+            let record = state.aside.borrow_mut().poll_start(now);
+            if let Some(record) = record {
+                self.spawn(async move |state| Box::pin(state.send_aside(record)).await);
+            }
         }
+        while !state.aside.borrow().holds_up_queue(now) {
+            let Some((sequence, request)) = state.dispatch.borrow_mut().poll_start(now) else {
+                return;
+            };
+            let meta = state.dispatch.borrow().meta(sequence).expect("it has just started");
+            let request = request.with_source(meta.source);
+            self.spawn(async move |state| state.send_record(meta, request).await);
+        }
+    }
+
+    /// Runs `work` as a task of its own, and then sends what is pending.
+    fn spawn(&self, work: impl AsyncFnOnce(&QueueSenderState) + 'static) {
+        let sender = self.clone();
+        monoio::spawn(async move {
+            work(&sender.0).await;
+            sender.send_pending();
+        });
     }
 }
 
@@ -415,8 +468,11 @@ impl QueueSenderState {
 
     /// Returns whether the sender was stopped, and either nothing is in flight or time is up.
     fn may_end(&self) -> bool {
-        let is_over = |deadline| self.dispatch.borrow().in_flight() == 0 || self.now() >= deadline;
-        self.stop_time.get().is_some_and(is_over)
+        self.stop_time.get().is_some_and(|deadline| self.is_idle() || self.now() >= deadline)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.dispatch.borrow().in_flight() == 0 && !self.aside.borrow().is_in_flight()
     }
 
     fn take_endpoint_change(&self) {
@@ -427,6 +483,7 @@ impl QueueSenderState {
             self.endpoints.replace(endpoints);
             if has_moved {
                 self.dispatch.borrow_mut().on_moved();
+                self.aside.borrow_mut().end_pause();
             }
         }
     }
@@ -448,54 +505,8 @@ impl QueueSenderState {
             nodes_tls: None,
             thread_name: &self.thread_name,
             decoded_bytes_max: self.setup.decoded_bytes_max,
-            timeout: None,
+            sources: &self.setup.sources,
         }
-    }
-
-    /// Sends a request that the endpoint has refused again and again without the series that it
-    /// does not take. `None`: the endpoint is down.
-    async fn send_in_pieces(
-        &self,
-        out: &SendContext<'_>,
-        slot: &DeadlineSlot,
-        request: &WriteRequest,
-    ) -> Option<AttemptResult> {
-        let id = self.setup.endpoint.id;
-        let words = RefCell::new("gave no answer".to_owned());
-        let send = async |piece: &WriteRequest, timeout| {
-            let result = send_once(&SendContext { timeout, ..*out }, slot, id, piece).await;
-            if let AttemptResult::RetryLater(EndpointReply { status, text }, _)
-            | AttemptResult::Rejected(EndpointReply { status, text }) = &result
-            {
-                words.replace(format!("answered {status} ({text})"));
-            }
-            match result {
-                AttemptResult::Taken => Some(PieceAnswer::Taken),
-                AttemptResult::Rejected(_) | AttemptResult::Unsendable(_) => {
-                    Some(PieceAnswer::Rejected)
-                }
-                AttemptResult::RetryLater(EndpointReply { status: 429, .. }, _) => {
-                    Some(PieceAnswer::Busy)
-                }
-                failed => failed_try(&failed).map(FailedTry::of_piece),
-            }
-        };
-        let pause = async |time| {
-            let due = self.now().after(time);
-            let _ = slot.within(due, WaitKind::Busy, pending::<()>()).await;
-            self.stop_time.get().is_none() && !self.has_moved_from(out.endpoints.of(id))
-        };
-        let bytes_max = self.setup.decoded_bytes_max;
-        let (patience, clock) = (Patience::Sender(QUEUE_SALVAGE_MAX), self.setup.clock);
-        let found = take_apart(&self.stuck, request, bytes_max, patience, clock, pause, send);
-        let (salvaged, text) = found.await.ok()?;
-        self.setup.counters.add(Counter::SamplesRefused, salvaged.lost);
-        if let Some(text) = text {
-            let name = &self.setup.endpoint.name;
-            let words = words.borrow();
-            self.setup.log.warn(&format!("endpoint '{name}' {words} and {text}"));
-        }
-        Some(AttemptResult::Taken)
     }
 
     fn on_beat(&self, now: Millis) {
@@ -503,6 +514,8 @@ impl QueueSenderState {
         self.connections.prune(now);
         let (depth, oldest) = (self.queue.depth(), self.oldest());
         depth.set_oldest(oldest);
+        self.make_room_aside();
+        self.publish_waiting();
         let mut logger = self.logger.borrow_mut();
         let size = (depth.records(), depth.bytes());
         logger.on_beat(size, oldest, self.setup.clock.unix_now(), now);
@@ -516,7 +529,9 @@ impl QueueSenderState {
         let depth = self.queue.depth();
         let last_known = || depth.oldest().unwrap_or(self.setup.clock.unix_now());
         let oldest = self.dispatch.borrow().oldest();
-        oldest.or_else(|| (depth.records() > 0).then(last_known))
+        let aside = self.aside.borrow();
+        let in_queue = oldest.or_else(|| (depth.records() > aside.records()).then(last_known));
+        in_queue.into_iter().chain(aside.oldest()).min()
     }
 
     /// Takes one record from the backlog and one fresh one. Returns whether there was any.
@@ -538,181 +553,11 @@ impl QueueSenderState {
         is_any
     }
 
-    /// Handles the end of a try at the endpoint `tried`, which may have moved since.
-    fn on_result(
-        &self,
-        sequence: Sequence,
-        request: &WriteRequest,
-        result: AttemptResult,
-        tried: &Endpoint,
-    ) {
-        let (now, counters) = (self.now(), &self.setup.counters);
-        let mut logger = self.logger.borrow_mut();
-        match result {
-            AttemptResult::Taken => {
-                counters.add(Counter::QueueSent, 1);
-                counters.add(Counter::QueueSentBytes, request.body().len() as u64);
-                self.on_ended(sequence);
-            }
-            AttemptResult::Rejected(reply) => {
-                counters.add(Counter::QueueRejected, 1);
-                logger.on_rejected(&reply, now);
-                self.on_ended(sequence);
-            }
-            AttemptResult::Unsendable(error) => {
-                counters.add(Counter::QueueUnsendable, 1);
-                logger.on_unsendable(&format!("its head is not what was written: {error:?}"), now);
-                self.on_ended(sequence);
-            }
-            AttemptResult::RetryLater(reply, retry_after) => {
-                logger.on_refused(&reply, now);
-                // The old address has no say in when the new one is asked.
-                let retry_after = retry_after.filter(|_| !self.has_moved_from(tried));
-                self.on_failed(sequence, retry_after, now);
-            }
-            // The exchange has logged why.
-            AttemptResult::Unanswered(_) => self.on_failed(sequence, None, now),
-        }
-    }
-
     fn on_ended(&self, sequence: Sequence) {
+        self.failed.borrow_mut().remove(&sequence);
         let covered = self.queue.sent(sequence);
         let mut dispatch = self.dispatch.borrow_mut();
         dispatch.on_ended(sequence);
         dispatch.on_covered(covered);
-    }
-
-    fn on_failed(&self, sequence: Sequence, retry_after: Option<Millis>, now: Millis) {
-        self.setup.counters.add(Counter::QueueRetried, 1);
-        self.dispatch.borrow_mut().on_failed(sequence, retry_after, now);
-    }
-}
-
-/// `None`: the request has not failed, or for a reason that lies outside of it.
-fn failed_try(result: &AttemptResult) -> Option<FailedTry> {
-    match result {
-        // The endpoint asks for a pause, however long that is.
-        AttemptResult::RetryLater(EndpointReply { status: 429, .. }, _) => None,
-        AttemptResult::RetryLater(EndpointReply { status, .. }, _) => {
-            Some(FailedTry::of_status(*status))
-        }
-        AttemptResult::Unanswered(SendError::Unreachable | SendError::Unreadable) => {
-            Some(FailedTry::Unavailable)
-        }
-        AttemptResult::Unanswered(SendError::TimedOut) => Some(FailedTry::TimedOut),
-        AttemptResult::Taken
-        | AttemptResult::Rejected(_)
-        | AttemptResult::Unsendable(_)
-        | AttemptResult::Unanswered(_) => None,
-    }
-}
-
-/// Cheap to clone, and never blocks.
-#[derive(Clone, Debug)]
-pub struct SenderWaker(Arc<WakerState>);
-
-#[derive(Debug)]
-struct WakerState {
-    stream: net::UnixStream,
-    /// The sender would start something new.
-    is_wanted: AtomicBool,
-}
-
-/// Receiving end of a waker, for the loop of a sender.
-#[derive(Debug)]
-pub struct WakeReceiver {
-    pub stream: net::UnixStream,
-    /// Lets the sender wake itself.
-    pub waker: SenderWaker,
-    /// Lets the sender's [`Deadlines`] wake it.
-    pub deadlines_stream: net::UnixStream,
-}
-
-impl SenderWaker {
-    pub fn new() -> io::Result<(SenderWaker, WakeReceiver)> {
-        let (waker, stream) = net::UnixStream::pair()?;
-        waker.set_nonblocking(true)?;
-        let is_wanted = AtomicBool::new(true);
-        let waker = SenderWaker(Arc::new(WakerState { stream: waker, is_wanted }));
-        let deadlines_stream = waker.0.stream.try_clone()?;
-        Ok((waker.clone(), WakeReceiver { stream, waker, deadlines_stream }))
-    }
-
-    pub fn wake(&self) {
-        // A full pipe wakes anyway.
-        let _ = (&self.0.stream).write(&[1]);
-    }
-
-    /// Wakes the sender once if it waits for new records.
-    pub fn wake_if_wanted(&self) {
-        // Sequentially consistent, as in `set_wanted`: either the sender sees the new record, or
-        // this sees that it waits.
-        if self.0.is_wanted.swap(false, Ordering::SeqCst) {
-            self.wake();
-        }
-    }
-
-    /// Tells whether new records shall wake the sender. Afterwards, it has to look for those that
-    /// came before.
-    pub fn set_wanted(&self, is_wanted: bool) {
-        self.0.is_wanted.store(is_wanted, Ordering::SeqCst);
-    }
-}
-
-/// Wakes a sender after a time, because monoio's loop has no timers here.
-#[derive(Debug)]
-pub struct WakeTimer(Sender<Instant>);
-
-impl WakeTimer {
-    /// Starts the timer's thread, which ends when the timer is dropped.
-    pub fn start(waker: SenderWaker) -> io::Result<WakeTimer> {
-        let (sender, times) = unbounded::<Instant>();
-        thread::Builder::new().name("alarm".into()).spawn(move || {
-            let mut due = None::<Instant>;
-            loop {
-                let next = match due {
-                    None => times.recv().map_err(RecvTimeoutError::from),
-                    Some(due) => times.recv_deadline(due),
-                };
-                match next {
-                    Ok(at) => due = Some(due.map_or(at, |due| due.min(at))),
-                    Err(RecvTimeoutError::Timeout) => {
-                        due = None;
-                        waker.wake();
-                    }
-                    Err(RecvTimeoutError::Disconnected) => return,
-                }
-            }
-        })?;
-        Ok(WakeTimer(sender))
-    }
-
-    /// Wakes after `span`. Only the earliest of several times counts: the sender asks again.
-    pub fn wake_in(&self, span: Duration) {
-        // The next beat looks at later times. A core may be half a beat late.
-        if span < Duration::from(BEAT) * 3 / 2 {
-            let _ = self.0.send(Instant::now() + span);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::Read as _;
-
-    use super::*;
-
-    #[test]
-    fn a_timer_wakes_each_time_that_it_is_asked_to_before_the_next_beat() {
-        let (waker, mut receiver) = SenderWaker::new().expect("a pair of sockets");
-        let timer = WakeTimer::start(waker).expect("a thread");
-        let patience = Some(Duration::from_secs(10));
-        receiver.stream.set_read_timeout(patience).expect("it is open");
-        for _ in 0..3 {
-            for span_ms in [90, 5, 60] {
-                timer.wake_in(Duration::from_millis(span_ms));
-            }
-            receiver.stream.read_exact(&mut [0]).expect("it wakes");
-        }
     }
 }

@@ -47,6 +47,36 @@ pub struct AnswerHead {
     pub bytes: usize,
 }
 
+/// The meaning of a storage's status for a remote write request. The variants are ordered by how
+/// likely a sender is to retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WriteStatus {
+    Taken,
+    /// 400, 409 and unknown 4xx: the storage has decided, and may have stored a part.
+    Rejected,
+    /// 413: smaller requests may be taken.
+    TooLarge,
+    /// 401, 403 and 404: the answer is about the credentials or the URL, and not about the data.
+    Denied,
+    /// 429.
+    Throttled,
+    /// 5xx, and a redirect that nobody has followed.
+    Failed,
+}
+
+impl WriteStatus {
+    pub fn of(status: u16) -> WriteStatus {
+        match status {
+            200..=299 => WriteStatus::Taken,
+            401 | 403 | 404 => WriteStatus::Denied,
+            413 => WriteStatus::TooLarge,
+            429 => WriteStatus::Throttled,
+            400..=499 => WriteStatus::Rejected,
+            _ => WriteStatus::Failed,
+        }
+    }
+}
+
 /// Result of parsing the first bytes of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParsedAnswer {
@@ -238,18 +268,31 @@ impl AnswerFields {
 /// Returns the pause that an endpoint asks for, where `now` is the time of the wall clock. `None`
 /// means that the header is missing or unreadable. A date in the past is a pause of zero.
 pub fn retry_after(head: &[u8], now: UnixMillis) -> Option<Millis> {
-    let value = head.split(|byte| *byte == b'\n').find_map(|line| {
-        let colon = memchr::memchr(b':', line)?;
-        let is_it = line[..colon].eq_ignore_ascii_case(b"retry-after");
-        is_it.then(|| line[colon + 1..].trim_ascii())
-    })?;
-    let text = std::str::from_utf8(value).ok()?;
+    let text = std::str::from_utf8(header(head, b"retry-after")?).ok()?;
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         // A number beyond `u64` is just a long pause.
         return Some(Millis(text.parse::<u64>().unwrap_or(u64::MAX).saturating_mul(1000)));
     }
     let ahead = date(text)?.0.saturating_sub(now.0);
     Some(Millis(u64::try_from(ahead).unwrap_or_default()))
+}
+
+/// Returns whether an answer counts what was written, as each receiver of remote write 2.0 does.
+pub fn has_written_counts(head: &[u8]) -> bool {
+    const COUNTS: [&[u8]; 3] = [
+        b"x-prometheus-remote-write-samples-written",
+        b"x-prometheus-remote-write-histograms-written",
+        b"x-prometheus-remote-write-exemplars-written",
+    ];
+    COUNTS.iter().any(|name| header(head, name).is_some())
+}
+
+/// Returns the value of the first header with this name.
+fn header<'h>(head: &'h [u8], name: &[u8]) -> Option<&'h [u8]> {
+    head.split(|byte| *byte == b'\n').find_map(|line| {
+        let colon = memchr::memchr(b':', line)?;
+        line[..colon].eq_ignore_ascii_case(name).then(|| line[colon + 1..].trim_ascii())
+    })
 }
 
 const MONTHS: [&str; 12] =

@@ -1,9 +1,9 @@
-//! The credentials of a request, reduced to their owner: a user's name, or a digest of a token.
+//! The credentials of a request: their header lines, and their owner as a user's name or a token's digest.
 //!
-//! Nothing here verifies them. A password is never part of a result, so a user with a new password
+//! Nothing here verifies them. A password is never part of an owner, so a user with a new password
 //! stays the same owner.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -113,6 +113,67 @@ fn basic_user(encoded: &[u8]) -> Option<Vec<u8>> {
     (colon > 0 && colon + 1 < plain.len()).then(|| plain[..colon].to_vec())
 }
 
+/// Whole header lines, with their line ends. Empty if a request has no credentials.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Credentials(Vec<u8>);
+
+impl Credentials {
+    /// Copies the credentials out of a head that this program has written.
+    pub fn of(head: &[u8]) -> Credentials {
+        let mut found = Vec::new();
+        lines(head).filter(|line| is_credential_line(line)).for_each(|line| found.extend(line));
+        Credentials(found)
+    }
+
+    /// Returns the user's name if the scheme is Basic.
+    pub fn user(&self) -> Option<Vec<u8>> {
+        lines(&self.0).find_map(|line| match Owner::of(split(line)?.1.trim_ascii()) {
+            Owner::User(name) => Some(name),
+            Owner::Token(_) => None,
+        })
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Copies a complete head with these credentials in place of its own.
+    pub fn put_into(&self, head: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(head.len() + self.0.len());
+        for line in lines(head).filter(|line| !is_credential_line(line)) {
+            if line == b"\r\n" {
+                out.extend_from_slice(&self.0);
+            }
+            out.extend_from_slice(line);
+        }
+        out
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("***")
+    }
+}
+
+fn lines(head: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    memchr::memchr_iter(b'\n', head)
+        .map(move |end| &head[std::mem::replace(&mut start, end + 1)..=end])
+}
+
+/// Returns the name and the value of a header line.
+fn split(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    memchr::memchr(b':', line).map(|colon| (&line[..colon], &line[colon + 1..]))
+}
+
+/// Returns whether a header line holds a secret of its sender.
+pub fn is_credential_line(line: &[u8]) -> bool {
+    let is_it =
+        |name: &[u8]| CREDENTIAL_HEADERS.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+    split(line).is_some_and(|(name, _)| is_it(name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -156,5 +217,29 @@ mod tests {
         let key = read("X-API-Key: k");
         assert!(matches!(key, [Fingerprint::Absent, _, Fingerprint::Token(_), _]), "{key:?}");
         assert_eq!(read("A: b"), Fingerprints::default());
+    }
+
+    fn head(lines: &str) -> Vec<u8> {
+        format!("POST /w HTTP/1.1\r\nHost: a\r\n{lines}\r\n").into_bytes()
+    }
+
+    #[test]
+    fn other_credentials_replace_all_of_the_old_ones_and_nothing_else() {
+        let old = head("authorization: Bearer old\r\nX-Scope-OrgID: t\r\nApi-Key: k\r\n");
+        let new = Credentials::of(&head("X-Scope-OrgID: other\r\nAuthorization: Bearer new\r\n"));
+        assert_eq!(new.put_into(&old), head("X-Scope-OrgID: t\r\nAuthorization: Bearer new\r\n"));
+        assert_eq!(Credentials::default().put_into(&old), head("X-Scope-OrgID: t\r\n"));
+        assert_eq!(format!("{new:?}"), "***");
+    }
+
+    #[test]
+    fn only_basic_credentials_have_a_user() {
+        let user = |lines| Credentials::of(&head(lines)).user();
+        assert_eq!(user("Authorization: basic dGVhbTpzOmVj\r\n"), Some(b"team".to_vec()));
+        for lines in
+            ["", "Authorization: Bearer dGVhbTpzOmVj\r\n", "Authorization: Basic dGVhbQ==\r\n"]
+        {
+            assert_eq!(user(lines), None, "{lines}");
+        }
     }
 }

@@ -46,6 +46,10 @@ pub enum Refusal {
     EndpointTimedOut,
     /// The endpoint redirects, and that can't be followed.
     EndpointRedirects,
+    /// One endpoint has failed, and another asks for a pause of so many seconds.
+    EndpointPauses(u32),
+    /// The endpoint takes only remote write 1.0, and the request can't be read to write it in that.
+    EndpointTakesVersion1,
     /// The bodies under way occupy all memory that is allowed for them.
     NoBodyMemory,
     /// The group is beyond `--max-groups`.
@@ -117,6 +121,11 @@ impl Refusal {
             Refusal::EndpointUnreadable => (502, "the endpoint's answer is not HTTP"),
             Refusal::EndpointTimedOut => (504, "the endpoint did not answer in time"),
             Refusal::EndpointRedirects => (502, "the endpoint redirects: its url must be the last"),
+            Refusal::EndpointPauses(_) => (503, "one endpoint fails, and another asks for a pause"),
+            Refusal::EndpointTakesVersion1 => (
+                415,
+                "the endpoint takes only 1.0, and the body is malformed or above --max-decoded",
+            ),
             Refusal::NoBodyMemory => (503, "no memory left for request bodies"),
             Refusal::TooManyGroups => (503, "more groups than --max-groups"),
             Refusal::TooManySources => (503, "more sources in the group than --max-sources"),
@@ -169,6 +178,8 @@ impl Refusal {
             | Refusal::EndpointUnreadable
             | Refusal::EndpointTimedOut
             | Refusal::EndpointRedirects
+            | Refusal::EndpointPauses(_)
+            | Refusal::EndpointTakesVersion1
             | Refusal::PromotionChanged
             | Refusal::HandOver
             | Refusal::PromotionReserved
@@ -191,6 +202,10 @@ impl Refusal {
     ) {
         let (status, why) = self.status();
         let mut text = format!("HTTP/1.1 {status} {}\r\nDate: {date}\r\n", reason_phrase(status));
+        let retry_after_seconds = match self {
+            Refusal::EndpointPauses(seconds) => *seconds,
+            _ => retry_after_seconds,
+        };
         if status == 503 {
             // Writing to a String can't fail.
             let _ = write!(text, "Retry-After: {retry_after_seconds}\r\n");

@@ -12,8 +12,7 @@ use super::error::BodyError;
 use super::points::{Counts, has_stale_marker, timestamp_ms};
 use super::protobuf::{Fields, ProtobufError, put_bytes};
 use super::protocol::{Point, Protocol};
-use super::series::SeriesId;
-use super::survey::{SeriesMention, Surveyor};
+use super::survey::SeriesMention;
 
 /// Rest of a filtered request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,11 +37,12 @@ pub struct FilterOutcome {
 
 /// Filters a decoded request. `passes` decides about each point by its series and time. A series
 /// that comes twice is asked about twice.
+#[cfg(any(test, feature = "reference"))]
 pub fn filter(
     protocol: Protocol,
     body: &[u8],
-    surveyor: &mut Surveyor,
-    mut passes: impl FnMut(SeriesId, i64) -> bool,
+    surveyor: &mut super::survey::Surveyor,
+    mut passes: impl FnMut(super::series::SeriesId, i64) -> bool,
 ) -> Result<FilterOutcome, BodyError> {
     let mut survey = surveyor.open(protocol, body)?;
     let mut filter = Filter::of(protocol, body);
@@ -225,6 +225,7 @@ impl<'b> Filter<'b> {
 mod tests {
     use super::super::protobuf::put_int64;
     use super::super::series::SeriesHasher;
+    use super::super::survey::Surveyor;
     use super::*;
 
     /// A message with a time and nothing else.

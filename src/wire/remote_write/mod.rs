@@ -19,7 +19,6 @@ pub mod protocol;
 #[cfg(any(test, feature = "reference"))]
 pub mod reference;
 pub mod replica_labels;
-pub mod salvage;
 pub mod series;
 pub mod series_labels;
 pub mod series_set;

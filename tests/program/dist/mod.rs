@@ -117,13 +117,12 @@ fn alerts_and_pages_name_metrics_that_there_are() {
         .map(|page| fs::read_to_string(page).expect("a page"));
     let rules = read("dist/alerts.yml") + &pages.collect::<String>();
     let asked = metrics(&rules);
-    // Parameters of the URL, the series that an endpoint is asked to store, and the name of the
-    // package's file are no metrics.
+    // Parameters of the URL, the fuzz package and the name of the Debian package's file are no metrics.
     let others = [
         "highlander_group",
         "highlander_source",
         "highlander_weight",
-        "highlander_probe",
+        "highlander_fuzz",
         "highlander_",
     ];
     let is_unknown = |it: &&&str| !shown.contains(**it) && !others.contains(*it);

@@ -16,16 +16,15 @@ use highlander::config::queue::Delivery;
 use highlander::queue::format::Salt;
 use highlander::queue::io::handle::RunningQueue;
 use highlander::queue::io::inbox::{Append, AppendOutcome, AppendTicket, OutcomeSender};
-use highlander::queue::io::sender::{
-    QueueSender, SenderHandle, SenderSetup, SenderWaker, UnstartedSender,
-};
+use highlander::queue::io::sender::{QueueSender, SenderHandle, SenderSetup, UnstartedSender};
+use highlander::queue::io::waker::SenderWaker;
 use highlander::runtime::clock::Clock;
 use highlander::runtime::driver::{self, DriverChoice, DriverKind};
 use highlander::runtime::log::{Format, Level, Log};
 use highlander::runtime::metrics::{Counter, Counters};
 use highlander::runtime::resolver::ResolvedAddresses;
 use highlander::upstream::conn::{Edition, EndpointId};
-use highlander::upstream::endpoint::{Endpoint, LatestTrouble, ZstdRefusal};
+use highlander::upstream::endpoint::{AnswerHistory, Endpoint, LatestTrouble};
 use highlander::upstream::redirect_servers::Redirects;
 use highlander::wire::http::rewrite::Route;
 use highlander::wire::remote_write::protocol::Protocol;
@@ -141,6 +140,7 @@ impl Rig {
         let start = SenderSetup {
             endpoint: Arc::new(outside(endpoint, &log)),
             send: queue.send_settings(endpoint.out_of_order),
+            sources: Arc::default(),
             decoded_bytes_max: 32 << 20,
             seed: 5,
             clock,
@@ -249,7 +249,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
             .expect("an address"),
         tls: setting.tls.as_ref().map(|tls| tls.client(&setting.host).expect("good files")),
         remote_timeout: setting.remote_timeout,
-        zstd_refusal: ZstdRefusal::default(),
+        history: AnswerHistory::default(),
         redirects: Redirects::default(),
         trouble: LatestTrouble::default(),
     }

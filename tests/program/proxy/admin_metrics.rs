@@ -128,7 +128,7 @@ fn answers_of_each_endpoint_are_counted_with_a_queue_and_without() {
     });
     let metrics = metrics_of(&proxy);
     for (endpoint, code, count) in expected {
-        let is_tried_again = endpoint == "broken";
+        let is_tried_again = ["broken", "unknown"].contains(&endpoint);
         assert!(
             is_tried_again || answers(&metrics, endpoint, code) == count,
             "{endpoint} in {metrics}"

@@ -1,240 +1,338 @@
-//! An endpoint that answers 500, for ever, to one series, or breaks or hangs over it: everything else arrives.
+//! A storage that refuses requests: each answer costs what the storage means by it, and no more.
 
-use std::time::Duration;
+use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
-use highlander::cli::Cli;
-use highlander::runtime::metrics::Counter;
-use highlander::wire::remote_write::snappy;
-use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-
-use crate::proxy::fan::{before_all, quick};
-use crate::proxy::handover::{await_hand_overs, now_ms};
+use crate::proxy::admin::{admin, get, text, with_admin};
+use crate::proxy::fan::before_all;
+use crate::proxy::handover::{await_hand_overs, now_ms, quick};
+use crate::proxy::storage::*;
 use crate::support::*;
 
-/// A request with a sample of each of these series.
-fn request(source: &str, weight: u64, series: &[&str]) -> Vec<u8> {
-    let mut builder = WriteRequestBuilder::new();
-    for name in series {
-        builder.push(&[("__name__", name)], &[Sample { value: 1.0, timestamp_ms: now_ms() }]);
-    }
-    let body = snappy::encode(&builder.finish()).expect("it is small");
-    remote_write(source, weight, "prometheus.WriteRequest", &body)
+/// Longer than a search for refused series would take to give them up.
+const OUTAGE: Duration = Duration::from_secs(9);
+
+/// A storage that follows `policy` until the returned flag is set, and takes everything then.
+pub fn until_well(
+    policy: impl Fn(&Received) -> Verdict + Send + Sync + 'static,
+) -> (Storage, Arc<AtomicBool>) {
+    let is_well = Arc::new(AtomicBool::new(false));
+    let flag = is_well.clone();
+    let policy = move |got: &Received| match flag.load(Ordering::SeqCst) {
+        true => Verdict::take(),
+        false => policy(got),
+    };
+    (Storage::start(policy), is_well)
 }
 
-fn has(got: &Got, series: &str) -> bool {
-    let message = snappy::decode(&got.body, 1 << 20);
-    message.is_ok_and(|message| find(&message, series.as_bytes()).is_some())
-}
-
-const REFUSAL: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 9\r\n\r\nnot twice";
-/// As a server whose handler panics. Nothing else tells it from one that is down.
-const CLOSED: &[u8] = b"";
-/// The rest of this answer never comes.
-const HUNG: &[u8] = b"HTTP/1.1 ";
-
-fn refusing() -> Endpoint {
-    refusing_with(REFUSAL)
-}
-
-fn refusing_with(answer: &'static [u8]) -> Endpoint {
-    Endpoint::start(move |got| match has(got, "bad") {
-        true => answer.to_vec(),
-        false => b"HTTP/1.1 204 No Content\r\n\r\n".to_vec(),
-    })
-}
-
-fn arrived(endpoint: &Endpoint, series: &str) -> usize {
-    endpoint.got().iter().filter(|got| !has(got, "bad") && has(got, series)).count()
-}
-
-#[test]
-fn a_series_that_the_endpoint_refuses_for_ever_is_dropped_and_the_rest_is_stored_once() {
-    for (answer, status) in [(REFUSAL, 500), (CLOSED, 502)] {
-        let endpoint = refusing_with(answer);
-        let proxy = Proxy::start("auto", endpoint.address);
-        let mut source = proxy.connect();
-        let bad = request("a", 1, &["first", "bad", "last", "third", "fourth"]);
-        assert_eq!(source.ask(&bad).status, status);
-        // The source tries again, as each does after a 5xx.
-        until("the rest is taken", || {
-            std::thread::sleep(Duration::from_millis(200));
-            source.ask(&bad).status == 204
-        });
-        for series in ["first", "last", "third", "fourth"] {
-            assert_eq!(arrived(&endpoint, series), 1, "{series}");
-        }
-        proxy.running.stop();
-    }
-}
-
-#[test]
-fn an_endpoint_that_takes_the_request_gets_no_pieces_of_it() {
-    let (all, endpoint) = (Endpoint::storage(), refusing());
-    let proxy = before_all("auto", &[&all, &endpoint], |_| {});
-    let mut source = proxy.connect();
-    let bad = request("a", 1, &["first", "bad", "last"]);
-    until("the rest is taken", || {
-        std::thread::sleep(Duration::from_millis(200));
-        source.ask(&bad).status == 204
-    });
-    assert_eq!((arrived(&endpoint, "first"), arrived(&endpoint, "last")), (1, 1));
-    assert!(all.got().iter().all(|got| has(got, "bad")), "whole requests only");
-    proxy.running.stop();
-}
-
-#[test]
-fn a_hand_over_does_not_wait_for_a_held_series_that_is_refused_for_ever() {
-    for answer in [REFUSAL, CLOSED] {
-        let endpoint = refusing_with(answer);
-        let proxy = Proxy::with("auto", endpoint.address, quick);
-        let (mut old, mut new) = (proxy.connect(), proxy.connect());
-        assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
-        assert_eq!(new.ask(&request("new", 1, &["first"])).status, 204);
-        let batch = request("new", 1, &["second", "third", "bad", "fourth", "fifth"]);
-        assert_eq!(new.ask(&batch).status, 204, "it is held");
-        assert_eq!(new.ask(&request("new", 1, &["sixth"])).status, 204, "it is held");
-        drop(old);
-        await_hand_overs(&proxy, 1);
-        for series in ["second", "third", "fourth", "fifth", "sixth"] {
-            assert_eq!(arrived(&endpoint, series), 1, "{series}");
-        }
-        assert_eq!(proxy.running.count(Counter::SamplesLost), 1);
-        proxy.running.stop();
-    }
-}
-
-#[test]
-fn what_lies_in_a_queue_behind_such_a_series_arrives() {
-    what_lies_behind_arrives(refusing());
-    what_lies_behind_arrives(refusing_with(CLOSED));
-}
-
-fn what_lies_behind_arrives(endpoint: Endpoint) {
-    let folder = Folder::new();
-    let config = format!(
-        "remote_write:\n- url: http://{}/api/v1/write\n  name: store\n  delivery: queued\n  \
-         queue: {{dir: queue, max_size: 1GiB}}\n",
-        endpoint.address
-    );
-    let path = folder.0.join("highlander.yml");
-    std::fs::write(&path, config).expect("it is ours");
-    let proxy = Proxy::with("auto", endpoint.address, |cli| {
-        (cli.remote, cli.config) = (None, Some(path.display().to_string()));
-        cli.remote_timeout = Some("3s".into());
-    });
-    let mut source = proxy.connect();
-    for series in [&["first", "bad"][..], &["behind"]] {
-        assert_eq!(source.ask(&request("a", 1, series)).status, 204);
-    }
-    await_arrival(&endpoint, "behind");
-    assert_eq!(arrived(&endpoint, "first"), 1);
-    proxy.running.stop();
-}
-
-/// As Prometheus does, it stores nothing of a request with one bad sample.
-const REJECTION: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 12\r\n\r\nout of order";
-
-#[test]
-fn of_a_batch_that_is_rejected_after_a_failover_only_the_bad_part_is_lost() {
-    let endpoint = refusing_with(REJECTION);
-    let proxy = Proxy::with("auto", endpoint.address, quick);
-    lose_only_the_bad_part(proxy, &endpoint);
-}
-
-#[test]
-fn that_holds_for_one_endpoint_of_several_too() {
-    let (all, endpoint) = (Endpoint::storage(), refusing_with(REJECTION));
-    let proxy = before_all("auto", &[&all, &endpoint], quick);
-    lose_only_the_bad_part(proxy, &endpoint);
-    let came = all.got().iter().filter(|got| has(got, "second")).count();
-    assert_eq!(came, 1, "the other one gets nothing twice");
-}
-
-fn lose_only_the_bad_part(proxy: Proxy, endpoint: &Endpoint) {
+/// Has a standby hold these messages, ends the promoted source, and returns the standby's connection.
+pub fn fail_over(proxy: &Proxy, lines: &str, held: &[Vec<u8>]) -> Client {
     let (mut old, mut new) = (proxy.connect(), proxy.connect());
-    assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
-    assert_eq!(new.ask(&request("new", 1, &["first"])).status, 204);
-    let batch = request("new", 1, &["second", "third", "bad", "fourth", "fifth"]);
-    assert_eq!(new.ask(&batch).status, 204, "it is held");
-    drop(old);
-    await_hand_overs(&proxy, 1);
-    for series in ["second", "third", "fourth", "fifth"] {
-        assert_eq!(arrived(endpoint, series), 1, "{series}");
+    let first = scrape(&["first"], now_ms() - 1000);
+    assert_eq!(old.ask(&request("old", 2, "", &first)).status, 204);
+    for message in [&first].into_iter().chain(held) {
+        assert_eq!(new.ask(&request("new", 1, lines, message)).status, 204, "it is held");
     }
-    assert_eq!(proxy.running.count(Counter::SamplesLost), 1);
-    proxy.running.stop();
-}
-
-/// Waits for longer than [`until`]: a timeout and a whole search come first.
-fn await_arrival(endpoint: &Endpoint, series: &str) {
-    until("the search begins", || arrived(endpoint, "highlander_probe") > 0);
-    until("its first round ends", || arrived(endpoint, "highlander_probe") > 1);
-    until(series, || arrived(endpoint, series) == 1);
-}
-
-fn with_long_timeout(cli: &mut Cli) {
-    quick(cli);
-    (cli.remote_timeout, cli.cores) = (Some("10m".into()), Some("1".into()));
-}
-
-/// Returns the connection of the new source.
-fn hand_over_a_hanging_series(proxy: &Proxy, endpoint: &Endpoint) -> Client {
-    let (mut old, mut new) = (proxy.connect(), proxy.connect());
-    assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
-    for series in [&["first"][..], &["second", "bad", "third"], &["bad", "again"], &["behind"]] {
-        let before = now_ms();
-        until("the next millisecond", || now_ms() > before);
-        assert_eq!(new.ask(&request("new", 1, series)).status, 204, "it is held");
-    }
-    drop(old);
-    await_arrival(endpoint, "behind");
-    await_hand_overs(proxy, 1);
-    assert_eq!(proxy.running.count(Counter::SamplesLost), 2);
-    let tries = endpoint.got().iter().filter(|got| has(got, "again")).count();
-    assert_eq!((tries, arrived(endpoint, "again")), (1, 1), "the series is left out at once");
     new
 }
 
 #[test]
-fn a_hand_over_does_not_wait_for_the_timeout_of_one_endpoint_of_several() {
-    let (all, endpoint) = (Endpoint::storage(), refusing_with(HUNG));
-    let proxy = before_all("auto", &[&all, &endpoint], with_long_timeout);
-    hand_over_a_hanging_series(&proxy, &endpoint);
-    assert!(all.got().iter().any(|got| has(got, "bad") && has(got, "again")));
-    proxy.running.stop();
-}
-
-#[test]
-fn an_endpoint_that_is_slow_with_everything_gets_a_held_request_once() {
-    let endpoint = Endpoint::start(|got| {
-        if !has(got, "first") {
-            std::thread::sleep(Duration::from_secs(8));
+fn series_of_a_receiver_that_is_away_wait_at_their_source_and_cost_no_further_request() {
+    let (storage, is_well) = until_well(|got| match got.has("s7") {
+        true => {
+            Verdict { stores: |it| it.0 != "s7", ..Verdict::refuse(503, "target not available") }
         }
-        b"HTTP/1.1 204 No Content\r\n\r\n".to_vec()
+        false => Verdict::take(),
     });
-    let proxy = Proxy::with("auto", endpoint.address, with_long_timeout);
-    let (mut old, mut new) = (proxy.connect(), proxy.connect());
-    assert_eq!(old.ask(&request("old", 2, &["first"])).status, 204);
-    for series in ["first", "second"] {
-        assert_eq!(new.ask(&request("new", 1, &[series])).status, 204, "it is held");
+    let rig = Rig::start(&storage, Way::Direct);
+    let (mut source, push) =
+        (rig.proxy.connect(), request("a", 1, "", &scrape(&names(100), now_ms())));
+    let (began, mut tries) = (Instant::now(), 0);
+    while began.elapsed() < OUTAGE {
+        assert_eq!(source.ask(&push).status, 503);
+        tries += 1;
+        sleep(Duration::from_millis(200));
     }
-    drop(old);
-    await_hand_overs(&proxy, 1);
-    assert_eq!(arrived(&endpoint, "second"), 1);
+    rig.await_wrong(&[
+        "503: target not available",
+        "since 20",
+        "1 request of source 'a'",
+        "waits at the source",
+    ]);
+    let waiting = &rig.status()["endpoints"][0]["waiting"][0];
+    let waited = now_ms() - waiting["since"].as_i64().expect("a time");
+    assert!(waited >= OUTAGE.as_millis() as i64 - 1000, "{waiting}");
+    is_well.store(true, Ordering::SeqCst);
+    assert_eq!(source.ask(&push).status, 204);
+    assert_eq!((storage.points().len(), storage.requests()), (100, tries + 1));
+    assert_eq!(rig.status()["endpoints"][0]["waiting"], serde_json::json!([]));
+    rig.stop();
+}
+
+#[test]
+fn a_storage_that_is_down_but_acknowledges_what_it_drops_costs_a_queue_no_sample() {
+    let is_allowed = |got: &Received| got.points.iter().any(|point| point.0.starts_with('s'));
+    let (storage, is_well) = until_well(move |got| match is_allowed(got) {
+        true => Verdict::refuse(500, "no ingester"),
+        false => Verdict::take(),
+    });
+    let rig = Rig::with(&storage, Way::Queued, Folder::new(), ", max_backoff: 500ms", |_| {});
+    let mut source = rig.proxy.connect();
+    for at in 1..=3 {
+        assert_eq!(source.ask(&request("a", 1, "", &scrape(&names(2), at))).status, 204);
+    }
+    rig.await_wrong(&["500: no ingester", "of source 'a'", "front of the queue", "ctl skip"]);
+    sleep(OUTAGE * 2);
+    is_well.store(true, Ordering::SeqCst);
+    until("the queue is empty", || storage.times("s1").contains(&3));
+    assert_eq!([storage.times("s0"), storage.times("s1")], [[1, 2, 3]; 2]);
+    assert_eq!(storage.points().len(), 6, "the storage has no series of ours");
+    rig.stop();
+}
+
+#[test]
+fn a_replay_is_not_sent_again_after_400_or_409() {
+    for status in [400, 409] {
+        let storage = Storage::start(move |got| match got.has("s0") {
+            true => {
+                Verdict { stores: |it| it.0 != "s0", ..Verdict::refuse(status, "series limit") }
+            }
+            false => Verdict::take(),
+        });
+        let rig = Rig::start(&storage, Way::Direct);
+        let held: Vec<_> = (0..3).map(|round| scrape(&names(20), now_ms() + round)).collect();
+        let _new = fail_over(&rig.proxy, "", &held);
+        await_hand_overs(&rig.proxy, 1);
+        assert_eq!((storage.requests(), storage.times("s19").len()), (1 + 3, 3));
+        assert_eq!(rig.count("handover_samples_lost"), 60, "the storage does not say how many");
+        rig.stop();
+    }
+}
+
+/// As Prometheus 2.42, it stores nothing of a request with a label twice; nor here of unsorted labels.
+fn picky() -> Storage {
+    Storage::start(|got| match got.label_names.iter().all(|it| it.is_sorted_by(|a, b| a < b)) {
+        true => Verdict::take(),
+        false => Verdict::refuse(500, "invalid labels"),
+    })
+}
+
+fn with_invalid_series(at: i64) -> Vec<u8> {
+    let twice = series(&[("__name__", "twice"), ("zone", "a"), ("zone", "b")], at);
+    let unsorted = series(&[("zone", "a"), ("__name__", "unsorted")], at);
+    [scrape(&["before"], at), twice, unsorted, scrape(&["behind"], at)].concat()
+}
+
+fn assert_only_the_invalid_series_is_lost(storage: &Storage, rig: &Rig, at: i64) {
+    until("it is counted", || rig.count("samples_refused") == 1);
+    let times = ["before", "twice", "unsorted", "behind"].map(|name| storage.times(name));
+    assert_eq!(times, [vec![at], vec![], vec![at], vec![at]]);
+}
+
+#[test]
+fn an_invalid_series_is_taken_out_after_a_5xx_and_the_rest_is_stored_once() {
+    for way in [Way::Direct, Way::Queued] {
+        let (storage, at) = (picky(), now_ms());
+        let rig = Rig::start(&storage, way);
+        let answer = rig.proxy.connect().ask(&request("a", 1, "", &with_invalid_series(at)));
+        assert_eq!(answer.status, 204, "{way:?}");
+        assert_only_the_invalid_series_is_lost(&storage, &rig, at);
+        assert_eq!(storage.requests(), 2);
+        rig.stop();
+    }
+}
+
+#[test]
+fn an_invalid_series_does_not_hold_up_a_hand_over() {
+    let (storage, at) = (picky(), now_ms());
+    let rig = Rig::start(&storage, Way::Direct);
+    let _new = fail_over(&rig.proxy, "", &[with_invalid_series(at)]);
+    await_hand_overs(&rig.proxy, 1);
+    assert_only_the_invalid_series_is_lost(&storage, &rig, at);
+    assert_eq!(rig.count("handover_samples_lost"), 1);
+    rig.stop();
+}
+
+#[test]
+fn a_lone_source_of_which_nothing_is_kept_gets_past_an_invalid_series_too() {
+    let (storage, at) = (picky(), now_ms());
+    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |_| {});
+    let mut source = rig.proxy.connect();
+    send_until_nothing_is_kept(&rig, &mut source);
+    assert_eq!(source.ask(&request("a", 1, "", &with_invalid_series(at))).status, 204);
+    assert_only_the_invalid_series_is_lost(&storage, &rig, at);
+    rig.stop();
+}
+
+/// Has the lone source `a` send so much that its requests go out from where they were read.
+pub fn send_until_nothing_is_kept(rig: &Rig, source: &mut Client) {
+    let large = request("a", 1, "", &[scrape(&["large"], now_ms()), ballast(2 << 20)].concat());
+    until("nothing is kept", || {
+        assert_eq!(source.ask(&large).status, 204);
+        rig.count("delivered_dropped") > 0
+    });
+    assert_eq!(source.ask(&large).status, 204);
+}
+
+#[test]
+fn only_the_endpoint_that_stumbles_over_an_invalid_series_gets_the_request_without_it() {
+    let (lenient, picky) = (Storage::start(|_| Verdict::take()), picky());
+    let proxy = before_all("auto", &[&lenient.endpoint, &picky.endpoint], quick);
+    assert_eq!(proxy.connect().ask(&request("a", 1, "", &with_invalid_series(5))).status, 204);
+    assert_eq!((lenient.requests(), lenient.points().len(), picky.points().len()), (1, 4, 3));
     proxy.running.stop();
 }
 
 #[test]
-fn a_series_over_which_the_endpoint_hangs_stops_neither_a_hand_over_nor_its_source() {
-    let endpoint = refusing_with(HUNG);
-    let proxy = Proxy::with("auto", endpoint.address, with_long_timeout);
-    let mut new = hand_over_a_hanging_series(&proxy, &endpoint);
-    assert_eq!(new.ask(&request("new", 1, &["bad", "live"])).status, 204, "at its first try");
-    assert_eq!(["second", "third", "live"].map(|it| arrived(&endpoint, it)), [1; 3]);
+fn an_outage_costs_a_sender_of_unsorted_labels_nothing() {
+    let (storage, is_well) = until_well(|_| Verdict::refuse(500, "no ingester"));
+    let rig = Rig::start(&storage, Way::Queued);
+    let unsorted = series(&[("zone", "a"), ("__name__", "unsorted")], 5);
+    assert_eq!(rig.proxy.connect().ask(&request("a", 1, "", &unsorted)).status, 204);
+    until("it was tried again", || rig.count("queue_retries") > 2);
+    is_well.store(true, Ordering::SeqCst);
+    until("it arrives", || storage.times("unsorted") == [5]);
+    rig.stop();
+}
+
+/// Takes up to 7 samples at once, and fails at every fourth request that it would take.
+fn small_and_shaky() -> Storage {
+    let taken = AtomicU64::new(0);
+    Storage::start(move |got| match got.points.len() {
+        8.. => Verdict::refuse(413, "too large"),
+        _ if taken.fetch_add(1, Ordering::SeqCst) % 4 == 3 => Verdict::refuse(429, "slow down"),
+        _ => Verdict::take(),
+    })
+}
+
+#[test]
+fn after_413_a_queued_or_held_request_is_halved_and_no_piece_is_stored_twice() {
+    for way in [Way::Queued, Way::Direct] {
+        let (storage, at) = (small_and_shaky(), now_ms());
+        let rig = Rig::start(&storage, way);
+        let message = [scrape(&names(20), at), scrape(&names(20), at + 1)].concat();
+        let _new = fail_over(&rig.proxy, "", &[message]);
+        until("all pieces arrive", || storage.points().len() == 1 + 40);
+        names(20).iter().for_each(|name| assert_eq!(storage.times(name), [at, at + 1], "{way:?}"));
+        assert_eq!(rig.count("requests_halved"), 7);
+        rig.stop();
+    }
+}
+
+#[test]
+fn a_storage_that_calls_everything_too_large_is_not_asked_for_each_sample() {
+    let storage = Storage::start(|_| Verdict::refuse(413, "too large"));
+    let rig = Rig::start(&storage, Way::Queued);
+    assert_eq!(rig.proxy.connect().ask(&request("a", 1, "", &scrape(&names(2000), 1))).status, 204);
+    until("it is given up", || rig.count("queue_requests_rejected") == 1);
+    assert!(storage.requests() < 60, "{}", storage.requests());
+    rig.stop();
+}
+
+#[test]
+fn a_replay_keeps_the_pause_that_a_429_asks_for() {
+    let tries: Arc<Mutex<Vec<Instant>>> = Arc::default();
+    let record = tries.clone();
+    let storage = Storage::start(move |got| {
+        let mut tries = record.lock().expect("no test panics in here");
+        tries.extend(got.has("held").then(Instant::now));
+        match tries.len() {
+            1 => Verdict::refuse_with(429, "Retry-After: 2\r\n", "slow down"),
+            _ => Verdict::take(),
+        }
+    });
+    let rig = Rig::start(&storage, Way::Direct);
+    let _new = fail_over(&rig.proxy, "", &[scrape(&["held"], now_ms())]);
+    rig.await_wrong(&["429: slow down", "of source 'new'", "in a hand-over"]);
+    until("it arrives", || storage.times("held").len() == 1);
+    let tries = tries.lock().expect("no test panics in here").clone();
+    assert!(tries.len() == 2 && tries[1] - tries[0] >= Duration::from_millis(1990), "{tries:?}");
+    rig.stop();
+}
+
+#[test]
+fn a_source_hears_of_one_endpoints_pause_though_another_has_failed_worse() {
+    let busy = Storage::start(|_| Verdict::refuse_with(429, "Retry-After: 17\r\n", "slow down"));
+    let down = Storage::start(|_| Verdict::refuse(500, "down"));
+    let proxy = before_all("auto", &[&down.endpoint, &busy.endpoint], quick);
+    let answer = proxy.connect().ask(&request("a", 1, "", &scrape(&["up"], 1)));
+    assert!(answer.status == 503 && answer.head.contains("Retry-After: 17\r\n"), "{}", answer.head);
     proxy.running.stop();
 }
 
 #[test]
-fn a_series_over_which_the_endpoint_hangs_does_not_stop_its_queue() {
-    what_lies_behind_arrives(refusing_with(HUNG));
+fn an_endpoints_words_are_told_when_its_body_comes_later_than_its_head() {
+    let late = [
+        ("Content-Length: 10", "late words"),
+        ("Transfer-Encoding: chunked", "a\r\nlate words\r\n0\r\n\r\n"),
+        ("Connection: close", "late words"),
+    ];
+    for (framing, body) in late {
+        let endpoint = Endpoint::raw(move |mut stream, connection| {
+            read_request(&mut stream, &mut Vec::new(), connection);
+            let _ = write!(stream, "HTTP/1.1 400 Bad Request\r\n{framing}\r\n\r\n");
+            sleep(Duration::from_millis(300));
+            let _ = stream.write_all(body.as_bytes());
+        });
+        let proxy = with_admin(&endpoint);
+        let answer = proxy.connect().ask(&request("a", 1, "", &scrape(&["up"], 1)));
+        assert_eq!((answer.status, text(&answer)), (400, "late words".to_owned()), "{framing}");
+        let status = text(&get(&mut admin(&proxy), "/status"));
+        assert!(status.contains("answers 400: late words"), "{framing}: {status}");
+        proxy.running.stop();
+    }
+}
+
+#[test]
+fn an_answer_whose_body_is_later_than_the_wait_for_its_words_reaches_the_source_whole() {
+    on_both_drivers(|driver| {
+        let endpoint = Endpoint::raw(|mut stream, connection| {
+            read_request(&mut stream, &mut Vec::new(), connection);
+            let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 9\r\n\r\nvery ");
+            sleep(Duration::from_secs(6));
+            let _ = stream.write_all(b"late");
+        });
+        let proxy = Proxy::start(driver, endpoint.address);
+        let answer = proxy.connect().ask(&request("a", 1, "", &scrape(&["up"], 1)));
+        assert_eq!((answer.status, text(&answer)), (400, "very late".to_owned()));
+        proxy.running.stop();
+    });
+}
+
+#[test]
+fn an_operator_skips_the_request_that_blocks_a_queue_and_is_told_what_it_held() {
+    let refusals: [fn() -> Verdict; 2] = [
+        || Verdict::refuse(500, "can't store that"),
+        || {
+            sleep(Duration::from_secs(3));
+            Verdict::close()
+        },
+    ];
+    for (refusal, words) in refusals.into_iter().zip(["500: can't store that", "answer in time"]) {
+        let storage =
+            Storage::start(move |got| if got.has("bad") { refusal() } else { Verdict::take() });
+        let rig = Rig::with(&storage, Way::Queued, Folder::new(), "", |cli| {
+            cli.remote_timeout = Some("1s".into());
+        });
+        let (code, said) = rig.ctl(&["skip"]);
+        assert!(code == Some(1) && said.contains("no such request"), "{said}");
+        let mut source = rig.proxy.connect();
+        for names in [&["good", "bad"][..], &["behind"]] {
+            assert_eq!(source.ask(&request("a", 1, "", &scrape(names, 1))).status, 204);
+        }
+        rig.await_wrong(&[words, "highlander ctl skip --endpoint store"]);
+        let (code, said) = rig.ctl(&["skip", "--endpoint", "other"]);
+        assert!(code == Some(1) && said.contains("these have a queue: store"), "{said}");
+        let (code, said) = rig.ctl(&["skip", "--endpoint", "store"]);
+        assert_eq!(code, Some(0), "{said}");
+        for part in ["of source 'a'", "2 samples of 2 series", "{__name__=\"bad\"}", words] {
+            assert!(said.contains(part), "{part} in {said}");
+        }
+        until("the queue goes on", || storage.times("behind") == [1]);
+        assert_eq!((rig.count("queue_requests_skipped"), storage.points().len()), (1, 1));
+        rig.stop();
+    }
 }

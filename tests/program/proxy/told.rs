@@ -9,6 +9,7 @@ use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 use crate::process::Program;
 use crate::proxy::admin::{get, text, value};
 use crate::proxy::handover::now_ms;
+use crate::proxy::storage;
 use crate::support::*;
 
 struct Node {
@@ -81,7 +82,7 @@ fn a_redirect_that_is_followed_is_told_once() {
 }
 
 #[test]
-fn a_series_that_the_endpoint_refuses_is_told_with_its_labels_and_the_endpoints_words() {
+fn an_invalid_series_is_told_with_its_labels_and_the_endpoints_words() {
     let endpoint = Endpoint::start(|got| {
         let message = snappy::decode(&got.body, 1 << 20).expect("it can be read");
         match find(&message, b"bad") {
@@ -91,16 +92,16 @@ fn a_series_that_the_endpoint_refuses_is_told_with_its_labels_and_the_endpoints_
     });
     let node = Node::start(&endpoint);
     let mut source = Client::connect(node.address);
-    let batch = request("a", 1, &["first", "bad", "last"]);
-    until("the rest is taken", || {
-        std::thread::sleep(Duration::from_millis(200));
-        source.ask(&batch).status == 204
-    });
+    for at in [1, 2] {
+        let twice = storage::series(&[("__name__", "bad"), ("zone", "a"), ("zone", "b")], at);
+        let batch = [storage::scrape(&["first"], at), twice].concat();
+        assert_eq!(source.ask(&storage::request("a", 1, "", &batch)).status, 204);
+    }
     let refused = value(&node.page("/metrics"), "highlander_samples_refused_total");
-    assert_eq!(refused, Some(1.0));
+    assert_eq!(refused, Some(2.0));
     let told = format!(
         "endpoint '{}' answered 500 (not twice) and took all but 1 series of a request, 1 samples \
-         dropped: {{__name__=\"bad\", replica=\"a\"}}",
+         dropped: {{__name__=\"bad\", zone=\"a\", zone=\"b\"}}",
         endpoint.address
     );
     let lines = node.logged("dropped");

@@ -41,7 +41,6 @@ mod message;
 mod mutation;
 mod plan;
 mod proxy;
-mod salvage;
 mod shrink;
 mod ticker;
 mod world;

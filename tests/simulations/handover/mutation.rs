@@ -50,8 +50,8 @@ pub enum Mutation {
     TrustClocks,
     /// The new source's own samples cover those of it that come late.
     DropOvertaken,
-    /// A request with a series that the endpoint never takes is tried for ever.
-    NeverTakeApart,
+    /// A request with an invalid series is tried for ever.
+    KeepInvalidSeries,
 }
 
 impl Mutation {
@@ -76,7 +76,7 @@ impl Mutation {
         Mutation::ForgetReach,
         Mutation::TrustClocks,
         Mutation::DropOvertaken,
-        Mutation::NeverTakeApart,
+        Mutation::KeepInvalidSeries,
     ];
 }
 

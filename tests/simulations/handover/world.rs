@@ -10,7 +10,6 @@ use crate::handover::message::Message;
 use crate::handover::mutation::Mutation;
 use crate::handover::plan::{Fault, Plan, SLOW_INTERVAL, SLOW_MAX};
 use crate::handover::proxy::Proxy;
-use crate::handover::salvage::Salvage;
 use crate::sender::{Point, Queue, REPLICAS_MAX, Replica, stamp};
 use highlander::election::group_view::HandoverStage;
 use highlander::handover::kept_requests::DeliveryOutcome;
@@ -50,7 +49,6 @@ pub struct World {
     replicas: Vec<Replica>,
     proxy: Proxy,
     endpoint: Endpoint,
-    salvage: Salvage,
     /// Begin of the closed hand-over, or of the endpoint's good mood in it.
     closed_since: Option<u64>,
     scraped: Vec<Point>,
@@ -94,7 +92,6 @@ impl World {
                 refused: plan.refused,
                 ..Endpoint::new()
             },
-            salvage: Salvage::default(),
             closed_since: None,
             scraped: Vec::new(),
             acknowledged: Vec::new(),
@@ -433,16 +430,11 @@ impl World {
         self.after(delay, Happens::Returned(job, outcome));
     }
 
-    /// True if the endpoint answers 500, because of a series that it never takes.
-    fn is_refused(&mut self, push: &WriteRequest) -> bool {
-        let points = read(push);
-        let is_bad = |point: &Point| Some(point.series) == self.endpoint.refused;
-        if !points.iter().any(is_bad) {
-            return false;
-        }
-        let has_others = !points.iter().all(is_bad);
-        self.plan.mutation == Mutation::NeverTakeApart
-            || !self.salvage.on_try(push, has_others, self.now)
+    /// True if the sender gets the endpoint's 500 for an invalid series. `upstream::delivery` takes that
+    /// series out, and sends the rest at once.
+    fn is_refused(&self, push: &WriteRequest) -> bool {
+        let is_invalid = |point: &Point| Some(point.series) == self.endpoint.refused;
+        self.plan.mutation == Mutation::KeepInvalidSeries && read(push).iter().any(is_invalid)
     }
 
     /// The replica that sent this live request and does not wait for it any more. With other shards

@@ -158,7 +158,11 @@ fn store_as_a_core(running: &RunningQueue, source: u64, numbers: Range<u64>) -> 
     let (waiting, heard) = OutcomeSender::new(Box::new(|| {}));
     let mut at_once = 0;
     for number in numbers {
-        let append = Append { source: SourceKey(source), ..append(source << 32 | number, 3_000) };
+        let append = Append {
+            source: SourceKey(source),
+            group: SourceKey(source),
+            ..append(source << 32 | number, 3_000)
+        };
         match running.queue.append_now(&append, || false) {
             Some(outcome) => {
                 assert!(matches!(outcome, AppendOutcome::Stored(_)), "{outcome:?}");

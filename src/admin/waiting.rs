@@ -1,0 +1,77 @@
+//! Requests that wait for an endpoint, as the status names them.
+
+use serde_json::{Value, json};
+
+use crate::admin::state::{AdminState, describe_group, lossy_text};
+use crate::election::source::GroupName;
+use crate::runtime::log::local_time;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::waiting::{Waiting, WaitingPlace};
+
+/// Lists the requests that an endpoint has not taken, by source.
+pub fn of_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Waiting> {
+    let mut all = endpoint.history.waiting.by_source(state.clock.now());
+    let upstreams = state.upstreams.load();
+    if let Some(it) = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name) {
+        all.extend(it.queue.depth().waiting().iter().cloned());
+    }
+    all
+}
+
+pub fn json(state: &AdminState, waiting: &Waiting) -> Value {
+    let known = state.known_sources.find(waiting.source);
+    let names = known.as_ref().map(|known| &known.names);
+    json!({
+        "place": match waiting.place {
+            WaitingPlace::Source => "source",
+            WaitingPlace::Hold => "hold",
+            WaitingPlace::Queue => "queue",
+            WaitingPlace::SetAside => "set_aside",
+        },
+        "tenant": names.map(|names| lossy_text(&names.tenant)),
+        "group": names.map(|names| lossy_text(&names.group)),
+        "source": names.map(|names| &names.source),
+        "key": waiting.source.to_string(),
+        "requests": waiting.requests,
+        "since": waiting.since.0,
+        "words": waiting.words,
+    })
+}
+
+/// Says in one sentence what waits, since when, why, and what an operator can do.
+pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String {
+    let Waiting { place, source, requests, since, words } = waiting;
+    let sender = match state.known_sources.find(*source) {
+        Some(known) => {
+            let (tenant, group) = (known.names.tenant.clone(), known.names.group.clone());
+            let group = describe_group(&GroupName { tenant, group });
+            format!("source '{}' in {group}", known.names.source.escape_debug())
+        }
+        None => format!("source {source}, which has not pushed since the start,"),
+    };
+    let (what, waits) = match requests {
+        1 => ("1 request".to_owned(), "waits"),
+        _ => (format!("{requests} requests"), "wait"),
+    };
+    let (place, remedy) = match place {
+        WaitingPlace::Source => ("at the source, which tries again", String::new()),
+        WaitingPlace::Hold => ("in a hand-over", String::new()),
+        WaitingPlace::Queue => (
+            "at the front of the queue",
+            format!(
+                "; if it will never be taken, drop it with: highlander ctl skip --endpoint {endpoint}"
+            ),
+        ),
+        WaitingPlace::SetAside => (
+            "beside the queue",
+            format!(
+                "; correct the credentials or the URL, or drop them with: highlander ctl skip \
+                 --endpoint {endpoint} --source {source} --all"
+            ),
+        ),
+    };
+    let since = local_time(*since);
+    format!(
+        "endpoint '{endpoint}' {words}; since {since} {what} of {sender} {waits} {place}{remedy}"
+    )
+}

@@ -1,0 +1,90 @@
+//! State that a replay keeps between its tries: the pause that an endpoint has asked for, and the pieces
+//! that are left of a halved request. All replayed requests of a group come to one core.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+use crate::base::limits::{REPLAY_DENIED_MAX, RETRY_AFTER_MAX};
+use crate::base::source_key::SourceKey;
+use crate::base::time::Millis;
+use crate::election::source::GroupId;
+use crate::upstream::conn::EndpointId;
+use crate::upstream::redelivery::Redelivery;
+
+/// A replay that has not been tried for so long has ended: longer than the longest pause and a timeout.
+const FORGOTTEN_AFTER: Millis = Millis(2 * RETRY_AFTER_MAX.0);
+
+/// Replays that an endpoint has not taken yet, on one core.
+#[derive(Default)]
+pub struct FailedReplays(RefCell<HashMap<GroupId, FailedReplay>>);
+
+#[derive(Default)]
+pub struct FailedReplay {
+    last_try: Millis,
+    /// The end of the longest `Retry-After`.
+    pub paused_until: Millis,
+    /// Requests by their digests, as far as they are left for each endpoint.
+    pub unfinished: HashMap<(EndpointId, u128), Redelivery>,
+    /// The first and the latest of the denials in a row.
+    denied: HashMap<(EndpointId, SourceKey), (Millis, Millis)>,
+}
+
+impl FailedReplay {
+    /// Returns the time for which the endpoint has denied every request of this source.
+    pub fn on_try(
+        &mut self,
+        source: (EndpointId, SourceKey),
+        is_denied: bool,
+        now: Millis,
+    ) -> Millis {
+        if !is_denied {
+            self.denied.remove(&source);
+            return Millis(0);
+        }
+        // An earlier hand-over's denials say nothing about this one.
+        self.denied.retain(|_, (_, latest)| now.since(*latest) < REPLAY_DENIED_MAX);
+        let (first, latest) = self.denied.entry(source).or_insert((now, now));
+        *latest = now;
+        now.since(*first)
+    }
+}
+
+impl FailedReplays {
+    pub fn on_beat(&self, now: Millis) {
+        self.0.borrow_mut().retain(|_, replay| now.since(replay.last_try) < FORGOTTEN_AFTER);
+    }
+
+    pub fn change<T>(
+        &self,
+        group: GroupId,
+        now: Millis,
+        change: impl FnOnce(&mut FailedReplay) -> T,
+    ) -> T {
+        let mut all = self.0.borrow_mut();
+        let replay = all.entry(group).or_default();
+        replay.last_try = now;
+        change(replay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denials_count_from_the_first_in_a_row() {
+        let mut replay = FailedReplay::default();
+        let tries = [
+            (0, true),
+            (5_000, true),
+            (6_000, false),
+            (7_000, true),
+            (9_000, true),
+            (300_000, true),
+        ];
+        let denied_for = tries.map(|(now, is_denied)| {
+            replay.on_try((EndpointId(0), SourceKey(1)), is_denied, Millis(now)).0
+        });
+        assert_eq!(denied_for, [0, 5_000, 0, 0, 2_000, 0]);
+    }
+}

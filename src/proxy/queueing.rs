@@ -1,0 +1,173 @@
+//! Puts a remote write request into the queues of all endpoints that have one.
+//!
+//! A request comes again when another endpoint has failed. A queue recognises it by a hash, and does not
+//! store it twice.
+
+use std::future::{Future, ready};
+use std::hash::Hasher as _;
+use std::pin::Pin;
+
+use twox_hash::{XxHash3_64, XxHash3_128};
+
+use crate::base::source_key::SourceKey;
+use crate::election::group_state::GroupState;
+use crate::proxy::core::{Core, CoreSettings};
+use crate::queue::io::handle::{PendingAppends, QueueHandle};
+use crate::queue::io::inbox::Append;
+use crate::runtime::metrics::Counter;
+use crate::upstream::conn::EndpointId;
+use crate::wire::http::credentials::is_credential_line;
+use crate::wire::http::reply::Refusal;
+use crate::wire::http::tenant::TenantHeaders;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Ends when a queue has the request, or has refused it.
+pub type PendingAppend<'s> = Pin<Box<dyn Future<Output = Result<(), Refusal>> + 's>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The source keeps a request that is refused.
+    Source,
+    /// All sources of the group wait for a replay, so a denied source's share of a queue does not bound it.
+    Replay,
+}
+
+/// One request on its way into the queues.
+pub struct Queueing<'s> {
+    core: &'s Core,
+    config: &'s CoreSettings,
+    request: &'s WriteRequest,
+    group: SourceKey,
+    /// Both are zero without queues.
+    digest: u128,
+    hash: u128,
+}
+
+impl<'s> Queueing<'s> {
+    /// `request` has the common head. The head for an endpoint is written when its queue sends it.
+    pub fn of(
+        core: &'s Core,
+        config: &'s CoreSettings,
+        group: &GroupState,
+        request: &'s WriteRequest,
+    ) -> Queueing<'s> {
+        let mut queueing =
+            Queueing { core, config, request, group: SourceKey::default(), digest: 0, hash: 0 };
+        if !config.queued.is_empty() {
+            let tenant_headers = &config.identity_config.tenant_headers;
+            queueing.group = SourceKey::of(&[&group.name.tenant, &group.name.group]);
+            queueing.digest = request.digest();
+            queueing.hash = hash_of(request.head(), queueing.digest, tenant_headers);
+        }
+        queueing
+    }
+
+    /// Begins to store the request in each queue.
+    pub fn appends(&self, origin: Origin) -> impl Iterator<Item = (EndpointId, PendingAppend<'s>)> {
+        self.config.queued.iter().map(move |(id, queue)| {
+            if origin == Origin::Source && queue.depth().refuses(self.request.source()) {
+                self.core.handle.counters.add(Counter::QueueRefused, 1);
+                return (*id, Box::pin(ready(Err(Refusal::QueueFull))) as PendingAppend<'s>);
+            }
+            (*id, self.append(*id, queue))
+        })
+    }
+
+    fn append(&self, id: EndpointId, queue: &'s QueueHandle) -> PendingAppend<'s> {
+        let Queueing { core, group, digest, hash, .. } = *self;
+        let (request, source) = (self.request.clone(), self.request.source());
+        let time = core.clock.unix_now();
+        let append = Append { request, source, group, time, digest, hash: Some(hash) };
+        let (sends, counters) = (|| core.senders.send_pending(id), &core.handle.counters);
+        if let Some(stored) = PendingAppends::append_now(queue, &append, sends, counters) {
+            return Box::pin(ready(stored));
+        }
+        let due = core.now().after(self.config.endpoints.of(id).remote_timeout);
+        Box::pin(async move {
+            core.appends.append(queue, append, &core.deadlines.slot(), due, counters).await
+        })
+    }
+
+    /// Every endpoint is done with the request. If the same comes again, its source means it.
+    pub fn on_stored_everywhere(&self) {
+        let queues = self.config.queued.iter();
+        queues.for_each(|(_, queue)| queue.stored_everywhere(self.group, self.hash));
+    }
+}
+
+/// Hashes everything that gives a request its meaning: its target, its body, and the headers about
+/// that. The same samples with another target, tenant or credentials are another request.
+///
+/// All other headers are left out: a proxy before us may write some of them anew at each try, to
+/// trace it, and each try would be stored.
+fn hash_of(head: &[u8], digest: u128, tenant_headers: &TenantHeaders) -> u128 {
+    let mut meaning = XxHash3_64::default();
+    let mut lines = head.split_inclusive(|byte| *byte == b'\n');
+    meaning.write(lines.next().unwrap_or_default());
+    for line in lines {
+        let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
+        let is_of_body = MEANINGFUL.iter().any(|meaningful| name.eq_ignore_ascii_case(meaningful));
+        if is_of_body || is_credential_line(line) || tenant_headers.contain(name) {
+            meaning.write(line);
+        }
+    }
+    XxHash3_128::oneshot_with_seed(meaning.finish(), &digest.to_le_bytes())
+}
+
+/// Headers that tell a body's format.
+const MEANINGFUL: [&[u8]; 3] =
+    [b"content-type", b"content-encoding", b"x-prometheus-remote-write-version"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::remote_write::protocol::Protocol;
+
+    fn hash(target: &str, lines: &str, body: &[u8]) -> u128 {
+        let head = format!("POST {target} HTTP/1.1\r\n{lines}\r\n");
+        let request = WriteRequest::new([head.as_bytes(), body].concat(), head.len(), Protocol::V1);
+        let headers = TenantHeaders::with(&["Team".to_owned()]);
+        hash_of(request.head(), request.digest(), &headers)
+    }
+
+    #[test]
+    fn a_request_is_known_by_where_it_goes_what_it_is_and_whose() {
+        let one = hash("/w", "X-Scope-OrgID: 1\r\n", b"body");
+        let others = [
+            ("/w", "X-Scope-OrgID: 1\r\n", "other"),
+            ("/w?a=b", "X-Scope-OrgID: 1\r\n", "body"),
+            ("/w", "X-Scope-OrgID: 2\r\n", "body"),
+            ("/w", "THANOS-TENANT: 1\r\n", "body"),
+            ("/w", "team: 1\r\n", "body"),
+            ("/w", "X-Scope-OrgID: 1\r\nauthorization: Bearer a\r\n", "body"),
+            ("/w", "X-Scope-OrgID: 1\r\nAUTHORIZATION: Bearer b\r\n", "body"),
+            ("/w", "X-Scope-OrgID: 1\r\nContent-Type: a\r\n", "body"),
+            ("/w", "X-Scope-OrgID: 1\r\nContent-Encoding: a\r\n", "body"),
+            ("/w", "X-Scope-OrgID: 1\r\nX-Prometheus-Remote-Write-Version: 2\r\n", "body"),
+            ("/w", "", "body"),
+        ];
+        let mut known = vec![one];
+        for (target, lines, body) in others {
+            let hash = hash(target, lines, body.as_bytes());
+            assert!(!known.contains(&hash), "{target} {lines} {body}");
+            known.push(hash);
+        }
+    }
+
+    #[test]
+    fn what_is_written_anew_at_each_try_makes_no_other_request_of_it() {
+        let own = "X-Scope-OrgID: 1\r\nContent-Type: a\r\n";
+        let one = hash("/w", own, b"body");
+        for line in [
+            "Retry-Attempt: 3",
+            "traceparent: 00-1",
+            "X-Request-Id: 1",
+            "X-Amzn-Trace-Id: Root=1",
+            "X-B3-TraceId: 1",
+            "uber-trace-id: 1",
+            "X-Forwarded-For: 10.0.0.1",
+        ] {
+            assert_eq!(hash("/w", &format!("{line}\r\n{own}"), b"body"), one, "{line}");
+        }
+    }
+}

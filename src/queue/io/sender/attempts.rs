@@ -1,0 +1,296 @@
+//! One try to send a record, and its consequences.
+//!
+//! | the endpoint | the record |
+//! | --- | --- |
+//! | takes it | ends |
+//! | rejects it, as with 400 and 409 | ends, and is counted |
+//! | answers 429, 3xx or 5xx, or not at all | is tried again for ever, and the queue waits |
+//! | denies it with 401, 403 or 404 | is tried again, and then [set aside](crate::queue::set_aside) |
+
+use std::io;
+
+use crate::base::limits::QUEUE_DENIED_MAX;
+use crate::queue::format::RecordMeta;
+use crate::queue::io::aside_files::AsideFiles;
+use crate::queue::io::notice::QueueNotice;
+use crate::queue::io::sender::{FailedRecord, QueueSenderState};
+use crate::queue::set_aside::{AsideRecord, Turn};
+use crate::queue::settings::OnFull;
+use crate::runtime::clock::WaitKind;
+use crate::runtime::metrics::Counter;
+use crate::upstream::recipient::Recipient;
+use crate::upstream::redelivery::{FailedTry, Losses, Redelivery, Rejection};
+use crate::upstream::waiting::{self, Waiting, WaitingPlace};
+use crate::wire::remote_write::write_request::WriteRequest;
+
+impl QueueSenderState {
+    /// Tries a record of the queue, or moves it behind its source's records that are set aside.
+    pub(super) async fn send_record(&self, meta: RecordMeta, request: WriteRequest) {
+        let turn = self.aside.borrow_mut().on_turn(meta.source);
+        let failed = match turn {
+            Turn::Send => self.try_in_queue(meta, &request).await.err(),
+            Turn::SetAside => self.set_aside(meta, &request, None).await.err(),
+            Turn::AfterRound => {
+                return self.dispatch.borrow_mut().on_failed(meta.sequence, None, self.now());
+            }
+        };
+        let is_skipped = self.skipped_in_flight.borrow_mut().remove(&meta.sequence);
+        if is_skipped && self.drop_aside(meta) {
+            self.publish_aside();
+        }
+        match failed.filter(|_| !is_skipped) {
+            None => self.on_ended(meta.sequence),
+            Some(FailedTry { retry_after, .. }) => {
+                self.setup.counters.add(Counter::QueueRetried, 1);
+                self.dispatch.borrow_mut().on_failed(meta.sequence, retry_after, self.now());
+            }
+        }
+    }
+
+    async fn try_in_queue(
+        &self,
+        meta: RecordMeta,
+        request: &WriteRequest,
+    ) -> Result<(), FailedTry> {
+        let Err(failed) = self.try_once(meta, request, WaitingPlace::Queue).await else {
+            return Ok(());
+        };
+        let denied_since = self.failed.borrow().get(&meta.sequence).and_then(|it| it.denied_since);
+        let blocks_others = |since| {
+            self.now().since(since) >= QUEUE_DENIED_MAX
+                && self.queue.depth().has_others_behind(meta.sequence)
+        };
+        // Only the first denied source is waited for: a hundred of them would stop the queue for minutes.
+        let is_further = self.aside.borrow().records() > 0;
+        match denied_since.is_some_and(|since| is_further || blocks_others(since)) {
+            true => self.set_aside(meta, request, Some(failed.words)).await,
+            false => Err(failed),
+        }
+    }
+
+    /// Tries a record that is set aside.
+    pub(super) async fn send_aside(&self, record: AsideRecord) {
+        let meta = record.meta;
+        let tried = match self.on_disk(move |files| files.load(record)).await {
+            Ok(Some(request)) => self.try_once(meta, &request, WaitingPlace::SetAside).await,
+            Ok(None) => {
+                self.logger.borrow().on_notice(&QueueNotice::Damaged(1), &self.setup.counters);
+                Ok(())
+            }
+            Err(error) => {
+                let words =
+                    format!("gets nothing, as a request that is set aside can't be read: {error}");
+                Err(self.on_own_failure(meta, Redelivery::default(), WaitingPlace::SetAside, words))
+            }
+        };
+        let (now, mut aside) = (self.now(), self.aside.borrow_mut());
+        match tried {
+            Ok(()) => {
+                self.failed.borrow_mut().remove(&meta.sequence);
+                self.delete_aside_file(meta);
+                aside.on_ended(meta, now);
+            }
+            Err(failed) if failed.is_denied() => {
+                // Many sources may be denied, and their requests need not stay in memory.
+                self.failed.borrow_mut().remove(&meta.sequence);
+                aside.on_denied(meta.source, failed.words, now);
+            }
+            Err(FailedTry { retry_after, .. }) => {
+                self.setup.counters.add(Counter::QueueRetried, 1);
+                let tries = self.failed.borrow().get(&meta.sequence).map_or(1, |it| it.tries);
+                let pause = self.dispatch.borrow_mut().pause_after(tries);
+                aside.on_failed(now.after(pause.max(retry_after.unwrap_or_default())));
+            }
+        }
+        drop(aside);
+        self.publish_aside();
+    }
+
+    /// Sends what is left of a record. `Ok`: the record has ended, and was counted.
+    async fn try_once(
+        &self,
+        meta: RecordMeta,
+        request: &WriteRequest,
+        place: WaitingPlace,
+    ) -> Result<(), FailedTry> {
+        let left = self.failed.borrow().get(&meta.sequence).map(|it| it.redelivery.clone());
+        let left = left.filter(|left| left.unsent().next().is_some());
+        let mut redelivery = left.unwrap_or_else(|| Redelivery::of(request.clone()));
+        let (slot, endpoints) = (self.deadlines.slot(), self.endpoints.borrow().clone());
+        let (context, id) = (self.send_context(&endpoints), self.setup.endpoint.id);
+        // After its deadline a sender must not begin another piece.
+        let may_send = || self.stop_time.get().is_none_or(|deadline| self.now() < deadline);
+        let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
+        let mut failed = match redelivery.try_once(to).await {
+            Ok(losses) => {
+                self.count_ended(request, losses);
+                return Ok(());
+            }
+            Err(failed) => failed,
+        };
+        // Without an answer, the exchange has logged why.
+        if failed.status.is_some() {
+            self.logger.borrow_mut().on_refused(&failed.words, self.now());
+        }
+        // The old address has no say in when a new one is asked.
+        failed.retry_after.take_if(|_| self.has_moved_from(endpoints.of(id)));
+        self.note_failure(meta, redelivery, place, &failed);
+        Err(failed)
+    }
+
+    fn count_ended(&self, request: &WriteRequest, losses: Losses) {
+        let (now, counters) = (self.now(), &self.setup.counters);
+        counters.add(Counter::SamplesRefused, losses.invalid_samples);
+        match losses.rejection {
+            None => {
+                counters.add(Counter::QueueSent, 1);
+                counters.add(Counter::QueueSentBytes, request.body().len() as u64);
+            }
+            Some(Rejection::ByEndpoint(words)) => {
+                counters.add(Counter::QueueRejected, 1);
+                self.logger.borrow_mut().on_rejected(&words, now);
+            }
+            Some(Rejection::Unsendable(error)) => {
+                counters.add(Counter::QueueUnsendable, 1);
+                self.logger.borrow_mut().on_unsendable(&format!("the endpoint {error}"), now);
+            }
+        }
+    }
+
+    fn note_failure(
+        &self,
+        meta: RecordMeta,
+        redelivery: Redelivery,
+        place: WaitingPlace,
+        failed: &FailedTry,
+    ) {
+        let mut all = self.failed.borrow_mut();
+        let before = all.remove(&meta.sequence);
+        let denied_since = before.as_ref().and_then(|it| it.denied_since).unwrap_or(self.now());
+        let record = FailedRecord {
+            meta,
+            place,
+            redelivery,
+            words: failed.words.clone(),
+            since: before.as_ref().map_or(self.setup.clock.unix_now(), |it| it.since),
+            tries: before.map_or(1, |it| it.tries.saturating_add(1)),
+            denied_since: failed.is_denied().then_some(denied_since),
+        };
+        all.insert(meta.sequence, record);
+    }
+
+    /// Notes a failure that is not the endpoint's.
+    fn on_own_failure(
+        &self,
+        meta: RecordMeta,
+        redelivery: Redelivery,
+        place: WaitingPlace,
+        words: String,
+    ) -> FailedTry {
+        self.logger.borrow_mut().on_refused(&words, self.now());
+        let failed = FailedTry { status: None, words, retry_after: None };
+        self.note_failure(meta, redelivery, place, &failed);
+        failed
+    }
+
+    /// Moves a record out of the queue into a file of its own.
+    async fn set_aside(
+        &self,
+        meta: RecordMeta,
+        request: &WriteRequest,
+        denial: Option<String>,
+    ) -> Result<(), FailedTry> {
+        let copy = request.clone();
+        let stored = self.on_disk(move |files| files.store(meta, &copy)).await;
+        let record = stored.map_err(|error| {
+            let words = denial.as_deref().unwrap_or("denies a source");
+            let words = format!("{words}, and its requests can't be set aside: {error}");
+            self.on_own_failure(meta, Redelivery::of(request.clone()), WaitingPlace::Queue, words)
+        })?;
+        if let Some(words) = &denial {
+            let source = self.setup.sources.source_name(meta.source);
+            self.logger.borrow_mut().on_set_aside(&source, words, self.now());
+        }
+        self.setup.counters.add(Counter::QueueSetAside, 1);
+        self.aside.borrow_mut().on_stored(record, denial, self.now());
+        self.publish_aside();
+        self.make_room_aside();
+        Ok(())
+    }
+
+    /// With `drop_oldest`, a full queue takes its room from denied sources that have more than half of it.
+    pub(super) fn make_room_aside(&self) {
+        let (depth, bytes_max) = (self.queue.depth(), self.store.bytes_max);
+        while self.store.on_full == OnFull::DropOldest
+            && depth.aside_bytes() > bytes_max / 2
+            && depth.bytes() + self.store.segment_bytes() > bytes_max
+        {
+            let Some(record) = self.aside.borrow().most_dispensable() else { return };
+            self.drop_aside(record.meta);
+            self.publish_aside();
+            self.logger.borrow_mut().on_dropped_aside(self.now());
+            self.setup.counters.add(Counter::QueueDropped, 1);
+        }
+    }
+
+    /// Drops a record that is set aside, and returns whether it was there.
+    pub(super) fn drop_aside(&self, meta: RecordMeta) -> bool {
+        self.failed.borrow_mut().remove(&meta.sequence);
+        self.delete_aside_file(meta);
+        self.aside.borrow_mut().remove(meta)
+    }
+
+    fn delete_aside_file(&self, meta: RecordMeta) {
+        // A file that stays is sent once more after a restart.
+        self.aside_jobs.push(move |files| _ = files.delete(meta));
+    }
+
+    /// Tells the queue and the cores how much is set aside.
+    pub(super) fn publish_aside(&self) {
+        let (aside, depth) = (self.aside.borrow(), self.queue.depth());
+        depth.set_aside(aside.records(), aside.bytes());
+        // The other sources keep half of the queue.
+        let is_full =
+            self.store.on_full == OnFull::Refuse && aside.disk_bytes() > self.store.bytes_max / 2;
+        depth.set_refused_sources(aside.lines().keys().copied().filter(|_| is_full).collect());
+    }
+
+    /// Tells the status which records wait, and forgets those that were dropped to make room.
+    pub(super) fn publish_waiting(&self) {
+        let (mut failed, aside) = (self.failed.borrow_mut(), self.aside.borrow());
+        failed.retain(|sequence, record| match record.place {
+            WaitingPlace::SetAside => aside.has(record.meta),
+            _ => self.dispatch.borrow().meta(*sequence).is_some(),
+        });
+        // A record that fails in a round holds up the queue too.
+        let blocking = failed.values().map(|FailedRecord { meta, since, words, .. }| {
+            let (place, source) = (WaitingPlace::Queue, meta.source);
+            Waiting { place, source, requests: 1, since: *since, words: words.clone() }
+        });
+        let denied = aside.lines().iter().filter_map(|(source, line)| {
+            let (since, words) = (line.records.front()?.meta.time, line.words.clone()?);
+            let (place, requests) = (WaitingPlace::SetAside, line.records.len() as u64);
+            Some(Waiting { place, source: *source, requests, since, words })
+        });
+        self.queue.depth().set_waiting(waiting::by_source(blocking.chain(denied)));
+    }
+
+    /// Has the thread of the files do some work, and waits for it.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut AsideFiles) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (done, result) = crossbeam::channel::bounded(1);
+        let (reply, slot) = (self.disk_replies.open(), self.deadlines.slot());
+        let (number, finished, waker) =
+            (reply.number, self.disk_finished.0.clone(), self.waker.clone());
+        self.aside_jobs.push(move |files| {
+            // The sender may have stopped waiting.
+            let _ = (done.send(work(files)), finished.send(number));
+            waker.wake();
+        });
+        let due = self.now().after(self.setup.endpoint.remote_timeout);
+        let _ = slot.within(due, WaitKind::Busy, reply.received()).await;
+        result.try_recv().unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+}

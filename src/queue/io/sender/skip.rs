@@ -1,0 +1,149 @@
+//! `highlander ctl skip`: an operator drops what an endpoint will never take.
+//!
+//! Only a request whose try has failed can be dropped, so a skip that comes a moment late costs nothing.
+
+use crate::base::source_key::SourceKey;
+use crate::base::time::Millis;
+use crate::queue::format::RecordMeta;
+use crate::queue::io::handle::{SkipRequest, SkipScope};
+use crate::queue::io::sender::QueueSenderState;
+use crate::queue::set_aside::SourceLine;
+use crate::runtime::log::local_time;
+use crate::runtime::metrics::Counter;
+use crate::upstream::waiting::WaitingPlace;
+use crate::wire::remote_write::encoding;
+use crate::wire::remote_write::series_labels::describe;
+use crate::wire::remote_write::transcode::Message;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Series that are named; the rest is only counted.
+const NAMED_MAX: usize = 3;
+
+impl QueueSenderState {
+    /// Drops what the operator asks for, and replies with what that was.
+    pub(super) async fn skip(&self, SkipRequest { source, scope, due, reply }: SkipRequest) {
+        let is_meant = |key: SourceKey| {
+            let is_it = |name: &String| *name == key.to_string() || *name == self.name_of(key);
+            source.as_ref().is_none_or(is_it)
+        };
+        let blocking = match scope {
+            SkipScope::First => self.skip_blocking(is_meant),
+            SkipScope::All => None,
+        };
+        let lines: Vec<SourceKey> = self.aside.borrow().lines().keys().copied().collect();
+        let meant: Vec<SourceKey> = lines.iter().copied().filter(|key| is_meant(*key)).collect();
+        let choices = |keys: &[SourceKey]| {
+            let named = keys.iter().map(|key| format!("'{}' ({key})", self.name_of(*key)));
+            named.collect::<Vec<_>>().join(", ")
+        };
+        let skipped = match (blocking, &meant[..], &source) {
+            (Some(skipped), ..) => Ok(skipped),
+            (None, [key], Some(_)) => self.skip_aside(*key, scope, due).await,
+            (None, [_, _, ..], Some(_)) => {
+                Err(format!("several sources have that name, so give the key: {}", choices(&meant)))
+            }
+            (None, ..) if lines.is_empty() => Err("no such request holds up the queue".to_owned()),
+            (None, ..) => {
+                Err(format!("name one of the sources that are set aside: {}", choices(&lines)))
+            }
+        };
+        self.publish_aside();
+        self.publish_waiting();
+        // The operator may have stopped waiting.
+        let _ = reply.send(skipped);
+    }
+
+    /// Drops the oldest record that the queue waits for.
+    fn skip_blocking(&self, is_meant: impl Fn(SourceKey) -> bool) -> Option<String> {
+        let first =
+            self.failed.borrow().values().map(|it| it.meta).find(|it| is_meant(it.source))?;
+        let record = self.failed.borrow_mut().remove(&first.sequence)?;
+        // A try that is in flight may still succeed, and nothing overtakes it.
+        match record.place {
+            WaitingPlace::SetAside => {
+                self.drop_aside(first);
+                self.aside.borrow_mut().end_pause();
+            }
+            _ if self.dispatch.borrow().is_in_flight(first.sequence) => {
+                self.skipped_in_flight.borrow_mut().insert(first.sequence);
+            }
+            _ => self.on_ended(first.sequence),
+        }
+        Some(self.on_skipped_one(first, record.redelivery.unsent(), Some(&record.words)))
+    }
+
+    async fn skip_aside(
+        &self,
+        source: SourceKey,
+        scope: SkipScope,
+        due: Millis,
+    ) -> Result<String, String> {
+        let line = |it: &SourceLine| (it.records.clone(), it.words.clone());
+        let (records, words) =
+            self.aside.borrow().lines().get(&source).map(line).unwrap_or_default();
+        let (Some(&first), Some(last)) = (records.front(), records.back()) else {
+            return Err("the requests have just been sent".to_owned());
+        };
+        if scope == SkipScope::First {
+            let request = self.on_disk(move |files| files.load(first)).await.ok().flatten();
+            if self.now() >= due {
+                return Err("the disk is too slow to say what the request holds".to_owned());
+            }
+            return match self.drop_aside(first.meta) {
+                true => Ok(self.on_skipped_one(first.meta, request.iter(), words.as_deref())),
+                false => Err("the request has just been sent".to_owned()),
+            };
+        }
+        records.iter().for_each(|record| _ = self.drop_aside(record.meta));
+        self.setup.counters.add(Counter::QueueSkipped, records.len() as u64);
+        let bytes: u64 = records.iter().map(|record| record.file_bytes).sum();
+        Ok(format!(
+            "dropped {} requests of source '{}' with {bytes} bytes, received from {} to {}{}",
+            records.len(),
+            self.name_of(source),
+            local_time(first.meta.time),
+            local_time(last.meta.time),
+            last_words(words.as_deref())
+        ))
+    }
+
+    /// Counts a dropped record, and describes the pieces of it that the endpoint lacks.
+    fn on_skipped_one<'r>(
+        &self,
+        meta: RecordMeta,
+        pieces: impl Iterator<Item = &'r WriteRequest>,
+        words: Option<&str>,
+    ) -> String {
+        self.setup.counters.add(Counter::QueueSkipped, 1);
+        let (mut series, mut samples, mut named) = (0, 0, Vec::new());
+        let decoded_bytes_max = self.setup.decoded_bytes_max;
+        for piece in pieces {
+            let bytes = encoding::decode(piece.body(), decoded_bytes_max).unwrap_or_default();
+            let message = Message { protocol: piece.protocol(), bytes: &bytes, decoded_bytes_max };
+            // A malformed body is described as far as it can be read.
+            let _ = message.retain(|labels, of_series| {
+                (series, samples) = (series + 1, samples + of_series);
+                named.extend((named.len() < NAMED_MAX).then(|| describe(labels)));
+                false
+            });
+        }
+        let content = match series {
+            0 => "no series that can be read".to_owned(),
+            _ => format!("{samples} samples of {series} series, such as {}", named.join(", ")),
+        };
+        format!(
+            "dropped a request of source '{}', received {}, with {content}{}",
+            self.name_of(meta.source),
+            local_time(meta.time),
+            last_words(words)
+        )
+    }
+
+    fn name_of(&self, source: SourceKey) -> String {
+        self.setup.sources.source_name(source)
+    }
+}
+
+fn last_words(words: Option<&str>) -> String {
+    words.map_or(String::new(), |words| format!("; the endpoint {words}"))
+}

@@ -1,0 +1,312 @@
+//! Records of sources that the endpoint denies, kept out of the way of all others.
+//!
+//! A 401, 403 or 404 says nothing about the data, so the record must stay. But a queue has one mark,
+//! and can't go past a record that stays: one tenant's wrong password would stop all tenants. So that
+//! record moves to a file of its own, and the source's later records follow it when their turn comes.
+//!
+//! Every few seconds a *round* tries the oldest record of each source, and goes on with those that are
+//! taken. A round takes the records in the order of the queue, which waits meanwhile. A round also runs
+//! before a further source first overtakes them. So when a denial of everybody ends, the endpoint gets
+//! the two sources of a failover in their order.
+//!
+//! Appending denied records to the queue again needs no files. But new records of the source would come
+//! between the old ones, and each pass would write the whole backlog once more.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::base::limits::{KNOWN_SOURCES_MAX, QUEUE_SET_ASIDE_PAUSE};
+use crate::base::source_key::SourceKey;
+use crate::base::time::{Millis, UnixMillis};
+use crate::queue::format::RecordMeta;
+
+/// A file takes whole blocks of this size on most file systems.
+const BLOCK_BYTES: u64 = 4096;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AsideRecord {
+    pub meta: RecordMeta,
+    pub file_bytes: u64,
+}
+
+/// The records of one source.
+#[derive(Debug, Default)]
+pub struct SourceLine {
+    /// In the order of the queue, and never empty.
+    pub records: VecDeque<AsideRecord>,
+    /// The last denial, as in "answers 401: token expired". `None` before the first round.
+    pub words: Option<String>,
+    is_denied_in_round: bool,
+}
+
+impl SourceLine {
+    fn place_of(&self, meta: RecordMeta) -> Result<usize, usize> {
+        self.records.binary_search_by_key(&meta.sequence, |record| record.meta.sequence)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The next round begins then.
+    Resting(Millis),
+    /// The next record of this round may be tried then.
+    InRound(Millis),
+    InFlight,
+}
+
+/// The way of a record that has come to the front of the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    Send,
+    /// Earlier records of its source are set aside.
+    SetAside,
+    /// It would be the first of its source to overtake others, whose denial may have ended.
+    AfterRound,
+}
+
+#[derive(Debug)]
+pub struct SetAside {
+    /// Sources that may overtake the records in here.
+    overtaking: BTreeSet<SourceKey>,
+    lines: BTreeMap<SourceKey, SourceLine>,
+    records: u64,
+    bytes: u64,
+    stage: Stage,
+}
+
+impl SetAside {
+    /// Begins with the records that were found on disk, whose round is due at once.
+    pub fn new(mut found: Vec<AsideRecord>) -> SetAside {
+        let stage = Stage::Resting(Millis(0));
+        let mut aside = SetAside {
+            overtaking: BTreeSet::new(),
+            lines: BTreeMap::new(),
+            records: 0,
+            bytes: 0,
+            stage,
+        };
+        found.sort_by_key(|record| record.meta.sequence);
+        found.into_iter().for_each(|record| aside.insert(record));
+        aside
+    }
+
+    /// A record is in its file. `denial` is given if the endpoint has just denied it.
+    pub fn on_stored(&mut self, record: AsideRecord, denial: Option<String>, now: Millis) {
+        if self.lines.is_empty() && self.stage != Stage::InFlight {
+            self.stage = Stage::Resting(now.after(QUEUE_SET_ASIDE_PAUSE));
+            self.overtaking.clear();
+        }
+        self.insert(record);
+        if let Some(line) = self.lines.get_mut(&record.meta.source).filter(|_| denial.is_some()) {
+            line.words = denial;
+        }
+    }
+
+    fn insert(&mut self, record: AsideRecord) {
+        let line = self.lines.entry(record.meta.source).or_default();
+        // After a crash a record can be both here and in the queue, and comes again.
+        if let Err(place) = line.place_of(record.meta) {
+            line.records.insert(place, record);
+            (self.records, self.bytes) = (self.records + 1, self.bytes + record.file_bytes);
+        }
+    }
+
+    /// A record of this source is about to be tried.
+    pub fn on_turn(&mut self, source: SourceKey) -> Turn {
+        if self.lines.contains_key(&source) {
+            return Turn::SetAside;
+        }
+        if self.lines.is_empty()
+            || self.overtaking.len() >= KNOWN_SOURCES_MAX
+            || !self.overtaking.insert(source)
+        {
+            return Turn::Send;
+        }
+        self.end_pause();
+        Turn::AfterRound
+    }
+
+    /// Makes the next try due at once.
+    pub fn end_pause(&mut self) {
+        if let Stage::Resting(due) | Stage::InRound(due) = &mut self.stage {
+            *due = Millis(0);
+        }
+    }
+
+    /// Returns whether the queue has to wait, because a round is due or under way.
+    pub fn holds_up_queue(&self, now: Millis) -> bool {
+        match self.stage {
+            Stage::Resting(until) => now >= until && !self.lines.is_empty(),
+            Stage::InRound(_) | Stage::InFlight => true,
+        }
+    }
+
+    /// Returns the record to try now. Its try ends with `on_ended`, `on_denied` or `on_failed`.
+    pub fn poll_start(&mut self, now: Millis) -> Option<AsideRecord> {
+        match self.stage {
+            Stage::Resting(until) if now >= until => {
+                self.lines.values_mut().for_each(|line| line.is_denied_in_round = false);
+            }
+            Stage::InRound(due) if now >= due => {}
+            Stage::Resting(_) | Stage::InRound(_) | Stage::InFlight => return None,
+        }
+        let lines = self.lines.values().filter(|line| !line.is_denied_in_round);
+        let next = lines.filter_map(|line| line.records.front()).min_by_key(|it| it.meta.sequence);
+        self.stage = match next {
+            Some(_) => Stage::InFlight,
+            None => Stage::Resting(now.after(QUEUE_SET_ASIDE_PAUSE)),
+        };
+        next.copied()
+    }
+
+    /// The record that was tried has been taken, or is lost for good.
+    pub fn on_ended(&mut self, meta: RecordMeta, now: Millis) {
+        self.stage = Stage::InRound(now);
+        self.remove(meta);
+    }
+
+    /// The source's other records wait for the next round.
+    pub fn on_denied(&mut self, source: SourceKey, words: String, now: Millis) {
+        self.stage = Stage::InRound(now);
+        if let Some(line) = self.lines.get_mut(&source) {
+            (line.is_denied_in_round, line.words) = (true, Some(words));
+        }
+    }
+
+    /// The endpoint has failed in another way. The round waits for it, as the queue would.
+    pub fn on_failed(&mut self, next_try: Millis) {
+        self.stage = Stage::InRound(next_try);
+    }
+
+    /// Takes a record out, and returns whether it was there.
+    pub fn remove(&mut self, meta: RecordMeta) -> bool {
+        let Some(line) = self.lines.get_mut(&meta.source) else { return false };
+        let place = line.place_of(meta);
+        let Some(record) = place.ok().and_then(|place| line.records.remove(place)) else {
+            return false;
+        };
+        (self.records, self.bytes) = (self.records - 1, self.bytes - record.file_bytes);
+        if line.records.is_empty() {
+            self.lines.remove(&meta.source);
+        }
+        true
+    }
+
+    /// Returns the record that makes room first: the oldest of the source that has the most.
+    pub fn most_dispensable(&self) -> Option<AsideRecord> {
+        self.lines.values().max_by_key(|line| line.records.len())?.records.front().copied()
+    }
+
+    pub fn lines(&self) -> &BTreeMap<SourceKey, SourceLine> {
+        &self.lines
+    }
+
+    pub fn has(&self, meta: RecordMeta) -> bool {
+        let has = |line: &SourceLine| line.place_of(meta).is_ok();
+        self.lines.get(&meta.source).is_some_and(has)
+    }
+
+    pub fn is_in_flight(&self) -> bool {
+        self.stage == Stage::InFlight
+    }
+
+    pub fn records(&self) -> u64 {
+        self.records
+    }
+
+    /// Length of all files.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Disk space that all files take at least.
+    pub fn disk_bytes(&self) -> u64 {
+        self.bytes.max(self.records * BLOCK_BYTES)
+    }
+
+    /// Returns the arrival time of the oldest record.
+    pub fn oldest(&self) -> Option<UnixMillis> {
+        self.lines.values().filter_map(|line| Some(line.records.front()?.meta.time)).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queue::format::Sequence;
+
+    const PAUSE: u64 = QUEUE_SET_ASIDE_PAUSE.0;
+
+    fn record(sequence: u64, source: u64) -> AsideRecord {
+        let (time, source) = (UnixMillis(sequence as i64), SourceKey(source));
+        AsideRecord {
+            meta: RecordMeta { sequence: Sequence(sequence), time, source },
+            file_bytes: 100,
+        }
+    }
+
+    /// Runs a round against an endpoint that denies these sources, and returns what it was sent.
+    fn round(aside: &mut SetAside, denied: &[u64], now: u64) -> Vec<u64> {
+        let mut tried = Vec::new();
+        while let Some(AsideRecord { meta, .. }) = aside.poll_start(Millis(now)) {
+            assert!(aside.holds_up_queue(Millis(now)) && aside.poll_start(Millis(now)).is_none());
+            tried.push(meta.sequence.0);
+            match denied.contains(&meta.source.0) {
+                true => aside.on_denied(meta.source, "answers 401".into(), Millis(now)),
+                false => aside.on_ended(meta, Millis(now)),
+            }
+        }
+        assert!(!aside.holds_up_queue(Millis(now)), "the queue goes on between two rounds");
+        tried
+    }
+
+    #[test]
+    fn a_round_sends_in_the_order_of_the_queue_and_tries_a_denied_source_once() {
+        let found = [(5, 2), (1, 1), (2, 2), (3, 3), (4, 1), (6, 3)];
+        let mut aside =
+            SetAside::new(found.map(|(sequence, source)| record(sequence, source)).into());
+        assert_eq!(round(&mut aside, &[1, 2, 3], 0), [1, 2, 3]);
+        assert_eq!(round(&mut aside, &[], PAUSE - 1), [0_u64; 0]);
+        assert_eq!(round(&mut aside, &[1], PAUSE), [1, 2, 3, 5, 6]);
+        assert_eq!(
+            (aside.records(), aside.disk_bytes(), aside.oldest()),
+            (2, 8192, Some(UnixMillis(1)))
+        );
+        assert_eq!(round(&mut aside, &[], 2 * PAUSE), [1, 4]);
+        assert!(aside.lines().is_empty() && !aside.holds_up_queue(Millis(9 * PAUSE)));
+    }
+
+    #[test]
+    fn an_endpoint_that_fails_holds_up_the_round_and_the_queue() {
+        let mut aside = SetAside::new(vec![record(1, 1), record(2, 2)]);
+        assert_eq!(aside.poll_start(Millis(0)), Some(record(1, 1)));
+        aside.on_failed(Millis(50));
+        assert!(aside.poll_start(Millis(49)).is_none() && aside.holds_up_queue(Millis(49)));
+        assert_eq!(round(&mut aside, &[], 50), [1, 2]);
+    }
+
+    #[test]
+    fn a_source_overtakes_others_only_after_they_were_denied_once_more() {
+        let mut aside = SetAside::new(Vec::new());
+        assert_eq!(aside.on_turn(SourceKey(2)), Turn::Send);
+        aside.on_stored(record(1, 1), None, Millis(100));
+        assert_eq!(
+            [1, 2].map(|it| aside.on_turn(SourceKey(it))),
+            [Turn::SetAside, Turn::AfterRound]
+        );
+        assert_eq!(round(&mut aside, &[1], 100), [1]);
+        assert_eq!(aside.on_turn(SourceKey(2)), Turn::Send);
+        assert!(!aside.holds_up_queue(Millis(101)));
+    }
+
+    #[test]
+    fn a_record_that_is_stored_late_or_twice_has_its_place_once() {
+        let mut aside = SetAside::new(Vec::new());
+        for sequence in [2, 1, 2, 3] {
+            aside.on_stored(record(sequence, 1), None, Millis(100));
+        }
+        aside.on_stored(record(0, 2), None, Millis(100));
+        assert_eq!(aside.most_dispensable(), Some(record(1, 1)));
+        assert!(!aside.holds_up_queue(Millis(100)), "it has just been denied");
+        assert_eq!(round(&mut aside, &[], 100 + PAUSE), [0, 1, 2, 3]);
+    }
+}

@@ -1,0 +1,126 @@
+//! One try to deliver a remote write request to one endpoint.
+//!
+//! A 5xx never costs a valid sample: it may mean that a part of the storage is down, and then a
+//! Prometheus tries again for ever. But some storages also answer 500 to a request with an invalid
+//! series, for ever. So after a 5xx the request is checked here, and sent once more if it had one.
+//!
+//! The storage is never asked which series it dislikes. Its answers to pieces of a request, or to a
+//! series of our own, can't tell a series that it never takes from one whose receiver is restarting.
+
+use crate::base::limits::RETRY_AFTER_MAX;
+use crate::base::time::Millis;
+use crate::upstream::conn::UpstreamConn;
+use crate::upstream::exchange::{self, SendResult, answer_text, answer_words};
+use crate::upstream::formats::{RequestFormats, WriteResult, refuses_version};
+use crate::upstream::recipient::Recipient;
+use crate::wire::http::answer::{self, AnswerHead, WriteStatus};
+use crate::wire::remote_write::invalid_series::{self, Repaired};
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// The end of one try.
+pub struct Delivery {
+    pub result: WriteResult,
+    /// Samples of invalid series that were left out. 0 if the request has to be tried again.
+    pub invalid_samples: u64,
+}
+
+impl Delivery {
+    pub async fn of(formats: &RequestFormats<'_>, to: Recipient<'_>) -> Delivery {
+        Delivery::after(formats.request, to, formats.send(to).await).await
+    }
+
+    /// Returns whether a request that its caller has sent as it is needs [`Delivery::resume`].
+    #[inline]
+    pub fn is_unfinished(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+        answer.status >= 500 || refuses_version(protocol, conn, answer)
+    }
+
+    /// Goes on with a request in snappy that its caller has sent as it is.
+    pub async fn resume(request: &WriteRequest, to: Recipient<'_>, sent: SendResult) -> Delivery {
+        let result = match sent {
+            Ok((conn, answer)) => RequestFormats::of(request).after_answer(to, conn, answer).await,
+            Err(error) => Err(error),
+        };
+        Delivery::after(request, to, result).await
+    }
+
+    async fn after(request: &WriteRequest, to: Recipient<'_>, result: WriteResult) -> Delivery {
+        match result {
+            // Boxed: the usual way must not get longer for it.
+            Ok(Some((conn, answer))) if answer.status >= 500 => {
+                Box::pin(Delivery::without_invalid_series(request, to, conn, answer)).await
+            }
+            result => Delivery { result, invalid_samples: 0 },
+        }
+    }
+
+    async fn without_invalid_series(
+        request: &WriteRequest,
+        to: Recipient<'_>,
+        conn: UpstreamConn,
+        answer: AnswerHead,
+    ) -> Delivery {
+        let repaired = invalid_series::repair(request, to.context.decoded_bytes_max).ok().flatten();
+        // An endpoint that asks for a pause is busy. Sorted labels are no reason to break that pause.
+        let pause = answer::retry_after(conn.head_of(&answer), to.context.clock.unix_now());
+        let is_worth_a_try = |it: &Repaired| (it.series > 0 || pause.is_none()) && (to.may_send)();
+        let Some(repaired) = repaired.filter(is_worth_a_try) else {
+            return Delivery { result: Ok(Some((conn, answer))), invalid_samples: 0 };
+        };
+        let text = answer_text(&conn, &answer);
+        exchange::discard(to.context, conn, &answer);
+        let result = match &repaired.request {
+            Some(valid) => RequestFormats::of(valid).send(to).await,
+            None => Ok(None),
+        };
+        let mut delivery = Delivery { result, invalid_samples: 0 };
+        if matches!(delivery.status(), Some(WriteStatus::Taken | WriteStatus::Rejected)) {
+            delivery.invalid_samples = repaired.samples;
+            log_invalid_series(to, (answer.status, &text), &repaired);
+        }
+        // The counts in a 2xx would be those of a part.
+        if delivery.status() == Some(WriteStatus::Taken)
+            && let Ok(Some((conn, answer))) = std::mem::replace(&mut delivery.result, Ok(None))
+        {
+            exchange::discard(to.context, conn, &answer);
+        }
+        delivery
+    }
+
+    /// `None`: there is no answer.
+    pub fn status(&self) -> Option<WriteStatus> {
+        let answer = self.result.as_ref().ok()?.as_ref();
+        Some(answer.map_or(WriteStatus::Taken, |(_, answer)| WriteStatus::of(answer.status)))
+    }
+
+    /// Returns the endpoint's behaviour, as in "answers 503: no ingester" or "can't be reached".
+    pub fn words(&self) -> String {
+        match &self.result {
+            Ok(Some((conn, answer))) => answer_words(conn, answer),
+            Ok(None) => "has taken the request".to_owned(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    /// Returns the pause that a 429 or 5xx asks for, within [`RETRY_AFTER_MAX`].
+    pub fn retry_after(&self, to: Recipient<'_>) -> Option<Millis> {
+        let answered = self.result.as_ref().ok()?.as_ref();
+        let (conn, answer) = answered.filter(|_| self.status() >= Some(WriteStatus::Throttled))?;
+        let asked = answer::retry_after(conn.head_of(answer), to.context.clock.unix_now())?;
+        Some(asked.min(RETRY_AFTER_MAX))
+    }
+}
+
+fn log_invalid_series(to: Recipient<'_>, (status, text): (u16, &str), repaired: &Repaired) {
+    let (Repaired { series, samples, named, .. }, endpoint) = (repaired, to.endpoint());
+    if *series == 0 || !endpoint.history.invalid_series_lines.allows(to.context.now()) {
+        return;
+    }
+    let more = if *series > named.len() { " and more" } else { "" };
+    let (name, named) = (&endpoint.name, named.join(", "));
+    to.context.log.warn(&format!(
+        "endpoint '{name}' answered {status} ({text}) and took all but {series} series of a request, \
+         {samples} samples dropped: {named}{more}"
+    ));
+}

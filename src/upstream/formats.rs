@@ -1,0 +1,129 @@
+//! Remote write in zstd or in version 2.0, on its way to endpoints that may take neither.
+//!
+//! An endpoint refuses zstd with 415, or with 400 where it never looks at the encoding. It refuses 2.0
+//! with 415, or with a 2xx that counts nothing: such a storage reads the request as an empty one of 1.0.
+//! The request then goes to it again in snappy or in 1.0, and so do later ones without being asked.
+//!
+//! The source does not see the refusal. Most senders would drop the data, a queue has answered its source
+//! long before, and of several endpoints those that take the format would get the same samples twice.
+
+use std::cell::OnceCell;
+
+use crate::runtime::metrics::Counter;
+use crate::upstream::conn::UpstreamConn;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::exchange::{self, SendError, SendResult};
+use crate::upstream::recipient::Recipient;
+use crate::wire::http::answer::{AnswerHead, WriteStatus, has_written_counts};
+use crate::wire::remote_write::encoding::Encoding;
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
+
+/// An endpoint's answer for the source. `None`: the endpoint has taken the request in a form whose
+/// answer would mislead the source.
+pub type WriteResult = Result<Option<(UpstreamConn, AnswerHead)>, SendError>;
+
+/// A request, and its other formats. Each is made once, for the first endpoint that needs it.
+#[derive(Debug)]
+pub struct RequestFormats<'r> {
+    pub request: &'r WriteRequest,
+    /// `None`: the body can't be read.
+    in_snappy: OnceCell<Option<WriteRequest>>,
+    in_version_1: OnceCell<Option<WriteRequest>>,
+}
+
+impl<'r> RequestFormats<'r> {
+    pub fn of(request: &'r WriteRequest) -> RequestFormats<'r> {
+        RequestFormats { request, in_snappy: OnceCell::new(), in_version_1: OnceCell::new() }
+    }
+
+    /// Sends the request in a format that the endpoint takes.
+    pub async fn send(&self, to: Recipient<'_>) -> WriteResult {
+        let refusal = &to.endpoint().history.version_2_refusal;
+        if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
+            match self.send_version_1(to).await? {
+                // Another server has the address now.
+                Some((conn, answer)) if answer.status == UNSUPPORTED_MEDIA_TYPE => {
+                    exchange::discard(to.context, conn, &answer);
+                    refusal.end();
+                }
+                answered => return Ok(answered),
+            }
+        }
+        let (conn, answer) = match self.request.encoding() {
+            Encoding::Snappy => to.send(self.request).await?,
+            Encoding::Zstd => Box::pin(self.send_zstd(to)).await?,
+        };
+        self.after_answer(to, conn, answer).await
+    }
+
+    /// Sends the request again in 1.0 if this answer refuses 2.0.
+    pub async fn after_answer(
+        &self,
+        to: Recipient<'_>,
+        conn: UpstreamConn,
+        answer: AnswerHead,
+    ) -> WriteResult {
+        if !refuses_version(self.request.protocol(), &conn, &answer) {
+            return Ok(Some((conn, answer)));
+        }
+        exchange::discard(to.context, conn, &answer);
+        let Endpoint { name, history, .. } = to.endpoint();
+        if history.version_2_refusal.begin(to.context.now()) {
+            let line = format!("endpoint '{name}' does not take remote write 2.0, and gets 1.0");
+            to.context.log.info(&line);
+        }
+        self.send_version_1(to).await
+    }
+
+    async fn send_version_1(&self, to: Recipient<'_>) -> WriteResult {
+        let write = || self.request.in_version_1(to.context.decoded_bytes_max).ok();
+        let request = self.in_version_1.get_or_init(write).as_ref();
+        let request = request.ok_or(SendError::NotConvertible)?;
+        let (conn, answer) = to.send_again(request, Counter::Downgraded).await?;
+        if WriteStatus::of(answer.status) != WriteStatus::Taken {
+            return Ok(Some((conn, answer)));
+        }
+        // Without counts in its answer, a sender of 2.0 takes everything for failed.
+        exchange::discard(to.context, conn, &answer);
+        Ok(None)
+    }
+
+    async fn send_zstd(&self, to: Recipient<'_>) -> SendResult {
+        let (context, Endpoint { name, history, .. }) = (to.context, to.endpoint());
+        let write = || self.request.in_snappy(context.decoded_bytes_max).ok();
+        let in_snappy = || self.in_snappy.get_or_init(write).as_ref();
+        if history.zstd_refusal.is_on(context.now())
+            && let Some(in_snappy) = in_snappy()
+        {
+            return to.send_again(in_snappy, Counter::Reencoded).await;
+        }
+        let (conn, answer) = to.send(self.request).await?;
+        if !matches!(answer.status, 400 | UNSUPPORTED_MEDIA_TYPE) {
+            return Ok((conn, answer));
+        }
+        let Some(in_snappy) = in_snappy() else { return Ok((conn, answer)) };
+        exchange::discard(context, conn, &answer);
+        let sent = to.send_again(in_snappy, Counter::Reencoded).await;
+        // A 400 may also have been about the samples. Then snappy changes nothing.
+        let is_taken = sent.as_ref().is_ok_and(|(_, answer)| (200..300).contains(&answer.status));
+        if (is_taken || answer.status == UNSUPPORTED_MEDIA_TYPE)
+            && history.zstd_refusal.begin(context.now())
+        {
+            context.log.info(&format!("endpoint '{name}' does not take zstd, and gets snappy"));
+        }
+        sent
+    }
+}
+
+/// Returns whether an answer means that the endpoint does not know the request's version.
+#[inline]
+pub fn refuses_version(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+    protocol == Protocol::V2
+        && match answer.status {
+            200..=299 => !has_written_counts(conn.head_of(answer)),
+            status => status == UNSUPPORTED_MEDIA_TYPE,
+        }
+}

@@ -1,0 +1,206 @@
+//! The name and the newest credentials of each source, by the key that its requests carry.
+//!
+//! A request in a queue can outlive its token, its source's connection and the process. It has only
+//! its [`SourceKey`], which leads here to the token that the same source shows now. Nothing of this
+//! table is written to disk.
+//!
+//! Two senders with a token each may be one source, as two `remote_write` entries of one Prometheus are.
+//! Their tokens may be those of two tenants, and must not be exchanged. A sender never goes back to an
+//! earlier token, so a source that does gets none replaced.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use twox_hash::XxHash3_64;
+
+use crate::base::limits::KNOWN_SOURCES_MAX;
+use crate::base::source_key::SourceKey;
+use crate::base::time::Millis;
+use crate::wire::http::credentials::Credentials;
+
+/// Sources in one bucket. A change copies its bucket, and a request reads it without a lock.
+const BUCKET_SOURCES_MAX: usize = 32;
+/// Common gateways take no longer header line.
+const CREDENTIAL_BYTES_MAX: usize = 8 * 1024;
+/// Senders with tokens of their own that are recognised in one source.
+const REPLACED_MAX: usize = 32;
+/// After a new token, other shards of the sender may still bring the old one for so long.
+const STRAGGLERS_END: Millis = Millis(1_000);
+/// Longer than the longest scrape interval, after which each sender has pushed again.
+const SHARED_FOR: Millis = Millis(660_000);
+
+/// A source as the status calls it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceNames {
+    pub tenant: Box<[u8]>,
+    pub group: Box<[u8]>,
+    pub source: String,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct KnownSource {
+    key: SourceKey,
+    pub names: SourceNames,
+    /// Empty if there are none, or if they are too long to keep.
+    newest: Credentials,
+    newest_since: Millis,
+    /// Digests of the credentials before the newest, the latest first.
+    replaced: Vec<u64>,
+    /// The source has gone back to earlier credentials. It may be several senders until then.
+    shared_until: Millis,
+    /// Digest of credentials that an endpoint has denied, while it took newer ones.
+    expired: Option<u64>,
+}
+
+impl KnownSource {
+    /// Returns the credentials that have replaced these, if there are any.
+    pub fn successor_of(&self, old: &Credentials, now: Millis) -> Option<&Credentials> {
+        let is_usable = !self.newest.bytes().is_empty() && now >= self.shared_until;
+        (is_usable && self.newest != *old).then_some(&self.newest)
+    }
+
+    pub fn has_expired(&self, credentials: &Credentials) -> bool {
+        self.expired == Some(digest_of(credentials))
+    }
+
+    /// Returns `None` if the credentials change nothing.
+    fn with_newest(&self, shown: &Credentials, now: Millis) -> Option<KnownSource> {
+        let is_earlier = self.replaced.contains(&digest_of(shown));
+        if self.newest == *shown || is_earlier && now.since(self.newest_since) < STRAGGLERS_END {
+            return None;
+        }
+        let replaced = [digest_of(&self.newest)].into_iter().chain(self.replaced.iter().copied());
+        Some(KnownSource {
+            newest: shown.clone(),
+            newest_since: now,
+            replaced: replaced.take(REPLACED_MAX).collect(),
+            shared_until: if is_earlier { now.after(SHARED_FOR) } else { self.shared_until },
+            expired: self.expired.filter(|_| !is_earlier),
+            ..self.clone()
+        })
+    }
+}
+
+fn digest_of(credentials: &Credentials) -> u64 {
+    XxHash3_64::oneshot(credentials.bytes())
+}
+
+#[derive(Debug)]
+pub struct KnownSources(Box<[ArcSwap<Vec<Arc<KnownSource>>>]>);
+
+impl Default for KnownSources {
+    fn default() -> KnownSources {
+        let empty = Arc::new(Vec::new());
+        let buckets = 0..KNOWN_SOURCES_MAX / BUCKET_SOURCES_MAX;
+        KnownSources(buckets.map(|_| ArcSwap::new(empty.clone())).collect())
+    }
+}
+
+impl KnownSources {
+    /// A request of this source has come with these credentials.
+    pub fn on_request(
+        &self,
+        key: SourceKey,
+        shown: Credentials,
+        now: Millis,
+        names: impl FnOnce() -> SourceNames,
+    ) {
+        let newest = if shown.bytes().len() <= CREDENTIAL_BYTES_MAX {
+            shown
+        } else {
+            Credentials::default()
+        };
+        let changed = match self.bucket(key).load().iter().find(|known| known.key == key) {
+            Some(known) => known.with_newest(&newest, now),
+            None => Some(KnownSource {
+                key,
+                names: names(),
+                newest,
+                newest_since: now,
+                ..KnownSource::default()
+            }),
+        };
+        let Some(known) = changed.map(Arc::new) else { return };
+        self.bucket(key).rcu(|bucket| {
+            let others = bucket.iter().filter(|other| other.key != key);
+            [&known].into_iter().chain(others).take(BUCKET_SOURCES_MAX).cloned().collect::<Vec<_>>()
+        });
+    }
+
+    /// Remembers credentials that have expired, so that a backlog does not cost a 401 for each request.
+    pub fn set_expired(&self, key: SourceKey, expired: Option<&Credentials>) {
+        let changed = |known: &Arc<KnownSource>| match known.key == key {
+            true => Arc::new(KnownSource {
+                expired: expired.map(digest_of),
+                ..KnownSource::clone(known)
+            }),
+            false => known.clone(),
+        };
+        self.bucket(key).rcu(|bucket| bucket.iter().map(changed).collect::<Vec<_>>());
+    }
+
+    pub fn find(&self, key: SourceKey) -> Option<Arc<KnownSource>> {
+        self.bucket(key).load().iter().find(|known| known.key == key).cloned()
+    }
+
+    /// Names a source by its key if it has sent nothing since the start.
+    pub fn source_name(&self, key: SourceKey) -> String {
+        self.find(key).map_or_else(|| key.to_string(), |known| known.names.source.clone())
+    }
+
+    fn bucket(&self, key: SourceKey) -> &ArcSwap<Vec<Arc<KnownSource>>> {
+        &self.0[key.0 as usize % self.0.len()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(text: &str) -> Credentials {
+        Credentials::of(format!("Authorization: Bearer {text}\r\n").as_bytes())
+    }
+
+    #[test]
+    fn each_source_has_its_own_newest_credentials() {
+        let known = KnownSources::default();
+        let (a, b) = (SourceKey(1), SourceKey(1 + known.0.len() as u64));
+        for (key, text) in [(a, "a1"), (b, "b1"), (a, "a2")] {
+            known.on_request(key, token(text), Millis(0), SourceNames::default);
+        }
+        let newest = |key| known.find(key).map(|it| it.newest.clone());
+        assert_eq!([a, b, SourceKey(2)].map(newest), [Some(token("a2")), Some(token("b1")), None]);
+        assert_eq!(known.source_name(SourceKey(2)), "0000000000000002");
+    }
+
+    /// Returns what replaces the token `a` after these were shown at these times.
+    fn successor_of_a(shown: &[(Credentials, u64)], now: u64) -> Option<Credentials> {
+        let known = KnownSources::default();
+        for (credentials, at) in shown {
+            known.on_request(SourceKey(1), credentials.clone(), Millis(*at), SourceNames::default);
+        }
+        known.find(SourceKey(1))?.successor_of(&token("a"), Millis(now)).cloned()
+    }
+
+    #[test]
+    fn a_token_is_replaced_by_a_newer_one_but_not_by_that_of_a_second_sender() {
+        let (a, b) = (|at| (token("a"), at), |at| (token("b"), at));
+        assert_eq!(successor_of_a(&[a(0), b(5000), a(5010)], 6000), Some(token("b")));
+        let in_turn = [a(0), b(10), a(15_000), b(16_500)];
+        assert_eq!(successor_of_a(&in_turn, 17_000), None);
+        assert_eq!(successor_of_a(&in_turn, 16_500 + SHARED_FOR.0), Some(token("b")));
+        assert_eq!(successor_of_a(&[a(0), (Credentials::default(), 5000)], 6000), None);
+        let long = token(&"b".repeat(CREDENTIAL_BYTES_MAX));
+        assert_eq!(successor_of_a(&[a(0), (long, 5000)], 6000), None);
+    }
+
+    #[test]
+    fn a_full_bucket_forgets_the_source_that_has_changed_least_recently() {
+        let known = KnownSources::default();
+        let key = |number: usize| SourceKey((number * known.0.len()) as u64);
+        for number in 0..=BUCKET_SOURCES_MAX {
+            known.on_request(key(number), token("t"), Millis(0), SourceNames::default);
+        }
+        assert!(known.find(key(0)).is_none() && known.find(key(1)).is_some());
+    }
+}

@@ -1,0 +1,73 @@
+//! The endpoint that one remote write request is sent to.
+
+use crate::base::time::Millis;
+use crate::runtime::clock::DeadlineSlot;
+use crate::runtime::metrics::Counter;
+use crate::upstream::conn::EndpointId;
+use crate::upstream::endpoint::{Endpoint, SendContext};
+use crate::upstream::exchange::{OutgoingRequest, SendError, SendResult};
+use crate::upstream::redirect;
+use crate::upstream::waiting::{Waiting, WaitingPlace};
+use crate::wire::http::answer::RequestMethod;
+use crate::wire::http::rewrite::HeadForm;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// One endpoint, and all that it takes to send to it.
+#[derive(Clone, Copy)]
+pub struct Recipient<'r> {
+    pub context: &'r SendContext<'r>,
+    pub slot: &'r DeadlineSlot,
+    pub id: EndpointId,
+    /// Returns whether this node still leads the request's group.
+    pub may_send: &'r dyn Fn() -> bool,
+}
+
+impl Recipient<'_> {
+    pub fn endpoint(&self) -> &Endpoint {
+        self.context.endpoints.of(self.id)
+    }
+
+    /// Sends a request as it is. A head that is not common must be this endpoint's.
+    pub(super) async fn send(self, request: &WriteRequest) -> SendResult {
+        let outgoing = match request.form() {
+            HeadForm::Own(_) => {
+                let (bytes, range) = request.bytes();
+                OutgoingRequest::whole(bytes, range, RequestMethod::Other)
+            }
+            HeadForm::Common => OutgoingRequest::with_head_of(&self.endpoint().route, request)
+                .map_err(SendError::Head)?,
+        };
+        redirect::send_write(self.context, self.slot, self.id, self.may_send, outgoing).await
+    }
+
+    /// Sends a request that follows a refused one, which may have taken long.
+    pub(super) async fn send_again(self, request: &WriteRequest, counter: Counter) -> SendResult {
+        if !(self.may_send)() {
+            return Err(SendError::NotLeading);
+        }
+        self.context.counters.add(counter, 1);
+        // Boxed: the usual way must not get longer for it.
+        Box::pin(self.send(request)).await
+    }
+
+    /// Tells the status that a request has failed, and will be tried again.
+    pub fn on_failed(
+        self,
+        request: &WriteRequest,
+        place: WaitingPlace,
+        words: String,
+        retry_after: Option<Millis>,
+    ) {
+        let (now, since) = (self.context.now(), self.context.clock.unix_now());
+        let Endpoint { history, remote_timeout, .. } = self.endpoint();
+        let waiting = Waiting { place, source: request.source(), requests: 1, since, words };
+        let next_answer = now.after(retry_after.unwrap_or_default()).after(*remote_timeout);
+        history.waiting.on_failed(request.digest(), waiting, next_answer, now);
+    }
+
+    /// Tells the status that a request waits no more.
+    #[inline]
+    pub fn on_ended(self, request: &WriteRequest) {
+        self.endpoint().history.waiting.on_ended(|| request.digest(), || self.context.now());
+    }
+}

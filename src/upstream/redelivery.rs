@@ -1,0 +1,206 @@
+//! Delivery of a request whose source has had its answer: one out of a queue, or a held one.
+//!
+//! The source will not send it again, so this program does what the source would do. After 401, 403 or
+//! 404 it uses the newest credentials of the same source. After 413 it halves the request. A try that
+//! fails leaves the pieces that are still to be sent, so that the next try repeats none that was stored.
+
+use std::fmt;
+
+use crate::base::time::Millis;
+use crate::runtime::metrics::Counter;
+use crate::upstream::delivery::Delivery;
+use crate::upstream::exchange::{self, SendError};
+use crate::upstream::formats::RequestFormats;
+use crate::upstream::recipient::Recipient;
+use crate::wire::http::answer::WriteStatus;
+use crate::wire::http::credentials::Credentials;
+use crate::wire::remote_write::encoding::Decoder;
+use crate::wire::remote_write::points::Counts;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Single samples in a row that an endpoint may call too large. Beyond, it says so of everything, and
+/// halving on would cost two requests a sample.
+const TOO_LARGE_ALONE_MAX: u32 = 16;
+
+/// One request on its way to one endpoint.
+#[derive(Clone, Debug, Default)]
+pub struct Redelivery {
+    /// A stack: its last piece is sent next. All have the common head.
+    pieces: Vec<WriteRequest>,
+    too_large_alone: u32,
+    losses: Losses,
+}
+
+/// Parts of a request that the endpoint will never store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Losses {
+    pub invalid_samples: u64,
+    /// Samples of the pieces that were rejected. The storage may have kept some of them.
+    pub rejected_samples: u64,
+    /// The reason of the last rejection.
+    pub rejection: Option<Rejection>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// Holds the endpoint's words.
+    ByEndpoint(String),
+    Unsendable(SendError),
+}
+
+/// Completes a sentence that begins with the endpoint's name.
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Rejection::ByEndpoint(words) => f.write_str(words),
+            Rejection::Unsendable(error) => error.fmt(f),
+        }
+    }
+}
+
+/// A try after which something is left to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedTry {
+    /// `None`: there was no answer.
+    pub status: Option<WriteStatus>,
+    /// See [`Delivery::words`].
+    pub words: String,
+    pub retry_after: Option<Millis>,
+}
+
+impl FailedTry {
+    pub fn is_denied(&self) -> bool {
+        self.status == Some(WriteStatus::Denied)
+    }
+}
+
+impl Redelivery {
+    /// `request` has the common head.
+    pub fn of(request: WriteRequest) -> Redelivery {
+        Redelivery { pieces: vec![request], ..Redelivery::default() }
+    }
+
+    /// Sends what is left, piece by piece, until a piece has to be tried again later.
+    pub async fn try_once(&mut self, to: Recipient<'_>) -> Result<Losses, FailedTry> {
+        let bytes_max = to.context.decoded_bytes_max;
+        while let Some(piece) = self.pieces.pop() {
+            let delivery = match (to.may_send)() {
+                true => send_with_newest_credentials(&piece, to).await,
+                false => Delivery { result: Err(SendError::NotLeading), invalid_samples: 0 },
+            };
+            self.losses.invalid_samples += delivery.invalid_samples;
+            let (mut failed, status) = (None, delivery.status());
+            let rejection = || Rejection::ByEndpoint(delivery.words());
+            match (status, &delivery.result) {
+                (Some(WriteStatus::Taken), _) => self.too_large_alone = 0,
+                (Some(WriteStatus::TooLarge), _) => match self.halves(&piece, bytes_max) {
+                    Some([first, second]) => {
+                        to.context.counters.add(Counter::Halved, 1);
+                        self.pieces.extend([second, first]);
+                    }
+                    None => self.on_rejected(&piece, rejection(), bytes_max),
+                },
+                (Some(WriteStatus::Rejected), _) => {
+                    self.on_rejected(&piece, rejection(), bytes_max)
+                }
+                (None, Err(error)) if error.is_final() => {
+                    self.on_rejected(&piece, Rejection::Unsendable(*error), bytes_max);
+                }
+                (
+                    Some(WriteStatus::Denied | WriteStatus::Throttled | WriteStatus::Failed) | None,
+                    _,
+                ) => {
+                    let (words, retry_after) = (delivery.words(), delivery.retry_after(to));
+                    failed = Some(FailedTry { status, words, retry_after });
+                    self.pieces.push(piece);
+                }
+            }
+            if let Ok(Some((conn, answer))) = delivery.result {
+                // An error's body has been waited for already.
+                match status {
+                    Some(WriteStatus::Taken) => {
+                        exchange::drain(to.context, to.slot, conn, &answer).await
+                    }
+                    _ => exchange::discard(to.context, conn, &answer),
+                }
+            }
+            if let Some(failed) = failed {
+                return Err(failed);
+            }
+        }
+        Ok(self.losses.clone())
+    }
+
+    /// Gives up what is left, as if the endpoint had rejected it with these words.
+    pub fn give_up(mut self, words: &str, decoded_bytes_max: usize) -> Losses {
+        while let Some(piece) = self.pieces.pop() {
+            self.on_rejected(&piece, Rejection::ByEndpoint(words.to_owned()), decoded_bytes_max);
+        }
+        self.losses
+    }
+
+    /// The pieces that are still to be sent, in order.
+    pub fn unsent(&self) -> impl Iterator<Item = &WriteRequest> {
+        self.pieces.iter().rev()
+    }
+
+    fn halves(&mut self, piece: &WriteRequest, bytes_max: usize) -> Option<[WriteRequest; 2]> {
+        if self.too_large_alone >= TOO_LARGE_ALONE_MAX {
+            return None;
+        }
+        let halves = piece.halves(bytes_max).ok().flatten();
+        self.too_large_alone += u32::from(halves.is_none());
+        halves
+    }
+
+    fn on_rejected(&mut self, piece: &WriteRequest, rejection: Rejection, bytes_max: usize) {
+        self.losses.rejected_samples += samples_of(piece, bytes_max);
+        self.losses.rejection = Some(rejection);
+    }
+}
+
+/// Returns the number of samples and histograms in a request, 0 if it can't be read.
+pub fn samples_of(request: &WriteRequest, decoded_bytes_max: usize) -> u64 {
+    let (protocol, decoder) = (request.protocol(), &mut Decoder::default());
+    let counts = Counts::of_block(protocol, request.body(), decoded_bytes_max, decoder);
+    counts.map_or(0, |counts| counts.dated().into())
+}
+
+/// Sends a request with its own credentials, and if those are denied with its source's newest.
+async fn send_with_newest_credentials(request: &WriteRequest, to: Recipient<'_>) -> Delivery {
+    let (sources, own) = (to.context.sources, Credentials::of(request.head()));
+    let renewed_head = || {
+        let known = sources.find(request.source())?;
+        let head = known.successor_of(&own, to.context.now())?.put_into(request.head());
+        // The endpoint's own credentials may replace those of the source.
+        let shown = |head: &[u8]| to.endpoint().route.own_head(head).map(|it| Credentials::of(&it));
+        (shown(&head) != shown(request.head()) && (to.may_send)()).then_some(head)
+    };
+    let is_expired = sources.find(request.source()).is_some_and(|known| known.has_expired(&own));
+    let denied = match is_expired {
+        true => None,
+        false => match Delivery::of(&RequestFormats::of(request), to).await {
+            delivery if delivery.status() == Some(WriteStatus::Denied) => Some(delivery),
+            delivery => return delivery,
+        },
+    };
+    let renewed = match (renewed_head(), denied) {
+        (None, Some(denied)) => return denied,
+        (None, None) => request.clone(),
+        (Some(head), denied) => {
+            if let Some(Delivery { result: Ok(Some((conn, answer))), .. }) = denied {
+                exchange::discard(to.context, conn, &answer);
+            }
+            to.context.counters.add(Counter::CredentialsRenewed, 1);
+            request.with_common_head(&head)
+        }
+    };
+    let delivery = Box::pin(Delivery::of(&RequestFormats::of(&renewed), to)).await;
+    match (delivery.status(), is_expired) {
+        (Some(WriteStatus::Taken), false) => sources.set_expired(request.source(), Some(&own)),
+        // The request's own credentials may be the right ones after all.
+        (Some(WriteStatus::Denied), true) => sources.set_expired(request.source(), None),
+        _ => {}
+    }
+    delivery
+}

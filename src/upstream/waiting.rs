@@ -1,0 +1,127 @@
+//! Requests that an endpoint has not taken and that are tried again, for the status.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::base::limits::{TROUBLE_SHOWN, WAITING_REQUESTS_MAX};
+use crate::base::source_key::SourceKey;
+use crate::base::time::{Millis, UnixMillis};
+
+/// Requests of one source that wait in one place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    pub place: WaitingPlace,
+    pub source: SourceKey,
+    pub requests: u64,
+    /// The first failed try; of requests that are set aside, the arrival of the oldest.
+    pub since: UnixMillis,
+    /// The end of the last try, as in "answers 503: no ingester".
+    pub words: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitingPlace {
+    /// The source has got a 5xx, and keeps the request.
+    Source,
+    /// The request was held, and a hand-over replays it.
+    Hold,
+    /// The request is at the front of a queue.
+    Queue,
+    /// The endpoint denies the source, and its requests lie beside the queue.
+    SetAside,
+}
+
+/// Adds up the requests of each source and place.
+pub fn by_source(all: impl Iterator<Item = Waiting>) -> Vec<Waiting> {
+    let mut sums = BTreeMap::<_, Waiting>::new();
+    for one in all {
+        let add = |sum: &mut Waiting| {
+            sum.requests += one.requests;
+            sum.since = sum.since.min(one.since);
+        };
+        sums.entry((one.place, one.source)).and_modify(add).or_insert(one);
+    }
+    sums.into_values().collect()
+}
+
+/// Requests that wait for an endpoint without a queue. A retry is recognised by its body's digest.
+#[derive(Debug, Default)]
+pub struct WaitingRequests {
+    /// Spares a healthy endpoint's requests the lock and the digest.
+    has_any: AtomicBool,
+    all: Mutex<Vec<FailedRequest>>,
+}
+
+#[derive(Debug)]
+struct FailedRequest {
+    digest: u128,
+    waiting: Waiting,
+    /// Without another try until then, its source has given up.
+    forgotten_at: Millis,
+}
+
+impl WaitingRequests {
+    /// A try has failed. The next one has ended by `next_answer`, but for its backoff.
+    pub fn on_failed(&self, digest: u128, mut waiting: Waiting, next_answer: Millis, now: Millis) {
+        let mut all = self.lock(now);
+        if let Some(place) = all.iter().position(|it| it.digest == digest) {
+            waiting.since = all.swap_remove(place).waiting.since;
+        }
+        if all.len() < WAITING_REQUESTS_MAX {
+            all.push(FailedRequest {
+                digest,
+                waiting,
+                forgotten_at: next_answer.after(TROUBLE_SHOWN),
+            });
+        }
+        // Relaxed: the lock guards the list, and a late reader only leaves a line in the status.
+        self.has_any.store(true, Ordering::Relaxed);
+    }
+
+    /// The endpoint has answered a request for good.
+    #[inline]
+    pub fn on_ended(&self, digest: impl FnOnce() -> u128, now: impl FnOnce() -> Millis) {
+        // Relaxed: see `on_failed`.
+        if self.has_any.load(Ordering::Relaxed) {
+            let (digest, mut all) = (digest(), self.lock(now()));
+            all.retain(|it| it.digest != digest);
+            self.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        }
+    }
+
+    pub fn by_source(&self, now: Millis) -> Vec<Waiting> {
+        by_source(self.lock(now).iter().map(|it| it.waiting.clone()))
+    }
+
+    fn lock(&self, now: Millis) -> MutexGuard<'_, Vec<FailedRequest>> {
+        // No code that holds the lock can panic.
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|it| now < it.forgotten_at);
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_waits_from_its_first_failure_until_it_is_taken_or_given_up() {
+        let all = WaitingRequests::default();
+        let fail = |digest, now: u64| {
+            let (place, source, since) =
+                (WaitingPlace::Source, SourceKey(1), UnixMillis(now as i64));
+            let waiting = Waiting { place, source, requests: 1, since, words: String::new() };
+            all.on_failed(digest, waiting, Millis(now), Millis(now));
+        };
+        let shown = |now| -> Vec<(u64, i64)> {
+            all.by_source(Millis(now)).iter().map(|it| (it.requests, it.since.0)).collect()
+        };
+        [(1, 100), (2, 200), (1, 300)].into_iter().for_each(|(digest, now)| fail(digest, now));
+        assert_eq!(shown(300), [(2, 100)]);
+        all.on_ended(|| 1, || Millis(400));
+        assert_eq!(shown(400), [(1, 200)]);
+        assert_eq!(shown(200 + TROUBLE_SHOWN.0), []);
+    }
+}

@@ -1,0 +1,292 @@
+//! A storage that answers 401, 403 or 404: the data stays, and nobody else waits for it.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use highlander::base::limits::QUEUE_DENIED_MAX;
+use highlander::cli::Cli;
+
+use crate::proxy::handover::{await_hand_overs, now_ms};
+use crate::proxy::refused::{fail_over, until_well};
+use crate::proxy::storage::*;
+use crate::support::*;
+
+/// The tokens that a storage takes. While there is none, it is down.
+#[derive(Clone, Default)]
+struct Tokens(Arc<Mutex<Vec<&'static str>>>);
+
+impl Tokens {
+    fn set(&self, tokens: &[&'static str]) {
+        *self.0.lock().expect("no test panics in here") = tokens.to_vec();
+    }
+
+    fn storage(&self) -> Storage {
+        let tokens = self.clone();
+        Storage::start(move |got| match &tokens.0.lock().expect("no test panics in here")[..] {
+            [] => Verdict::refuse(503, "down"),
+            valid if valid.contains(&got.header("Authorization")) => Verdict::take(),
+            _ if got.has("first") => Verdict::take(),
+            _ => Verdict::refuse(401, "token expired"),
+        })
+    }
+}
+
+/// A source of a tenant that is called like it, whose only series is too.
+fn push(rig: &Rig, tenant: &str, credentials: &str, at: i64) -> u16 {
+    let lines = format!("X-Scope-OrgID: {tenant}\r\nAuthorization: {credentials}\r\n");
+    rig.proxy.connect().ask(&request(tenant, 1, &lines, &scrape(&[tenant], at))).status
+}
+
+fn start(storage: &Storage, folder: Folder) -> Rig {
+    Rig::with(storage, Way::Queued, folder, ", max_backoff: 200ms", patient)
+}
+
+/// These sources pause for long, and must not be lost meanwhile.
+fn patient(cli: &mut Cli) {
+    cli.health_expiry = Some("80s".into());
+}
+
+fn files_set_aside(folder: &Folder) -> usize {
+    let files = std::fs::read_dir(&folder.0).expect("it is ours").flatten();
+    files.filter(|file| file.file_name().to_string_lossy().ends_with(".aside")).count()
+}
+
+#[test]
+fn a_queue_keeps_what_is_answered_401_403_or_404_and_the_status_says_so() {
+    for status in [401, 403, 404] {
+        let (storage, is_well) = until_well(move |_| Verdict::refuse(status, "not you"));
+        let rig = start(&storage, Folder::new());
+        assert_eq!([1, 2].map(|at| push(&rig, "a", "Bearer t", at)), [204; 2]);
+        rig.await_wrong(&[
+            &format!("{status}: not you"),
+            "of source 'a'",
+            "of tenant 'a'",
+            "queue",
+        ]);
+        is_well.store(true, Ordering::SeqCst);
+        until("both arrive", || storage.times("a") == [1, 2]);
+        assert_eq!(rig.count("queue_requests_rejected"), 0);
+        rig.stop();
+    }
+}
+
+#[test]
+fn a_token_that_expires_in_the_queue_is_replaced_by_the_newest_of_its_source_after_a_restart_too() {
+    for restarts in [false, true] {
+        let tokens = Tokens::default();
+        let storage = tokens.storage();
+        let mut rig = start(&storage, Folder::new());
+        (1..=10).for_each(|at| assert_eq!(push(&rig, "a", "Bearer old", at), 204));
+        if restarts {
+            rig = start(&storage, rig.stop());
+        }
+        assert_eq!(push(&rig, "a", "Bearer new", 11), 204);
+        tokens.set(&["Bearer new"]);
+        until("all arrive", || storage.times("a") == Vec::from_iter(1..=11));
+        assert_eq!(rig.count("requests_credentials_renewed"), 10);
+        let denied = &rig.status()["endpoints"][0]["said"]["401"];
+        assert_eq!(*denied, 1, "one 401 tells that the token has expired");
+        rig.stop();
+    }
+}
+
+#[test]
+fn a_held_request_goes_with_the_newest_token_of_its_source() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer new"]);
+    let (storage, at) = (tokens.storage(), now_ms());
+    let rig = Rig::start(&storage, Way::Direct);
+    let mut new = fail_over(&rig.proxy, "Authorization: Bearer old\r\n", &[scrape(&["held"], at)]);
+    rig.await_wrong(&["401: token expired", "in a hand-over"]);
+    let live = request("new", 1, "Authorization: Bearer new\r\n", &scrape(&["held"], at + 1));
+    assert_eq!(new.ask(&live).status, 204);
+    await_hand_overs(&rig.proxy, 1);
+    assert_eq!((storage.times("held"), rig.count("handover_samples_lost")), (vec![at, at + 1], 0));
+    rig.stop();
+}
+
+#[test]
+fn the_credentials_of_another_source_tenant_or_user_are_never_lent() {
+    // The users `one` and `two`.
+    let [one, two] = ["Basic b25lOnB3", "Basic dHdvOnB3"];
+    let tokens = Tokens::default();
+    let storage = tokens.storage();
+    let rig = start(&storage, Folder::new());
+    let send = |source, weight, tenant, credentials, name| {
+        let lines = format!("X-Scope-OrgID: {tenant}\r\nAuthorization: {credentials}\r\n");
+        let answer =
+            rig.proxy.connect().ask(&request(source, weight, &lines, &scrape(&[name], now_ms())));
+        assert_eq!(answer.status, 204);
+    };
+    send("a", 2, "t", "Bearer bad", "denied");
+    send("b", 1, "t", "Bearer of-b", "denied");
+    send("a", 2, "other", "Bearer of-other", "of-other");
+    send("u", 2, "users", one, "denied");
+    send("u", 2, "users", two, "of-two");
+    tokens.set(&["Bearer of-b", "Bearer of-other", two]);
+    until("the others arrive", || storage.times("of-two").len() == 1);
+    assert_eq!(storage.times("of-other").len(), 1);
+    assert_eq!(rig.count("requests_credentials_renewed"), 0);
+    // The standby may have taken over, with its own request and token.
+    let stored = storage.stored_with_credentials();
+    assert!(stored.iter().all(|(point, shown)| point.0 != "denied" || shown == "Bearer of-b"));
+    assert_eq!(files_set_aside(&rig.folder), 2);
+    rig.stop();
+}
+
+#[test]
+fn a_denied_source_holds_up_no_other_and_its_data_arrives_in_order_after_a_restart() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good", "Bearer mended"]);
+    let storage = tokens.storage();
+    let rig = start(&storage, Folder::new());
+    let both = |rig: &Rig, at| {
+        [push(rig, "bad", "Bearer wrong", at), push(rig, "good", "Bearer good", at)]
+    };
+    (1..=5).for_each(|at| assert_eq!(both(&rig, at), [204; 2]));
+    until("the other tenant's requests arrive", || storage.times("good") == [1, 2, 3, 4, 5]);
+    rig.await_wrong(&["401: token expired", "5 requests of source 'bad'", "beside the queue"]);
+    assert_eq!(rig.status()["endpoints"][0]["queue"]["requests"], 5);
+
+    let rig = start(&storage, rig.stop());
+    rig.await_wrong(&["5 requests of source", "has not pushed since the start"]);
+    assert_eq!(both(&rig, 6), [204; 2]);
+    until("the other tenant goes on", || storage.times("good").len() == 6);
+    assert_eq!([7, 8].map(|at| push(&rig, "bad", "Bearer mended", at)), [204; 2]);
+    until("all arrive", || storage.times("bad").len() >= 8);
+    assert_eq!(push(&rig, "bad", "Bearer mended", 9), 204);
+    until("the source is in the queue again", || storage.times("bad").len() >= 9);
+    assert_eq!(storage.times("bad"), Vec::from_iter(1..=9));
+    assert_eq!(files_set_aside(&rig.stop()), 0);
+}
+
+/// Starts a queue of 1 MiB in which the tenant `bad` is set aside, and returns a large request of it.
+fn small_queue(storage: &Storage, on_full: &str) -> (Rig, impl Fn(i64) -> Vec<u8> + use<>) {
+    let keys = format!(", max_size: 1MiB, max_backoff: 200ms, on_full: {on_full}");
+    let rig = Rig::with(storage, Way::Queued, Folder::new(), &keys, |cli| {
+        patient(cli);
+        cli.max_body = Some("128KiB".into());
+    });
+    assert_eq!(push(&rig, "bad", "Bearer wrong", 0), 204);
+    assert_eq!(push(&rig, "other", "Bearer good", 0), 204);
+    rig.await_wrong(&["beside the queue"]);
+    let large = |at| {
+        let message = [scrape(&["bad"], at), ballast(50_000)].concat();
+        request("bad", 1, "X-Scope-OrgID: bad\r\nAuthorization: Bearer wrong\r\n", &message)
+    };
+    (rig, large)
+}
+
+#[test]
+fn a_denied_source_gets_503_at_half_of_the_queue_and_the_others_keep_the_rest() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    let storage = tokens.storage();
+    let (rig, large) = small_queue(&storage, "refuse");
+    let mut taken = 0;
+    while rig.proxy.connect().ask(&large(taken + 1)).status == 204 {
+        taken += 1;
+        assert!(taken < 20, "the queue has a bound");
+        until("it is set aside", || rig.count("queue_requests_set_aside") == 1 + taken as u64);
+    }
+    assert!(taken >= 9, "{taken}");
+    assert_eq!(push(&rig, "good", "Bearer good", 1), 204);
+    until("the other tenant's request arrives", || storage.times("good") == [1]);
+    tokens.set(&["Bearer wrong"]);
+    until("all that was acknowledged arrives", || {
+        storage.times("bad") == Vec::from_iter(0..=taken)
+    });
+    until("there is room again", || rig.proxy.connect().ask(&large(99)).status == 204);
+    rig.stop();
+}
+
+#[test]
+fn with_drop_oldest_a_denied_source_loses_its_own_oldest_requests_only() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    let storage = tokens.storage();
+    let (rig, large) = small_queue(&storage, "drop_oldest");
+    for at in 1..=30 {
+        assert_eq!(rig.proxy.connect().ask(&large(at)).status, 204);
+        assert_eq!(push(&rig, "good", "Bearer good", at), 204);
+        until("the other tenant's request arrives", || storage.times("good").len() == at as usize);
+    }
+    tokens.set(&["Bearer wrong"]);
+    until("the newest arrive", || storage.times("bad").contains(&30));
+    let dropped = rig.count("queue_requests_dropped") as i64;
+    assert!(dropped > 10, "{dropped}");
+    assert_eq!(storage.times("bad"), Vec::from_iter(dropped..=30));
+    rig.stop();
+}
+
+#[test]
+fn a_request_that_is_set_aside_outlives_the_rest_of_its_queue_and_stays_the_first() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    let storage = tokens.storage();
+    let folder = small_queue(&storage, "refuse").0.stop();
+    // A power cut takes the files that were not synced.
+    for file in std::fs::read_dir(&folder.0).expect("it is ours").flatten() {
+        if !file.file_name().to_string_lossy().ends_with(".aside") {
+            std::fs::remove_file(file.path()).expect("it is ours");
+        }
+    }
+    let rig = start(&storage, folder);
+    assert_eq!(push(&rig, "bad", "Bearer wrong", 1), 204);
+    rig.await_wrong(&["2 requests of source 'bad'"]);
+    tokens.set(&["Bearer wrong"]);
+    until("both arrive", || storage.times("bad") == [0, 1]);
+    rig.stop();
+}
+
+#[test]
+fn a_denied_source_that_holds_up_nobody_keeps_the_whole_queue() {
+    let (storage, is_well) = until_well(|_| Verdict::refuse(404, "no route"));
+    let rig = start(&storage, Folder::new());
+    (1..=3).for_each(|at| assert_eq!(push(&rig, "a", "Bearer t", at), 204));
+    std::thread::sleep(Duration::from(QUEUE_DENIED_MAX) + Duration::from_secs(1));
+    assert_eq!(rig.count("queue_requests_set_aside"), 0);
+    is_well.store(true, Ordering::SeqCst);
+    until("all arrive", || storage.times("a") == [1, 2, 3]);
+    rig.stop();
+}
+
+#[test]
+fn a_failover_goes_on_when_the_old_source_has_no_room_left_beside_the_queue() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    let storage = tokens.storage();
+    let (rig, large) = small_queue(&storage, "refuse");
+    until("the source is refused", || rig.proxy.connect().ask(&large(now_ms())).status == 503);
+    let lines = "X-Scope-OrgID: bad\r\nAuthorization: Bearer good\r\n";
+    until("a heavier source takes over", || {
+        let push = request("heavier", 2, lines, &scrape(&["heavier"], now_ms()));
+        rig.proxy.connect().ask(&push).status == 204 && !storage.times("heavier").is_empty()
+    });
+    rig.stop();
+}
+
+#[test]
+fn an_operator_skips_one_or_all_requests_of_a_source_that_is_set_aside() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    let storage = tokens.storage();
+    let rig = start(&storage, Folder::new());
+    (1..=4).for_each(|at| assert_eq!(push(&rig, "bad", "Bearer wrong", at), 204));
+    assert_eq!(push(&rig, "other", "Bearer good", 1), 204);
+    let wrong = rig.await_wrong(&["4 requests of source 'bad'", "beside the queue"]);
+    assert!(!rig.status().to_string().contains("Bearer"), "the status shows no secret");
+    let (code, said) = rig.ctl(&["skip"]);
+    assert!(code == Some(1) && said.contains("set aside: 'bad'"), "{said}");
+    let (code, said) = rig.ctl(&["skip", "--source", "bad"]);
+    assert!(code == Some(0) && said.contains("1 samples of 1 series"), "{said}");
+    let advised: Vec<&str> =
+        wrong.split("highlander ctl ").last().expect("a text").split(' ').collect();
+    let (code, said) = rig.ctl(&advised);
+    assert!(code == Some(0) && said.contains("dropped 3 requests of source 'bad'"), "{said}");
+    assert_eq!(push(&rig, "bad", "Bearer good", 5), 204);
+    until("the source goes on", || storage.times("bad") == [5]);
+    assert_eq!(rig.count("queue_requests_skipped"), 4);
+    assert_eq!(files_set_aside(&rig.stop()), 0);
+}

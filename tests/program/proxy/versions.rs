@@ -1,0 +1,123 @@
+//! A sender of remote write 2.0 before a storage that knows only 1.0.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use highlander::wire::remote_write::protocol::Protocol;
+use highlander::wire::remote_write::snappy;
+
+use crate::proxy::fan::before_all;
+use crate::proxy::handover::{await_hand_overs, now_ms, quick, write};
+use crate::proxy::refused::send_until_nothing_is_kept;
+use crate::proxy::storage::*;
+use crate::support::*;
+
+fn is_version_2(got: &Received) -> bool {
+    let announced = got.header("Content-Type").contains("write.v2");
+    let is_version_1 = got.header("X-Prometheus-Remote-Write-Version") == "0.1.0";
+    assert!(!(announced && is_version_1), "{}", got.head);
+    announced
+}
+
+/// One storage acknowledges 2.0 and stores nothing of it, the other answers 415.
+fn storages_of_version_1() -> [Storage; 2] {
+    let honest = |got: &Received| match is_version_2(got) {
+        true => Verdict::refuse(415, "1.0 only"),
+        false => Verdict::take(),
+    };
+    [Storage::start(|_| Verdict::take()), Storage::start(honest)]
+}
+
+fn assert_counted(answer: &Answer) {
+    let has_counts = answer.head.contains("X-Prometheus-Remote-Write-Samples-Written: 3\r\n");
+    assert!(answer.status == 204 && has_counts, "{}", answer.head);
+}
+
+#[test]
+fn a_storage_of_version_1_is_asked_once_and_gets_everything_in_that_version() {
+    for way in [Way::Direct, Way::Queued] {
+        for storage in storages_of_version_1() {
+            let rig = Rig::start(&storage, way);
+            let mut source = rig.proxy.connect();
+            (1..=3)
+                .for_each(|at| assert_counted(&source.ask(&write("a", 1, Protocol::V2, at, 1.0))));
+            until("all arrive", || storage.times("up") == [1, 1, 1, 2, 2, 2, 3, 3, 3]);
+            assert_eq!((storage.requests(), rig.count("requests_downgraded")), (4, 3), "{way:?}");
+            let head = storage.endpoint.got().pop().expect("a request").head;
+            assert!(head.contains("Content-Type: application/x-protobuf\r\n"), "{head}");
+            assert!(head.contains("X-Prometheus-Remote-Write-Version: 0.1.0\r\n"), "{head}");
+            rig.stop();
+        }
+    }
+}
+
+#[test]
+fn of_two_endpoints_the_one_of_version_2_gets_the_request_as_it_came() {
+    for storage in storages_of_version_1() {
+        let newer = Endpoint::storage();
+        let proxy = before_all("auto", &[&storage.endpoint, &newer], quick);
+        let push = write("a", 1, Protocol::V2, 5, 1.0);
+        assert_counted(&proxy.connect().ask(&push));
+        assert_eq!(storage.times("up"), [5; 3]);
+        assert!(matches!(&newer.got()[..], [only] if push.ends_with(&only.body)));
+        proxy.running.stop();
+    }
+}
+
+#[test]
+fn held_requests_and_those_of_which_nothing_is_kept_are_written_in_version_1_too() {
+    let ([storage, other], at) = (storages_of_version_1(), now_ms());
+    let rig = Rig::start(&storage, Way::Direct);
+    let (mut old, mut new) = (rig.proxy.connect(), rig.proxy.connect());
+    assert_eq!(old.ask(&write("old", 2, Protocol::V1, at - 2000, 1.0)).status, 204);
+    assert_counted(&new.ask(&write("new", 1, Protocol::V2, at, 1.0)));
+    drop(old);
+    await_hand_overs(&rig.proxy, 1);
+    assert_eq!(storage.times("up")[3..], [at; 3]);
+    rig.stop();
+
+    let rig = Rig::start(&other, Way::Direct);
+    let mut source = rig.proxy.connect();
+    send_until_nothing_is_kept(&rig, &mut source);
+    [at, at + 1]
+        .iter()
+        .for_each(|at| assert_counted(&source.ask(&write("a", 1, Protocol::V2, *at, 1.0))));
+    assert_eq!(other.times("up").len(), 6);
+    rig.stop();
+}
+
+#[test]
+fn a_storage_that_takes_only_version_2_after_an_upgrade_gets_that_again() {
+    let is_upgraded = Arc::new(AtomicBool::new(false));
+    let flag = is_upgraded.clone();
+    let storage =
+        Storage::start(move |got| match (flag.load(Ordering::SeqCst), is_version_2(got)) {
+            (false, _) => Verdict::take(),
+            (true, false) => Verdict::refuse(415, "2.0 only"),
+            (true, true) => {
+                Verdict::refuse_with(200, "X-Prometheus-Remote-Write-Samples-Written: 3\r\n", "")
+            }
+        });
+    let rig = Rig::start(&storage, Way::Direct);
+    let mut source = rig.proxy.connect();
+    assert_counted(&source.ask(&write("a", 1, Protocol::V2, 1, 1.0)));
+    is_upgraded.store(true, Ordering::SeqCst);
+    assert_eq!([2, 3].map(|at| source.ask(&write("a", 1, Protocol::V2, at, 1.0)).status), [200; 2]);
+    assert_eq!(storage.requests(), 2 + 2 + 1);
+    rig.stop();
+}
+
+#[test]
+fn a_body_that_cannot_be_written_in_version_1_is_not_acknowledged_in_silence() {
+    // A series that refers to a symbol which is not there.
+    let body = snappy::encode(b"\x2a\x04\x0a\x02\x07\x07").expect("it is small");
+    let push = remote_write("a", 1, "io.prometheus.write.v2.Request", &body);
+    let [storage, _] = storages_of_version_1();
+    let rig = Rig::start(&storage, Way::Direct);
+    assert_eq!(rig.proxy.connect().ask(&push).status, 415);
+    rig.stop();
+    let rig = Rig::start(&storage, Way::Queued);
+    assert_eq!(rig.proxy.connect().ask(&push).status, 204);
+    until("it is counted", || rig.count("queue_requests_unsendable") == 1);
+    rig.stop();
+}
