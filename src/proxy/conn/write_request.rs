@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::limits::PARK_MAX;
+use crate::base::limits::{BEAT, PARK_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_view::{HandoverSide, NodeRole, RouteDecision};
 use crate::election::source::Payload;
@@ -141,7 +141,10 @@ impl<'c> WriteRequestHandler<'c> {
                     return Err(Refusal::PromotionChanged.into());
                 }
             }
-            if self.conn.core.draining.get() {
+            // A node that stops still relays to the next leader, and ends its hand-overs. The request is
+            // given up only at the last beat at which it can be answered.
+            let core = &self.conn.core;
+            if core.handle.stops_at().is_some_and(|end| core.now().after(BEAT.times(2)) >= end) {
                 return Err(Refusal::ShuttingDown.into());
             }
             if !self.is_held {

@@ -28,6 +28,7 @@ mod replicas;
 mod requests;
 mod shards;
 mod source_access;
+mod stop;
 mod storage;
 mod tenants;
 mod tls;
