@@ -47,3 +47,4 @@ mod storage;
 mod storage_down;
 mod tap;
 mod target;
+mod versions;
