@@ -4,23 +4,23 @@
 //! `SIM_TRACE=1` prints its steps. A failure prints the seed and how to run it again. `SIM_SHRINK=1` prints
 //! what a failed seed needs: its plan without all that can be taken away.
 //!
-//! Seeds beyond the default ones can fail, when faults meet: 1181 of the first million. A gap is printed with its
+//! Seeds beyond the default ones can fail, when faults meet: about one in a thousand. A gap is printed with its
 //! [`cause::Cause`].
 //!
-//! | seeds | cause of the gap, or other violation |
+//! | in a million | cause of the gap, or other violation |
 //! |--:|---|
 //! | 378 | `Overtaken`: whatever is older than the newest sample counts as delivered |
 //! | 201 | `HoleInHandover` |
 //! | 119 | `HoleLikeRhythm`: the source dies again and again, or behind a proxy with HTTP/1.0 |
 //! | 110 | `ClockAhead` |
 //! | 104 | `RhythmUnknown` |
-//! | 65 | `SeriesBehind`, as behind a series that the endpoint refuses |
+//! | 65 | `SeriesBehind` |
 //! | 55 | `StandbyBehind`, as with too little memory |
 //! | 41 | `SuspicionCleared` |
 //! | 30 | `LateTarget` |
 //! | 10 | `JumpUnseen` |
 //! | 52 | a series changes its replica too often, as in a replay of several standbys |
-//! | 16 | see below |
+//! | 15 | see below |
 //!
 //! These have no [`cause::Cause`] of their own:
 //!
@@ -32,7 +32,6 @@
 //! | 553199, 956410 | Like `Overtaken`, but the endpoint has rejected the newer sample. |
 //! | 323640, 972625 | A request of the new source was overtaken, comes after the end of the hand-over, and is not filtered. |
 //! | 355895 | The new source stands still for 12 s with a backlog. The hand-over ends meanwhile, so an old sample is not filtered. |
-//! | 915495 | A series that the endpoint refuses blocks a source from its first request on. It restarts behind a proxy with HTTP/1.0 before it has a rhythm, so its hole does not show. |
 //! | 410790 | Like `Overtaken`, of a source that is replaced and promoted again before its backlog is out. |
 //! | 711928 | The check is too strict: each order for a lighter source without a pin makes two promotions. |
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use highlander::base::limits::PARK_MAX;
 use highlander::base::time::{Millis, Nanos, UnixMillis};
-use highlander::election::delivered_bounds::DeliveredBounds;
 use highlander::election::group_view::{
     Event, GroupView, HandoverPlan, HandoverSide, HandoverStage, PinState, ReplayFrom,
     RouteDecision,
@@ -438,7 +437,7 @@ impl Proxy {
                 if self.mutation == Mutation::NoteNothing {
                     self.all_gathered.push((core, gathered.clone()));
                 }
-                let covered = self.ticker.covered();
+                let covered = self.covered();
                 self.handover.on_gathered(epoch, core, gathered, covered);
             }
             Message::Replayed(core, to) => self.kept[core].on_replayed(to),
@@ -472,10 +471,7 @@ impl Proxy {
     /// Carries out the hand-over's effects.
     pub fn poll_handover(&mut self, now: u64) {
         if let HandoverStage::Closed(plan) = self.view.stage {
-            let covered = match self.mutation {
-                Mutation::DropFloor => DeliveredBounds::NOTHING,
-                _ => self.ticker.covered(),
-            };
+            let covered = self.covered();
             let before = self.handover.plan().map(|plan| plan.epoch);
             self.handover.on_plan(plan, covered, self.kept.len(), Millis(now));
             if self.handover.plan().map(|plan| plan.epoch) != before {
@@ -516,7 +512,7 @@ impl Proxy {
                 }
                 if self.mutation == Mutation::NoteNothing {
                     let all_gathered = std::mem::take(&mut self.all_gathered);
-                    let covered = self.ticker.covered();
+                    let covered = self.covered();
                     self.handover =
                         without_replayed(plan, covered, all_gathered, &mut self.body_reader, now);
                 }

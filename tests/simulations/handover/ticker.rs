@@ -157,7 +157,7 @@ impl Ticker {
         }
     }
 
-    pub fn covered(&self) -> DeliveredBounds {
+    fn covered(&self) -> DeliveredBounds {
         DeliveredBounds {
             floor: self.floor,
             unlisted_floor: self.reach,
@@ -327,8 +327,14 @@ impl Proxy {
             return;
         }
         self.ticker.floor = self.ticker.floor.max(mark);
-        if self.mutation != Mutation::DropFloor {
-            self.handover.on_released(self.ticker.covered());
+        self.handover.on_released(self.covered());
+    }
+
+    /// Returns the bounds of released requests, as the hand-over is told them.
+    pub fn covered(&self) -> DeliveredBounds {
+        match self.mutation {
+            Mutation::DropFloor => DeliveredBounds::NOTHING,
+            _ => self.ticker.covered(),
         }
     }
 
