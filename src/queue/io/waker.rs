@@ -28,7 +28,7 @@ pub struct WakeReceiver {
     pub stream: net::UnixStream,
     /// Lets the sender wake itself.
     pub waker: SenderWaker,
-    /// Lets the sender's [`Deadlines`] wake it.
+    /// Lets the sender's deadlines wake it.
     pub deadlines_stream: net::UnixStream,
 }
 
