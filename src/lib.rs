@@ -103,6 +103,7 @@ pub mod demo;
 pub mod election;
 pub mod handover;
 pub mod journal;
+pub mod ledger;
 pub mod proxy;
 pub mod queue;
 pub mod runtime;

@@ -11,7 +11,7 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 21] = [
+const ORDER: [&str; 22] = [
     "base",
     "wire",
     "runtime",
@@ -20,6 +20,7 @@ const ORDER: [&str; 21] = [
     "access",
     "queue",
     "election",
+    "ledger",
     "handover",
     "cluster",
     "journal",
@@ -38,6 +39,9 @@ const ORDER: [&str; 21] = [
 /// The first module that may do everything that a program does.
 const ROOF: &str = "cli";
 
+/// Capabilities without any I/O.
+const PURE: [&str; 3] = ["base", "wire", "ledger"];
+
 /// Files whose job is state that threads share. They may name no socket, file, thread or clock.
 const SHARED: &[&str] = &[
     "cluster/cluster_handle.rs",
@@ -53,7 +57,7 @@ const SHARED: &[&str] = &[
 /// The reach of a file, from nothing to everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// Values in, values out: `base`, `wire`, and the files beside the `io` of a capability.
+    /// Values in, values out: [`PURE`], and the files beside the `io` of a capability.
     Pure,
     Shared,
     Io,
@@ -72,7 +76,7 @@ fn reach(path: &str, has_io: bool) -> Option<Reach> {
     Some(match place(name)? {
         _ if SHARED.contains(&path) => Reach::Shared,
         it if Some(it) >= place(ROOF) => Reach::Roof,
-        it if Some(it) <= place("wire") || (has_io && !is_io) => Reach::Pure,
+        _ if PURE.contains(&name) || (has_io && !is_io) => Reach::Pure,
         _ => Reach::Io,
     })
 }

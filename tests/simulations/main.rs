@@ -8,6 +8,9 @@ mod dice;
 mod dispatch;
 mod endpoint;
 mod handover;
+#[path = "../judge/mod.rs"]
+mod judge;
+mod ledger;
 mod queue;
 mod seats;
 mod seeds;

@@ -1,0 +1,18 @@
+//! The ends that samples have come to, by source.
+
+/// A sample that its source sends again is counted once while it is held.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SampleCounts {
+    pub stored: u64,
+    /// Stored samples that came in place of a better live source's.
+    pub filled: u64,
+    pub covered: u64,
+    pub rejected: u64,
+    pub denied: u64,
+    /// The only sample of a round in a gap, which the endpoints can't take any more.
+    pub late: u64,
+    /// Dropped after `--hold-window` of 429.
+    pub throttled: u64,
+    /// Older than anything that the ledger knows of the series: the storage may or may not have the round.
+    pub before_first: u64,
+}

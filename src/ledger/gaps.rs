@@ -1,0 +1,74 @@
+//! Recent stretches in which nothing of a series was stored.
+//!
+//! A sample that is older than the stored one is nearly always covered. But it may be the only one of a
+//! round that nobody waited for any more, as when its source was lost. Only these gaps tell the two apart.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::base::time::Millis;
+use crate::ledger::steps::Pace;
+use crate::ledger::table::SeriesIndex;
+
+/// An outage of all sources leaves a gap in each series of a usual group. Beyond, the oldest are forgotten.
+const GAPS_MAX: usize = 2_000_000;
+/// Memory of a gap in both collections, with the unused room in them.
+const GAP_BYTES: usize = 80;
+
+#[derive(Debug, Default)]
+pub struct Gaps {
+    /// The time of the stored sample before each gap, by the series and the time of the one after it.
+    begins: BTreeMap<(SeriesIndex, i64), i64>,
+    /// The keys of `begins`, the oldest first. Some are filled by now.
+    order: VecDeque<(Millis, SeriesIndex, i64)>,
+}
+
+impl Gaps {
+    /// Two samples of a series were stored one after the other.
+    pub fn on_stored(
+        &mut self,
+        series: SeriesIndex,
+        [begin, end]: [i64; 2],
+        pace: Pace,
+        now: Millis,
+    ) {
+        if end - begin > pace.gap {
+            if self.order.len() == GAPS_MAX {
+                self.forget_oldest();
+            }
+            self.begins.insert((series, end), begin);
+            self.order.push_back((now, series, end));
+        }
+    }
+
+    /// Returns the gap in which a sample at this time would be the first of its round.
+    pub fn around(&self, series: SeriesIndex, time: i64, pace: Pace) -> Option<[i64; 2]> {
+        let (&(_, end), &begin) = self.begins.range((series, time)..=(series, i64::MAX)).next()?;
+        (time - begin > pace.half() && end - time > pace.half()).then_some([begin, end])
+    }
+
+    /// The round of a late sample is settled.
+    pub fn fill(&mut self, series: SeriesIndex, time: i64, pace: Pace, now: Millis) {
+        if let Some([begin, end]) = self.around(series, time, pace) {
+            self.begins.remove(&(series, end));
+            self.on_stored(series, [begin, time], pace, now);
+            self.on_stored(series, [time, end], pace, now);
+        }
+    }
+
+    /// Forgets the gaps that were noted before `time`. A gap must not outlive its series' entry.
+    pub fn forget_before(&mut self, time: Millis) {
+        while self.order.front().is_some_and(|(noted, ..)| *noted < time) {
+            self.forget_oldest();
+        }
+    }
+
+    fn forget_oldest(&mut self) {
+        if let Some((_, series, end)) = self.order.pop_front() {
+            self.begins.remove(&(series, end));
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.order.len() * GAP_BYTES
+    }
+}

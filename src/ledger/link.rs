@@ -1,0 +1,20 @@
+//! Names of held requests and of their samples, by which series and samples refer to them.
+
+/// Place of a request among the held ones. It is used again once the request is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestIndex(pub(super) u32);
+
+/// A sample, by its request and its place in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Link {
+    pub request: RequestIndex,
+    pub place: u32,
+}
+
+impl Link {
+    pub const NONE: Link = Link { request: RequestIndex(u32::MAX), place: 0 };
+
+    pub fn some(self) -> Option<Link> {
+        (self != Link::NONE).then_some(self)
+    }
+}

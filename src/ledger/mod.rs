@@ -1,0 +1,56 @@
+//! The ledger: decides series by series which source's samples go to the endpoints.
+//!
+//! # The problem
+//!
+//! Two replicas scrape one target every 15 s, `a` at 0, 15, 30 and `b` at 4, 19, 34. The storage should get
+//! one sample a round, and each round that either has. If `a` fails to scrape at 15, only `b`'s 19 can fill
+//! that round, although `a` is alive and well otherwise.
+//!
+//! # The way taken
+//!
+//! Each series remembers its newest sample that the endpoints have acknowledged, and its interval, the
+//! *step*. A sample is *covered* if a stored one of another source lies at most half a step before it, or a
+//! later one is stored. It *goes* if no live source may still bring one that belongs before it or in its
+//! place. Otherwise it *waits*. [`rule`] has the details.
+//!
+//! Time decides how long a sample waits, and whose is stored. It never decides that a sample is not needed:
+//! only an acknowledged sample of the same series does.
+//!
+//! # Ways rejected
+//!
+//! Deciding about whole sources needs no table, but has to guess from pauses and rates whether the promoted
+//! source misses something. Storing all replicas is complete, and costs twice as much.
+//!
+//! # Where to find what
+//!
+//! | question | file |
+//! | --- | --- |
+//! | How is the ledger driven? | [`group_ledger`] |
+//! | Which sample of a series goes next? | [`rule`] |
+//! | What is known of a series, and how is it found? | [`series`], [`table`] |
+//! | What is the interval of a series? | [`steps`] |
+//! | How far has a source come? | [`sources`] |
+//! | Where do samples wait? | [`held`], [`link`] |
+//! | What follows a 5xx or a 429? | [`backoff`] |
+//! | What becomes of a sample that comes late? | [`gaps`] |
+//!
+//! All files are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`, and its
+//! `verdict.rs` lists the limits of the rule.
+//!
+//! The proxy does not call the ledger yet: its requests take the way of [`handover`](crate::handover). The
+//! ledger takes ranks and seats from its caller, trusts the sources' clocks, and leaves the bound of its memory
+//! to the caller.
+
+pub mod backoff;
+pub mod counts;
+pub mod gaps;
+pub mod group_ledger;
+#[cfg(test)]
+mod group_ledger_tests;
+pub mod held;
+pub mod link;
+pub mod rule;
+pub mod series;
+pub mod sources;
+pub mod steps;
+pub mod table;

@@ -1,0 +1,163 @@
+//! The sources of a group: their ranks, as the election gives them, and how far each has come.
+//!
+//! A source that lacks a series says nothing about it. Its *front* says it instead: once everything that it
+//! pushes is much newer than a round, it will not bring a sample of that round any more.
+
+use std::collections::VecDeque;
+
+use crate::base::time::Millis;
+use crate::election::source::SourceId;
+use crate::ledger::counts::SampleCounts;
+
+/// A sender keeps a sample for 5 s before it sends a batch that is not full.
+const BATCH_WAIT_MS: i64 = 6_000;
+/// Prometheus' default `scrape_timeout`. A sample has the time at which its scrape began.
+const SCRAPE_MS_MAX: i64 = 10_000;
+/// Each shard that has something to send pushes within this time, after a batch's wait or a backoff.
+const LATELY: Millis = Millis(10_000);
+
+/// A source as the election sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RankedSource {
+    pub id: SourceId,
+    /// Sources with one number are replicas of each other.
+    pub seat: u32,
+    pub is_live: bool,
+}
+
+/// Number of a source in one ledger, of 15 bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Slot(pub u16);
+
+const SLOTS_MAX: usize = 1 << 15;
+
+#[derive(Debug)]
+pub struct Source {
+    id: SourceId,
+    /// 0 is the best. `usize::MAX`: the election has forgotten the source.
+    pub rank: usize,
+    pub is_live: bool,
+    /// The live sources of its seat, without itself.
+    pub replicas: Vec<Slot>,
+    /// The oldest sample of recent requests with their arrival, ascending in both.
+    pushed: VecDeque<(Millis, i64)>,
+    /// The oldest sample of each request that waits for its answer, and so holds up its shard.
+    unanswered: Vec<i64>,
+    /// The oldest of both.
+    oldest: i64,
+    pub held_requests: usize,
+    pub counts: SampleCounts,
+}
+
+impl Source {
+    /// A request has come, or has been answered.
+    pub fn on_push(&mut self, oldest: i64, now: Millis) {
+        while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
+            self.pushed.pop_front();
+        }
+        while self.pushed.back().is_some_and(|(_, time)| *time >= oldest) {
+            self.pushed.pop_back();
+        }
+        self.pushed.push_back((now, oldest));
+        self.oldest = self.unanswered.iter().fold(self.pushed[0].1, |all, one| all.min(*one));
+    }
+
+    pub fn on_forwarded(&mut self, oldest: i64) {
+        self.unanswered.push(oldest);
+    }
+
+    pub fn on_answered(&mut self, oldest: i64, now: Millis) {
+        if let Some(place) = self.unanswered.iter().position(|time| *time == oldest) {
+            self.unanswered.swap_remove(place);
+        }
+        self.on_push(oldest, now);
+    }
+
+    /// Returns whether the source will bring no sample from before the time that [`horizon`] was given.
+    pub fn has_passed(&self, horizon: i64) -> bool {
+        self.oldest > horizon
+    }
+}
+
+/// Returns the time that all of a source's pushes must be newer than, before it counts as past `time`.
+pub fn horizon(time: i64, step: i64) -> i64 {
+    time.saturating_add(BATCH_WAIT_MS + step.min(SCRAPE_MS_MAX))
+}
+
+#[derive(Debug, Default)]
+pub struct Sources(Vec<Source>);
+
+impl Sources {
+    /// Takes all sources that the election knows, the best first.
+    pub fn on_election(&mut self, ranked: &[RankedSource]) {
+        let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
+        for source in self.0.iter_mut().filter(|source| !is_known(source)) {
+            (source.rank, source.is_live, source.replicas) = (usize::MAX, false, Vec::new());
+        }
+        let mut slots = Vec::with_capacity(ranked.len());
+        for (rank, source) in ranked.iter().enumerate() {
+            let slot = self.slot_of(source.id).unwrap_or_else(|| self.add(source.id));
+            (self[slot].rank, self[slot].is_live) = (rank, source.is_live);
+            slots.push(slot);
+        }
+        for (source, slot) in ranked.iter().zip(&slots) {
+            let is_replica = |other: &RankedSource| {
+                other.seat == source.seat && other.is_live && other.id != source.id
+            };
+            let replicas = ranked.iter().zip(&slots).filter(|(other, _)| is_replica(other));
+            self[*slot].replicas = replicas.map(|(_, slot)| *slot).collect();
+        }
+    }
+
+    /// Series may still name the slot's last source. Its samples are older than any of the new one.
+    fn add(&mut self, id: SourceId) -> Slot {
+        let (replicas, pushed, unanswered, counts) = Default::default();
+        let source = Source {
+            id,
+            rank: 0,
+            is_live: false,
+            replicas,
+            pushed,
+            unanswered,
+            oldest: i64::MIN,
+            held_requests: 0,
+            counts,
+        };
+        let free = self.0.iter().position(|it| it.rank == usize::MAX && it.held_requests == 0);
+        let place = free.unwrap_or(self.0.len());
+        assert!(place < SLOTS_MAX, "a group has far fewer sources");
+        match free {
+            Some(place) => self.0[place] = source,
+            None => self.0.push(source),
+        }
+        Slot(place as u16)
+    }
+
+    pub fn slot_of(&self, id: SourceId) -> Option<Slot> {
+        self.0.iter().position(|source| source.id == id).map(|place| Slot(place as u16))
+    }
+
+    /// Returns a greater number for a worse source, and the greatest for one that is not live.
+    pub fn rank_of(&self, slot: Slot) -> usize {
+        self.0.get(usize::from(slot.0)).filter(|it| it.is_live).map_or(usize::MAX, |it| it.rank)
+    }
+
+    /// Returns whether no live source of its seat is better.
+    pub fn is_promoted(&self, slot: Slot) -> bool {
+        self[slot].replicas.first().is_none_or(|best| self[*best].rank > self[slot].rank)
+    }
+}
+
+impl std::ops::Index<Slot> for Sources {
+    type Output = Source;
+
+    fn index(&self, Slot(place): Slot) -> &Source {
+        &self.0[usize::from(place)]
+    }
+}
+
+impl std::ops::IndexMut<Slot> for Sources {
+    fn index_mut(&mut self, Slot(place): Slot) -> &mut Source {
+        &mut self.0[usize::from(place)]
+    }
+}

@@ -1,0 +1,161 @@
+//! The interval of a series, from the distances between two samples of one source.
+//!
+//! The step is the shortest of the last four distances. A step that is too short stores a round twice, and
+//! one that is too long loses a round; so a shorter distance counts at once.
+//!
+//! Some exporters, such as cAdvisor, give each sample a time of its own. Such a series is *uneven*: its
+//! distances are no multiples of each other, as they are where scrapes were missed.
+
+/// Distances are kept in 16 bits of this many milliseconds: up to 17 minutes, to a hundredth of a second.
+const UNIT_MS: i64 = 16;
+
+/// A distance that is off by at most a tenth of the step is regular.
+const JITTER_PARTS: i64 = 10;
+
+/// An irregular distance adds this to the unevenness, and a regular one takes 1 off. A third of the
+/// distances of an uneven series look regular by chance.
+const IRREGULAR: u8 = 4;
+/// A scrape that is late once makes two irregular distances, and a change of the interval one for each
+/// replica. Neither may make a series uneven for long, so the limit is low.
+const UNEVENNESS_MAX: u8 = 3 * IRREGULAR;
+
+/// A span of time in 16 bits. Zero stands for one that is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Span(u16);
+
+impl Span {
+    /// Rounds to the nearest span that is known.
+    pub fn of(ms: i64) -> Span {
+        Span((ms.saturating_add(UNIT_MS / 2) / UNIT_MS).clamp(1, u16::MAX.into()) as u16)
+    }
+
+    fn min_known(self, other: Span) -> Span {
+        if self.0 == 0 || other.0 == 0 { self.max(other) } else { self.min(other) }
+    }
+
+    pub fn ms(self) -> Option<i64> {
+        (self.0 > 0).then(|| i64::from(self.0) * UNIT_MS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(C, packed)]
+pub struct Steps {
+    /// The newest first.
+    distances: [Span; 4],
+    unevenness: u8,
+}
+
+/// The measures by which the rule judges the samples of a series, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    pub step: i64,
+    /// A longer distance between two stored samples is a gap.
+    pub gap: i64,
+}
+
+impl Pace {
+    /// Two samples that are no further apart belong to one round.
+    pub fn half(self) -> i64 {
+        self.step / 2
+    }
+
+    /// A source's next sample comes no sooner than this after its last one.
+    pub fn soonest(self) -> i64 {
+        self.step - self.step / JITTER_PARTS
+    }
+}
+
+/// A [`Pace`] that may be unknown, in 32 bits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PackedPace {
+    step: Span,
+    gap: Span,
+}
+
+impl PackedPace {
+    pub fn unpack(self) -> Option<Pace> {
+        Some(Pace { step: self.step.ms()?, gap: self.gap.ms()? })
+    }
+
+    /// Returns the shorter step and the shorter gap, as far as they are known.
+    pub fn min(self, other: PackedPace) -> PackedPace {
+        PackedPace { step: self.step.min_known(other.step), gap: self.gap.min_known(other.gap) }
+    }
+}
+
+impl Steps {
+    pub fn on_distance(&mut self, ms: i64) {
+        if let Some(step) = self.step().ms() {
+            self.unevenness = match are_multiples(step, ms) {
+                true => self.unevenness.saturating_sub(1),
+                false => (self.unevenness + IRREGULAR).min(UNEVENNESS_MAX),
+            };
+        }
+        let [last, second, third, _] = self.distances;
+        self.distances = [Span::of(ms), last, second, third];
+    }
+
+    fn step(&self) -> Span {
+        { self.distances }.into_iter().fold(Span::default(), Span::min_known)
+    }
+
+    pub fn is_uneven(&self) -> bool {
+        self.unevenness >= IRREGULAR
+    }
+
+    /// Unknown until a source has sent two samples.
+    pub fn pace(&self) -> PackedPace {
+        let (step, longest) =
+            (self.step(), { self.distances }.into_iter().max().unwrap_or_default());
+        let gap = match self.is_uneven() {
+            // A distance may be a gap itself, and must not make every shorter gap look usual.
+            true => longest.0.saturating_mul(2).min(step.0.saturating_mul(3)),
+            false => step.0.saturating_add(step.0 / 2),
+        };
+        PackedPace { step, gap: Span(gap) }
+    }
+}
+
+/// Returns whether both distances may be whole numbers of one interval, to a tenth of it.
+fn are_multiples(one: i64, other: i64) -> bool {
+    let (short, long) = (one.min(other).max(1), one.max(other));
+    let rest = long % short;
+    // Beyond three intervals, the jitter of the short distance adds up to more than the tenth.
+    long > 3 * short + short / 2 || rest.min(short - rest) <= short / JITTER_PARTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pace_after(distances: &[i64]) -> Option<Pace> {
+        let mut steps = Steps::default();
+        distances.iter().for_each(|ms| steps.on_distance(*ms));
+        steps.pace().unpack()
+    }
+
+    #[test]
+    fn missed_scrapes_and_jitter_leave_the_step_as_it_is() {
+        assert_eq!(pace_after(&[]), None);
+        let pace = Some(Pace { step: 16_000, gap: 24_000 });
+        assert_eq!(pace_after(&[16_000, 32_010, 48_100, 160_000]), pace);
+    }
+
+    #[test]
+    fn a_shorter_interval_counts_at_once_and_a_longer_one_after_four_distances() {
+        let step = |distances: &[i64]| pace_after(distances).map(|pace| pace.step);
+        assert_eq!(step(&[32_000, 32_000, 16_000]), Some(16_000));
+        assert_eq!(step(&[16_000, 32_000, 32_000, 32_000]), Some(16_000));
+        assert_eq!(step(&[16_000, 32_000, 32_000, 32_000, 32_000]), Some(32_000));
+    }
+
+    #[test]
+    fn an_uneven_series_has_a_gap_only_beyond_twice_its_longest_distance_or_three_steps() {
+        assert_eq!(pace_after(&[11_200, 14_400]), Some(Pace { step: 11_200, gap: 28_800 }));
+        assert_eq!(
+            pace_after(&[11_200, 14_400, 16_000, 96_000]),
+            Some(Pace { step: 11_200, gap: 33_600 })
+        );
+    }
+}

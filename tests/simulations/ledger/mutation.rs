@@ -1,0 +1,82 @@
+//! Planted faults: each tells the ledger something wrong, and the judge must find what follows.
+
+use highlander::ledger::group_ledger::Answer;
+use highlander::ledger::series::Kind;
+use highlander::ledger::sources::RankedSource;
+use highlander::queue::settings::OutOfOrder;
+
+use crate::ledger::plan::Plan;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutation {
+    None,
+    /// A sample counts as stored once it is sent.
+    TakeFailureAsStored,
+    /// A sample that was throttled counts as stored.
+    TakeThrottledAsStored,
+    /// A sample that was denied covers another source's.
+    TakeDeniedAsStored,
+    /// After a timeout another source's sample may go.
+    ForgetDoubts,
+    /// A 400 is tried again.
+    RetryRejected,
+    TakeMarkersAsValues,
+    TakeDownAsValue,
+    AwaitNoStandby,
+    /// A sample waits no longer than one step.
+    WaitOneStep,
+    /// Late samples go to a strict storage.
+    SendLateSamples,
+    /// Late samples stay away from a storage that takes them.
+    DropLateSamples,
+}
+
+impl Mutation {
+    pub const ALL: &[Mutation] = &[
+        Mutation::TakeFailureAsStored,
+        Mutation::TakeThrottledAsStored,
+        Mutation::TakeDeniedAsStored,
+        Mutation::ForgetDoubts,
+        Mutation::RetryRejected,
+        Mutation::TakeMarkersAsValues,
+        Mutation::AwaitNoStandby,
+        Mutation::WaitOneStep,
+        Mutation::SendLateSamples,
+        Mutation::DropLateSamples,
+    ];
+
+    pub fn answer(self, answer: Answer) -> Answer {
+        match (self, answer) {
+            (Mutation::TakeFailureAsStored, Answer::Failed { .. })
+            | (Mutation::TakeThrottledAsStored, Answer::Throttled { .. })
+            | (Mutation::TakeDeniedAsStored, Answer::Denied) => Answer::Stored,
+            (Mutation::ForgetDoubts, Answer::Failed { .. }) => Answer::Denied,
+            (Mutation::RetryRejected, Answer::Rejected) => Answer::Failed { retry_after: None },
+            _ => answer,
+        }
+    }
+
+    pub fn kind(self, kind: Kind) -> Kind {
+        match (self, kind) {
+            (Mutation::TakeMarkersAsValues, Kind::StaleMarker)
+            | (Mutation::TakeDownAsValue, Kind::Down) => Kind::Value,
+            _ => kind,
+        }
+    }
+
+    pub fn ranked(self, ranked: &[RankedSource]) -> Vec<RankedSource> {
+        let mut ranked = ranked.to_vec();
+        if self == Mutation::AwaitNoStandby {
+            ranked.iter_mut().skip(1).for_each(|source| source.is_live = false);
+        }
+        ranked
+    }
+
+    pub fn out_of_order(self, plan: &Plan) -> OutOfOrder {
+        match self {
+            Mutation::SendLateSamples => OutOfOrder::Allowed,
+            Mutation::DropLateSamples => OutOfOrder::Refused,
+            _ => plan.out_of_order,
+        }
+    }
+}

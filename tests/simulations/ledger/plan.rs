@@ -1,0 +1,198 @@
+//! Targets, replicas and faults that follow from a seed. Faults are drawn one by one, so any of them meet.
+
+use std::ops::Range;
+
+use highlander::queue::settings::OutOfOrder;
+
+use crate::dice::Dice;
+use crate::judge::Interval;
+
+/// Faults begin before this time.
+const CALM: u64 = 400_000;
+/// The last scrape. Every fault has ended two minutes before.
+pub const LAST_SCRAPE: u64 = 700_000;
+/// The most by which a scrape's time is off its schedule.
+pub const JITTER: u64 = 20;
+/// Prometheus' default `scrape_timeout`.
+pub const SCRAPE_MAX: u64 = 10_000;
+/// Prometheus' default `batch_send_deadline`.
+pub const BATCH_WAIT_MAX: u64 = 5_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A replica is dead, and has lost what it had not sent.
+    Dead(usize),
+    /// A replica scrapes, and does not reach the proxy.
+    Cut(usize),
+    /// A replica does not reach a target.
+    Blind(usize, usize),
+    /// A replica has not loaded a target: it has no `up` of it either.
+    Unloaded(usize, usize),
+    /// No replica reaches a target.
+    Down(usize),
+    /// The storage refuses a replica's credentials.
+    Denied(usize),
+    /// The storage answers 5xx.
+    Failing,
+    /// The storage stores, and its answer is lost.
+    Mute,
+    /// The storage answers 429 to so many requests in a hundred.
+    Throttling(u64),
+    /// The storage answers 400.
+    Rejecting,
+}
+
+impl Fault {
+    pub fn is_of_storage(self) -> bool {
+        matches!(self, Fault::Failing | Fault::Mute | Fault::Throttling(_))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The interval before and after `changes`.
+    pub intervals: [u64; 2],
+    pub changes: u64,
+    pub life: Range<u64>,
+    /// The exporter gives its samples times of their own, up to so much before the scrape.
+    pub unevenness: u64,
+    /// Only the replicas of this seat scrape it.
+    pub seat: u32,
+}
+
+impl Target {
+    pub fn interval_at(&self, time: u64) -> u64 {
+        self.intervals[usize::from(time >= self.changes)]
+    }
+
+    pub fn longest_interval(&self) -> u64 {
+        self.intervals[0].max(self.intervals[1])
+    }
+
+    /// Each replica takes a new interval after its next scrape, so both hold for a while.
+    pub fn interval_for_judge(&self, time: i64, is_up: bool) -> Interval {
+        let (time, long) = (time.max(0) as u64, self.longest_interval());
+        let around = [time.saturating_sub(2 * long), time + long].map(|it| self.interval_at(it));
+        let (short, long) = (around[0].min(around[1]) as i64, around[0].max(around[1]) as i64);
+        let even = Interval { shortest: short, ..Interval::even(long, 2 * JITTER as i64) };
+        match if is_up { 0 } else { self.unevenness as i64 } {
+            0 => even,
+            off => Interval { shortest: short - off, gap: 2 * (long + off), ..even },
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Sender {
+    pub seat: u32,
+    pub shards: usize,
+    pub batch_max: usize,
+    pub batch_wait: u64,
+    /// Sends a request again after a 429, as vmagent does. Prometheus drops it.
+    pub retries_throttled: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub targets: Vec<Target>,
+    pub senders: Vec<Sender>,
+    pub faults: Vec<(Range<u64>, Fault)>,
+    /// An operator promotes a replica.
+    pub promotions: Vec<(u64, usize)>,
+    pub failed_percent: u64,
+    pub slow_percent: u64,
+    pub hold_window: u64,
+    pub out_of_order: OutOfOrder,
+    pub dice: Dice,
+}
+
+impl Plan {
+    /// Replicas of which nothing is wrong, and targets that stay.
+    pub fn healthy(seed: u64) -> Plan {
+        let mut dice = Dice::new(seed);
+        let seats = dice.one_of(&[1, 1, 1, 2]);
+        let replicas = dice.one_of(&[2, 2, 3]) * seats;
+        let senders = (0..replicas).map(|number| Sender {
+            seat: number % seats,
+            shards: dice.one_of(&[1, 1, 2, 4]),
+            batch_max: dice.one_of(&[2, 7, 500]),
+            batch_wait: dice.one_of(&[100, 1_000, BATCH_WAIT_MAX]),
+            retries_throttled: dice.chance(30),
+        });
+        let senders = senders.collect();
+        let targets = (0..dice.between(2, 4) as u32 * seats).map(|number| {
+            let interval = dice.one_of(&[5_000, 10_000, 15_000, 30_000]);
+            Target {
+                intervals: [interval; 2],
+                changes: 0,
+                life: 0..u64::MAX,
+                unevenness: if dice.chance(15) { interval / 2 } else { 0 },
+                seat: number % seats,
+            }
+        });
+        Plan {
+            targets: targets.collect(),
+            senders,
+            faults: Vec::new(),
+            promotions: Vec::new(),
+            failed_percent: 0,
+            slow_percent: 0,
+            hold_window: dice.one_of(&[60_000, 120_000]),
+            out_of_order: dice.one_of(&[
+                OutOfOrder::Refused,
+                OutOfOrder::Refused,
+                OutOfOrder::Allowed,
+            ]),
+            dice,
+        }
+    }
+
+    pub fn of(seed: u64) -> Plan {
+        let mut plan = Plan::healthy(seed);
+        let dice = &mut plan.dice;
+        (plan.failed_percent, plan.slow_percent) =
+            (dice.one_of(&[0, 0, 5, 20]), dice.one_of(&[0, 5]));
+        for target in &mut plan.targets {
+            if dice.chance(25) {
+                let begin = dice.between(0, CALM / 2);
+                target.life = begin..begin + dice.between(20_000, CALM);
+            }
+            if dice.chance(15) && target.unevenness == 0 {
+                target.intervals[1] = dice.one_of(&[5_000, 10_000, 15_000, 30_000]);
+                target.changes = dice.between(0, CALM);
+            }
+        }
+        let last = [plan.senders.len(), plan.targets.len()].map(|count| count as u64 - 1);
+        for _ in 0..dice.between(1, 10) {
+            let [replica, target] = last.map(|last| dice.between(0, last) as usize);
+            let percent = dice.one_of(&[50, 100]);
+            let fault = dice.one_of(&[
+                Fault::Dead(replica),
+                Fault::Dead(replica),
+                Fault::Cut(replica),
+                Fault::Blind(replica, target),
+                Fault::Unloaded(replica, target),
+                Fault::Down(target),
+                Fault::Denied(replica),
+                Fault::Failing,
+                Fault::Mute,
+                Fault::Throttling(percent),
+                Fault::Rejecting,
+            ]);
+            let (begin, longest) = (dice.between(0, CALM), dice.one_of(&[10_000, 40_000, 180_000]));
+            plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
+        }
+        for _ in 0..dice.one_of(&[0, 0, 1, 3]) {
+            plan.promotions.push((dice.between(0, CALM), dice.between(0, last[0]) as usize));
+        }
+        plan
+    }
+
+    pub fn faults_at(&self, now: u64) -> impl Iterator<Item = Fault> {
+        self.faults.iter().filter(move |(time, _)| time.contains(&now)).map(|(_, fault)| *fault)
+    }
+
+    pub fn has(&self, fault: Fault, now: u64) -> bool {
+        self.faults_at(now).any(|it| it == fault)
+    }
+}

@@ -1,0 +1,171 @@
+//! A Prometheus: scrapes its targets, marks series as stale, and sends each shard's samples in order.
+
+use std::collections::VecDeque;
+
+use highlander::ledger::series::Kind;
+
+use crate::dice::Dice;
+use crate::ledger::plan::{Fault, JITTER, Plan, SCRAPE_MAX, Sender};
+
+/// The first series of a target is its `up`.
+pub const SERIES_OF_TARGET: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    pub series: usize,
+    pub time: i64,
+    pub kind: Kind,
+}
+
+#[derive(Default)]
+struct Shard {
+    /// With the times at which they were queued.
+    queue: VecDeque<(u64, Point)>,
+    /// The request that is sent until it has a final answer.
+    out: Vec<Point>,
+    /// The try whose answer the shard waits for.
+    awaited: Option<u64>,
+    backoff: u64,
+    paused_until: u64,
+}
+
+/// A scrape that has begun.
+struct Scrape {
+    ends: u64,
+    points: Vec<Point>,
+}
+
+struct ScrapeLoop {
+    next: u64,
+    /// The series that the last scrape had, which get a stale marker if the next lacks them.
+    had: [bool; SERIES_OF_TARGET],
+    running: Option<Scrape>,
+}
+
+pub struct Replica {
+    number: usize,
+    sender: Sender,
+    loops: Vec<ScrapeLoop>,
+    shards: Vec<Shard>,
+    tries: u64,
+}
+
+/// One try of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Try {
+    pub replica: usize,
+    shard: usize,
+    number: u64,
+}
+
+impl Replica {
+    pub fn new(number: usize, plan: &Plan, dice: &mut Dice) -> Replica {
+        // Replicas half an interval apart, or in step, are the hard cases of a round.
+        let mut phase = |interval: u64| {
+            let any = dice.between(0, interval - 1);
+            1_000 + interval + dice.one_of(&[any, any, 0, interval / 2])
+        };
+        let loops = plan.targets.iter().map(|target| ScrapeLoop {
+            next: phase(target.intervals[0]),
+            had: Default::default(),
+            running: None,
+        });
+        let sender = plan.senders[number].clone();
+        let shards = (0..sender.shards).map(|_| Shard::default()).collect();
+        Replica { number, sender, loops: loops.collect(), shards, tries: 0 }
+    }
+
+    /// Begins the scrapes that are due before `until`, and queues the samples of those that have ended.
+    pub fn scrape(&mut self, plan: &Plan, now: u64, until: u64, dice: &mut Dice) {
+        let is_dead = plan.has(Fault::Dead(self.number), now);
+        if is_dead {
+            self.shards.iter_mut().for_each(|shard| *shard = Shard::default());
+        }
+        for target in 0..self.loops.len() {
+            let it = &mut self.loops[target];
+            if is_dead {
+                (it.had, it.running) = Default::default();
+            }
+            for point in
+                it.running.take_if(|it| it.ends <= now).into_iter().flat_map(|it| it.points)
+            {
+                self.shards[point.series % self.sender.shards].queue.push_back((now, point));
+            }
+            let due = it.next;
+            if due <= now.min(until) {
+                it.next += plan.targets[target].interval_at(due);
+                if !is_dead && plan.targets[target].seat == self.sender.seat {
+                    self.begin_scrape(target, plan, due, dice);
+                }
+            }
+        }
+    }
+
+    fn begin_scrape(&mut self, number: usize, plan: &Plan, due: u64, dice: &mut Dice) {
+        let (target, it) = (&plan.targets[number], &mut self.loops[number]);
+        let is_loaded =
+            target.life.contains(&due) && !plan.has(Fault::Unloaded(self.number, number), due);
+        let is_away =
+            plan.has(Fault::Down(number), due) || plan.has(Fault::Blind(self.number, number), due);
+        let is_up = is_loaded && !is_away && !dice.chance(plan.failed_percent);
+        let time = due + dice.between(0, JITTER);
+        let mut points = Vec::new();
+        for (place, had) in it.had.iter_mut().enumerate() {
+            let has = if place == 0 { is_loaded } else { is_up };
+            let (kind, early) = match (has, std::mem::replace(had, has)) {
+                (false, false) => continue,
+                // Prometheus marks no series as stale that has times of its own.
+                (false, true) if place > 0 && target.unevenness > 0 => continue,
+                (false, true) => (Kind::StaleMarker, 0),
+                (true, _) if place == 0 => (if is_up { Kind::Value } else { Kind::Down }, 0),
+                (true, _) => (Kind::Value, dice.between(0, target.unevenness)),
+            };
+            points.push(Point {
+                series: number * SERIES_OF_TARGET + place,
+                time: (time - early) as i64,
+                kind,
+            });
+        }
+        // A scrape and the age of an exporter's own times together stay within the scrape's timeout.
+        let timeout = (it.next - due).min(SCRAPE_MAX).saturating_sub(target.unevenness + 200);
+        let lasts = if dice.chance(plan.slow_percent) { dice.between(0, timeout) } else { 0 };
+        it.running = Some(Scrape { ends: time + lasts, points });
+    }
+
+    /// Returns a request that a shard sends now.
+    pub fn poll_request(&mut self, now: u64) -> Option<(Try, Vec<Point>)> {
+        let Sender { batch_max, batch_wait, .. } = self.sender;
+        let is_due = |it: &Shard| {
+            let has_waited = it.queue.front().is_some_and(|(queued, _)| now >= queued + batch_wait);
+            let has_batch = !it.out.is_empty() || has_waited || it.queue.len() >= batch_max;
+            has_batch && it.awaited.is_none() && now >= it.paused_until
+        };
+        let place = self.shards.iter().position(is_due)?;
+        let shard = &mut self.shards[place];
+        if shard.out.is_empty() {
+            shard.out =
+                shard.queue.drain(..batch_max.min(shard.queue.len())).map(|(_, it)| it).collect();
+        }
+        self.tries += 1;
+        shard.awaited = Some(self.tries);
+        Some((Try { replica: self.number, shard: place, number: self.tries }, shard.out.clone()))
+    }
+
+    /// An answer has come, or the connection has failed, which counts as a 503.
+    pub fn on_status(&mut self, tried: Try, status: u16, now: u64) {
+        let shard = &mut self.shards[tried.shard];
+        if shard.awaited.take_if(|it| *it == tried.number).is_none() {
+            return;
+        }
+        if status >= 500 || status == 429 && self.sender.retries_throttled {
+            shard.backoff = (2 * shard.backoff).clamp(30, 5_000);
+            shard.paused_until = now + shard.backoff;
+        } else {
+            (shard.out, shard.backoff) = Default::default();
+        }
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        self.shards.iter().any(|shard| shard.awaited.is_some())
+    }
+}
