@@ -30,8 +30,10 @@ impl ScrapeRounds {
     /// A request has come that begins with a sample of this series. Returns the series' interval if
     /// the sample has come in time: no scrape of it is missing.
     pub fn on_first(&mut self, series: u64, at: UnixMillis) -> Option<Millis> {
+        // A series of the same scrape is behind the same hole, and may have taken that for its interval.
+        let others = self.series.iter().filter(|round| round.newest != at);
         // A series that is not at the front each time seems to come less often than it does.
-        let known = self.series.iter().map(|round| round.interval).filter(|it| *it > Millis(0));
+        let known = others.map(|round| round.interval).filter(|it| *it > Millis(0));
         let shortest = known.min();
         let Some(round) = self.series.iter_mut().find(|round| round.series == series) else {
             self.remember(series, at);
@@ -94,6 +96,13 @@ mod tests {
         ] {
             assert_eq!(on_first(&mut rounds, series, seconds), interval, "{series} at {seconds}");
         }
+    }
+
+    #[test]
+    fn the_shards_of_one_scrape_do_not_make_a_hole_an_interval_for_each_other() {
+        let mut rounds = ScrapeRounds::default();
+        assert_eq!([1, 2].map(|series| on_first(&mut rounds, series, 0)), [None, None]);
+        assert_eq!([1, 2].map(|series| on_first(&mut rounds, series, 15)), [Some(6), Some(6)]);
     }
 
     #[test]
