@@ -104,7 +104,7 @@ fn promotions(state: &AdminState, out: &mut Exposition) {
 
 fn requests(state: &AdminState, out: &mut Exposition) {
     let help =
-        "From the whole head of a request to the last byte of its answer, by what became of it.";
+        "From the whole head of a request to the beginning of its answer, by what became of it.";
     let mut family = out.family("highlander_request_duration_seconds", MetricKind::Histogram, help);
     for outcome in RequestOutcome::ALL {
         let all = state.all_counters().map(|counters| counters.request_durations(*outcome));

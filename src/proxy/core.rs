@@ -224,8 +224,9 @@ impl Core {
         refused.is_none_or(|since| self.now().since(since) >= NODE_ZSTD_REFUSAL_REMEMBERED)
     }
 
-    /// The last byte of an answer has been written. The request's head had been read at `began`.
-    pub fn on_answered(&self, outcome: RequestOutcome, began: Nanos) {
+    /// Counts a request whose head was read at `began`. To be called before the answer is written:
+    /// a client that has its answer finds the request in `/metrics`.
+    pub fn on_answer(&self, outcome: RequestOutcome, began: Nanos) {
         self.handle.counters.add_request(outcome, self.nanos().since(began));
     }
 

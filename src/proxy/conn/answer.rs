@@ -63,8 +63,8 @@ impl SourceConn {
             upstream.reader.bytes = rewritten;
             answer.bytes = head_bytes;
         }
+        self.core.on_answer(outcome, request.began);
         self.copy_answer(&answer, request.version, upstream).await?;
-        self.core.on_answered(outcome, request.began);
         Ok(persistence)
     }
 
@@ -86,8 +86,8 @@ impl SourceConn {
             }
             None => reply::accepted(date, version, persistence),
         };
+        self.core.on_answer(outcome, request.began);
         self.write(text).await?;
-        self.core.on_answered(outcome, request.began);
         Ok(persistence)
     }
 

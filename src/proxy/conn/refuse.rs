@@ -22,10 +22,8 @@ impl SourceConn {
             (Persistence::KeepAlive, Persistence::KeepAlive) => Persistence::KeepAlive,
             (Persistence::Close, _) | (_, Persistence::Close) => Persistence::Close,
         };
+        self.core.on_answer(request_outcome(refusal), request.began);
         let written = self.write_refusal(refusal, request.method, persistence).await;
-        if written.is_ok() {
-            self.core.on_answered(request_outcome(refusal), request.began);
-        }
         match (written, persistence) {
             (Err(_), _) => NextStep::Close,
             (Ok(()), Persistence::KeepAlive) if request.version == Version::Http11 => {

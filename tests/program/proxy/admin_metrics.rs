@@ -48,15 +48,7 @@ fn how_long_requests_took_is_seen_by_what_became_of_them() {
         let gone = b"POST /w?highlander_source=one&highlander_weight=9 HTTP/1.1\r\nHost: a\r\n\
                      Content-Length: 4\r\n\r\ngone";
         assert_eq!(one.ask(gone).status, 502);
-        // A core counts a request after it has answered.
-        let metrics = loop {
-            let metrics = metrics_of(&proxy);
-            let standby = "highlander_request_duration_seconds_count{outcome=\"standby\"}";
-            if value(&metrics, standby) == Some(1.0) {
-                break metrics;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        };
+        let metrics = metrics_of(&proxy);
         let of = |what: &str, outcome: &str, rest: &str| {
             let name = format!(
                 "highlander_request_duration_seconds_{what}{{outcome=\"{outcome}\"{rest}}}"

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use highlander::base::limits::GROUPS_MAX;
 use highlander::runtime::metrics::Counter;
 
 use crate::support::*;
@@ -100,11 +101,9 @@ fn groups_without_sources_make_room_again() {
         };
         // One connection for all groups: with one for each, a group would expire on a busy machine
         // before the last is made.
-        let (mut client, mut number) = (proxy.connect(), 0);
-        until("all groups are taken", || {
-            number += 1;
-            ask(&mut client, number) == 503
-        });
+        let mut client = proxy.connect();
+        let is_full = (1..=20 * GROUPS_MAX).any(|number| ask(&mut client, number) == 503);
+        assert!(is_full, "all groups are taken");
         until("there is room again", || ask(&mut proxy.connect(), 0) == 204);
     });
 }

@@ -102,7 +102,9 @@ fn a_hundred_reloads_under_load_fail_nothing_and_lose_nothing() {
             }
             rig.reload(&configs[reload % configs.len()])
                 .unwrap_or_else(|faults| panic!("{faults:?}"));
-            thread::sleep(Duration::from_millis(15));
+            // Each configuration gets its share of the load, however slow the machine is.
+            let before = rig.proxy.running.count(Counter::Forwarded);
+            until("requests pass", || rig.proxy.running.count(Counter::Forwarded) >= before + 8);
         }
         await_hand_overs(&rig.proxy, 1);
         // The sources push without reloads for a moment, so that the last samples arrive.
