@@ -1,5 +1,4 @@
-//! Costs of reading a body: to count a held one, to date a forwarded one, and for the steps of a
-//! hand-over.
+//! Costs of looking into a body that the ledger does not read: counting its points, and dating it.
 //!
 //! Throughput is in samples, except for the first timestamp, which is read once a request.
 
@@ -7,10 +6,10 @@ mod bodies;
 
 use std::hint::black_box;
 
-use bodies::{DECODED_BYTES_MAX, PROTOCOLS, SAMPLES, blocks, surveyor};
+use bodies::{DECODED_BYTES_MAX, PROTOCOLS, SAMPLES, blocks};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use highlander::wire::remote_write::encoding::Decoder;
-use highlander::wire::remote_write::points::{Counts, first_timestamp, newest_timestamp};
+use highlander::wire::remote_write::points::{Counts, first_timestamp};
 
 /// Requests are read in turn, and are so many that no body is in the fastest caches any more.
 const SERIES: usize = 100_000;
@@ -26,29 +25,10 @@ fn look_into(criterion: &mut Criterion) {
         let mut decoder = Decoder::default();
         let mut next = blocks.iter().cycle();
         let mut next = || next.next().expect("a cycle has no end");
-        group.bench_function(format!("snappy alone, {version}"), |bencher| {
-            bencher.iter(|| {
-                black_box(decoder.decode(next(), DECODED_BYTES_MAX).expect("well-formed").len())
-            });
-        });
         group.bench_function(format!("count, {version}"), |bencher| {
             bencher.iter(|| {
                 let counts = Counts::of_block(protocol, next(), DECODED_BYTES_MAX, &mut decoder);
                 black_box(counts.expect("well-formed"))
-            });
-        });
-        group.bench_function(format!("newest timestamp, {version}"), |bencher| {
-            bencher.iter(|| {
-                let body = decoder.decode(next(), DECODED_BYTES_MAX).expect("well-formed");
-                black_box(newest_timestamp(protocol, body).expect("well-formed"))
-            });
-        });
-        let mut surveyor = surveyor();
-        group.bench_function(format!("walk and hash, {version}"), |bencher| {
-            bencher.iter(|| {
-                let body = decoder.decode(next(), DECODED_BYTES_MAX).expect("well-formed");
-                let mut survey = surveyor.open(protocol, body).expect("well-formed");
-                while !black_box(survey.next_batch().expect("well-formed")).is_empty() {}
             });
         });
     }

@@ -1,5 +1,5 @@
-//! Costs of `--replica-labels`: to read whose series a standby's body has, and to take the label out of a
-//! promoted source's.
+//! Costs of `--replica-labels`: to take the label out of each body, and to encode a promoted source's
+//! anew.
 //!
 //! Throughput is in samples.
 
@@ -27,14 +27,14 @@ fn take_out(criterion: &mut Criterion) {
         group.bench_function(format!("read, {version}"), |bencher| {
             bencher.iter(|| {
                 let message = decoder.decode(next(), DECODED_BYTES_MAX).expect("well-formed");
-                black_box(labels.only_replica(protocol, message).expect("it is of one replica"))
+                black_box(labels.strip(protocol, message).expect("well-formed"))
             });
         });
         group.bench_function(format!("taken out, {version}"), |bencher| {
             bencher.iter(|| {
                 let message = decoder.decode(next(), DECODED_BYTES_MAX).expect("well-formed");
-                let parts = labels.part(protocol, message).expect("well-formed");
-                black_box(encoder.encode(&parts[0].message).expect("a small message"))
+                let message = labels.take_out(protocol, message).expect("well-formed");
+                black_box(encoder.encode(&message).expect("a small message"))
             });
         });
     }

@@ -71,6 +71,15 @@ groups:
           summary: 'An endpoint of {{ $labels.instance }} has rejected what was held or queued for it'
           runbook: RUNBOOK.md#highlandersamplesrejected
 
+      - alert: HighlanderSamplesMissed
+        expr: >-
+          sum by (job, instance, tenant, group, cause)
+            (increase(highlander_source_samples_missed_total{cause=~"late|throttled|denied"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Samples of group "{{ $labels.group }}" on {{ $labels.instance }} were not stored: {{ $labels.cause }}'
+          runbook: RUNBOOK.md#highlandersamplesmissed
+
       - alert: HighlanderHoldFull
         expr: increase(highlander_requests_not_held_total[1m]) > 0
         for: 5m

@@ -27,6 +27,9 @@ tests:
       - {series: 'highlander_groups_refused_total{job="highlander",instance="a"}', values: '3x200'}
       - {series: 'highlander_sources_refused_total{job="highlander",instance="a"}', values: '0x30 2x170'}
       - {series: 'highlander_handover_samples_lost_total{job="highlander",instance="a"}', values: '0x200'}
+      # Late once, long ago; and a cause that is usual where targets come and go.
+      - {series: 'highlander_source_samples_missed_total{tenant="",group="",source="two",cause="late",job="highlander",instance="a"}', values: '0x30 5x170'}
+      - {series: 'highlander_source_samples_missed_total{tenant="",group="",source="two",cause="before_first",job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_requests_not_held_total{job="highlander",instance="a"}', values: '4x200'}
       - {series: 'highlander_endpoint_failures_total{job="highlander",instance="a"}', values: '7x200'}
       - {series: 'highlander_queue_bytes{endpoint="e",job="highlander",instance="a"}', values: '4096x200'}
@@ -53,6 +56,7 @@ tests:
       - {eval_time: 40m, alertname: HighlanderNoStandby, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderFlapping, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderSamplesRejected, exp_alerts: []}
+      - {eval_time: 40m, alertname: HighlanderSamplesMissed, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderHoldFull, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderEndpointFailing, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderEndpointRejects, exp_alerts: []}
@@ -89,6 +93,7 @@ tests:
       - {series: 'highlander_endpoint_duration_seconds_bucket{endpoint="e",le="+Inf",job="highlander",instance="a"}', values: '0+10x200'}
       - {series: 'highlander_groups_refused_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_handover_samples_lost_total{job="highlander",instance="a"}', values: '0+1x200'}
+      - {series: 'highlander_source_samples_missed_total{tenant="",group="",source="two",cause="late",job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_requests_not_held_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_endpoint_failures_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_queue_bytes{endpoint="e",job="highlander",instance="a"}', values: '0+4096x200'}
@@ -115,6 +120,7 @@ tests:
           - {labels: '{alertname="HighlanderNoStandby"}', value: 1}
           - {labels: '{alertname="HighlanderFlapping"}', value: 1}
           - {labels: '{alertname="HighlanderSamplesRejected"}', value: 1}
+          - {labels: '{alertname="HighlanderSamplesMissed"}', value: 1}
           - {labels: '{alertname="HighlanderHoldFull"}', value: 1}
           - {labels: '{alertname="HighlanderEndpointFailing"}', value: 1}
           - {labels: '{alertname="HighlanderEndpointRejects"}', value: 1}

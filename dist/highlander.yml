@@ -32,7 +32,7 @@ admin: 127.0.0.1:9092
 # File that keeps the promoted source over a restart.
 state: /var/lib/highlander/promoted
 
-# Folder in which the requests that are kept for a failover outlive the process.
+# Folder in which held requests outlive the process.
 hold_dir: /var/lib/highlander/hold
 # hold_dir_size: 2GiB
 
@@ -43,7 +43,10 @@ hold_dir: /var/lib/highlander/hold
 # trusted_proxies: [10.0.0.1, 10.1.0.0/16]
 # sources: [{match: {ip: 10.0.0.7}, weight: 50}]     # or by user, cert or source
 
-# Requests are kept for a failover: so far back, and in so much memory.
+# A standby's samples fill every gap (series), only gaps in which the promoted source was away (source), or none (off).
+# merge: series
+
+# The longest time that a sample waits for another source, and the memory for ledgers and held requests.
 # hold_window: 2m
 # hold_memory: 512MiB
 

@@ -31,7 +31,7 @@ data:
     # The kubelet's probes need the address of the pod, not loopback. This listener asks for no password, and
     # the log warns of it: no Service leads here, and the NetworkPolicy below lets in Prometheus only.
     admin: 0.0.0.0:9092
-    # Memory for hand-overs. The memory limit of the pod must hold this and the requests in flight.
+    # Memory for ledgers and held requests. The memory limit of the pod must hold this and the requests in flight.
     hold_memory: 512MiB
     # Held requests outlive a crash there, in up to 2 GiB. If the whole pod goes, the other node has copies.
     hold_dir: /var/lib/highlander/hold
@@ -125,7 +125,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9092"
     spec:
-      # More than the process needs to end: 10 s for a hand-over, 3 s to give its groups away, and
+      # More than the process needs to end: 10 s for held samples, 3 s to give its groups away, and
       # shutdown_timeout.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false

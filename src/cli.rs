@@ -124,15 +124,20 @@ pub struct Cli {
     #[argh(option, arg_name = "size")]
     pub max_body: Option<String>,
 
-    /// how far back requests are kept for a hand-over, unless less is needed (default 2m)
+    /// use of a standby's samples: series (they fill every gap), source (only gaps in which the
+    /// promoted source was away), or off (they are dropped unread) (default series)
+    #[argh(option, arg_name = "mode")]
+    pub merge: Option<String>,
+
+    /// longest time that a sample waits for another source (default 2m)
     #[argh(option, arg_name = "duration")]
     pub hold_window: Option<String>,
 
-    /// memory for these requests, over all sources (default 512MiB)
+    /// memory for ledgers and held requests, over all groups (default 512MiB)
     #[argh(option, arg_name = "size")]
     pub hold_memory: Option<String>,
 
-    /// folder in which these requests outlive the process (default: none)
+    /// folder in which held requests outlive the process (default: none)
     #[argh(option, arg_name = "folder")]
     pub hold_dir: Option<String>,
 
@@ -396,8 +401,8 @@ pub struct Check {
     pub file: String,
 }
 
-/// Show a failover in under 30 seconds: three senders, the proxy and an endpoint, all built in.
-/// Exits 0 only when nothing overlaps.
+/// Show a failover, and a target that only the standbys reach, in under 30 seconds, with built-in
+/// senders and endpoint. Exits 0 only when nothing is missing or overlaps.
 #[derive(FromArgs, ArgsInfo, Clone, Debug, Default)]
 #[argh(subcommand, name = "demo")]
 pub struct Demo {}

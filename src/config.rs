@@ -36,6 +36,7 @@ use crate::base::word::plain_word;
 use crate::cli::Cli;
 use crate::election::expiry::Expiry;
 use crate::election::identity::IdentityConfig;
+use crate::election::thread_settings::MergeMode;
 use crate::runtime::driver::DriverChoice;
 use crate::runtime::log::{Format, Level};
 use crate::wire::http::target::EndpointPath;
@@ -72,11 +73,12 @@ pub struct Config {
     pub instance_id: String,
     pub recognition: IdentityConfig,
     pub body_bytes_max: usize,
-    /// How far back requests are kept for a hand-over.
+    pub merge: MergeMode,
+    /// Longest time that a sample waits for another source.
     pub hold_window: Millis,
-    /// Memory for the requests that are kept.
+    /// Memory for ledgers and held requests.
     pub hold_bytes_max: usize,
-    /// Folder in which they outlive the process.
+    /// Folder in which held requests outlive the process.
     pub hold_dir: Option<PathBuf>,
     pub hold_dir_bytes_max: usize,
     /// Largest decoded message of a body.
@@ -149,6 +151,15 @@ impl Config {
             instance_id: instance_id(cli.instance_id.as_deref(), unnamed, &mut faults),
             recognition: sources::recognition(cli, source_rules, &mut faults),
             body_bytes_max: faults.size("--max-body", &cli.max_body, BODY_BYTES_MAX),
+            merge: faults.choice(
+                "--merge",
+                &cli.merge,
+                &[
+                    ("series", MergeMode::Series),
+                    ("source", MergeMode::Source),
+                    ("off", MergeMode::Off),
+                ],
+            ),
             hold_window: faults.duration("--hold-window", &cli.hold_window, HOLD_WINDOW.0),
             hold_bytes_max: faults.size("--hold-memory", &cli.hold_memory, HOLD_BYTES_MAX),
             hold_dir: cli.hold_dir.as_ref().map(PathBuf::from),

@@ -255,6 +255,17 @@ fn what_is_kept_for_a_hand_over_is_bounded_by_default_and_as_it_is_said() {
     }
 }
 
+#[test]
+fn series_are_merged_unless_another_mode_is_named() {
+    let mode = |merge| Config::from_cli(&Cli { merge, ..Cli::default() }).map(|it| it.merge);
+    assert_eq!(mode(None), Ok(MergeMode::Series));
+    assert_eq!(mode(some("series")), Ok(MergeMode::Series));
+    assert_eq!(mode(some("source")), Ok(MergeMode::Source));
+    assert_eq!(mode(some("Off")), Ok(MergeMode::Off));
+    let found = faults(Cli { merge: some("all"), ..Cli::default() });
+    assert_eq!(found, ["--merge 'all' is none of series, source, off"]);
+}
+
 /// Folder that is deleted with the test.
 struct Folder(std::path::PathBuf);
 

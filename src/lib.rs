@@ -1,32 +1,31 @@
 //! Highlander: a highly available reverse proxy for Prometheus `remote_write`.
 //!
-//! Several Prometheus servers scrape the same targets and all push to Highlander; exactly one of
-//! them, the promoted source, reaches the long-term storage. When it fails, another takes over.
-//! There can be only one.
+//! Several Prometheus servers scrape the same targets and all push to Highlander. The storage gets
+//! each scrape of each series once: from the promoted source where that has it, else from a standby.
+//! There can be only one. The [`ledger`] decides, and its page explains the rule.
 //!
 //! # The promises
 //!
 //! People put this in front of all their metrics. What they may rely on, each checked by tests that
 //! can fail, and by a simulation under faults:
 //!
-//! 1. **One voice.** For a group, at any moment, only the promoted source's data goes out. While a
-//!    hand-over is open this holds series by series.
-//! 2. **Nothing acknowledged is lost.** A 2xx is sent only when the endpoint has acknowledged the
-//!    request, or it is kept where a hand-over finds it, or all of its samples are covered by what
-//!    was delivered. Kept requests outlive this process in the [`journal`]: with `--hold-dir`, or on the
-//!    next leader of a cluster.
-//! 3. **No overlap.** At a hand-over, per series, only samples newer than the newest one delivered go
-//!    out. Samples of two replicas are never interleaved.
+//! 1. **Complete.** A round of a series that any replica has delivered is stored, but for the limits
+//!    in `docs/failover.md`. Time decides how long a sample waits, never that it is not needed.
+//! 2. **Nothing acknowledged is lost.** A 2xx is sent only when each sample of the request is
+//!    acknowledged by the endpoints, held, or covered by a stored one. Held requests outlive this
+//!    process in the [`journal`]: with `--hold-dir`, or on the next leader of a cluster.
+//! 3. **Once.** A series gets one sample a round, and no stale marker while a replica goes on with it,
+//!    unless the promoted source has the [last word](ledger::word).
 //! 4. **Order.** Per series, timestamps never go back at an endpoint, as long as the source itself
-//!    sends in order.
+//!    sends in order, and unless the endpoints allow late samples.
 //! 5. **Bounded.** Every buffer has a limit ([`base::limits`]). At the limit the answer is 503 with
 //!    Retry-After, so that the sender's WAL keeps the data; never 429, which Prometheus drops.
-//! 6. **Byte for byte.** The promoted source's request reaches the endpoint unchanged, but for
+//! 6. **Byte for byte.** A healthy promoted source's request reaches the endpoint unchanged, but for
 //!    `Host`, hop-by-hop headers, `X-Highlander-Instance` and the `highlander_*` parameters. Its
-//!    answer comes back unchanged. Only an endpoint that refuses zstd, version 2.0 or an invalid series
-//!    gets the body written anew ([`upstream`]).
-//! 7. **Any payload.** The election works for any HTTP request. What is not remote write is switched
-//!    without a hand-over.
+//!    answer comes back unchanged. A body is written anew only without its replica labels, if a part
+//!    of it goes, or for an endpoint that refuses zstd, version 2.0 or an invalid series ([`upstream`]).
+//! 7. **Any payload.** The election works for any HTTP request. Requests that are not remote write are
+//!    forwarded for the promoted source alone.
 //! 8. **Never worse than writing directly.** A storage gets, sooner or later, what it would have taken
 //!    from a Prometheus. A 5xx is never a reason to drop a valid sample.
 //!
@@ -39,8 +38,8 @@
 //! | source | one Prometheus replica, however many connections it uses |
 //! | group | sources that send the same data: a tenant and a `highlander_group` |
 //! | weight | `highlander_weight`; the biggest one is promoted |
-//! | promoted, standby | the source whose data goes out; the others |
-//! | seat | place of a promoted source: one in each group, and a further one for sources that send other series. That is a group of its own, `#2` ([`election::seats`]) |
+//! | promoted, standby | the source whose samples go first; the others, which fill its gaps |
+//! | seat | place of a promoted source: one in each group, and a further one for sources that send other series. It is shown as a group, `#2`, and shares the first one's ledger ([`election::seats`]) |
 //! | view | the published answer to "who is promoted, and which node leads", with an epoch that only rises |
 //! | node, leader | one process of a cluster; the node that decides and forwards for a group |
 //! | term | a count of a group's changes of leader |
@@ -50,12 +49,16 @@
 //! | trusted proxy | a load balancer that is believed about its clients' addresses |
 //! | silence, expiry | time since a source's last whole request; the silence after which it is lost |
 //! | tick, beat | moment at which silence is checked; moment, ten times a second, at which deadlines are |
-//! | forward, hold, park, filter, relay, refuse | routes of a request: to the endpoint; kept for a hand-over; waiting for one; through its filter; to the leader; answered by ourselves |
-//! | held, delivered, in doubt | kept requests: of a standby; acknowledged by the endpoint; without an answer |
-//! | hand-over | replay of held data after a change of the promoted source: closed during the replay, then open. `highlander ctl handover` is none: it moves the lead to another node |
-//! | fallback | the live old source, which keeps its series in an open hand-over until the new one sends them |
-//! | watermark | newest delivered time of each series |
-//! | low mark | time up to which the promoted source has delivered everything |
+//! | forward, hold, park, relay, refuse | routes of a request: to the endpoint; kept while samples of it wait; waiting for a leader; to the leader; answered by ourselves |
+//! | ledger | a group's table of the newest acknowledged sample of each series, with the samples that wait |
+//! | step, round | the interval of a series; one step of its time, which gets one sample |
+//! | covered, goes, waits | fates of a sample: its round is stored; it is sent now; another source may still bring a better or an earlier one |
+//! | filled, late, withheld | a stored sample of a standby; one of a gap that its series has gone past; one of a series that the promoted source lacks on purpose |
+//! | front | the oldest sample that a source has pushed lately |
+//! | floor | time up to which the storage may have samples that the ledger has never seen |
+//! | census | one round's count of the series that a source has in common with the others |
+//! | hand-over | time from a change of the promoted source until the samples that waited for it are sent. `highlander ctl handover` is none: it moves the lead to another node |
+//! | low mark | time before which nothing is held, and no promoted source has anything to bring |
 //! | journal, copy, inherited | records of held and sent requests for another process; those sent to the next leader; those taken in |
 //! | endpoint, edition | a remote write receiver; one version of its configuration |
 //! | queue, segment, record | an endpoint's backlog on disk; one of its files; one request in it |
@@ -73,7 +76,9 @@
 //!
 //! **A request** stays on one core. [`proxy`] lists its steps. It ends at the endpoint
 //! ([`upstream::delivery`]), in queues ([`queue::io::handle`]), or among the held ones
-//! ([`handover::io::replay_buffer`]). It takes no lock, but for the short one of a queue.
+//! ([`ledger::io::request_ledger`]). It takes the lock of its own group's ledger
+//! ([`ledger::io::shared_ledger`]) and that of a queue, and with `--replica-labels` that of the values that
+//! name senders; each briefly and never across a wait.
 //!
 //! **A tick**, every `--health-tick`: [`proxy::ticker`] checks the silence of all sources and has
 //! [`election::promotion`] decide. Its event goes to
@@ -82,8 +87,9 @@
 //! [`GroupView::step`](election::group_view::GroupView::step). Events of requests and of the cluster end
 //! there too.
 //!
-//! **A hand-over** begins with a new view. [`handover::io::coordinator`], a thread of its own, gathers what
-//! the cores keep, filters it, and has them send the rest; [`handover::procedure`] tells it the steps.
+//! **A held sample** waits until [`ledger::rule`] covers it or lets it go, after a request, an answer, a
+//! new view or a beat. [`proxy::replay`] sends it from its group's home core. A failover is no more than
+//! that: the lost source is no longer awaited.
 //!
 //! **A datagram** of another node arrives at [`cluster::io::gossip`] and changes a
 //! [`cluster::member`], which knows the live nodes, the leaders and their leases.
@@ -101,7 +107,6 @@ pub mod config;
 pub mod ctl;
 pub mod demo;
 pub mod election;
-pub mod handover;
 pub mod journal;
 pub mod ledger;
 pub mod proxy;

@@ -23,7 +23,7 @@ use arc_swap::ArcSwap;
 use crate::admin;
 use crate::admin::reloads::ReloadHistory;
 use crate::admin::state::{AdminState, Upstreams};
-use crate::base::limits::{BODY_POOL_PART, ENDPOINTS_EVER_MAX, PROMOTION_RESERVED};
+use crate::base::limits::{ENDPOINTS_EVER_MAX, PROMOTION_RESERVED};
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
@@ -34,15 +34,15 @@ use crate::election::group_view::Cause;
 use crate::election::io::state_file::StateFile;
 use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
-use crate::handover::history::{HandoverHistory, HandoverRecord};
-use crate::handover::io::census_taker::CensusTaker;
-use crate::handover::io::coordinator::{self, HandoverCoordinator};
-use crate::handover::io::window_learner::WindowLearner;
-use crate::handover::memory::{HandoverMemory, MemoryShare};
-use crate::handover::sample_filter::BodyReader;
 use crate::journal::io::hold_dir::HoldDir;
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
+use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::history::HandoverRecord;
+use crate::ledger::io::memory::HoldMemory;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::acceptor::{self, Acceptor};
+use crate::proxy::journaling;
 use crate::proxy::ticker::{self, Ticker};
 use crate::proxy::worker::{self, Worker, WorkerSettings};
 use crate::queue::io::disk::LockedDir;
@@ -64,7 +64,6 @@ pub struct RunningServer {
     addresses: Vec<SocketAddr>,
     acceptor: acceptor::AcceptorThread,
     ticker: ticker::TickerThread,
-    coordinator: coordinator::CoordinatorThread,
     gossip: Option<gossip::RunningGossip>,
     admin: Option<admin::RunningAdmin>,
     cluster_address: Option<SocketAddr>,
@@ -115,9 +114,20 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
     let hold_dir = open_hold_dir(&config, cores, &groups, clock, &log)?;
     let (hold_dirs, inherited, hold_dir_space) =
-        hold_dir.map(|it| (it.dirs, it.messages, Some(it.space))).unwrap_or_default();
-    let memory = Arc::new(HandoverMemory::new(config.hold_bytes_max));
-    let (to_coordinator, coordinator_inbox) = coordinator::channel();
+        hold_dir.map(|it| (it.dirs, it.records, Some(it.space))).unwrap_or_default();
+    let ledgers = Arc::new(Ledgers::new(LedgerContext {
+        groups: groups.clone(),
+        settings: thread_settings.clone(),
+        memory: Arc::new(HoldMemory::new(config.hold_bytes_max)),
+        history: Arc::default(),
+        hasher: hasher(),
+        log: log.clone(),
+    }));
+    let mut reader = BodyReader::new(ledgers.context.hasher.clone(), config.decoded_bytes_max);
+    for (seat, source, record, time) in inherited {
+        let at = Moment { now: clock.now(), unix_now: time };
+        journaling::inherit(&ledgers, &mut reader, (&seat, &source), record, at);
+    }
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: Default::default(), relaying };
     let registry = EndpointRegistry::default().updated(&config, &log)?;
@@ -128,9 +138,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let worker_settings = WorkerSettings {
         known_sources: known_sources.clone(),
         headroom: endpoint_registry::headroom(&settings),
-        memory: memory.clone(),
-        idle_bytes_max: config.hold_bytes_max / BODY_POOL_PART / cores.max(1),
-        coordinator: to_coordinator.clone(),
+        ledgers: ledgers.clone(),
+        cores,
+        drained_cores: Arc::default(),
         password_checker: password_checker.clone(),
         settings: settings.clone(),
         groups: groups.clone(),
@@ -145,34 +155,16 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         log.info(&format!("cores: {cores} on {}", worker.driver.name()));
     }
     drop(worker_settings);
-    let counters: [Arc<Counters>; 4] = Default::default();
-    let history = Arc::new(HandoverHistory::default());
-    let mailboxes: Vec<_> = workers.iter().map(|worker| worker.handle.mailbox.clone()).collect();
-    inherited.into_iter().for_each(|message| mailboxes[0].send(message));
-    let census_taker =
-        CensusTaker::new(groups.clone(), mailboxes.clone(), to_coordinator.clone(), log.clone());
-    let coordinator = HandoverCoordinator {
-        census_taker,
-        window_learner: WindowLearner::new(groups.clone(), memory.clone(), log.clone()),
-        cores: mailboxes.clone(),
-        settings: thread_settings.clone(),
-        body_reader: BodyReader::new(hasher(), config.decoded_bytes_max),
-        memory_share: MemoryShare::new(memory.clone()),
-        history: history.clone(),
-        clock,
-        log: log.clone(),
-        counters: counters[2].clone(),
-    };
+    let counters: [Arc<Counters>; 3] = Default::default();
     let cluster_sync = ClusterSync {
         groups: groups.clone(),
         mode: config.cluster.as_ref().map(|cluster| cluster.mode).unwrap_or_default(),
         thread_settings: thread_settings.clone(),
-        memory: memory.clone(),
-        cores: mailboxes,
-        coordinator: to_coordinator.clone(),
+        ledgers: ledgers.clone(),
+        cores: workers.iter().map(|worker| worker.handle.waker.clone()).collect(),
         clock,
         log: log.clone(),
-        counters: counters[3].clone(),
+        counters: counters[2].clone(),
         known_groups: Default::default(),
         unregistered: Vec::new(),
         orphaned_groups: Vec::new(),
@@ -180,7 +172,6 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     if cluster.is_none() {
         cluster_sync.resume_alone(clock.now());
     }
-    let coordinator = coordinator.start(coordinator_inbox).map_err(StartError::Thread)?;
     let state = state.map(|state| state.start(groups.clone(), log.clone()));
     let state = state.transpose().map_err(StartError::Thread)?;
     let ticker = Ticker {
@@ -191,8 +182,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         counters: counters[0].clone(),
         settings: thread_settings.load_full(),
         shared_settings: thread_settings.clone(),
-        memory: memory.clone(),
-        coordinator: to_coordinator,
+        ledgers: ledgers.clone(),
         state_file: state,
     };
     let ticker = ticker.start().map_err(StartError::Thread)?;
@@ -225,9 +215,10 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         cores: workers.iter().map(|worker| worker.handle.clone()).collect(),
         counters: counters.into(),
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),
-        memory,
+        memory: ledgers.context.memory.clone(),
         hold_dir_space,
-        history,
+        history: ledgers.context.history.clone(),
+        ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: ReloadHistory::since(began),
         cluster: cluster_handle,
@@ -249,7 +240,6 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         addresses,
         acceptor,
         ticker,
-        coordinator,
         gossip,
         admin,
         cluster_address,
@@ -339,7 +329,6 @@ impl RunningServer {
             gossip.stop();
         }
         self.ticker.stop();
-        self.coordinator.stop();
         self.reloader.stop(deadline);
         // The admin listener goes last, so that the shutdown can be watched.
         if let Some(admin) = self.admin {

@@ -4,9 +4,9 @@
 //! compressed.
 
 use highlander::wire::remote_write::protocol::Protocol;
+use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::v2::RequestBuilder;
-use highlander::wire::remote_write::{series::SeriesHasher, snappy, survey::Surveyor};
 
 /// The most samples that a Prometheus sends in one request.
 pub const SAMPLES: usize = 2000;
@@ -74,11 +74,6 @@ fn with_labels(number: usize, mut then: impl FnMut(&[(&str, &str)])) {
         ("service", "server-metrics"),
         ("zone", "eu-1b"),
     ]);
-}
-
-#[allow(dead_code, reason = "not every benchmark reads series")]
-pub fn surveyor() -> Surveyor {
-    Surveyor::new(SeriesHasher::new(42), DECODED_BYTES_MAX)
 }
 
 /// Both versions, with their names in a report.

@@ -18,7 +18,12 @@ remoteWrite:
 replicaLabels:
   - prometheus_replica
 
-# Memory for hand-overs. The memory limit below must hold this and the requests in flight.
+# A standby's samples fill every gap (series), only gaps in which the promoted source was away (source),
+# or none (off).
+merge: series
+
+# Memory for ledgers and held requests: some 80 bytes a series, and some seconds of each standby's requests
+# (docs/failover.md). The memory limit below must hold this and the requests in flight.
 holdMemory: 512MiB
 
 # Event loops: as many as the CPU limit below allows.

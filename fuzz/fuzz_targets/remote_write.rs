@@ -1,29 +1,28 @@
 //! A decoded remote write request, of either version: its series and their times.
 //!
 //! Claims, for any bytes, for requests that were made up, and for those with bytes changed:
-//! * Nothing panics, and a survey takes no more memory than its limit allows, whatever the body
-//!   refers to. It refuses for a bound only a body beyond it, and none that is within.
-//! * The survey finds the same as the slow reference: the series that carry a point, in order, each
-//!   with its identity, its counts and its newest time. A surveyor that was used before finds the
-//!   same. Counts, span of times, first time and filter agree too, and so do refusals.
+//! * Nothing panics, and reading takes no more memory than its limit allows, whatever the body
+//!   refers to. It refuses for a bound only a body beyond it.
+//! * Reading and selecting agree with the slow reference, and so do counts, the first time, and
+//!   refusals. A reader that was used before finds the same.
+//! * Taking a replica label out changes nothing else of a series, and parting a request among its
+//!   senders loses no point.
 //! * The parser made from the schemas reads it alike. Only groups, references to nothing, and
 //!   faults in labels of series without a point divide the two.
 //! * A made request has the series that it was made of, the same in both versions.
 
 #![no_main]
 
-use std::collections::BTreeMap;
-
-use highlander::wire::remote_write::encoding::Decoder;
+use highlander::wire::remote_write::bodies::Random;
 use highlander::wire::remote_write::error::BodyError;
-use highlander::wire::remote_write::filter::Filter;
-use highlander::wire::remote_write::points::{Counts, Span, first_timestamp};
+use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::reference::{self, Labels, Part};
+use highlander::wire::remote_write::reference::{self, Labels};
+use highlander::wire::remote_write::replica_labels::ReplicaLabels;
+use highlander::wire::remote_write::samples::{Reading, Sample, SampleReader};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
 use highlander::wire::remote_write::snappy;
-use highlander::wire::remote_write::survey::{SeriesMention, Surveyor};
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::cuts;
 use highlander_fuzz::made::{Body, World, spoil, written};
@@ -54,90 +53,87 @@ const DECODED_BYTES_MAX: usize = 1 << 20;
 /// Low enough to be reached often.
 const LOW_BYTES_MAX: usize = 1 << 14;
 
-/// The memory of a survey with any limit.
-const BATCH_BYTES: usize = 256 * size_of::<SeriesMention>();
-
-/// The survey's own bounds: labels out of order, and the memory of a label beyond its text.
+/// The reader's own bounds, and the memory of a label, a symbol and an alert beyond their text.
 const LABELS_MAX: usize = 4096;
+const READING_SIZE_FACTOR: usize = 3;
+const EXAMPLES_BYTES_MAX: usize = 4 * (16 << 10);
 const LABEL_OVERHEAD_BYTES: usize = 18;
 const SYMBOL_BYTES: usize = 8;
+const ALERT_BYTES: usize = 32;
+
+/// A label of made requests that is taken for the replica label.
+const REPLICA_LABEL: &str = "pod";
 
 fn hasher() -> SeriesHasher {
     SeriesHasher::new(7)
 }
 
-/// All mentions of a body.
-fn survey(
-    surveyor: &mut Surveyor,
-    protocol: Protocol,
-    body: &[u8],
-) -> Result<Vec<SeriesMention>, BodyError> {
-    let mut survey = surveyor.open(protocol, body)?;
-    let mut all = Vec::new();
-    loop {
-        let batch = survey.next_batch()?;
-        if batch.is_empty() {
-            return Ok(all);
-        }
-        all.extend_from_slice(batch);
-    }
+fn read(protocol: Protocol, body: &[u8], limit: usize) -> Result<Reading, BodyError> {
+    SampleReader::new(hasher()).read(protocol, body, &[], limit)
 }
 
-fn is_bound(error: BodyError) -> bool {
-    use BodyError::{LabelsTooLong, TooManyLabels, TooManySymbols};
-    matches!(error, TooManySymbols | TooManyLabels | LabelsTooLong)
+fn is_bound(read: &Result<Reading, BodyError>) -> bool {
+    use BodyError::{LabelsTooLong, TooManyLabels, TooManySamples, TooManySymbols};
+    matches!(read, Err(TooManySymbols | TooManyLabels | LabelsTooLong | TooManySamples))
 }
 
-/// The compared parts of each mention.
-fn compared(all: &[SeriesMention]) -> Vec<(SeriesId, Counts, i64)> {
-    all.iter().map(|it| (it.id, it.counts, it.newest_ms)).collect()
+/// Returns the parts of a reading that depend on nothing but the body.
+fn compared(read: &Result<Reading, BodyError>) -> Result<(&[Sample], &[SeriesId]), &BodyError> {
+    read.as_ref().map(|it| (&it.samples[..], &it.exemplar_series[..]))
 }
 
-/// Returns the mentions of a body that is well-formed and within the bounds.
-fn check_body(protocol: Protocol, body: &[u8], variant: usize) -> Option<Vec<SeriesMention>> {
+/// Returns the reading of a body that is well-formed and within the bounds.
+fn check_body(protocol: Protocol, body: &[u8], variant: usize) -> Option<Reading> {
     let request = Request::read(protocol, body);
-    let mut surveyor = Surveyor::new(hasher(), DECODED_BYTES_MAX);
-    let surveyed = survey(&mut surveyor, protocol, body);
-    check_bounds(protocol, DECODED_BYTES_MAX, request.as_ref(), surveyed.as_deref());
-    check_low_limit(protocol, body, request.as_ref(), surveyed.as_deref());
+    let mut reader = SampleReader::new(hasher());
+    let reading = reader.read(protocol, body, &[], DECODED_BYTES_MAX);
+    check_bounds(protocol, DECODED_BYTES_MAX, request.as_ref(), &reading);
+    check_low_limit(protocol, body, request.as_ref(), &reading);
     check_anything(protocol, body);
-    if let Err(error) = surveyed
-        && is_bound(error)
-    {
+    // The slow parsers write all labels out, also where the reader's cache spares it that.
+    let text_bytes = |it: &Request| it.series.iter().map(|series| it.text_bytes(series)).sum();
+    if is_bound(&reading) || request.as_ref().map_or(0, text_bytes) > DECODED_BYTES_MAX {
         return None;
     }
-    let again = survey(&mut surveyor, protocol, body);
-    if again.as_ref().err() != Some(&BodyError::LabelsTooLong) {
-        assert_eq!(again.as_deref().map(compared), surveyed.as_deref().map(compared));
+    let again = reader.read(protocol, body, &[], DECODED_BYTES_MAX);
+    if !is_bound(&again) {
+        assert_eq!(compared(&again), compared(&reading));
     }
-    check_reference_agrees(protocol, body, surveyed.as_deref(), variant);
-    check_schema_agrees(protocol, body, request.as_ref(), surveyed.as_deref());
-    surveyed.ok()
+    let mut random = Random(variant as u64);
+    let selected = reference::check(protocol, body, &[], || random.once_in(2));
+    assert_eq!(selected.is_some(), reading.is_ok());
+    check_schema_agrees(protocol, body, request.as_ref(), &reading);
+    check_replica_labels(protocol, body);
+    reading.ok()
 }
 
-/// Checks that a survey is refused for a bound if, and only if, the bound was reached. Between the
-/// labels' length in text and their length written out, either result is right.
+/// Checks that a body is refused for a bound only if it may have reached that bound.
 fn check_bounds(
     protocol: Protocol,
     limit: usize,
     request: Option<&Request>,
-    surveyed: Result<&[SeriesMention], &BodyError>,
+    reading: &Result<Reading, BodyError>,
 ) {
     let Some(request) = request else { return };
     let series = || request.series.iter().filter(|series| !series.is_empty());
     let text_bytes: usize = series().map(|series| request.text_bytes(series)).sum();
     let pairs: usize = series().map(schema::Series::pairs).sum();
+    let label_bytes = text_bytes + pairs * LABEL_OVERHEAD_BYTES;
+    let samples: usize = series().map(|it| it.samples.len() + it.histograms.len()).sum();
+    let sample_bytes = samples * size_of::<Sample>();
     let has_many_symbols = request.symbols.len() > limit / SYMBOL_BYTES;
     let is_v2 = protocol == Protocol::V2;
-    match surveyed {
-        Ok(_) if is_v2 => assert!(!has_many_symbols && text_bytes <= limit, "{text_bytes} bytes"),
+    match reading {
+        Ok(_) => assert!(!has_many_symbols && sample_bytes <= READING_SIZE_FACTOR * limit),
         Err(BodyError::TooManySymbols) => assert!(is_v2 && has_many_symbols),
-        Err(BodyError::LabelsTooLong) => {
-            let bytes = text_bytes + pairs * LABEL_OVERHEAD_BYTES;
-            assert!(is_v2 && bytes > limit, "{bytes} bytes");
-        }
+        // A series that turns out to be unsorted, or to have a long name, is partly written twice.
+        Err(BodyError::LabelsTooLong) => assert!(is_v2 && 2 * label_bytes > limit, "{label_bytes}"),
         Err(BodyError::TooManyLabels) => assert!(series().any(|it| it.pairs() > LABELS_MAX)),
-        _ => {}
+        Err(BodyError::TooManySamples) => {
+            let bytes = sample_bytes + label_bytes + series().count() * ALERT_BYTES;
+            assert!(bytes > READING_SIZE_FACTOR * limit, "{bytes} bytes");
+        }
+        Err(_) => {}
     }
 }
 
@@ -145,38 +141,28 @@ fn check_low_limit(
     protocol: Protocol,
     body: &[u8],
     request: Option<&Request>,
-    surveyed: Result<&[SeriesMention], &BodyError>,
+    reading: &Result<Reading, BodyError>,
 ) {
-    let (kept, peak) = MEMORY.peak_of(|| {
-        let mut surveyor = Surveyor::new(hasher(), LOW_BYTES_MAX);
-        // The surveyor counts only memory that a survey has returned.
-        if let Ok(mut survey) = surveyor.open(protocol, body) {
-            while survey.next_batch().is_ok_and(|batch| !batch.is_empty()) {}
-        }
-        surveyor.bytes()
-    });
-    assert!(kept <= 5 * LOW_BYTES_MAX + BATCH_BYTES, "{kept} bytes kept");
-    // Symbols, text, a label and the text of labels out of order, all but the label in vectors that
-    // grow; and those labels themselves, of which each takes two bytes in the body.
+    let (low, peak) = MEMORY.peak_of(|| read(protocol, body, LOW_BYTES_MAX));
+    // Symbols, text, a label, the target and the text of labels out of order; and two lists of those
+    // labels, of which each takes two bytes in the body. A vector that grows counts three times.
     let texts = match protocol {
-        Protocol::V1 => 3 * body.len(),
-        Protocol::V2 => 9 * LOW_BYTES_MAX,
+        Protocol::V1 => 6 * body.len(),
+        Protocol::V2 => 12 * LOW_BYTES_MAX,
     };
-    let labels = 3 * size_of::<(&[u8], &[u8])>() * LABELS_MAX.min(body.len() / 2);
-    assert!(peak <= texts + labels + BATCH_BYTES, "{peak} bytes taken");
-    let low = survey(&mut Surveyor::new(hasher(), LOW_BYTES_MAX), protocol, body);
-    check_bounds(protocol, LOW_BYTES_MAX, request, low.as_deref());
-    if !low.as_ref().is_err_and(|error| is_bound(*error)) {
-        assert_eq!(low.as_deref().map(compared), surveyed.map(compared));
+    let labels = 4 * size_of::<(&[u8], &[u8])>() * LABELS_MAX.min(body.len() / 2);
+    let lists = 3 * (READING_SIZE_FACTOR * LOW_BYTES_MAX + EXAMPLES_BYTES_MAX);
+    assert!(peak <= texts + labels + lists, "{peak} bytes taken");
+    check_bounds(protocol, LOW_BYTES_MAX, request, &low);
+    if !is_bound(&low) {
+        assert_eq!(compared(&low), compared(reading));
     }
 }
 
 /// Calls that are allowed for any bytes; their results mean nothing if the body is malformed.
 fn check_anything(protocol: Protocol, body: &[u8]) {
+    let _ = Counts::of(protocol, body);
     let block = snappy::encode(body).expect("it is short");
-    if let (Ok(counts), Ok(span)) = (Counts::of(protocol, body), span(protocol, &block)) {
-        assert_eq!(counts.dated() > 0, span.is_some());
-    }
     let mut decoded = Vec::new();
     let mut shown = |block| first_timestamp(protocol, block, usize::MAX, &mut decoded);
     let whole = shown(&block);
@@ -186,101 +172,47 @@ fn check_anything(protocol: Protocol, body: &[u8]) {
     }
 }
 
-fn span(protocol: Protocol, block: &[u8]) -> Result<Option<Span>, BodyError> {
-    Span::of_block(protocol, block, usize::MAX, &mut Decoder::default(), &mut Vec::new())
+/// Labels, and the encoded points, of each series with a point. `None` if the body is malformed.
+fn plain_series(protocol: Protocol, body: &[u8]) -> Option<Vec<(Labels, Vec<Vec<u8>>)>> {
+    let all = reference::decode(protocol, body)?.into_iter().filter_map(|(_, series)| series);
+    let plain = all.filter(|series| !series.points.is_empty()).map(|series| {
+        let points = series.points.iter().map(|it| series.fields[it.index].raw.clone()).collect();
+        (series.labels, points)
+    });
+    Some(plain.collect())
 }
 
-fn check_reference_agrees(
-    protocol: Protocol,
-    body: &[u8],
-    surveyed: Result<&[SeriesMention], &BodyError>,
-    variant: usize,
-) {
-    let parts = reference::decode(protocol, body);
-    assert_eq!(parts.is_some(), surveyed.is_ok());
-    let (Some(parts), Ok(mentions)) = (parts, surveyed) else { return };
-    check_counts_and_times(protocol, body, &parts);
-    check_filter(protocol, body, &parts, variant);
-    let series = parts.iter().filter_map(|(_, series)| series.as_ref());
-    let series: Vec<_> = series.filter(|it| !it.points.is_empty()).collect();
-    assert_eq!(mentions.len(), series.len());
-    for (mention, series) in mentions.iter().zip(series) {
-        assert_eq!(mention.id, reference::identity(&hasher(), &series.labels));
-        let times = |point| {
-            let points = series.points.iter().filter(move |it| it.point == point);
-            points.map(|it| it.timestamp_ms).collect::<Vec<_>>()
-        };
-        check_mention(mention, &times);
-    }
-}
-
-fn check_counts_and_times(protocol: Protocol, body: &[u8], parts: &[Part]) {
-    let points = || parts.iter().filter_map(|(_, it)| it.as_ref()).flat_map(|it| &it.points);
-    let [samples, histograms, exemplars] = [Point::Sample, Point::Histogram, Point::Exemplar]
-        .map(|point| points().filter(|it| it.point == point).count() as u32);
-    assert_eq!(Counts::of(protocol, body), Ok(Counts { samples, histograms, exemplars }));
-    let times = || points().filter(|it| it.point != Point::Exemplar).map(|it| it.timestamp_ms);
-    let block = snappy::encode(body).expect("it is short");
-    let span = span(protocol, &block).expect("well-formed");
-    assert_eq!(span.map(|it| (it.oldest_ms, it.newest_ms)), times().min().zip(times().max()));
-    assert_eq!(first_timestamp(protocol, &block, body.len(), &mut Vec::new()), times().next());
-}
-
-/// Calls `Filter` as a hand-over does, batch by batch, with a newest time for some of the series.
-fn check_filter(protocol: Protocol, body: &[u8], parts: &[Part], variant: usize) {
-    // Some series get one of their own times, or the one before, so that some points are newer.
-    let mut newest: BTreeMap<SeriesId, i64> = BTreeMap::new();
-    let id = |labels: &Labels| reference::identity(&hasher(), labels);
-    for (number, series) in parts.iter().filter_map(|(_, it)| it.as_ref()).enumerate() {
-        let place = (number + variant) % 5;
-        if let Some(point) = series.points.get(place / 2) {
-            let newest_ms = point.timestamp_ms.saturating_sub((place % 2) as i64);
-            newest.insert(id(&series.labels), newest_ms);
-        }
-    }
-    let passes = |id, timestamp_ms| newest.get(&id).is_none_or(|it| timestamp_ms > *it);
-    let mut surveyor = Surveyor::new(hasher(), DECODED_BYTES_MAX);
-    let mut survey = surveyor.open(protocol, body).expect("well-formed");
-    let mut filter = Filter::of(protocol, body);
-    while let batch @ [_, ..] = survey.next_batch().expect("well-formed") {
-        for mention in batch {
-            filter.take(mention, |at_ms| passes(mention.id, at_ms)).expect("well-formed");
-        }
-    }
-    let expected =
-        reference::filtered(protocol, parts, &|it: &Labels, at_ms| passes(id(it), at_ms));
-    assert_eq!(filter.finish(survey.has_metadata()), expected);
-}
-
-fn check_mention(mention: &SeriesMention, times: &dyn Fn(Point) -> Vec<i64>) {
-    let [samples, histograms, exemplars] =
-        [Point::Sample, Point::Histogram, Point::Exemplar].map(times);
-    let newest_ms = samples.iter().chain(&histograms).max();
-    assert_eq!(mention.newest_ms, newest_ms.copied().unwrap_or(i64::MIN));
-    let counts = Counts {
-        samples: samples.len() as u32,
-        histograms: histograms.len() as u32,
-        exemplars: exemplars.len() as u32,
+fn check_replica_labels(protocol: Protocol, body: &[u8]) {
+    let labels = ReplicaLabels::new(&[REPLICA_LABEL.to_owned()]);
+    // Unlike the reference, stripping also refuses faulty labels in a series without points.
+    let (Ok(stripped), Some(mut expected)) =
+        (labels.strip(protocol, body), plain_series(protocol, body))
+    else {
+        return;
     };
-    assert_eq!(mention.counts, counts);
+    for (labels, _) in &mut expected {
+        labels.retain(|(name, _)| name != REPLICA_LABEL.as_bytes());
+    }
+    assert_eq!(plain_series(protocol, &stripped.message).as_ref(), Some(&expected));
+
+    let senders: Vec<_> = stripped.tallies.into_iter().take(3).map(|tally| tally.value).collect();
+    let Ok(parts) = labels.part(protocol, body, &senders) else { return };
+    let parted = parts.iter().flat_map(|part| plain_series(protocol, part).expect("well-formed"));
+    let mut parted: Vec<_> = parted.map(|(_, points)| points).collect();
+    let mut points: Vec<_> = expected.into_iter().map(|(_, points)| points).collect();
+    parted.sort();
+    points.sort();
+    assert_eq!(parted, points);
 }
 
 fn check_schema_agrees(
     protocol: Protocol,
     body: &[u8],
     request: Option<&Request>,
-    surveyed: Result<&[SeriesMention], &BodyError>,
+    reading: &Result<Reading, BodyError>,
 ) {
-    match (surveyed, request) {
-        (Ok(mentions), Some(request)) => {
-            let series: Vec<_> = request.series.iter().filter(|it| !it.is_empty()).collect();
-            assert_eq!(mentions.len(), series.len());
-            for (mention, series) in mentions.iter().zip(series) {
-                let labels = request.labels(series).expect("the references are good");
-                assert_eq!(mention.id, reference::identity(&hasher(), &labels));
-                check_mention(mention, &|point| series.times(point).to_vec());
-            }
-        }
+    match (reading, request) {
+        (Ok(reading), Some(request)) => check_series(request, reading),
         (Ok(_), None) => {
             let parts = reference::decode(protocol, body).expect("it is well-formed");
             let mut series = parts.iter().filter_map(|(_, series)| series.as_ref());
@@ -291,6 +223,30 @@ fn check_schema_agrees(
         (Err(BodyError::Protobuf(error)), Some(_)) => panic!("{error}, for ours only"),
         (Err(_), _) => {}
     }
+}
+
+fn check_series(request: &Request, reading: &Reading) {
+    let (mut samples, mut exemplar_series) = (reading.samples.iter(), Vec::new());
+    for series in request.series.iter().filter(|it| !it.is_empty()) {
+        let labels = request.labels(series).expect("the references are good");
+        let id = reference::identity(&hasher(), &labels);
+        // The second parser does not keep the order of samples among histograms.
+        let times = series.samples.iter().chain(&series.histograms);
+        let mut expected: Vec<_> = times.map(|time| (id, *time)).collect();
+        let found = samples.by_ref().take(expected.len());
+        let mut found: Vec<_> = found.map(|it| (it.series, it.time.0)).collect();
+        expected.sort();
+        found.sort();
+        assert_eq!(found, expected);
+        if expected.is_empty() {
+            exemplar_series.push(id);
+        }
+    }
+    assert_eq!(samples.next(), None);
+    assert_eq!(reading.exemplar_series, exemplar_series);
+    let [samples, histograms, exemplars] = [Point::Sample, Point::Histogram, Point::Exemplar]
+        .map(|point| request.series.iter().map(|it| it.times(point).len() as u32).sum());
+    assert_eq!(reading.counts, Counts { samples, histograms, exemplars });
 }
 
 fn is_label(field: &reference::PlainField) -> bool {
@@ -308,17 +264,19 @@ fn check_made(choices: &mut Choices<'_>, variant: usize) {
         })
         .collect();
     ids.sort();
+    ids.dedup();
     let [checked, other] = match variant % 2 {
         0 => [Protocol::V1, Protocol::V2],
         _ => [Protocol::V2, Protocol::V1],
     };
-    let mentions = check_body(checked, &written(choices, checked, &all), variant);
-    let mut surveyor = Surveyor::new(hasher(), DECODED_BYTES_MAX);
-    let others = survey(&mut surveyor, other, &written(choices, other, &all));
-    for mentions in [mentions.expect("ours is good"), others.expect("ours is good")] {
+    let one = check_body(checked, &written(choices, checked, &all), variant);
+    let other = read(other, &written(choices, other, &all), DECODED_BYTES_MAX);
+    for reading in [one.expect("ours is good"), other.expect("ours is good")] {
         // The order is that of the body, which may differ from the order in which it was made.
-        let mut mentioned: Vec<SeriesId> = mentions.iter().map(|it| it.id).collect();
-        mentioned.sort();
-        assert_eq!(mentioned, ids);
+        let found = reading.samples.iter().map(|it| it.series).chain(reading.exemplar_series);
+        let mut found: Vec<SeriesId> = found.collect();
+        found.sort();
+        found.dedup();
+        assert_eq!(found, ids);
     }
 }

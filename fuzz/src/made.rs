@@ -17,8 +17,7 @@ const NEAR_MS: i64 = 1_700_000_000_000;
 /// The most series of a request that are made one by one.
 const SERIES_MAX: u8 = 12;
 
-/// The numbers of series in a crowd: more and fewer than a watermark fetches together, than it
-/// holds before it grows, and than a batch of a survey has.
+/// The numbers of series in a crowd, up to so many that references to symbols take two bytes.
 const CROWDS: [i64; 4] = [20, 70, 170, 260];
 
 /// Sets of labels, shared by requests that must meet.
@@ -112,7 +111,7 @@ pub fn spoil(choices: &mut Choices<'_>, body: &mut Vec<u8>) {
 fn labels(choices: &mut Choices<'_>) -> Labels {
     const NAMES: [&[u8]; 8] =
         [b"__name__", b"a", b"a\0", b"instance", b"job", b"le", b"namespace", b"pod"];
-    const VALUES: [&[u8]; 4] = [b"", b"up", b"10.0.0.7:9090", b"+Inf"];
+    const VALUES: [&[u8]; 5] = [b"", b"up", b"ALERTS", b"10.0.0.7:9090", b"+Inf"];
     // Around the sizes that are copied as a whole, and that take a byte more for their length.
     const LENGTHS: [usize; 10] = [1, 7, 8, 31, 32, 33, 64, 65, 127, 128];
     let text = |choices: &mut Choices<'_>, usual: &[&[u8]]| -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! A receiver in this process that keeps the arrived bodies, to be read after the measurement.
 //!
 //! The sink cannot do this: it needs a seal at the end of each body and keeps nothing. Requests
-//! rewritten by a hand-over have no seal, and counts cannot show that every sample is there exactly
+//! rewritten by the proxy have no seal, and counts cannot show that every sample is there exactly
 //! once. During the measurement this receiver only copies bytes.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -9,7 +9,6 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
 
 use crate::fault::{During, Fault};
 
@@ -31,14 +30,13 @@ pub struct Endpoint {
 #[derive(Default)]
 struct Shared {
     bodies: AtomicU64,
-    bytes: AtomicU64,
     is_keeping: AtomicBool,
     kept: Mutex<Vec<Vec<u8>>>,
 }
 
 impl Endpoint {
-    /// Listens on a free port of the loopback interface and answers 204 after `delay`.
-    pub fn start(delay: Duration) -> Result<Self, Fault> {
+    /// Listens on a free port of the loopback interface and answers 204.
+    pub fn start() -> Result<Self, Fault> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).during("endpoint")?;
         let address = listener.local_addr()?;
         let shared = Arc::new(Shared::default());
@@ -47,7 +45,7 @@ impl Endpoint {
             for stream in listener.incoming().flatten() {
                 let serving = Arc::clone(&serving);
                 // The proxy may end a connection at any time; requests are counted whole.
-                thread::spawn(move || drop(serve(stream, delay, &serving)));
+                thread::spawn(move || drop(serve(stream, &serving)));
             }
         });
         Ok(Self { address, shared })
@@ -66,25 +64,16 @@ impl Endpoint {
     pub fn bodies(&self) -> u64 {
         self.shared.bodies.load(Ordering::Relaxed)
     }
-
-    /// The size of all bodies, as they came.
-    pub fn bytes(&self) -> u64 {
-        self.shared.bytes.load(Ordering::Relaxed)
-    }
 }
 
-fn serve(mut stream: TcpStream, delay: Duration, shared: &Shared) -> io::Result<()> {
+fn serve(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut requests = BufReader::with_capacity(BUFFER_BYTES, stream.try_clone()?);
     while let Some(body) = read_request(&mut requests)? {
         shared.bodies.fetch_add(1, Ordering::Relaxed);
-        shared.bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
         // Kept before the answer, so that later requests of the proxy stand behind it.
         if shared.is_keeping.load(Ordering::Relaxed) {
             shared.kept.lock().expect("no holder of the lock panics").push(body);
-        }
-        if delay > Duration::ZERO {
-            thread::sleep(delay);
         }
         stream.write_all(ACCEPTED)?;
     }

@@ -4,6 +4,7 @@
 //! of their own, and finds them by its own path.
 
 mod body;
+mod dedup;
 mod endpoint;
 mod fault;
 mod framer;
@@ -14,7 +15,6 @@ mod pair;
 mod queues;
 mod reading;
 mod relay;
-mod replay;
 mod rig;
 mod ring;
 mod runner;
@@ -43,7 +43,7 @@ enum Part {
     Sink(sink::Options),
     Relay(relay::Options),
     Runner(Box<runner::Options>),
-    Replay(replay::Options),
+    Dedup(dedup::Options),
     Soak(soak::Options),
     Gossip(gossip::Options),
     Queues(queues::Options),
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
         Part::Sink(options) => sink::run(&options),
         Part::Relay(options) => relay::run(&options),
         Part::Runner(options) => runner::run(*options),
-        Part::Replay(options) => replay::run(&options),
+        Part::Dedup(options) => dedup::run(&options),
         Part::Soak(options) => soak::run(&options),
         Part::Gossip(options) => gossip::run(&options),
         Part::Queues(options) => queues::run(&options),

@@ -1,8 +1,7 @@
 //! Costs of sources that push as fast as real ones do, with real bodies, and with a standby beside the
 //! promoted one.
 //!
-//! haproxy and nginx throw the standby's requests away; Highlander holds them. Its memory for them is full
-//! before the measurement begins, as it is a few minutes after a start.
+//! haproxy and nginx throw the standby's requests away, and so does Highlander with `--merge off`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,9 +36,8 @@ pub struct Options {
     /// measured seconds in a round (default 8)
     #[argh(option, default = "8")]
     seconds: u64,
-    /// seconds before them, in which the memory for held requests fills (default 25; the other proxies, and one
-    /// source alone, take 2)
-    #[argh(option, default = "25")]
+    /// seconds before them (default 2)
+    #[argh(option, default = "2")]
     warmup: u64,
     /// only these, of one, pair and large, with commas between them (default: all)
     #[argh(option, default = "String::from(\"one,pair,large\")")]
@@ -83,8 +81,6 @@ const CONNECTIONS: u64 = 8;
 
 /// Above any body of these loads.
 const BODY_BYTES_MAX: usize = 100_000;
-
-const WARMUP_OF_OTHERS: Duration = Duration::from_secs(2);
 
 const CANDIDATE_CORE: usize = 0;
 const LOAD_CORE: usize = 1;
@@ -134,7 +130,7 @@ pub fn run(options: &Options) -> Result<(), Fault> {
 
 fn measure(options: &Options, load: &Load, candidate: Candidate) -> Result<Sample, Fault> {
     let folder = Folder::create()?;
-    let endpoint = Endpoint::start(Duration::ZERO)?;
+    let endpoint = Endpoint::start()?;
     let (port, _) = free_ports()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let site = Site {
@@ -158,11 +154,7 @@ fn measure(options: &Options, load: &Load, candidate: Candidate) -> Result<Sampl
             status => Err(Fault(format!("answered {status}"))),
         }
     })?;
-    let warmup = match candidate.is_highlander() && load.sources.len() > 1 {
-        true => Duration::from_secs(options.warmup),
-        false => WARMUP_OF_OTHERS,
-    };
-    push(load, address, warmup)?;
+    push(load, address, Duration::from_secs(options.warmup))?;
     let (arrived, before) = (endpoint.bodies(), proc::threads_cpu_s(child.pid())?);
     let (requests, latencies) = push(load, address, Duration::from_secs(options.seconds))?;
     let cpu_s = proc::threads_cpu_s(child.pid())? - before;

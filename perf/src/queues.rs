@@ -224,7 +224,8 @@ fn recipe(
             argv
         }
         Candidate::Direct | Candidate::Queued => {
-            let mut config = format!("listen: [\"{listen}\"]\ncores: 1\n");
+            // The load's timestamps run far ahead of the clock; the queues are measured, not the ledger.
+            let mut config = format!("listen: [\"{listen}\"]\ncores: 1\nmerge: \"off\"\n");
             if let Some(label) = &options.drop_label {
                 let _ = writeln!(config, "replica_labels: {label}");
             }

@@ -8,7 +8,6 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::Hasher;
 
 use crate::fault::{During, Fault};
-use crate::scrape;
 
 /// Wire type 2 in the low bits of a field's key.
 const BYTES: u8 = 2;
@@ -28,10 +27,6 @@ pub struct Reader {
 
 impl Reader {
     /// A reader for the series below this number.
-    pub fn new(series: usize) -> Self {
-        Self::with_labels(series, scrape::labels)
-    }
-
     pub fn with_labels(series: usize, labels: fn(usize) -> Vec<u8>) -> Self {
         let series_of: HashMap<_, _> =
             (0..series).map(|number| (hash(&labels(number)), number)).collect();
@@ -109,30 +104,35 @@ fn malformed() -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scrape::{Sheet, value};
+    use crate::scrape::{Sheet, labels, value};
 
     #[test]
     fn a_body_is_read_back_scrape_after_scrape() {
         let times = [1_770_000_000_000, 1_770_000_000_500];
-        let body = Sheet::new(3..6, 2).body(&times).expect("a body");
+        let body = Sheet::with_labels(3..6, 2, labels).body(&times).expect("a body");
         let mut seen = Vec::new();
-        Reader::new(6).read(&body, |arrived| seen.push(arrived)).expect("well-formed");
+        Reader::with_labels(6, labels)
+            .read(&body, |arrived| seen.push(arrived))
+            .expect("well-formed");
         let expected: Vec<_> = times
             .into_iter()
             .flat_map(|time_ms| (3..6).map(move |series| (series, time_ms)))
             .map(|(series, time_ms)| Arrived { series, time_ms, value: value(series, time_ms) })
             .collect();
         assert_eq!(seen, expected);
-        assert!(Reader::new(3).read(&body, |_| {}).is_err(), "it knows none of these series");
+        assert!(
+            Reader::with_labels(3, labels).read(&body, |_| {}).is_err(),
+            "it knows none of these series"
+        );
     }
 
     #[test]
     fn a_cut_body_or_no_write_request_is_a_fault() {
-        let reader = Reader::new(2);
-        let body = Sheet::new(0..2, 1).body(&[1_770_000_000_000]).expect("a body");
+        let reader = Reader::with_labels(2, labels);
+        let body = Sheet::with_labels(0..2, 1, labels).body(&[1_770_000_000_000]).expect("a body");
         let message = snap::raw::Decoder::new().decompress_vec(&body).expect("a block");
         assert!(reader.read(&body, |_| {}).is_ok());
-        let first = Sheet::new(0..1, 1).body(&[1_770_000_000_000]).expect("a body");
+        let first = Sheet::with_labels(0..1, 1, labels).body(&[1_770_000_000_000]).expect("a body");
         let border = snap::raw::decompress_len(&first).expect("a block");
         for end in (1..message.len()).filter(|end| *end != border) {
             let cut = snap::raw::Encoder::new().compress_vec(&message[..end]).expect("a block");

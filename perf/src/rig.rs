@@ -31,27 +31,6 @@ pub struct Rig {
     _folder: Folder,
 }
 
-/// The line of a hand-over in the log.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Line {
-    /// The line itself.
-    pub text: String,
-    /// The reason of the promotion.
-    pub reason: String,
-    /// Requests sent on.
-    pub bodies: u64,
-    /// Samples sent on.
-    pub replayed: u64,
-    /// Samples that had been delivered already.
-    pub skipped: u64,
-    /// Samples that the endpoint rejected.
-    pub lost: u64,
-    /// From the promotion to the end of the hand-over.
-    pub duration_ms: f64,
-    /// The most memory that the hand-over took, by its own count.
-    pub peak_bytes: u64,
-}
-
 /// Busy time of the machine at one moment.
 pub struct Busy {
     at: Instant,
@@ -74,10 +53,10 @@ pub fn binary(named: Option<&Path>) -> Result<PathBuf, Fault> {
 }
 
 impl Rig {
-    /// Starts both; `flags` are separated by spaces, and the endpoint takes `delay` to answer.
-    pub fn start(binary: &Path, flags: &str, delay: Duration) -> Result<Self, Fault> {
+    /// Starts both; `flags` are separated by spaces.
+    pub fn start(binary: &Path, flags: &str) -> Result<Self, Fault> {
         let folder = Folder::create()?;
-        let endpoint = Endpoint::start(delay)?;
+        let endpoint = Endpoint::start()?;
         let (port, _) = free_ports()?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let (listen, remote) = (address.to_string(), format!("http://{}", endpoint.address));
@@ -113,12 +92,6 @@ impl Rig {
         }
     }
 
-    /// Waits for the end of a hand-over.
-    pub fn wait_for_hand_over(&mut self, timeout: Duration) -> Result<Line, Fault> {
-        let text = self.wait_for("hand-over :", timeout)?;
-        Line::parse(&text).ok_or_else(|| Fault(format!("can't read {text:?}")))
-    }
-
     pub fn busy(&self) -> Result<Busy, Fault> {
         Ok(Busy {
             at: Instant::now(),
@@ -145,71 +118,6 @@ impl Busy {
     }
 }
 
-impl Line {
-    fn parse(text: &str) -> Option<Self> {
-        let field = |name: &str| {
-            text.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
-        };
-        let number = |name| field(name)?.parse().ok();
-        Some(Self {
-            text: text.to_owned(),
-            reason: field("reason")?.to_owned(),
-            bodies: number("bodies")?,
-            replayed: number("replayed")?,
-            skipped: number("skipped")?,
-            lost: number("lost")?,
-            duration_ms: milliseconds(field("duration")?)?,
-            peak_bytes: number("peak")?,
-        })
-    }
-}
-
-fn cores() -> Result<usize, Fault> {
+pub fn cores() -> Result<usize, Fault> {
     std::thread::available_parallelism().map(usize::from).during("cores")
-}
-
-/// A span in Go's notation.
-fn milliseconds(text: &str) -> Option<f64> {
-    let mut rest = text;
-    let mut total = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|it: char| !it.is_ascii_digit() && it != '.')?;
-        let (number, after) = rest.split_at(digits);
-        let (unit, after) =
-            after.split_at(after.find(|it: char| it.is_ascii_digit()).unwrap_or(after.len()));
-        let unit_ms = match unit {
-            "ms" => 1.0,
-            "s" => 1e3,
-            "m" => 60e3,
-            "h" => 3600e3,
-            _ => return None,
-        };
-        total += number.parse::<f64>().ok()? * unit_ms;
-        rest = after;
-    }
-    (!text.is_empty()).then_some(total)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_line_of_the_log_is_read_and_half_a_line_is_not() {
-        let text = "hand-over : from=a to=b reason=silence bridged=6.4s bodies=6 replayed=600 \
-                    skipped=1800 lost=0 duration=669ms peak=32948";
-        let line = Line::parse(text).expect("a whole line");
-        assert_eq!((line.bodies, line.replayed, line.skipped, line.lost), (6, 600, 1800, 0));
-        assert_eq!((line.duration_ms, line.peak_bytes), (669.0, 32_948));
-        assert_eq!(line.reason, "silence");
-        assert_eq!(Line::parse(&text[..100]), None);
-    }
-
-    #[test]
-    fn spans_are_read_in_gos_notation() {
-        for (text, ms) in [("0s", 0.0), ("669ms", 669.0), ("1.25s", 1250.0), ("1m2.5s", 62_500.0)] {
-            assert_eq!(milliseconds(text), Some(ms), "{text}");
-        }
-        assert!(["", "5", "s", "1x"].into_iter().all(|text| milliseconds(text).is_none()));
-    }
 }

@@ -38,10 +38,6 @@ pub struct Sheet {
 impl Sheet {
     /// Lays out these series, each with `times` samples: first all of the first time, then all of
     /// the second, as scrapes follow each other.
-    pub fn new(series: Range<usize>, times: usize) -> Self {
-        Self::with_labels(series, times, labels)
-    }
-
     pub fn with_labels(series: Range<usize>, times: usize, labels: fn(usize) -> Vec<u8>) -> Self {
         let mut message = Vec::new();
         let mut slots = Vec::new();
@@ -75,21 +71,26 @@ impl Sheet {
 
 /// Labels of a series as in a request: field after field, sorted by name.
 pub fn labels(number: usize) -> Vec<u8> {
-    labels_without(number, "", &[])
+    labels_without(number, "", &[], "")
 }
 
 /// Labels for taking one of them out.
 pub fn ten_labels(number: usize) -> Vec<u8> {
-    labels_without(number, "", &["node", "service"])
+    labels_without(number, "", &["node", "service"], "")
 }
 
 /// Labels of a more usual installation, whose metric names are less alike: 29 bytes a sample compressed.
 pub fn nine_labels(number: usize) -> Vec<u8> {
-    let word = format!("{:04x}", next_random(&mut ((number % TARGET_SERIES) as u64)) >> 48);
-    labels_without(number, &word, &["node", "pod", "service"])
+    nine_labels_of(number, "")
 }
 
-fn labels_without(number: usize, word: &str, names: &[&str]) -> Vec<u8> {
+/// The nine labels, and `prometheus_replica` unless `replica` is empty.
+pub fn nine_labels_of(number: usize, replica: &str) -> Vec<u8> {
+    let word = format!("{:04x}", next_random(&mut ((number % TARGET_SERIES) as u64)) >> 48);
+    labels_without(number, &word, &["node", "pod", "service"], replica)
+}
+
+fn labels_without(number: usize, word: &str, names: &[&str], replica: &str) -> Vec<u8> {
     let (target, metric) = (number / TARGET_SERIES, number % TARGET_SERIES);
     let name = format!("{}_metric_{metric:03}{word}_total", SUBSYSTEMS[metric % SUBSYSTEMS.len()]);
     let instance = format!("10.{}.{}.7:9090", target / 256, target % 256);
@@ -108,13 +109,18 @@ fn labels_without(number: usize, word: &str, names: &[&str]) -> Vec<u8> {
         ("node", &node),
         ("pod", &pod),
         ("prometheus", "monitoring/main"),
+        ("prometheus_replica", replica),
         ("service", "server-metrics"),
         ("zone", "eu-1b"),
     ];
     let label = |(name, value): &(&str, &str)| {
         field(LABEL, &[field(1, name.as_bytes()), field(2, value.as_bytes())].concat())
     };
-    labels.iter().filter(|(name, _)| !names.contains(name)).flat_map(label).collect()
+    labels
+        .iter()
+        .filter(|(name, value)| !names.contains(name) && !value.is_empty())
+        .flat_map(label)
+        .collect()
 }
 
 /// The value of a series at a time: counters that rise, sums of seconds, gauges of bytes, and the
@@ -140,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_body_has_the_size_of_a_real_one_and_each_scrape_another_content() {
-        let mut sheet = Sheet::new(4000..4000 + SAMPLES, 1);
+        let mut sheet = Sheet::with_labels(4000..4000 + SAMPLES, 1, labels);
         let (one, two) = (sheet.body(&[NOW_MS]), sheet.body(&[NOW_MS + 1000]));
         let (one, two) = (one.expect("a body"), two.expect("a body"));
         assert_ne!(one, two);

@@ -1,12 +1,9 @@
-//! A promoted source and a standby at a steady rate: the costs of keeping the requests of both.
+//! A promoted source and a standby at a steady rate, for long: memory must stay where it is.
 //!
-//! The long run has the proxy's own defaults: once the window has filled, memory must stay where it
-//! is. Then A leaves, and the samples that arrive through the hand-over under that load are read
-//! one by one. A second, shorter run keeps everything: there memory grows by the size of the
-//! bodies, and by as little more as can be.
+//! In the end A leaves, and the samples that arrive through the failover are read one by one.
 
-mod source;
-mod steps;
+pub mod source;
+pub mod steps;
 
 use std::fmt::Write;
 use std::fs;
@@ -20,7 +17,7 @@ use argh::FromArgs;
 use crate::fault::{During, Fault};
 use crate::rig::{self, PROMOTED, Rig, STANDBY};
 use crate::runner::{machine, proc};
-use crate::scrape::SAMPLES;
+use crate::scrape::{SAMPLES, nine_labels};
 use source::{Rate, Scrapes, Source};
 use steps::Steps;
 
@@ -33,14 +30,11 @@ const BEFORE: Duration = Duration::from_secs(5);
 const AFTER: Duration = Duration::from_secs(5);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// A run that keeps everything has allocated its buffers by then.
-const WARM: Duration = Duration::from_secs(5);
-
 /// Push as two sources for long, and look at the proxy's memory and CPU time.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "soak")]
 pub struct Options {
-    /// seconds with the proxy's defaults (default 600; 0: not at all)
+    /// seconds before the promoted source leaves (default 600)
     #[argh(option, default = "600")]
     seconds: u64,
 
@@ -51,14 +45,6 @@ pub struct Options {
     /// pairs of sources, each in a group of its own (default 1; with more there is no hand-over in the end)
     #[argh(option, default = "1")]
     pairs: usize,
-
-    /// seconds in which everything is kept (default 60; 0: not at all)
-    #[argh(option, default = "60")]
-    growth_seconds: u64,
-
-    /// samples a second of each source meanwhile (default 50000)
-    #[argh(option, default = "50_000")]
-    growth_rate: usize,
 
     /// series, the same of both sources (default 100000)
     #[argh(option, default = "100_000")]
@@ -76,13 +62,9 @@ pub struct Options {
     #[argh(option, default = "10")]
     every: u64,
 
-    /// flags for the proxy in the long run, separated by spaces (default: none)
+    /// flags for the proxy, separated by spaces (default: none)
     #[argh(option, default = "String::new()")]
     flags: String,
-
-    /// flags for the proxy when everything is kept (default --hold-window 10m --hold-memory 4GiB)
-    #[argh(option, default = "String::from(\"--hold-window 10m --hold-memory 4GiB\")")]
-    growth_flags: String,
 
     /// the proxy's binary (default ../target/release/highlander, seen from this package)
     #[argh(option)]
@@ -104,20 +86,13 @@ struct Run {
     began: Instant,
 }
 
-/// Runs both parts, and writes the results after each.
+/// Writes the results even if the run ends with a fault.
 pub fn run(options: &Options) -> Result<(), Fault> {
     let binary = rig::binary(options.highlander.as_deref())?;
     let mut text = machine::describe("Soak", &[])?;
-    if options.seconds > 0 {
-        let outcome = soak(options, &binary, &mut text);
-        write_results(options, &text)?;
-        outcome?;
-    }
-    if options.growth_seconds > 0 {
-        let outcome = grow(options, &binary, &mut text);
-        write_results(options, &text)?;
-        outcome?;
-    }
+    let outcome = soak(options, &binary, &mut text);
+    write_results(options, &text)?;
+    outcome?;
     println!("{text}");
     Ok(())
 }
@@ -172,35 +147,6 @@ fn soak(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault
     Ok(())
 }
 
-fn grow(options: &Options, binary: &Path, text: &mut String) -> Result<(), Fault> {
-    let rate = options.rate(options.growth_rate);
-    let mut run = Run::start(binary, &options.growth_flags, rate)?;
-    let _ = writeln!(text, "\n## all is kept\n\n{}", run.words(rate, &options.growth_flags));
-    text.push_str(
-        "| s | VmRSS MiB | proxy CPU % | others CPU % | kept, held and delivered MB \
-         | growth since idle / kept | growth since the first look / kept since |\n\
-         |--:|--:|--:|--:|--:|--:|--:|\n",
-    );
-    thread::sleep(WARM);
-    let (warm_bytes, warm_kib) = (run.kept_bytes(), run.rss_kib()?);
-    run.look_until(options, options.growth_seconds, |run, looked| {
-        let (bytes, kib) = (run.kept_bytes(), run.rss_kib().unwrap_or(0));
-        let growth = |from_kib: u64, from_bytes: u64| {
-            kib.saturating_sub(from_kib) as f64 * 1024.0 / (bytes - from_bytes) as f64
-        };
-        let _ = writeln!(
-            text,
-            "| {looked} | {:.1} | {:.3} | {:.3} |",
-            bytes as f64 / 1e6,
-            growth(run.idle_kib, 0),
-            growth(warm_kib, warm_bytes),
-        );
-    })?;
-    let _ = writeln!(text, "\nAnswers to A: {}.", run.promoted.counts.words());
-    let _ = writeln!(text, "Answers to B: {}.", run.standby.counts.words());
-    Ok(())
-}
-
 impl Options {
     fn rate(&self, samples_per_s: usize) -> Rate {
         let body_samples = self.body_samples.max(1);
@@ -211,8 +157,8 @@ impl Options {
 
 impl Run {
     fn start(binary: &Path, flags: &str, rate: Rate) -> Result<Self, Fault> {
-        let scrapes = [0.0, 0.5].map(|phase| Scrapes::new(rate, phase));
-        let rig = Rig::start(binary, flags, Duration::ZERO)?;
+        let scrapes = [0.0, 0.5].map(|phase| Scrapes::new(rate, phase, nine_labels));
+        let rig = Rig::start(binary, flags)?;
         let idle_kib = proc::rss_kib(rig.proxy.pid())?;
         let promoted = Source::start(rig.address, PROMOTED, &scrapes[0])?;
         let began = Instant::now();
@@ -271,11 +217,6 @@ impl Run {
         proc::rss_kib(self.rig.proxy.pid())
     }
 
-    /// Bytes of the accepted bodies of both sources.
-    fn kept_bytes(&self) -> u64 {
-        self.promoted.counts.bytes() + self.standby.counts.bytes()
-    }
-
     /// The promoted source leaves under full load.
     fn hand_over(mut self, rate: Rate, text: &mut String) -> Result<(), Fault> {
         self.rig.endpoint.keep();
@@ -285,7 +226,7 @@ impl Run {
         self.promoted.stop();
         self.standby.counts.take_answer_ms_max();
         self.standby.counts.take_late_ms_max();
-        let line = self.rig.wait_for_hand_over(HAND_OVER_TIMEOUT);
+        let line = self.rig.wait_for("hand-over :", HAND_OVER_TIMEOUT);
         let rss_mib = proc::rss_kib(self.rig.proxy.pid())? as f64 / 1024.0;
         let took_ms = crate::body::now_ms()? - left_ms;
         thread::sleep(after);
@@ -299,7 +240,7 @@ impl Run {
              to B by then: {}. At the endpoint, of {} series from {} s before to {} s after it: {} \
              samples, {} not newer than the one before, {} with a gap before them (the longest \
              step {} ms of {} ms), {} with a wrong value.",
-            line.as_ref().map_or_else(|Fault(why)| why.clone(), |line| line.text.clone()),
+            line.as_ref().map_or_else(|Fault(why)| why.clone(), String::clone),
             counts.take_answer_ms_max(),
             counts.take_late_ms_max(),
             counts.words(),

@@ -2,8 +2,7 @@
 //! reload, skip a request in a queue.
 //!
 //! A change of the promoted source is not done here. It is left as a request at the group, and
-//! [`crate::proxy::ticker`] carries it out as soon as that costs no sample; the status tells what
-//! it waits for.
+//! [`crate::proxy::ticker`] carries it out at its next beat. That costs no sample: the source before fills in.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -291,10 +290,7 @@ fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Ac
     }
     led.request(&source, PinState::Unpinned, state);
     log_action(state, who, &format!("source '{called}' promoted"), &led.group.name);
-    Ok((
-        PageStatus::Accepted,
-        format!("source '{called}' is promoted as soon as that costs no sample"),
-    ))
+    Ok((PageStatus::Accepted, format!("source '{called}' is being promoted")))
 }
 
 fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
@@ -316,7 +312,7 @@ fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Action
     let message = match led.is_promoted(&source) {
         true => format!("source '{called}' is pinned to its seat"),
         false => {
-            format!("source '{called}' is promoted and pinned as soon as that costs no sample")
+            format!("source '{called}' is being promoted and pinned")
         }
     };
     Ok((PageStatus::Accepted, message))
@@ -399,10 +395,7 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
             refuse(PageStatus::NotFound, format!("source '{drained}' is not known here"))
         }
         ([], []) => Ok((PageStatus::Ok, format!("source '{drained}' sits in no seat here"))),
-        (messages, []) => Ok((
-            PageStatus::Accepted,
-            format!("{}, once that costs no sample", messages.join("; ")),
-        )),
+        (messages, []) => Ok((PageStatus::Accepted, messages.join("; "))),
         (messages, faults) => refuse(PageStatus::Conflict, [messages, faults].concat().join("; ")),
     }
 }

@@ -13,7 +13,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
-use crate::handover::history::HandoverRecord;
+use crate::ledger::io::history::HandoverRecord;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LatestTrouble};
 
@@ -153,14 +153,15 @@ impl AdminState {
 
     /// True if the sources of a group are told 503 because nobody leads it, or because a hand-over
     /// does not come on.
-    fn is_stopped(&self, group: &GroupState) -> bool {
+    fn is_stopped(&self, group: &Arc<GroupState>) -> bool {
         let is_slow = || self.slow_handover(group).is_some();
-        is_leaderless(group) || group.view().closed_plan().is_some() && is_slow()
+        is_leaderless(group) || self.ledgers.status(group).is_failing && is_slow()
     }
 
-    fn slow_handover(&self, group: &GroupState) -> Option<String> {
-        let under_way = self.history.under_way(group.id);
-        group_faults::slow_handover(group, under_way, self.clock.now())
+    fn slow_handover(&self, group: &Arc<GroupState>) -> Option<String> {
+        let (under_way, is_failing) =
+            (self.handover_under_way(group), self.ledgers.status(group).is_failing);
+        group_faults::slow_handover(group, under_way, is_failing, self.clock.now())
     }
 
     fn slow_handovers(&self) -> Vec<Fault> {
@@ -225,6 +226,9 @@ impl AdminState {
             group_faults::foreign_sources(it, last.get(&it.name)?)
         }));
         faults.extend(each(&groups, OddReplica, group_faults::odd_replicas));
+        faults.extend(each(&groups, OddReplica, |it| {
+            self.groups.replica_values.kept_label_note(&it.name, now)
+        }));
         let upstreams = self.upstreams.load();
         let is_passed_on =
             |name: &str| upstreams.endpoints.iter().any(|it| !it.route.replaces(name));

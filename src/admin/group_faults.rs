@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::admin::state::{describe_group, source_name};
+use crate::base::limits::HANDOVER_SLOW;
 use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
 use crate::base::time::Millis;
 use crate::election::clock_offset::clock_fault;
 use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source_state::SourceState;
-use crate::handover::history::{HandoverRecord, HandoverUnderWay};
+use crate::ledger::io::handovers::HandoverUnderWay;
+use crate::ledger::io::history::HandoverRecord;
 use crate::wire::http::reply::Refusal;
 
 /// The way to get rid of a message about sources that were taken away on purpose.
@@ -45,24 +47,25 @@ pub fn lost_group(LostGroup { name, sources }: &LostGroup, now: Millis) -> Optio
 pub fn slow_handover(
     group: &GroupState,
     under_way: Option<HandoverUnderWay>,
+    is_failing: bool,
     now: Millis,
 ) -> Option<String> {
-    let HandoverUnderWay { from, to, progress } = under_way?;
-    if now < progress.due || group.view().plan().is_none() {
-        return None;
-    }
-    let effect = match group.view().closed_plan() {
-        Some(_) => "the sources are told 503 meanwhile, and keep their data",
-        None => "no other source is promoted meanwhile, unless this one is lost",
+    let HandoverUnderWay { from, to, began, .. } =
+        under_way.filter(|it| now.since(it.began) >= HANDOVER_SLOW)?;
+    let waits_for = match is_failing {
+        true => {
+            "an endpoint that does not take what was held: see what that answers (the new source is \
+                 told 503 meanwhile, and keeps its data)"
+        }
+        false => "the endpoints to take everything that was held",
     };
     let seat = |name: &str| if name == "-" { "nobody".into() } else { format!("'{name}'") };
     Some(format!(
-        "the hand-over from {} to {} in {} has not ended after {}: it waits for {} ({effect})",
+        "the hand-over from {} to {} in {} has not ended after {}: it waits for {waits_for}",
         seat(&from),
         seat(&to),
         describe_group(&group.name),
-        rounded(now.since(progress.began)),
-        progress.waits_for
+        rounded(now.since(began))
     ))
 }
 
@@ -164,7 +167,11 @@ pub fn other_credentials(
     let promoted = sources.all.iter().find(|source| source.id == promoted.source)?;
     let (mut names, mut headers) = (Vec::new(), BTreeSet::new());
     // A source that awaits its place may still get a seat of its own.
-    for standby in sources.all.iter().filter(|it| !it.is_lost(now) && !it.awaits_place(false)) {
+    for standby in sources
+        .all
+        .iter()
+        .filter(|it| !it.is_lost(now) && (it.is_placed() || it.newest_sample().is_none()))
+    {
         let mut differences = standby.credentials.differences(&promoted.credentials, now);
         differences.retain(|header| is_passed_on(header));
         if !differences.is_empty() {
@@ -259,12 +266,9 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         Refusal::RelayTokenForeign => {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
-        Refusal::EndpointPauses(_) => Some("see what the endpoints answer"),
-        // These end with a hand-over, which is a fault of its own if it takes long.
-        Refusal::PromotionChanged
-        | Refusal::HandOver
-        | Refusal::PromotionReserved
-        | Refusal::ShuttingDown => None,
+        Refusal::EndpointPauses(_) | Refusal::Behind => Some("see what the endpoints answer"),
+        // These end by themselves.
+        Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
         // These are not answered 503.
         Refusal::Head(_)
         | Refusal::EndpointTakesVersion1
@@ -300,12 +304,11 @@ mod tests {
     use crate::base::limits::SEAT_PROMOTIONS_NAMED;
     use crate::base::time::UnixMillis;
     use crate::election::group_state::GroupRegistry;
-    use crate::election::group_view::{Epoch, Event, HeardSource, ReplayFrom, Successor};
+    use crate::election::group_view::Event;
     use crate::election::lost_standby::LostStandby;
     use crate::election::seat_history::Promotion;
-    use crate::election::source::{GroupName, SourceId, SourceName, Weight};
-    use crate::handover::procedure::HandoverCost;
-    use crate::handover::progress::{HandoverProgress, HandoverWait};
+    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::ledger::io::history::HandoverCost;
 
     fn attach(groups: &GroupRegistry, name: &str) -> (Arc<GroupState>, Arc<SourceState>) {
         let group = GroupName { group: (*b"g").into(), ..GroupName::default() };
@@ -336,34 +339,19 @@ mod tests {
 
     #[test]
     fn a_hand_over_is_named_when_it_is_overdue_with_what_it_waits_for() {
-        let (group, source) = promoted();
-        let progress = HandoverProgress {
-            began: Millis(1000),
-            due: Millis(11_000),
-            waits_for: HandoverWait::Endpoint,
+        let (group, _) = promoted();
+        let (from, to, began) = ("a".to_owned(), "b".to_owned(), Millis(1000));
+        let under_way = HandoverUnderWay { seat: group.id, from, to, began };
+        let told = |is_failing, now| {
+            slow_handover(&group, Some(under_way.clone()), is_failing, Millis(now))
         };
-        let (from, to) = ("a".to_owned(), "b".to_owned());
-        let told = |now| {
-            let under_way = HandoverUnderWay { from: from.clone(), to: to.clone(), progress };
-            slow_handover(&group, Some(under_way), Millis(now))
-        };
-        assert_eq!(told(60_000), None, "it has ended a moment ago");
-        let to = Successor {
-            heard: HeardSource { source: SourceId(9), ..source.heard() },
-            replay_from: ReplayFrom::Successor,
-            fallback: None,
-        };
-        let lost =
-            Event::SilenceChecked { at: source.id, lost_after: Millis(5000), successor: Some(to) };
-        group.on_event(lost, Millis(5000)).expect("another is promoted");
-        assert_eq!(told(10_999), None);
+        assert_eq!(told(true, 15_999), None);
         let text = "the hand-over from 'a' to 'b' in group 'g' has not ended after 20s: it waits for \
-                    an endpoint that does not take what was held: see what that answers (the \
-                    sources are told 503 meanwhile, and keep their data)";
-        assert_eq!(told(29_000).as_deref(), Some(text));
-        group.on_event(Event::HandoverOpened(Epoch(2)), Millis(0)).expect("it was closed");
-        assert!(told(29_000).is_some_and(|text| !text.contains("503")));
-        assert_eq!(slow_handover(&group, None, Millis(29_000)), None);
+                    an endpoint that does not take what was held: see what that answers (the new \
+                    source is told 503 meanwhile, and keeps its data)";
+        assert_eq!(told(true, 29_000).as_deref(), Some(text));
+        assert!(told(false, 29_000).is_some_and(|text| !text.contains("503")));
+        assert_eq!(slow_handover(&group, None, true, Millis(29_000)), None);
     }
 
     #[test]
@@ -440,9 +428,8 @@ mod tests {
             ["source 'b' in group 'g' is told 503: no room to hold what is not delivered yet \
               (raise --hold-memory, or shorten --hold-window)"]
         );
-        let texts = refuse(&["a", "d", "c"], Refusal::HandOver);
-        let all =
-            "sources 'a', 'c' and 1 more in group 'g' are told 503: the seat is being handed over";
+        let texts = refuse(&["a", "d", "c"], Refusal::PromotionChanged);
+        let all = "sources 'a', 'c' and 1 more in group 'g' are told 503: the promoted source is changing";
         assert!(texts.len() == 2 && texts[1] == all, "{texts:?}");
         let (group, _) = attach(&groups, "x");
         group.refusals.on_refused(Refusal::TooManySources, Millis(30_000));

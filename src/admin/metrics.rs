@@ -17,10 +17,11 @@ use std::sync::atomic::Ordering;
 use crate::admin::faults::FaultKind;
 use crate::admin::state::{AdminState, EndpointQueue, beat_age, lossy_text, source_name};
 use crate::base::time::Millis;
-use crate::election::delivery_marks::{KeptExtent, KeptKind as Kept};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
+use crate::ledger::counts::SampleCounts;
+use crate::ledger::io::request_ledger::LedgerStatus;
 use crate::runtime::metrics::{
     AnswerClass, BUCKET_ENDS_SECONDS, Counter, Histogram, HistogramSum, RequestOutcome,
 };
@@ -44,7 +45,8 @@ pub fn exposition(state: &AdminState) -> String {
     let help = "Log lines that found no room.";
     let dropped = state.log.dropped() as f64;
     out.single("highlander_log_lines_dropped_total", MetricKind::Counter, help, dropped);
-    let (help, taken) = ("Bytes kept for hand-overs.", state.memory.taken() as f64);
+    let (help, taken) =
+        ("Bytes of the ledgers and their held requests.", state.memory.taken() as f64);
     out.single("highlander_hold_bytes", MetricKind::Gauge, help, taken);
     let (help, limit) = ("The most that may be kept, --hold-memory.", state.memory.budget() as f64);
     out.single("highlander_hold_limit_bytes", MetricKind::Gauge, help, limit);
@@ -170,7 +172,7 @@ fn groups(state: &AdminState, out: &mut Exposition) {
     let all = state.groups.all();
     let mut groups: Vec<&Arc<GroupState>> = all.values().collect();
     groups.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut each = |name, help, value: &dyn Fn(&GroupState) -> Option<f64>| {
+    let mut each = |name, help, value: &dyn Fn(&Arc<GroupState>) -> Option<f64>| {
         let mut family = out.family(name, MetricKind::Gauge, help);
         for group in &groups {
             if let Some(value) = value(group) {
@@ -186,30 +188,37 @@ fn groups(state: &AdminState, out: &mut Exposition) {
         Some(group.view().epoch.0 as f64)
     });
     let help = "Whether a hand-over of the group is under way.";
-    each("highlander_handover_open", help, &|group| flag(group.view().plan().is_some()));
+    each("highlander_handover_open", help, &|group| {
+        flag(state.handover_under_way(group).is_some())
+    });
     let help = "Up to when everything of the group has been delivered, in seconds since 1970.";
     each("highlander_low_mark_timestamp_seconds", help, &|group| {
-        group.marks.low_mark().map(|low| low.0 as f64 / 1000.0)
+        group.marks.low_mark.known().map(|low| low.0 as f64 / 1000.0)
     });
-    let now = state.clock.nanos();
-    let age =
-        |extent: KeptExtent| extent.since.map_or(0.0, |since| now.since(since).0 as f64 / 1e9);
-    let help = "What is held of standbys takes so many bytes, as of the last beat.";
+    // All seats of a group share its ledger, which is shown with the first.
+    let of_ledger = |group: &Arc<GroupState>, value: &dyn Fn(&LedgerStatus) -> f64| {
+        Some(if group.seat_of.is_none() { value(&state.ledgers.status(group)) } else { 0.0 })
+    };
+    let age = |since: Option<Millis>| since.map_or(0.0, |it| seconds(state.clock.now().since(it)));
+    let help = "Held requests take so many bytes, as of the last beat.";
     each("highlander_group_held_bytes", help, &|group| {
-        Some(group.marks.kept(Kept::Held).bytes as f64)
+        of_ledger(group, &|it| it.held_bytes as f64)
     });
-    let help = "How old the oldest of it is.";
+    let help = "How old the oldest of them is.";
     each("highlander_group_held_age_seconds", help, &|group| {
-        Some(age(group.marks.kept(Kept::Held)))
+        of_ledger(group, &|it| age(it.held_since))
     });
-    let help = "What is kept of the promoted source takes so many bytes, as of the last beat.";
+    let help = "The table of what is stored takes so many bytes, as of the last beat.";
     each("highlander_group_delivered_bytes", help, &|group| {
-        Some(group.marks.kept(Kept::Delivered).bytes as f64)
+        of_ledger(group, &|it| it.table_bytes as f64)
     });
-    let help = "How old the oldest of that is.";
+    let help = "How long ago that table was begun.";
     each("highlander_group_delivered_age_seconds", help, &|group| {
-        Some(age(group.marks.kept(Kept::Delivered)))
+        of_ledger(group, &|it| age(it.reads_since))
     });
+    let help = "Series in that table.";
+    each("highlander_group_series", help, &|group| of_ledger(group, &|it| it.series as f64));
+    samples(state, &groups, out);
     sources(state, &groups, out);
     clocks(&groups, out);
 }
@@ -250,6 +259,41 @@ fn sources(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
                     seconds(now.since(heard)),
                 );
             }
+        }
+    }
+}
+
+fn samples(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition) {
+    let mut all: Vec<(&GroupState, String, SampleCounts)> = Vec::new();
+    for group in groups {
+        let (ledger, sources) = (state.ledgers.status(group), group.sources());
+        // A source known by its connection has no lasting name, and there are many.
+        let named = sources.all.iter().filter(|it| !matches!(it.name, SourceName::Connection(..)));
+        all.extend(named.filter_map(|it| {
+            Some((&***group, source_name(&it.name), *ledger.counts.get(&it.id)?))
+        }));
+    }
+    let mut each = |name, help, value: fn(&SampleCounts) -> u64| {
+        let mut family = out.family(name, MetricKind::Counter, help);
+        for (group, source, counts) in &all {
+            source_sample(&mut family, group, source.clone(), value(counts) as f64);
+        }
+    };
+    let help = "Samples of a source that the endpoints have taken, while its group is read.";
+    each("highlander_source_samples_stored_total", help, |it| it.stored);
+    let help = "Those of them that have filled in for a better live source.";
+    each("highlander_source_samples_filled_total", help, |it| it.filled);
+    let help = "Samples of a source that were not needed: their round is stored.";
+    each("highlander_source_samples_covered_total", help, |it| it.covered);
+    let help =
+        "Samples of a source that were not stored, though their round may be missing, by cause.";
+    let mut family =
+        out.family("highlander_source_samples_missed_total", MetricKind::Counter, help);
+    for (group, source, counts) in &all {
+        for (cause, count) in counts.missed() {
+            let mut labels = group_labels(group);
+            labels.extend([("source", source.as_str().into()), ("cause", cause.into())]);
+            family.sample(&labels, count as f64);
         }
     }
 }

@@ -12,10 +12,13 @@ use crate::admin::reloads::ReloadHistory;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::election::group_state::GroupRegistry;
+use crate::election::group_state::GroupState;
 use crate::election::source::{GroupName, SourceName};
-use crate::handover::history::HandoverHistory;
-use crate::handover::memory::HandoverMemory;
 use crate::journal::io::hold_dir::HoldDirSpace;
+use crate::ledger::io::handovers::HandoverUnderWay;
+use crate::ledger::io::history::HandoverHistory;
+use crate::ledger::io::memory::HoldMemory;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
@@ -32,7 +35,8 @@ pub struct AdminState {
     pub counters: Vec<Arc<Counters>>,
     /// Counters of the queues' senders by endpoint number; they outlive the queues.
     pub sender_counters: Box<[OnceLock<Arc<Counters>>]>,
-    pub memory: Arc<HandoverMemory>,
+    pub ledgers: Arc<Ledgers>,
+    pub memory: Arc<HoldMemory>,
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     pub history: Arc<HandoverHistory>,
     pub upstreams: ArcSwap<Upstreams>,
@@ -73,6 +77,11 @@ impl AdminState {
         let cores = self.cores.iter().map(|core| &core.counters);
         let senders = self.sender_counters.iter().filter_map(OnceLock::get);
         cores.chain(self.counters.iter().chain(senders).map(|counters| &**counters))
+    }
+
+    /// The oldest hand-over of a seat that has not ended.
+    pub fn handover_under_way(&self, seat: &Arc<GroupState>) -> Option<HandoverUnderWay> {
+        self.ledgers.status(seat).handovers.iter().find(|it| it.seat == seat.id).cloned()
     }
 
     pub fn set_ending(&self) {

@@ -11,10 +11,11 @@ use crate::admin::state::{AdminState, beat_age, lossy_text, source_name};
 use crate::admin::{faults, waiting};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
-use crate::election::group_view::{GroupView, HandoverStage, HeardSource, NodeRole, PinState};
+use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::source::Weight;
 use crate::election::source_state::SourceState;
-use crate::handover::history::HandoverRecord;
+use crate::ledger::counts::SampleCounts;
+use crate::ledger::io::history::HandoverRecord;
 use crate::runtime::metrics::AnswerClass;
 
 pub fn document(state: &AdminState) -> String {
@@ -52,7 +53,9 @@ pub fn document(state: &AdminState) -> String {
     format!("{document:#}\n")
 }
 
-fn group_json(state: &AdminState, group: &GroupState) -> Value {
+fn group_json(state: &AdminState, group: &Arc<GroupState>) -> Value {
+    // Before the view: a request that has ended must be seen with the view that has ended it.
+    let request = group.operator_request();
     let view = **group.view();
     let (lead, relayed_to) = match view.role {
         NodeRole::Leader => ("us", None),
@@ -60,15 +63,10 @@ fn group_json(state: &AdminState, group: &GroupState) -> Value {
         NodeRole::Mirror => ("another", None),
         NodeRole::LeaderGone | NodeRole::LeaderUnknown => ("nobody", None),
     };
-    let stage = match view.stage {
-        HandoverStage::Steady => "steady",
-        HandoverStage::Suspect { .. } => "suspect",
-        HandoverStage::Closed(_) => "closed",
-        HandoverStage::Open(_) => "open",
-    };
+    let stage = if state.handover_under_way(group).is_some() { "open" } else { "steady" };
+    let ledger = state.ledgers.status(group);
     let promoted = view.promoted.and_then(|promoted| group.source_name(promoted.source));
     let now = state.clock.now();
-    let request = group.operator_request();
     let wanted = request.as_ref().map(|request| request.wanted.source);
     let sources = group.sources();
     let mut known: Vec<&Arc<SourceState>> = sources.all.iter().collect();
@@ -76,7 +74,7 @@ fn group_json(state: &AdminState, group: &GroupState) -> Value {
     let first = known.iter().copied().find(|it| view.promoted.is_some_and(|p| p.source == it.id));
     let sources = known.iter().map(|it| {
         let why_not = why_not(it, first, &view, wanted == Some(it.id), now);
-        source_json(it, &view, why_not, now)
+        source_json(it, &view, why_not, ledger.counts.get(&it.id), now)
     });
     json!({
         "tenant": lossy_text(&group.name.tenant),
@@ -88,7 +86,8 @@ fn group_json(state: &AdminState, group: &GroupState) -> Value {
         "promoted": promoted.map(|promoted| source_name(&promoted)),
         "pinned": view.promoted.is_some() && view.pin == PinState::Pinned,
         "wish": request.map(|request| request_json(group, &request)),
-        "low_mark": group.marks.low_mark().map(|low| low.0),
+        "low_mark": group.marks.low_mark.known().map(|low| low.0),
+        "series": group.seat_of.is_none().then_some(ledger.series),
         "sources": sources.collect::<Vec<_>>(),
     })
 }
@@ -105,6 +104,7 @@ fn source_json(
     source: &SourceState,
     view: &GroupView,
     why_not: Option<String>,
+    counts: Option<&SampleCounts>,
     now: Millis,
 ) -> Value {
     let (presence, heard) = (source.presence(), source.heard());
@@ -124,6 +124,17 @@ fn source_json(
         "why_not": why_not,
         "newest": source.newest_sample().map(|newest| newest.0),
         "clock_offset": source.clock_offset_ms(),
+        "samples": counts.map(samples_json),
+    })
+}
+
+fn samples_json(counts: &SampleCounts) -> Value {
+    let missed = counts.missed().map(|(cause, count)| (cause.to_owned(), Value::from(count)));
+    json!({
+        "stored": counts.stored,
+        "covered": counts.covered,
+        "filled": counts.filled,
+        "missed": serde_json::Map::from_iter(missed),
     })
 }
 
@@ -201,9 +212,7 @@ fn why_not(
         }
         _ if is_lost => format!("it has been silent for {silence}"),
         None => "it takes the seat with its next push".into(),
-        Some(_) if wanted => {
-            "an operator wants it, and the promoted one still has to deliver what it has not".into()
-        }
+        Some(_) if wanted => "an operator wants it: it takes the seat in a moment".into(),
         Some(promoted) => {
             let is_free = view.pin == PinState::Unpinned;
             let reason = match (source.lacks_series(), first.is_some_and(|it| it.lacks_series())) {
@@ -219,7 +228,7 @@ fn why_not(
 const LACKS_SERIES: &str = "its weight is bigger, but it has less than --min-coverage of a replica's \
                             series: it takes the seat when it has more";
 const HAS_MORE_SERIES: &str = "the promoted one has less than --min-coverage of a replica's series: \
-                               one that has them takes the seat as soon as that costs no sample";
+                               one that has them takes the seat";
 
 fn weight_reason(weight: Weight, promoted: &HeardSource, pin: PinState) -> &'static str {
     if weight < promoted.weight {
@@ -229,8 +238,7 @@ fn weight_reason(weight: Weight, promoted: &HeardSource, pin: PinState) -> &'sta
         (PinState::Pinned, _) => "the promoted one is pinned",
         (PinState::Unpinned, true) => "its weight is the same, and the promoted one keeps the seat",
         (PinState::Unpinned, false) => {
-            "its weight is bigger: it takes the seat when the promoted one has delivered \
-             everything up to its first push"
+            "its weight is bigger: it takes the seat when a scrape round has shown that it is a replica"
         }
     }
 }
@@ -273,14 +281,14 @@ mod tests {
         assert!(why("heavy", 50, false, &pinned).contains("pinned"));
         let set_lacking = |source: &SourceState, is_lacking| {
             // The second census confirms the first.
-            (0..2).for_each(|_| _ = source.on_census(is_lacking));
+            (0..2).for_each(|_| source.on_census(is_lacking));
         };
         let heavy = attach("heavy", 50).1;
         set_lacking(&heavy, true);
         assert_eq!(why("heavy", 50, false, &view), LACKS_SERIES);
         assert!(why("heavy", 50, false, &pinned).contains("pinned"));
         set_lacking(&one, true);
-        assert!(why("heavy", 50, false, &view).contains("everything up to its first push"));
+        assert!(why("heavy", 50, false, &view).contains("that it is a replica"));
         assert_eq!(why("light", 5, false, &view), HAS_MORE_SERIES);
         set_lacking(&one, false);
         let mute = attach("mute", 50).1;

@@ -215,43 +215,16 @@ pub const UNUSUAL_PAUSE_MIN: Millis = Millis(2_000);
 pub const RHYTHM_KNOWN_MIN: Millis = Millis(4_000);
 /// After more unusual pauses than this they become the new rhythm.
 pub const HOLES_UNUSUAL_MAX: u32 = 3;
-/// A source that was disconnected in at most this share of all checks keeps its connections open.
-pub const DISCONNECTED_LOOKS_PERCENT_MAX: u32 = 20;
-/// Checks needed to decide whether a source keeps its connections open.
-pub const LOOKS_MIN: u32 = 15;
-/// A source that waited for an answer in more checks of a pause than this was held up by others.
-pub const WAITING_LOOKS_MAX: u32 = 20;
-/// Acknowledged samples are combined in steps of this length for the low mark.
-pub const LOW_MARK_STEP: Millis = Millis(500);
-/// Shortest span that a low mark looks back. A shard with few samples waits five seconds for its
+/// Distance from the newest sample of a source that is forwarded unread to its low mark.
+/// A shard with few samples waits five seconds for its
 /// batch (`batch_send_deadline`).
-pub const LOW_MARK_SPAN_MIN: Millis = Millis(6_000);
-/// Time after which a source without a low mark is taken for one whose bodies can't be read.
-pub const LOW_MARK_SPAN_MAX: Millis = Millis(120_000);
-/// Distance to the low mark for requests that are released before their window is over. A slow
+pub const LOW_MARK_SPAN: Millis = Millis(6_000);
+/// Distance to the low mark for samples that another process lets go of. A slow
 /// scrape bears the time of its start and arrives with samples of later ones. This is the usual
 /// scrape timeout.
 pub const LOW_MARK_SLACK: Millis = Millis(10_000);
 /// Interval, per connection, at which the first timestamp of a forwarded request is read.
 pub const SAMPLE_EVERY: Millis = Millis(250);
-/// Requests of one group that a core keeps because the endpoint may have stored them without saying
-/// so. A source has at most one per shard under way, and retries each.
-pub const DOUBTS_MAX: usize = 256;
-/// A request in doubt that its source has not retried for this long blocks nothing any more: its
-/// samples have gone into other requests, or nowhere.
-pub const DOUBT_FORGOTTEN: Millis = Millis(60_000);
-/// Delivered requests that a core keeps of a source that is alone in its group: a hundred thousand
-/// samples a second for [`LONE_SOURCE_SPAN_MIN`]. They may never be needed.
-pub const LONE_SOURCE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Delivered requests of a lone source must reach back this far, twice the time that a batch waits.
-/// A shorter span says nothing about shards that send rarely, and is dropped.
-pub const LONE_SOURCE_SPAN_MIN: Millis = Millis(12_000);
-/// Fraction of `--hold-memory` that all cores together may keep idle for the next requests. One
-/// release, a [`LOW_MARK_STEP`], is less than a hundredth of two minutes of data.
-pub const BODY_POOL_PART: usize = 16;
-/// Part of `--hold-memory` that a core reserves at a time, so that cores do not contend for one
-/// counter on every request.
-pub const HOLD_GRANT_BYTES: usize = 256 * 1024;
 /// Requests that the status names as waiting for one endpoint without a queue. Five senders have so many
 /// shards; further requests wait unnamed.
 pub const WAITING_REQUESTS_MAX: usize = 256;
@@ -260,60 +233,29 @@ pub const WAITING_REQUESTS_MAX: usize = 256;
 pub const KNOWN_SOURCES_MAX: usize = 32 * 1024;
 /// Wait for the body of an error whose head has come. Its source gets the head only afterwards.
 pub const ERROR_BODY_DEADLINE: Millis = Millis(5_000);
-/// Time for which a replay is tried again after 401, 403 and 404. All sources of its group wait meanwhile,
-/// and wrong credentials of one must not stop the others for good.
+/// Time for which held requests of a promoted source are tried again after 401, 403 and 404. Its next ones
+/// wait meanwhile, and wrong credentials must not stop them for good.
 pub const REPLAY_DENIED_MAX: Millis = Millis(60_000);
-/// A request that waits for a hand-over is refused after this. Its source gives up after 30 s.
+/// A hand-over that takes longer is named as a fault.
+pub const HANDOVER_SLOW: Millis = Millis(15_000);
+/// A request that waits for a leader is refused after this. Its source gives up after 30 s.
 pub const PARK_MAX: Millis = Millis(10_000);
-/// Requests of one replay that are in flight at once. A Prometheus has up to 50 shards by default.
-pub const REPLAY_IN_FLIGHT_MAX: usize = 64;
+/// Held requests of one group that are in flight at once. A Prometheus has up to 50 shards by default.
+pub const OWN_REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// First pause before a request is sent on again.
 pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
 /// Longest pause before a request is sent on again.
 pub const REPLAY_BACKOFF_MAX: Millis = Millis(5_000);
-/// Bodies that a hand-over reads before another group gets its turn.
-pub const BODIES_PER_TURN: usize = 16;
-/// Held bytes up to which a replay of several sources reads their series, to tell a pause between two rounds from a
-/// hole. It takes a quarter of a second; sources with more have sent enough rounds to tell by their times.
-pub const REGULAR_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Held bytes up to which all of those series are looked at, some ten thousand samples. Of more, a part is.
-pub const REGULAR_BYTES_WHOLE: usize = 256 * 1024;
 /// Past hand-overs that are remembered for the status page.
 pub const HANDOVERS_REMEMBERED_MAX: usize = 256;
 /// Largest decoded body unless `--max-decoded` says otherwise.
 pub const DECODED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Default of `--hold-window`: how far back from the low mark delivered and held requests are kept. A failover
-/// after a crash needs one interval of the slowest series. More is needed to tell the interval of a series by
-/// two of its samples, for rules that are written a minute late, and for a promoted source that has lost
-/// targets: that is noticed after a minute, and what its standby had of them must still be there.
+/// Default of `--hold-window`: the longest that a sample waits for another source. It is longer than
+/// `--health-expiry-max`, so that a source which hangs is lost before anything gives up waiting for it.
 pub const HOLD_WINDOW: Millis = Millis(120_000);
-/// Window that is kept while hardly any memory is taken: the longest scrape interval, and as much
-/// more as a scrape and its batch may take.
-pub const HOLD_WINDOW_FREE: Millis = Millis(SCRAPE_INTERVAL_MAX.0 + 60_000);
-/// Shortest window that is learned from scrape intervals. The low mark is some seconds old itself.
-pub const HOLD_WINDOW_MIN: Millis = Millis(1_000);
-/// Held bytes of a group from which on its scrape intervals are surveyed. Smaller groups save little, and their
-/// rates are too uneven to show a loss of targets.
-pub const SURVEYED_GROUP_BYTES_MIN: usize = 16 * 1024 * 1024;
-/// Targets and metrics of a group whose intervals are surveyed, at most 17 MiB. With more, the whole window is kept.
-pub const SURVEYED_SERIES_MAX: usize = 200_000;
-/// Requests that wait for a survey. With more, the survey fails.
-pub const SURVEYED_REQUESTS_MAX: usize = 2048;
-/// Groups that are surveyed at a time. One thread reads them all.
-pub const SURVEYED_GROUPS_MAX: usize = 16;
-/// A further survey begins only while fewer requests than these wait to be read.
-pub const SURVEY_BACKLOG_SHORT: usize = 32;
-/// The youngest survey is put off if so many have waited for a second. Censuses alone never make so many.
-pub const SURVEY_BACKLOG_LONG: usize = 2 * LISTED_REQUESTS_MAX;
-/// Pause between two surveys of scrape intervals, each of which reads all requests of one `--hold-window`.
-pub const SURVEYED_EVERY: Millis = Millis(3_600_000);
-/// Pause before the next survey when the rate of a source has changed, or there was no time for the last one.
-pub const SURVEYED_EVERY_MIN: Millis = Millis(600_000);
-/// Interval at which the rates of surveyed groups are looked at.
-pub const SURVEY_LOOK_EVERY: Millis = Millis(1_000);
-/// Default of `--hold-memory`: memory for hand-overs, over all sources.
+/// Default of `--hold-memory`: memory for the ledgers and their held requests, over all groups.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Default of `--hold-dir-size`. Held requests may fill `--hold-memory`, delivered ones are as many, and files
+/// Default of `--hold-dir-size`. Held requests may fill `--hold-memory`, sent ones stay for `--hold-window`, and files
 /// are freed whole.
 pub const HOLD_DIR_BYTES_MAX: usize = 4 * HOLD_BYTES_MAX;
 
@@ -579,52 +521,14 @@ pub const OPERATOR_REQUEST_MAX: Millis = Millis(150_000);
 /// A group that an operator moves to another node is led on here if no node has taken it by then.
 /// Asking once takes some milliseconds; with leases it takes the rest of one.
 pub const LEAD_TRANSFER_MAX: Millis = Millis(10_000);
-/// The series of a source are listed for so long at least: a shard sends at the latest after five
-/// seconds (`batch_send_deadline`).
-pub const LIST_SPAN_MIN: Millis = Millis(10_000);
-/// The series of a new source are being listed after this at the latest.
-pub const LISTING_BEGINS_MAX: Millis = Millis(3_000);
-/// Series of a source that are listed. Of more than these only a part is.
-pub const LISTED_SERIES_MAX: usize = 1 << 18;
 /// Requests that wait for their series to be listed. More are passed over.
 pub const LISTED_REQUESTS_MAX: usize = 256;
-/// Requests that are read in a second of a source whose series are all known. One that sends faster than
-/// any scrape catches up, or repeats itself.
-pub const LISTED_KNOWN_MAX: u32 = 20;
-/// Requests of a source and core that were kept before its series are listed, and are listed too.
-pub const LISTED_LATEST_MAX: usize = 16;
-/// Series that censuses list at a time, of all groups. With more, further groups wait. Lists of single sources
-/// begin only below this too, but never keep a census waiting.
-pub const LISTED_TOGETHER_MAX: usize = 1 << 22;
-/// A source whose samples are older than this when its list begins is behind.
-pub const LISTED_BEHIND_MAX: Millis = Millis(60_000);
-/// A source that has ended before all of its series were listed is judged by what it had sent after this.
-pub const GONE_AWAITED_MAX: Millis = Millis(300_000);
-/// Lists of a group that are not complete after this are given up: longer than two of the longest
-/// scrape intervals.
-pub const LIST_SPAN_MAX: Millis = Millis(1_500_000);
-/// The rate of a source is measured over this time at least: four scrapes of the usual interval.
-pub const RATE_SPAN_MIN: Millis = Millis(60_000);
-/// The rate of a source is measured over this time too: smaller changes show in it.
-pub const RATE_SPAN_LONG: Millis = Millis(1_200_000);
-/// The series of a group's sources are listed again after this at the latest. Reading all that they send
-/// costs more than to forward it, so it is done for 30 seconds in six hours.
-pub const LISTED_EVERY_MAX: Millis = Millis(21_600_000);
-/// The series of a group's only source are listed after this, and then so often: it may be several senders.
-pub const LISTED_ALONE_AFTER: Millis = Millis(60_000);
-pub const LISTED_ALONE_EVERY: Millis = Millis(86_400_000);
-/// Longest time of such a list: three rounds of the usual interval.
-pub const LISTED_ALONE_SPAN_MAX: Millis = Millis(200_000);
-/// A source that never sends the same has its series listed no more often than this.
-pub const LISTED_PATIENCE_MAX: Millis = Millis(300_000);
 /// A source is a replica of another if at least this part of the series is common. Shards have none
 /// in common but those of what each of them scrapes itself.
 pub const REPLICA_PERCENT_MIN: usize = 25;
 /// Two promoted sources with at least this part of the series in common are replicas, and one seat is
 /// too many.
 pub const JOINED_PERCENT_MIN: usize = 50;
-/// Messages that the coordinator takes in before it looks after the hand-overs.
-pub const MESSAGES_AT_ONCE_MAX: usize = 1024;
 /// A promoted source that has less than this percentage of a replica's series gives way to that one.
 pub const COVERAGE_PERCENT_MIN: usize = 80;
 /// Groups that wait to be moved. More are refused.

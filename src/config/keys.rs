@@ -52,6 +52,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("tenant_headers", List(|cli| &mut cli.tenant_headers)),
     ("trust_weight", Text(|cli| &mut cli.trust_weight)),
     ("max_body", Text(|cli| &mut cli.max_body)),
+    ("merge", Text(|cli| &mut cli.merge)),
     ("hold_window", Text(|cli| &mut cli.hold_window)),
     ("hold_memory", Text(|cli| &mut cli.hold_memory)),
     ("hold_dir", Path(|cli| &mut cli.hold_dir)),

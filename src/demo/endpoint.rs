@@ -12,7 +12,8 @@ use std::thread::{self, JoinHandle};
 
 use super::clock::DemoClock;
 use super::http_message::HttpMessage;
-use super::result::StoredSample;
+use super::result::{Arrivals, StoredSample};
+use super::sender::DISTANT_TARGET;
 use crate::wire::remote_write::{snappy, v1};
 
 /// Far above a scrape of the demo, which takes a few kilobytes.
@@ -48,7 +49,7 @@ impl DemoEndpoint {
     }
 
     /// Ends all connections and returns the stored samples in the order of arrival.
-    pub fn stop(self) -> Vec<StoredSample> {
+    pub fn stop(self) -> Arrivals {
         // SeqCst: it happens once, costs nothing, and the acceptor surely sees it when woken.
         self.shared.stopping.store(true, Ordering::SeqCst);
         let woken = TcpStream::connect(self.address).is_ok();
@@ -56,7 +57,7 @@ impl DemoEndpoint {
             eprintln!("highlander demo: the endpoint's acceptor ended badly");
         }
         let mut storage = self.shared.storage.lock().expect(NOT_POISONED);
-        std::mem::take(&mut storage.samples)
+        std::mem::take(&mut storage.arrivals)
     }
 }
 
@@ -100,7 +101,7 @@ fn serve(stream: TcpStream, shared: &EndpointState) -> Result<()> {
 /// Stored samples in the order of arrival.
 #[derive(Default)]
 struct SampleStorage {
-    samples: Vec<StoredSample>,
+    arrivals: Arrivals,
     /// Number of each series by its labels.
     series: HashMap<SeriesLabels, usize>,
 }
@@ -117,23 +118,34 @@ impl SampleStorage {
         let Ok(message) = snappy::decode(&request.body, DECODED_BYTES_MAX) else {
             return "400 Bad Request\r\nContent-Length: 0";
         };
-        let before = self.samples.len();
-        if v1::walk(&message, &mut |series| self.store(&series, arrived_ms)).is_err() {
-            self.samples.truncate(before);
+        let checked = v1::walk(&message, &mut |_| ());
+        let stored =
+            checked.and_then(|()| v1::walk(&message, &mut |it| self.store(&it, arrived_ms)));
+        if stored.is_err() {
             return "400 Bad Request\r\nContent-Length: 0";
         }
         "204 No Content"
     }
 
     fn store(&mut self, series: &v1::Series<'_>, arrived_ms: i64) {
+        let has = |name: &str, value: &str| {
+            series.labels().any(|label| label == (name.as_bytes(), value.as_bytes()))
+        };
+        if has("__name__", "up") {
+            let down = series.samples().filter(|sample| sample.value == 0.0);
+            self.arrivals.down_ms.extend(down.map(|sample| sample.timestamp_ms));
+            return;
+        }
+        let is_distant = has("instance", DISTANT_TARGET);
         let labels = series.labels().map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
         let next = self.series.len();
         let number = *self.series.entry(labels).or_insert(next);
-        self.samples.extend(series.samples().map(|sample| StoredSample {
+        self.arrivals.samples.extend(series.samples().map(|sample| StoredSample {
             series: number,
             sender: sample.value as u32,
             timestamp_ms: sample.timestamp_ms,
             arrived_ms,
+            is_distant,
         }));
     }
 }
@@ -173,8 +185,9 @@ mod tests {
             sender,
             timestamp_ms,
             arrived_ms,
+            is_distant: false,
         });
-        assert_eq!(storage.samples, expected);
+        assert_eq!(storage.arrivals.samples, expected);
     }
 
     #[test]
@@ -189,7 +202,7 @@ mod tests {
             (request("POST / HTTP/1.1", &cut), "400"),
         ] {
             assert!(storage.take(&request, 0).starts_with(status), "{request:?}");
-            assert_eq!(storage.samples, []);
+            assert_eq!(storage.arrivals.samples, []);
         }
     }
 }

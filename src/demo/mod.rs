@@ -1,7 +1,7 @@
 //! Command `highlander demo`: a failover that needs nothing else installed.
 //!
 //! Three built-in senders push through the real proxy, in this process, to a built-in endpoint. The
-//! promoted one is killed and brought back. All figures of the table are counted at the endpoint.
+//! promoted one cannot reach one target, and is killed and brought back. All figures of the table are counted at the endpoint.
 
 mod clock;
 mod endpoint;
@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use clock::DemoClock;
 use endpoint::DemoEndpoint;
 use result::{DemoResult, ScrapePeriod};
-use sender::{DemoSender, SenderPlan, SenderProfile, SenderTally};
+use sender::{DISTANT_SERIES, DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile, SenderTally};
 
 use crate::cli::Cli;
 use crate::config::Config;
@@ -25,9 +25,27 @@ use crate::server;
 
 /// The heaviest sender scrapes first in each second, so it is the first one heard.
 const PROFILES: [SenderProfile; 3] = [
-    SenderProfile { name: "prometheus-a", number: 1, weight: 50, phase_ms: 0 },
-    SenderProfile { name: "prometheus-b", number: 2, weight: 10, phase_ms: 400 },
-    SenderProfile { name: "prometheus-c", number: 3, weight: 0, phase_ms: 700 },
+    SenderProfile {
+        name: "prometheus-a",
+        number: 1,
+        weight: 50,
+        phase_ms: 0,
+        reaches_distant_target: false,
+    },
+    SenderProfile {
+        name: "prometheus-b",
+        number: 2,
+        weight: 10,
+        phase_ms: 400,
+        reaches_distant_target: true,
+    },
+    SenderProfile {
+        name: "prometheus-c",
+        number: 3,
+        weight: 0,
+        phase_ms: 700,
+        reaches_distant_target: true,
+    },
 ];
 
 const SERIES: usize = 100;
@@ -37,8 +55,8 @@ const INTERVAL_MS: i64 = 1000;
 //
 // ^Each step lies between two scrapes, and `LEAD_MS` keeps the scrapes apart from the ticks of the
 // proxy, so the figures hardly differ between runs. Between kill and return there is time for the
-// expiry and some scrapes of the successor. After the return there is time for the end of the first
-// hand-over, and for the successor to deliver up to the first sample of the returned sender.
+// expiry and some scrapes of the successor. After the return there is time for the returned sender's
+// promotion, and for some rounds in which a standby fills in the distant target.
 const LEAD_MS: i64 = 300;
 const KILL_MS: i64 = 3_200;
 const RETURN_MS: i64 = 9_200;
@@ -53,8 +71,8 @@ const _: () = assert!(LEAD_MS + END_MS + FINISH_MS + 2_000 < 30_000, "with the s
 /// Shorter than the default of 5 s, so that the demo takes less than half a minute.
 const EXPIRY: &str = "3s";
 
-/// Plays the failover and prints the table. Succeeds only if samples were stored, none is missing
-/// and none overlaps.
+/// Plays the failover and prints the table. Succeeds only if samples were stored, none is missing,
+/// none overlaps, and the distant target is not stored as down.
 pub fn run() -> ExitCode {
     match play_failover() {
         Ok(result) if is_good(&result) => ExitCode::SUCCESS,
@@ -67,7 +85,10 @@ pub fn run() -> ExitCode {
 }
 
 fn is_good(result: &DemoResult) -> bool {
-    result.stored_total() > 0 && result.missing == 0 && result.overlapping == 0
+    result.stored_total() > 0
+        && result.missing == 0
+        && result.overlapping == 0
+        && result.distant_down == 0
 }
 
 fn play_failover() -> Result<DemoResult, String> {
@@ -85,7 +106,7 @@ fn play_failover() -> Result<DemoResult, String> {
 
     let end_ms = start_ms + END_MS;
     let period = ScrapePeriod { start_ms, end_ms, interval_ms: INTERVAL_MS };
-    let result = DemoResult::of(&stored, SERIES, &period);
+    let result = DemoResult::of(&stored, SERIES + DISTANT_SERIES, &period);
     print(&table(&tallies, &result));
     Ok(result)
 }
@@ -111,6 +132,10 @@ fn run_script(plan: &SenderPlan) -> [SenderTally; 3] {
     }
     let [a, b, c] = PROFILES.map(|profile| DemoSender::start(profile, *plan));
     let [first, ..] = PROFILES;
+    announce(&format!(
+        "demo: '{}' cannot reach '{DISTANT_TARGET}' and its {DISTANT_SERIES} series, the others can",
+        first.name
+    ));
 
     at(KILL_MS);
     announce(&format!("demo: kill '{}'", first.name));
@@ -152,8 +177,9 @@ fn table(tallies: &[SenderTally; 3], result: &DemoResult) -> String {
     let seconds = result.silence_ms as f64 / 1000.0;
     let _ = write!(
         text,
-        "\ncounted at the endpoint, {SERIES} series, one sample a second of each expected\n\
+        "\ncounted at the endpoint, {} series, one sample a second of each expected\n\
         {:<24}{:>8}\n{:<24}{:>8}\n{:<24}{:>8}\n{:<24}{seconds:>8.1} s\n",
+        SERIES + DISTANT_SERIES,
         "samples stored",
         result.stored_total(),
         "samples missing",
@@ -161,6 +187,11 @@ fn table(tallies: &[SenderTally; 3], result: &DemoResult) -> String {
         "samples overlapping",
         result.overlapping,
         "seat empty for",
+    );
+    let _ = write!(
+        text,
+        "\nthe target that only the standbys reach\n{:<24}{:>8}\n{:<24}{:>8}\n",
+        "samples filled in", result.distant, "rounds with up = 0", result.distant_down,
     );
     text
 }
@@ -187,7 +218,14 @@ mod tests {
     fn the_table_says_who_sent_what_and_what_came_of_it() {
         let tally = SenderTally { sent: 1500, acknowledged: 1400, failed: 0, retries: 2 };
         let stored = [(1, 1400), (2, 600)].into();
-        let result = DemoResult { stored, missing: 400, overlapping: 7, silence_ms: 5432 };
+        let result = DemoResult {
+            stored,
+            missing: 400,
+            overlapping: 7,
+            silence_ms: 5432,
+            distant: 250,
+            distant_down: 3,
+        };
         let text = table(&[tally, tally, SenderTally::default()], &result);
         for line in [
             "prometheus-a        50          1500          1400        0        2     1400",
@@ -196,6 +234,8 @@ mod tests {
             "samples missing              400",
             "samples overlapping            7",
             "seat empty for               5.4 s",
+            "samples filled in            250",
+            "rounds with up = 0             3",
         ] {
             assert!(text.lines().any(|it| it == line), "{line} is not in\n{text}");
         }
@@ -208,10 +248,11 @@ mod tests {
             stored: stored(),
             missing,
             overlapping,
-            silence_ms: 0,
+            ..DemoResult::default()
         };
         assert!(is_good(&result(0, 0)));
         assert!(!is_good(&result(1, 0)) && !is_good(&result(0, 1)));
+        assert!(!is_good(&DemoResult { distant_down: 1, ..result(0, 0) }));
         assert!(!is_good(&DemoResult { stored: Default::default(), ..result(0, 0) }));
     }
 }

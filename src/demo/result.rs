@@ -13,6 +13,17 @@ pub struct StoredSample {
     pub sender: u32,
     pub timestamp_ms: i64,
     pub arrived_ms: i64,
+    /// The sample is of the target that the heaviest sender cannot reach.
+    pub is_distant: bool,
+}
+
+/// Everything that has arrived at the endpoint.
+#[derive(Debug, Default)]
+pub struct Arrivals {
+    /// All samples but `up`, in the order of arrival.
+    pub samples: Vec<StoredSample>,
+    /// Timestamp of each `up` = 0 of the distant target.
+    pub down_ms: Vec<i64>,
 }
 
 /// The time for which samples are expected.
@@ -37,13 +48,23 @@ pub struct DemoResult {
     pub overlapping: usize,
     /// Sum of all silences of more than one and a half intervals.
     pub silence_ms: i64,
+    /// Stored samples of the distant target.
+    pub distant: usize,
+    /// Rounds in which the distant target is stored as down, though a standby has reached it.
+    pub distant_down: usize,
 }
 
 impl DemoResult {
-    /// Counts over `stored`, which is in the order of arrival. `series` is the number of series
-    /// that should be there.
-    pub fn of(stored: &[StoredSample], series: usize, period: &ScrapePeriod) -> DemoResult {
-        let mut result = DemoResult::default();
+    /// `series` is the number of series that should be there.
+    pub fn of(arrivals: &Arrivals, series: usize, period: &ScrapePeriod) -> DemoResult {
+        let stored = &arrivals.samples;
+        // The first scrape comes before any standby's, and the last one after all of theirs.
+        let shared = period.start_ms + period.interval_ms..period.end_ms - period.interval_ms;
+        let mut result = DemoResult {
+            distant: stored.iter().filter(|sample| sample.is_distant).count(),
+            distant_down: arrivals.down_ms.iter().filter(|ms| shared.contains(ms)).count(),
+            ..DemoResult::default()
+        };
         let mut samples_of: Vec<Vec<StoredSample>> = vec![Vec::new(); series];
         for sample in stored {
             *result.stored.entry(sample.sender).or_default() += 1;
@@ -127,11 +148,29 @@ mod tests {
     fn result_of(samples: &[(u32, i64)]) -> DemoResult {
         let stored: Vec<StoredSample> =
             samples.iter().map(|(sender, ms)| stored(*sender, *ms)).collect();
-        DemoResult::of(&stored, 1, &PERIOD)
+        DemoResult::of(&arrivals(&stored), 1, &PERIOD)
     }
 
     fn stored(sender: u32, timestamp_ms: i64) -> StoredSample {
-        StoredSample { series: 0, sender, timestamp_ms, arrived_ms: timestamp_ms }
+        StoredSample {
+            series: 0,
+            sender,
+            timestamp_ms,
+            arrived_ms: timestamp_ms,
+            is_distant: false,
+        }
+    }
+
+    fn arrivals(samples: &[StoredSample]) -> Arrivals {
+        Arrivals { samples: samples.to_vec(), down_ms: Vec::new() }
+    }
+
+    #[test]
+    fn the_distant_target_counts_as_down_only_in_rounds_that_a_standby_has_scraped() {
+        let samples = vec![stored(A, 0), StoredSample { is_distant: true, ..stored(B, 400) }];
+        let result =
+            DemoResult::of(&Arrivals { samples, down_ms: vec![0, 5000, 9800] }, 1, &PERIOD);
+        assert_eq!((result.distant, result.distant_down), (1, 1));
     }
 
     /// Scrapes of `sender` at its phase, from the second `first` up to but without `end`.
@@ -182,8 +221,8 @@ mod tests {
     fn a_series_never_stored_is_missing_as_a_whole() {
         let stored: Vec<StoredSample> =
             scrapes(A, 0, 0, 10).iter().map(|(sender, ms)| stored(*sender, *ms)).collect();
-        assert_eq!(DemoResult::of(&stored, 3, &PERIOD).missing, 2 * 9);
-        let nothing = DemoResult::of(&[], 1, &PERIOD);
+        assert_eq!(DemoResult::of(&arrivals(&stored), 3, &PERIOD).missing, 2 * 9);
+        let nothing = DemoResult::of(&arrivals(&[]), 1, &PERIOD);
         assert_eq!((nothing.missing, nothing.silence_ms), (9, 10_000));
     }
 
@@ -218,7 +257,7 @@ mod tests {
     fn series_are_counted_each_on_its_own() {
         let both = |ms| [stored(A, ms), StoredSample { series: 1, ..stored(A, ms) }];
         let all: Vec<StoredSample> = (0..10).flat_map(|second| both(second * 1000)).collect();
-        let result = DemoResult::of(&all, 2, &PERIOD);
+        let result = DemoResult::of(&arrivals(&all), 2, &PERIOD);
         assert_eq!((result.missing, result.overlapping), (0, 0));
         assert_eq!(result.stored_total(), 20);
     }

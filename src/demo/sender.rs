@@ -19,6 +19,11 @@ use crate::wire::remote_write::{snappy, v1};
 /// s, which is longer than the demo.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// `instance` of the target that the heaviest sender cannot reach.
+pub const DISTANT_TARGET: &str = "distant-target";
+/// Its series, besides `up`.
+pub const DISTANT_SERIES: usize = 10;
+
 /// Reason why locking cannot fail.
 const NOT_POISONED: &str = "no code that holds the lock panics";
 
@@ -30,7 +35,7 @@ pub struct SenderPlan {
     /// All intervals are counted from this moment.
     pub start_ms: i64,
     pub interval_ms: i64,
-    /// Number of series in each scrape.
+    /// Number of series that every sender scrapes.
     pub series: usize,
 }
 
@@ -208,7 +213,8 @@ impl SenderThread {
     fn scrape_until(&mut self, now_ms: i64) {
         while self.next_scrape_ms <= now_ms {
             let body = write_request_body(&self.profile, self.plan.series, self.next_scrape_ms);
-            self.backlog.push_back(Batch { body, samples: self.plan.series, attempts: 0 });
+            let samples = self.plan.series + 1 + self.profile.distant_series();
+            self.backlog.push_back(Batch { body, samples, attempts: 0 });
             self.next_scrape_ms += self.plan.interval_ms;
         }
     }
@@ -275,12 +281,19 @@ const BACKOFF_MAX_MS: i64 = 5000;
 pub struct SenderProfile {
     /// `highlander_source` of the sender.
     pub name: &'static str,
-    /// Value of all its samples.
+    /// Value of all its samples but `up`.
     pub number: u32,
     /// `highlander_weight` of the sender.
     pub weight: u64,
     /// Delay of its scrapes within each interval: replicas never scrape at the same moment.
     pub phase_ms: i64,
+    pub reaches_distant_target: bool,
+}
+
+impl SenderProfile {
+    fn distant_series(&self) -> usize {
+        if self.reaches_distant_target { DISTANT_SERIES } else { 0 }
+    }
 }
 
 /// The body of one scrape.
@@ -291,6 +304,13 @@ fn write_request_body(profile: &SenderProfile, series: usize, timestamp_ms: i64)
         let instance = format!("target-{number}");
         let labels = [("__name__", "demo_value"), ("instance", &instance), ("job", "demo")];
         builder.push(&labels, &[sample]);
+    }
+    let labels = |name| [("__name__", name), ("instance", DISTANT_TARGET), ("job", "demo")];
+    let up = f64::from(u8::from(profile.reaches_distant_target));
+    builder.push(&labels("up"), &[v1::Sample { value: up, timestamp_ms }]);
+    let names: Vec<String> = (0..profile.distant_series()).map(|it| format!("demo_{it}")).collect();
+    for name in &names {
+        builder.push(&labels(name), &[sample]);
     }
     snappy::encode(&builder.finish()).expect("a scrape is far below 4 GiB")
 }
@@ -350,26 +370,30 @@ mod tests {
 
     #[test]
     fn scrapes_keep_their_phase_through_a_restart() {
-        let profile = SenderProfile { name: "a", number: 3, weight: 50, phase_ms: 400 };
         let proxy = SocketAddr::from(([127, 0, 0, 1], 9091));
         let clock = DemoClock::start();
         let plan = SenderPlan { proxy, clock, start_ms: 10_000, interval_ms: 1000, series: 2 };
         for (now_ms, next_ms) in
             [(0, 10_400), (10_000, 10_400), (10_400, 10_400), (10_401, 11_400), (26_250, 26_400)]
         {
-            assert_eq!(next_scrape(&profile, &plan, now_ms), next_ms, "{now_ms}");
+            assert_eq!(next_scrape(&PROFILE, &plan, now_ms), next_ms, "{now_ms}");
         }
     }
 
-    const PROFILE: SenderProfile =
-        SenderProfile { name: "a", number: 3, weight: 50, phase_ms: 400 };
+    const PROFILE: SenderProfile = SenderProfile {
+        name: "a",
+        number: 3,
+        weight: 50,
+        phase_ms: 400,
+        reaches_distant_target: false,
+    };
 
     fn answer(text: &str) -> HttpMessage {
         HttpMessage::read(&mut text.as_bytes()).expect("well-formed").expect("there is one")
     }
 
     #[test]
-    fn a_scrape_carries_the_sender_as_its_value() {
+    fn a_scrape_carries_the_sender_as_its_value_and_up_0_for_the_distant_target() {
         let body =
             snappy::decode(&write_request_body(&PROFILE, 2, 77), 1 << 20).expect("just encoded");
         let mut seen = Vec::new();
@@ -379,7 +403,7 @@ mod tests {
             seen.extend(series.samples());
         })
         .expect("just encoded");
-        assert_eq!(seen, [v1::Sample { value: 3.0, timestamp_ms: 77 }; 2]);
+        assert_eq!(seen, [3.0, 3.0, 0.0].map(|value| v1::Sample { value, timestamp_ms: 77 }));
     }
 
     #[test]

@@ -17,9 +17,6 @@ const STEADY_READINGS: u32 = 4;
 /// A level that has moved by no more has stayed.
 const STEADY_WITHIN_MS: u64 = 2_000;
 
-/// An offset that has not grown for so long is a clock's, and no backlog that gets smaller.
-const SETTLED_AFTER: Millis = Millis(10_000);
-
 /// Difference from which on a clock is named as wrong.
 pub const CLOCK_OFFSET_NAMED: Millis = Millis(5_000);
 
@@ -31,10 +28,6 @@ pub struct ClockOffset {
     read_at: Millis,
     offset_ms: Option<i64>,
     lower: Option<LowerLevel>,
-    /// The offset when it was first known, or had last grown by more than [`STEADY_WITHIN_MS`].
-    steady_ms: Option<i64>,
-    /// The time of that growth.
-    grown_at: Option<Millis>,
 }
 
 /// A level below the known offset.
@@ -59,10 +52,6 @@ impl ClockOffset {
         let usual = -(SENDER_LAG_MAX.0 as i64);
         if level_ms >= self.offset_ms.unwrap_or(usual) {
             (self.offset_ms, self.lower) = (Some(level_ms), None);
-            let steady_ms = *self.steady_ms.get_or_insert(level_ms);
-            if level_ms > steady_ms.saturating_add(STEADY_WITHIN_MS as i64) {
-                (self.steady_ms, self.grown_at) = (Some(level_ms), Some(now));
-            }
             return;
         }
         let is_near = |lower: &LowerLevel| lower.level_ms.abs_diff(level_ms) <= STEADY_WITHIN_MS;
@@ -88,66 +77,6 @@ impl ClockOffset {
     pub fn offset_ms(&self) -> Option<i64> {
         self.offset_ms
     }
-
-    /// True if the offset has grown lately: the source sends a backlog. If its clock is ahead, that
-    /// looks like news, and nobody can say yet by how much.
-    pub fn is_unsettled(&self, now: Millis) -> bool {
-        self.grown_at.is_some_and(|grown_at| now.since(grown_at) < SETTLED_AFTER)
-    }
-
-    /// Time by which its samples are behind their arrival, as far as that is known.
-    pub fn behind(&self) -> Millis {
-        Millis(self.offset_ms.map_or(0, |offset_ms| offset_ms.min(0).unsigned_abs()))
-    }
-}
-
-/// Milliseconds by which a clock is ahead, at least and at most.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClockAhead {
-    pub least_ms: i64,
-    pub most_ms: i64,
-}
-
-impl ClockAhead {
-    /// A clock that is not known is taken for right, and so is one that is behind: its source may have
-    /// a backlog. `common_ms`: see [`common_offset_ms`].
-    pub fn of(offset_ms: Option<i64>, common_ms: i64) -> ClockAhead {
-        let named_from = common_ms.saturating_add(CLOCK_OFFSET_NAMED.0 as i64);
-        match offset_ms.filter(|offset_ms| *offset_ms >= named_from) {
-            // All of its samples may have waited before they were sent.
-            Some(offset_ms) => ClockAhead {
-                least_ms: offset_ms,
-                most_ms: offset_ms.saturating_add(SENDER_BATCH_WAIT_MAX.0 as i64),
-            },
-            None => ClockAhead { least_ms: common_ms, most_ms: common_ms },
-        }
-    }
-
-    pub fn most(&self) -> Millis {
-        Millis(u64::try_from(self.most_ms).unwrap_or(0))
-    }
-
-    /// The time at which a sample was taken, or a later one.
-    pub fn latest_ms(&self, timestamp_ms: i64) -> i64 {
-        timestamp_ms.saturating_sub(self.least_ms)
-    }
-
-    /// The time at which a sample was taken, or an earlier one.
-    pub fn earliest_ms(&self, timestamp_ms: i64) -> i64 {
-        timestamp_ms.saturating_sub(self.most_ms)
-    }
-}
-
-/// The offset that counts as right. It is zero, unless all sources are ahead: then our own clock is
-/// behind. `before_ms`: the last one. It stays as long as it can, to the millisecond.
-pub fn common_offset_ms(offsets_ms: impl Iterator<Item = Option<i64>>, before_ms: i64) -> i64 {
-    let named_from = CLOCK_OFFSET_NAMED.0 as i64;
-    let known_ms = offsets_ms.map(|offset_ms| offset_ms.unwrap_or(before_ms));
-    let least_ms = known_ms.min().filter(|least_ms| *least_ms >= named_from);
-    least_ms.map_or(0, |least_ms| {
-        let is_near = before_ms.abs_diff(least_ms) < CLOCK_OFFSET_NAMED.0;
-        if is_near { before_ms } else { least_ms }
-    })
 }
 
 /// A clock's fault in plain words, as the end of a sentence about it. `None`: it is right, as far as
@@ -212,30 +141,6 @@ mod tests {
     }
 
     #[test]
-    fn only_a_clock_that_is_ahead_of_the_others_by_seconds_is_ahead() {
-        for (offset_ms, common_ms, least_ms, most_ms) in [
-            (Some(60_000), 0, 60_000, 65_000),
-            (Some(60_000), 57_000, 57_000, 57_000),
-            (Some(4_900), 0, 0, 0),
-            (Some(-60_000), 0, 0, 0),
-            (None, 0, 0, 0),
-        ] {
-            let ahead = ClockAhead::of(offset_ms, common_ms);
-            assert_eq!(ahead, ClockAhead { least_ms, most_ms }, "{offset_ms:?} {common_ms}");
-        }
-    }
-
-    #[test]
-    fn our_own_clock_is_wrong_if_all_sources_are_ahead() {
-        let common_ms = |all: &[_], before_ms| common_offset_ms(all.iter().copied(), before_ms);
-        assert_eq!(common_ms(&[Some(60_000), Some(-20_000)], 0), 0);
-        assert_eq!(common_ms(&[Some(60_000), None], 0), 0);
-        assert_eq!(common_ms(&[Some(60_000), Some(61_000)], 0), 60_000);
-        assert_eq!(common_ms(&[Some(60_500), None], 60_000), 60_000);
-        assert_eq!(common_ms(&[], 60_000), 0);
-    }
-
-    #[test]
     fn a_backlog_is_no_clock() {
         let mut clock = ClockOffset::default();
         read(&mut clock, 0, 60_000, 1_000, |_| 20_000);
@@ -246,18 +151,6 @@ mod tests {
         let mut fresh = ClockOffset::default();
         read(&mut fresh, 0, 100_000, 1_000, |now| -600_000 + 5 * now as i64);
         assert_eq!(fresh.offset_ms(), None);
-    }
-
-    #[test]
-    fn a_clock_that_is_ahead_is_settled_when_the_backlog_is_sent() {
-        let mut clock = ClockOffset::default();
-        read(&mut clock, 0, 20_000, 1_000, |now| (20_000 + 2 * now as i64).min(60_000));
-        assert!(clock.is_unsettled(Millis(20_000)));
-        read(&mut clock, 20_000, 35_000, 1_000, |_| 60_000);
-        assert!(!clock.is_unsettled(Millis(35_000)));
-        let mut up_to_date = ClockOffset::default();
-        read(&mut up_to_date, 0, 20_000, 1_000, |now| -((now % 1_700) as i64));
-        assert!(!up_to_date.is_unsettled(Millis(20_000)));
     }
 
     #[test]

@@ -11,12 +11,11 @@
 //! seconds. Then its lack says nothing: `ConnectionHabit` knows these sources.
 
 use crate::base::limits::{
-    BEAT, LISTING_BEGINS_MAX, PAUSE_ONCE_MAX, RHYTHM_SPAN, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX,
-    SENDER_IDLE_MIN, UNUSUAL_PAUSE_MIN,
+    BEAT, PAUSE_ONCE_MAX, RHYTHM_SPAN, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN,
+    UNUSUAL_PAUSE_MIN,
 };
 use crate::base::time::Millis;
 use crate::election::rhythm::Rhythm;
-use crate::election::scrape_rounds::is_within_round;
 
 /// After so many scrapes in a much shorter interval, a long pause was a hole.
 const SHORTER_ROUNDS_MIN: u32 = 4;
@@ -69,8 +68,6 @@ impl Presence {
 #[derive(Clone, Copy, Debug)]
 pub struct PauseHistory {
     first_heard: Millis,
-    /// When it was heard again after its longest pause.
-    back_since: Millis,
     last_heard: Millis,
     /// Pauses of this span and the one before.
     pauses: Rhythm,
@@ -145,7 +142,6 @@ impl PauseHistory {
     pub fn new(now: Millis) -> PauseHistory {
         PauseHistory {
             first_heard: now,
-            back_since: now,
             last_heard: now,
             pauses: Rhythm::default(),
             pauses_of_span: Rhythm::default(),
@@ -196,9 +192,10 @@ impl PauseHistory {
         if last_heard > self.last_heard {
             let pause = last_heard.since(self.last_heard);
             if pause > self.rhythm().longest {
-                (self.shorter_rounds, self.back_since) = (0, last_heard);
+                self.shorter_rounds = 0;
             }
-            let is_usual = is_within_round(pause, std::mem::take(&mut self.in_time));
+            let interval = std::mem::take(&mut self.in_time);
+            let is_usual = pause.0 <= interval.0 + interval.0 / 4;
             for pauses in [&mut self.pauses, &mut self.pauses_of_span] {
                 match is_usual {
                     true => pauses.add_usual(pause),
@@ -207,14 +204,6 @@ impl PauseHistory {
             }
             self.last_heard = last_heard;
         }
-    }
-
-    /// Takes in a pause that has come again and again.
-    pub fn relearn(&mut self, now: Millis, last_heard: Millis) {
-        let pause = last_heard.since(self.last_heard);
-        self.on_look(now, last_heard);
-        self.pauses.add_usual(pause);
-        self.pauses_of_span.add_usual(pause);
     }
 
     /// Takes in that the source was heard after a pause that is not to be remembered.
@@ -232,9 +221,8 @@ impl PauseHistory {
         &self.pauses
     }
 
-    /// True if nobody has had time to list the series of this source: it is new, or back.
-    pub fn is_just_heard(&self, now: Millis) -> bool {
-        now.since(self.back_since) < LISTING_BEGINS_MAX
+    pub fn last_heard(&self) -> Millis {
+        self.last_heard
     }
 
     pub fn known_for(&self) -> Millis {
@@ -247,6 +235,9 @@ impl PauseHistory {
         if presence.in_flight {
             return None;
         }
+        if presence.granted_silence > Millis(0) {
+            return Some(presence.granted_silence);
+        }
         let is_there = presence.connected || presence.may_reconnect;
         let limit = match (is_there || presence.ends_connections, presence.refused) {
             (true, true) => expiry.expiry_max.max(expiry.expiry),
@@ -257,7 +248,7 @@ impl PauseHistory {
             (false, true) => expiry.expiry.after(SENDER_BACKOFF_MAX),
             (false, false) => expiry.expiry,
         };
-        Some(limit.max(presence.granted_silence))
+        Some(limit)
     }
 
     fn lost_after_connected(&self, expiry: &Expiry) -> Millis {

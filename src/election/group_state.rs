@@ -11,7 +11,8 @@ use crossbeam::utils::CachePadded;
 use crate::base::limits::{GROUPS_MAX, LOST_GROUPS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
-use crate::election::group_view::{Cause, Epoch, Event, GroupView, HandoverStage, NodeRole};
+use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole};
+use crate::election::io::shared_replica_values::SharedReplicaValues;
 use crate::election::lost_standby::LostStandby;
 use crate::election::progress::GroupProgress;
 use crate::election::promotion::{ViewChange, WantedSource};
@@ -28,7 +29,8 @@ pub struct GroupState {
     /// Never used twice in one process.
     pub id: GroupId,
     pub name: GroupName,
-    pub marks: DeliveryMarks,
+    /// Shared by all seats of a group.
+    pub marks: Arc<DeliveryMarks>,
     /// Requests that were answered 503 before their source was registered.
     pub refusals: RefusalLog,
     /// Sources that have a seat of their own. Empty for such a seat itself.
@@ -46,6 +48,8 @@ pub struct GroupState {
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
     /// A group is forgotten at its second check, never at its first.
     was_checked: AtomicBool,
+    /// The ledger holds requests, and this node may have to send them.
+    holds_requests: AtomicBool,
 }
 
 /// How long this node may lead a group, and who follows it.
@@ -59,11 +63,10 @@ struct GroupLead {
     /// Until then the lack of connections means nothing: sources come back from other nodes.
     reconnects_until: AtomicU64,
     next_leader: ArcSwapOption<SocketAddr>,
-    resumed_at: ArcSwapOption<UnixMillis>,
 }
 
-/// Promotion or pin that an operator wants. It comes about as soon as it costs no sample, and is
-/// given up after a while.
+/// Promotion or pin that an operator wants. It comes about at the next beat if the source is
+/// live, and is given up after a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperatorRequest {
     pub wanted: WantedSource,
@@ -80,7 +83,7 @@ pub struct KnownSources {
 }
 
 impl GroupState {
-    fn new(id: GroupId, name: GroupName, cores: usize, view: GroupView) -> GroupState {
+    fn new(id: GroupId, name: GroupName, view: GroupView) -> GroupState {
         let until = match view.role {
             NodeRole::Leader => u64::MAX,
             NodeRole::Relay(_)
@@ -91,7 +94,7 @@ impl GroupState {
         GroupState {
             id,
             name,
-            marks: DeliveryMarks::new(cores),
+            marks: Arc::default(),
             refusals: RefusalLog::default(),
             seats: Seats::default(),
             seat_of: None,
@@ -102,7 +105,6 @@ impl GroupState {
                 lead_certain_until: AtomicU64::new(u64::MAX),
                 reconnects_until: AtomicU64::new(0),
                 next_leader: ArcSwapOption::empty(),
-                resumed_at: ArcSwapOption::empty(),
             }),
             operator_request: ArcSwapOption::empty(),
             seat_history: ArcSwap::default(),
@@ -110,6 +112,7 @@ impl GroupState {
             progress: ArcSwapOption::empty(),
             replica_notes: ArcSwap::default(),
             was_checked: AtomicBool::new(false),
+            holds_requests: AtomicBool::new(false),
         }
     }
 
@@ -139,13 +142,15 @@ impl GroupState {
         }
     }
 
-    /// Oddities of the replicas, as of the last list of their series.
+    /// Oddities of the replicas, as of the last census.
     pub fn replica_notes(&self) -> Guard<Arc<Vec<ReplicaNote>>> {
         self.replica_notes.load()
     }
 
     pub fn set_replica_notes(&self, notes: Vec<ReplicaNote>) {
-        self.replica_notes.store(Arc::new(notes));
+        if **self.replica_notes.load() != notes {
+            self.replica_notes.store(Arc::new(notes));
+        }
     }
 
     /// `None`: the group has a standby, or never had one.
@@ -165,30 +170,9 @@ impl GroupState {
     }
 
     pub fn set_progress(&self, progress: Option<GroupProgress>) {
-        self.progress.store(progress.map(Arc::new));
-    }
-
-    /// Takes in the timestamps of a request, see [`SourceState::on_samples`]. True: the source's
-    /// data may have a hole that another source fills, before newer samples have gone out.
-    pub fn on_samples(
-        &self,
-        source: &SourceState,
-        core: usize,
-        ends: (UnixMillis, UnixMillis),
-        gap: Option<(Millis, UnixMillis)>,
-    ) -> bool {
-        if source.newest_sample().is_none() {
-            source.go_on_from(self.progress());
+        if self.progress() != progress {
+            self.progress.store(progress.map(Arc::new));
         }
-        if !source.on_samples(core, ends, gap) {
-            return false;
-        }
-        let view = **self.view();
-        if view.role.is_leaderless() {
-            source.on_jump_unled();
-        }
-        view.forwards_from(source.id)
-            && (self.sources().all.len() > 1 || self.progress().is_some_and(|it| it.sources > 1))
     }
 
     /// True if this node may still act as the leader that the view names. A node may have stood
@@ -245,15 +229,6 @@ impl GroupState {
         self.lead.next_leader.load().as_deref().copied()
     }
 
-    /// The time at which this node took the lead, if it had the journal of another process then.
-    pub fn resumed_at(&self) -> Option<UnixMillis> {
-        self.lead.resumed_at.load().as_deref().copied()
-    }
-
-    pub fn set_resumed_at(&self, time: Option<UnixMillis>) {
-        self.lead.resumed_at.store(time.map(Arc::new));
-    }
-
     pub fn set_next_leader(&self, listen: Option<SocketAddr>) {
         if self.next_leader() != listen {
             self.lead.next_leader.store(listen.map(Arc::new));
@@ -264,24 +239,6 @@ impl GroupState {
         let sources = self.sources.load();
         let source = sources.all.iter().find(|other| other.id == source)?;
         Some(source.name.clone())
-    }
-
-    /// Standbys of which it is not known yet whose replicas they are.
-    pub fn unplaced(&self) -> Vec<SourceId> {
-        self.standbys(|source| !source.is_placed())
-    }
-
-    /// Standbys that may belong to another seat.
-    pub fn awaiting_place(&self) -> Vec<SourceId> {
-        let has_seats = !self.seats.is_empty();
-        self.standbys(|source| source.awaits_place(has_seats))
-    }
-
-    fn standbys(&self, is_wanted: impl Fn(&SourceState) -> bool) -> Vec<SourceId> {
-        let promoted = self.view().promoted.map(|promoted| promoted.source);
-        let sources = self.sources.load();
-        let standbys = sources.all.iter().filter(|it| Some(it.id) != promoted && is_wanted(it));
-        standbys.map(|it| it.id).collect()
     }
 
     /// The guard must be dropped before anything is awaited.
@@ -345,6 +302,12 @@ impl GroupState {
         });
     }
 
+    /// A group is not forgotten while it holds requests.
+    pub fn set_holds_requests(&self, holds_requests: bool) {
+        // Relaxed: a lone flag. It is set long before the last source is forgotten.
+        self.holds_requests.store(holds_requests, Ordering::Relaxed);
+    }
+
     /// A forgotten group is replaced by a new one when it is looked up again.
     pub fn is_forgotten(&self) -> bool {
         self.sources.load().is_closed
@@ -359,7 +322,7 @@ impl GroupState {
         }
         let sources = self.sources.load();
         let view = **self.view.load();
-        let is_vacant = view.promoted.is_none() && view.stage == HandoverStage::Steady;
+        let is_vacant = view.promoted.is_none() && !self.holds_requests.load(Ordering::Relaxed);
         // A source that comes back belongs to its seat.
         if !(sources.all.is_empty() && is_vacant && self.seats.is_empty()) {
             return false;
@@ -380,6 +343,7 @@ pub enum RegistryFull {
 /// All groups of the process.
 #[derive(Debug)]
 pub struct GroupRegistry {
+    pub replica_values: SharedReplicaValues,
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
     groups: ArcSwap<BTreeMap<GroupName, Arc<GroupState>>>,
@@ -422,6 +386,7 @@ impl GroupRegistry {
         let (initial_view, groups_max) = (GroupView::EMPTY, AtomicUsize::new(GROUPS_MAX));
         let sources_max = AtomicUsize::new(sources_max);
         GroupRegistry {
+            replica_values: SharedReplicaValues::default(),
             refusals: RefusalLog::default(),
             groups,
             next_source,
@@ -583,14 +548,26 @@ impl GroupRegistry {
             let mut more = BTreeMap::clone(&groups);
             // Relaxed: only that no number is given twice matters.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
-            let group = GroupState::new(id, name.clone(), self.cores, self.initial_view);
+            let group = GroupState::new(id, name.clone(), self.initial_view);
             group.set_progress(self.progress_before.load().get(name).copied());
             more.insert(name.clone(), Arc::new(group));
             self.groups.compare_and_swap(&*groups, Arc::new(more));
         }
     }
 
-    /// A further seat of `group`. Whoever takes it brings held requests along.
+    /// Returns the group of which this is a seat.
+    pub fn first_seat(&self, seat: &Arc<GroupState>) -> Arc<GroupState> {
+        let first = seat.seat_of.as_ref().and_then(|name| self.groups.load().get(name).cloned());
+        first.unwrap_or_else(|| seat.clone())
+    }
+
+    /// Returns a group and its further seats.
+    pub fn seats_of(&self, group: &Arc<GroupState>) -> Vec<Arc<GroupState>> {
+        let (all, names) = (self.groups.load(), group.seats.groups());
+        [group].into_iter().chain(names.iter().filter_map(|it| all.get(it))).cloned().collect()
+    }
+
+    /// Opens a further seat of `group`.
     pub fn open_seat(
         &self,
         group: &GroupState,
@@ -616,12 +593,13 @@ impl GroupRegistry {
             let name = name.expect("there are fewer groups than numbers");
             // Relaxed: see `group`.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
-            // Only in a group's first epoch there is nothing to be replayed.
+            // Its first promotion is a hand-over, unlike that of a group.
             let view = GroupView { epoch: Epoch(1), role, ..GroupView::EMPTY };
             let seat = Arc::new(GroupState {
                 seat_of: Some(group.name.clone()),
                 lead: group.lead.clone(),
-                ..GroupState::new(id, name.clone(), self.cores, view)
+                marks: group.marks.clone(),
+                ..GroupState::new(id, name.clone(), view)
             });
             let mut more = BTreeMap::clone(&groups);
             more.insert(name, seat.clone());
@@ -629,19 +607,6 @@ impl GroupRegistry {
                 return Ok(seat);
             }
         }
-    }
-
-    /// True for a source that finds its seat vacant, but may be a replica of one in another seat:
-    /// its series will tell.
-    pub fn awaits_place(&self, group: &GroupState, source: &SourceState) -> bool {
-        if source.is_placed() || group.view().promoted.is_some() {
-            return false;
-        }
-        let groups = self.groups.load();
-        let first = group.seat_of.as_ref().and_then(|name| groups.get(name));
-        let seats = first.map_or(&group.seats, |first| &first.seats).groups();
-        let mut all = seats.iter().filter_map(|seat| groups.get(seat)).chain(first);
-        all.any(|seat| seat.view().promoted.is_some())
     }
 
     /// Gives a source its place in another seat of its group. Its connections find that out with their

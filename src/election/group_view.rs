@@ -1,4 +1,4 @@
-//! The view of a group: which source is promoted, which node leads, how far a hand-over has come.
+//! The view of a group: which source is promoted, and which node leads.
 //!
 //! `view × event → next view` is pure. A compare-and-swap publishes the result and may be retried
 //! with another view, so nothing may happen but the calculation. One value, read once, decides the
@@ -26,11 +26,10 @@ pub struct GroupView {
     pub epoch: Epoch,
     /// The source whose data goes out, as it was heard when it was promoted.
     pub promoted: Option<HeardSource>,
-    pub stage: HandoverStage,
     pub role: NodeRole,
     pub pin: PinState,
-    /// The lead was lost during a hand-over, and nobody has led since: the next one replays from here.
-    pub cut_off: Option<ReplayFrom>,
+    /// The last change of a source of remote write.
+    pub handover: Option<Handover>,
 }
 
 /// Protection of the promoted source against heavier ones.
@@ -38,8 +37,7 @@ pub struct GroupView {
 pub enum PinState {
     /// A heavier source is promoted in its place.
     Unpinned,
-    /// An operator has pinned it. Only silence, or a hole in its data, ends its promotion, and the
-    /// pin with it.
+    /// An operator has pinned it. Only silence or lag ends its promotion, and the pin with it.
     Pinned,
 }
 
@@ -66,45 +64,6 @@ impl NodeRole {
             NodeRole::Leader | NodeRole::Relay(_) | NodeRole::Mirror => false,
         }
     }
-
-    /// True if a request that comes now is sent or held by this node.
-    pub fn keeps_requests(self) -> bool {
-        match self {
-            NodeRole::Leader | NodeRole::Mirror | NodeRole::LeaderGone => true,
-            NodeRole::Relay(_) | NodeRole::LeaderUnknown => false,
-        }
-    }
-}
-
-/// Progress of a hand-over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandoverStage {
-    /// No hand-over: requests of the promoted source go out as they are.
-    Steady,
-    /// The promoted source may have a hole in its data: it was silent for too long, or its
-    /// timestamps jump. Its requests wait until the next beat has looked for a source without that
-    /// hole.
-    Suspect {
-        /// The stage that goes on when the suspicion ends.
-        base: BaseStage,
-        /// Silence of the source when the suspicion began.
-        silence: Millis,
-    },
-    /// Held requests are being sent. Nothing else goes out.
-    Closed(HandoverPlan),
-    /// The new source has not yet sent samples of every series: live requests go through the
-    /// filter.
-    Open(HandoverPlan),
-}
-
-/// A stage without suspicion.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BaseStage {
-    Steady,
-    /// See [`HandoverStage::Closed`].
-    Closed(HandoverPlan),
-    /// See [`HandoverStage::Open`].
-    Open(HandoverPlan),
 }
 
 /// Number of a view. A higher epoch is a later decision.
@@ -116,20 +75,15 @@ impl Epoch {
     pub const FIRST: Epoch = Epoch(1);
 }
 
-/// One hand-over, from begin to end.
+/// A change of the promoted source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HandoverPlan {
+pub struct Handover {
     /// The change of the view that began the hand-over, and its name.
     pub epoch: Epoch,
-    /// The source that was promoted before.
     pub from: Option<SourceId>,
     /// `None`: there is no live standby. Requests that were answered 2xx go out all the same.
     pub to: Option<SourceId>,
-    /// A live source whose samples pass for each series that the new source has not yet sent.
-    pub fallback: Option<SourceId>,
     pub cause: Cause,
-    /// The sources whose held requests are sent.
-    pub replay_from: ReplayFrom,
 }
 
 /// Why the promoted source changed.
@@ -141,7 +95,7 @@ pub enum Cause {
     Weight,
     /// No source was promoted.
     Empty,
-    /// The source before came back from a pause with a hole in its data.
+    /// Only a label of the metric now: a source that comes back with a hole keeps its seat.
     Return,
     /// The source before was too far behind, `--max-lag`.
     Lag,
@@ -186,46 +140,6 @@ impl fmt::Display for Cause {
     }
 }
 
-/// The sources whose held requests a hand-over sends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplayFrom {
-    /// The new source's: it has no hole since the last delivered sample.
-    Successor,
-    /// All sources', the new one's last: it may have a hole itself.
-    All,
-}
-
-impl HandoverPlan {
-    fn if_epoch(self, epoch: Epoch) -> Option<HandoverPlan> {
-        (self.epoch == epoch).then_some(self)
-    }
-
-    fn without_fallback(self) -> HandoverPlan {
-        HandoverPlan { fallback: None, ..self }
-    }
-}
-
-/// The source that is promoted when another is lost, and what its hand-over needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Successor {
-    pub heard: HeardSource,
-    pub replay_from: ReplayFrom,
-    /// Another live standby, where the successor may have a hole.
-    pub fallback: Option<SourceId>,
-}
-
-impl Successor {
-    /// A successor that has everything which the source before it has not delivered.
-    pub fn without_hole(heard: HeardSource) -> Successor {
-        Successor { heard, replay_from: ReplayFrom::Successor, fallback: None }
-    }
-
-    /// The promoted source stays, and what is held of others fills its hole first.
-    pub fn itself(heard: HeardSource) -> Successor {
-        Successor { heard, replay_from: ReplayFrom::All, fallback: None }
-    }
-}
-
 /// An event that can change a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -237,48 +151,18 @@ pub enum Event {
         at: SourceId,
         lost_after: Millis,
         /// The heaviest live standby.
-        successor: Option<Successor>,
+        successor: Option<HeardSource>,
     },
-    /// The promoted source, or the fallback of a hand-over, should have been heard by now, or its
-    /// timestamps jump.
-    HoleSuspected(SourceId),
-    /// No source can fill the hole.
-    SuspicionCleared(SourceId),
-    /// Another source can fill the hole, and is promoted. Or the promoted one stays, and what is held
-    /// of others fills it.
-    HoleConfirmed {
-        at: SourceId,
-        to: Successor,
-    },
-    /// The promoted source `at` has delivered everything up to the first push of a heavier one.
-    Outweighed {
-        at: SourceId,
-        by: HeardSource,
-    },
-    /// The promoted source `at` is too far behind, or lacks too many series, and another is better.
-    Surpassed {
-        at: SourceId,
-        to: Successor,
-        cause: Cause,
-    },
-    /// An operator wants `by` promoted, as if it were heavier.
-    OperatorChose {
-        at: SourceId,
-        by: HeardSource,
-        pin: PinState,
-    },
+    /// The promoted source `at` lives, and another one is better, or wanted by an operator.
+    Replaced { at: SourceId, by: HeardSource, cause: Cause, pin: PinState },
+    /// The source has moved to another seat.
+    Left(SourceId),
     /// An operator pins the promoted source `at`, or takes the pin away.
-    PinChanged {
-        at: SourceId,
-        pin: PinState,
-    },
+    PinChanged { at: SourceId, pin: PinState },
     /// Another node leads the group now, or none does.
     LeadLost(NodeRole),
     /// This node leads the group now.
     LeadTaken(PriorLead),
-    /// All held requests have been sent.
-    HandoverOpened(Epoch),
-    HandoverEnded(Epoch),
 }
 
 /// The group before this node took the lead.
@@ -292,28 +176,17 @@ pub enum PriorLead {
     Own(Epoch, Option<HeardSource>),
 }
 
-/// The side of an open hand-over that a live request comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandoverSide {
-    /// The new source: everything newer than what was delivered passes.
-    New,
-    /// The fallback: the same, but only for series that the new source has not yet sent.
-    Old,
-}
-
 /// The route of a request, as far as the view decides it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteDecision {
-    /// The promoted source's: to the endpoints.
+    /// The promoted source's: to the endpoints, remote write through the ledger.
     Forward,
-    /// A standby's remote write: kept for a hand-over, and answered.
+    /// A standby's remote write, or any on a mirror: to the ledger, which holds what is not covered.
     Hold,
     /// Any other request of a standby: read and answered, not sent.
     AnswerOnly,
     /// Wait until the view changes, then decide again.
     Park,
-    /// Ask the open hand-over which samples pass.
-    Filter(HandoverSide),
     /// Let the election hear of the source first, then decide again.
     Elect,
     /// To the node that leads.
@@ -324,300 +197,113 @@ impl GroupView {
     pub const EMPTY: GroupView = GroupView {
         epoch: Epoch(0),
         promoted: None,
-        stage: HandoverStage::Steady,
         role: NodeRole::Leader,
         pin: PinState::Unpinned,
-        cut_off: None,
+        handover: None,
     };
+
     /// For a cluster, before the leader is known.
     pub const LEADERLESS: GroupView =
         GroupView { role: NodeRole::LeaderUnknown, ..GroupView::EMPTY };
 
     /// Decides the route of a request, without effect. Asked for each request.
     pub fn judge(&self, source: SourceId, weight: Weight, payload: Payload) -> RouteDecision {
+        let standby = match payload {
+            Payload::RemoteWrite => RouteDecision::Hold,
+            Payload::Other => RouteDecision::AnswerOnly,
+        };
         match (self.role, payload) {
             (NodeRole::Leader, _) => {}
             (NodeRole::Relay(to), _) => return RouteDecision::Relay(to),
-            (NodeRole::Mirror | NodeRole::LeaderGone, Payload::RemoteWrite) => {
-                return RouteDecision::Hold;
-            }
-            (NodeRole::Mirror, Payload::Other) => return RouteDecision::AnswerOnly,
+            (NodeRole::Mirror, _) | (NodeRole::LeaderGone, Payload::RemoteWrite) => return standby,
             (NodeRole::LeaderGone, Payload::Other) | (NodeRole::LeaderUnknown, _) => {
                 return RouteDecision::Park;
             }
         }
         let Some(promoted) = &self.promoted else { return RouteDecision::Elect };
         if promoted.source == source {
-            return match (self.stage, payload) {
-                _ if promoted.weight != weight => RouteDecision::Elect,
-                (_, Payload::Other) | (HandoverStage::Steady, _) if promoted.has_sent(payload) => {
-                    RouteDecision::Forward
-                }
-                (HandoverStage::Steady, _) => RouteDecision::Elect,
-                (
-                    HandoverStage::Suspect { .. } | HandoverStage::Closed(_),
-                    Payload::RemoteWrite,
-                ) => RouteDecision::Park,
-                (HandoverStage::Open(_), Payload::RemoteWrite) => {
-                    RouteDecision::Filter(HandoverSide::New)
-                }
-                (_, Payload::Other) => RouteDecision::Forward,
-            };
+            let is_known = promoted.weight == weight && payload <= promoted.payload;
+            return if is_known { RouteDecision::Forward } else { RouteDecision::Elect };
         }
-        match (self.stage, payload) {
-            // Remote write can be handed over, so the ticker promotes the heavier source in good
-            // time.
-            _ if self.outweighs(weight, promoted) && !promoted.can_hand_over_to(payload) => {
-                RouteDecision::Elect
-            }
-            (_, Payload::Other) => RouteDecision::AnswerOnly,
-            // A request held now would come too late for the hand-over, and the new source may have
-            // a hole.
-            (HandoverStage::Closed(plan), _) if plan.replay_from == ReplayFrom::All => {
-                RouteDecision::Park
-            }
-            // The fallback goes on from its held requests. The source before may be back with a
-            // hole.
-            (HandoverStage::Closed(plan), _)
-                if [plan.fallback, plan.from].contains(&Some(source)) =>
-            {
-                RouteDecision::Park
-            }
-            (HandoverStage::Open(plan), _) if plan.fallback == Some(source) => {
-                RouteDecision::Filter(HandoverSide::Old)
-            }
-            // If the suspicion is cleared the fallback goes on, and would leave out what was held meanwhile.
-            (HandoverStage::Suspect { .. }, _) if self.forwards_from(source) => RouteDecision::Park,
-            _ => RouteDecision::Hold,
-        }
+        // A heavier source of remote write may be no replica, so the ticker promotes it once that is known.
+        let is_merged = promoted.payload.min(payload) == Payload::RemoteWrite;
+        let outweighs = self.pin == PinState::Unpinned && weight > promoted.weight;
+        if outweighs && !is_merged { RouteDecision::Elect } else { standby }
+    }
+
+    pub fn is_promoted(&self, source: SourceId) -> bool {
+        self.promoted.is_some_and(|promoted| promoted.source == source)
     }
 
     /// The view after `event`, or `None` if it changes nothing. `silence` is that of the promoted
     /// source.
     pub fn step(&self, event: Event, silence: Millis) -> Option<GroupView> {
-        match (event, self.role) {
-            (Event::LeadLost(role), _) => return self.on_lead_lost(role),
-            (Event::LeadTaken(prior), _) => return self.on_lead_taken(prior),
-            (_, NodeRole::Leader) => {}
+        let next = GroupView { epoch: Epoch(self.epoch.0 + 1), ..*self };
+        match event {
+            Event::LeadLost(role) => self.on_lead_lost(role),
+            Event::LeadTaken(prior) => self.on_lead_taken(prior),
             // Another node decides.
-            (
-                _,
-                NodeRole::Relay(_)
-                | NodeRole::Mirror
-                | NodeRole::LeaderGone
-                | NodeRole::LeaderUnknown,
-            ) => return None,
-        }
-        let epoch = Epoch(self.epoch.0 + 1);
-        let promoted_if = |at: SourceId| self.promoted.filter(|promoted| promoted.source == at);
-        let (promoted, stage) = match event {
-            Event::Heard(heard) => self.on_heard(heard, epoch)?,
-            Event::SilenceChecked { at, lost_after, successor } => {
-                promoted_if(at).filter(|_| silence >= lost_after)?;
-                match successor {
-                    Some(successor) => self.promote(successor, Cause::Silence, None, epoch),
-                    None => (None, self.vacate(epoch)),
-                }
+            _ if self.role != NodeRole::Leader => None,
+            Event::Heard(heard) => self.on_heard(heard),
+            Event::SilenceChecked { at, lost_after, successor } => (self.is_promoted(at)
+                && silence >= lost_after)
+                .then(|| self.promote(successor, Cause::Silence)),
+            Event::Replaced { at, by, cause, pin } => {
+                // An operator may have pinned the source since the ticker has looked.
+                let is_free = self.pin == PinState::Unpinned || cause != Cause::Weight;
+                (self.is_promoted(at) && by.source != at && is_free)
+                    .then(|| GroupView { pin, ..self.promote(Some(by), cause) })
             }
-            Event::HoleSuspected(at) => self.on_suspected(at, silence)?,
-            Event::SuspicionCleared(at) => match self.stage {
-                HandoverStage::Suspect { base, .. } => (Some(promoted_if(at)?), base.stage()),
-                HandoverStage::Steady | HandoverStage::Closed(_) | HandoverStage::Open(_) => {
-                    return None;
-                }
-            },
-            Event::HoleConfirmed { at, to } => {
-                promoted_if(at).filter(|_| matches!(self.stage, HandoverStage::Suspect { .. }))?;
-                self.promote(to, Cause::Return, None, epoch)
-            }
-            Event::Outweighed { at, by } => {
-                let promoted = promoted_if(at).filter(|_| self.stage == HandoverStage::Steady)?;
-                if !self.outweighs(by.weight, &promoted) {
-                    return None;
-                }
-                self.promote(Successor::without_hole(by), Cause::Weight, Some(at), epoch)
-            }
-            Event::OperatorChose { at, by, .. } => {
-                promoted_if(at)
-                    .filter(|_| self.stage == HandoverStage::Steady && by.source != at)?;
-                self.promote(Successor::without_hole(by), Cause::Order, Some(at), epoch)
-            }
+            Event::Left(at) => self.is_promoted(at).then_some(GroupView {
+                promoted: None,
+                pin: PinState::Unpinned,
+                ..next
+            }),
             Event::PinChanged { at, pin } => {
-                (Some(promoted_if(at).filter(|_| self.pin != pin)?), self.stage)
-            }
-            Event::Surpassed { at, to, cause } => {
-                promoted_if(at).filter(|_| self.stage == HandoverStage::Steady)?;
-                self.promote(to, cause, Some(at), epoch)
-            }
-            Event::HandoverOpened(of) => {
-                let BaseStage::Closed(plan) = self.base_stage() else { return None };
-                (self.promoted, self.with_base(BaseStage::Open(plan.if_epoch(of)?)))
-            }
-            Event::HandoverEnded(of) => {
-                self.plan()?.if_epoch(of)?;
-                (self.promoted, self.with_base(BaseStage::Steady))
-            }
-            Event::LeadLost(_) | Event::LeadTaken(_) => return None,
-        };
-        let promoted_before = self.promoted.map(|before| before.source);
-        let pin = match event {
-            Event::OperatorChose { pin, .. } | Event::PinChanged { pin, .. } => pin,
-            _ if promoted.is_some_and(|now| Some(now.source) == promoted_before) => self.pin,
-            _ => PinState::Unpinned,
-        };
-        Some(GroupView { epoch, promoted, stage, pin, ..*self })
-    }
-
-    /// True if a source of this weight takes the promoted one's place.
-    fn outweighs(&self, weight: Weight, promoted: &HeardSource) -> bool {
-        self.pin == PinState::Unpinned && weight > promoted.weight
-    }
-
-    /// True if samples of `source` go out: then a hole in them must be filled first.
-    pub fn forwards_from(&self, source: SourceId) -> bool {
-        let promoted = self.promoted.map(|promoted| promoted.source);
-        let fallback = self.plan().and_then(|plan| plan.fallback);
-        [promoted, fallback].contains(&Some(source))
-    }
-
-    pub fn plan(&self) -> Option<HandoverPlan> {
-        match self.base_stage() {
-            BaseStage::Closed(plan) | BaseStage::Open(plan) => Some(plan),
-            BaseStage::Steady => None,
-        }
-    }
-
-    /// The closed hand-over, also while its new source is under suspicion: its held requests are to
-    /// be sent.
-    pub fn closed_plan(&self) -> Option<HandoverPlan> {
-        match self.base_stage() {
-            BaseStage::Closed(plan) => Some(plan),
-            BaseStage::Open(_) | BaseStage::Steady => None,
-        }
-    }
-
-    fn base_stage(&self) -> BaseStage {
-        match self.stage {
-            HandoverStage::Steady => BaseStage::Steady,
-            HandoverStage::Closed(plan) => BaseStage::Closed(plan),
-            HandoverStage::Open(plan) => BaseStage::Open(plan),
-            HandoverStage::Suspect { base, .. } => base,
-        }
-    }
-
-    /// The stage for this progress. A suspicion stays.
-    fn with_base(&self, base: BaseStage) -> HandoverStage {
-        match self.stage {
-            HandoverStage::Suspect { silence, .. } => HandoverStage::Suspect { base, silence },
-            HandoverStage::Steady | HandoverStage::Closed(_) | HandoverStage::Open(_) => {
-                base.stage()
+                (self.is_promoted(at) && self.pin != pin).then_some(GroupView { pin, ..next })
             }
         }
     }
 
-    fn on_suspected(
-        &self,
-        at: SourceId,
-        silence: Millis,
-    ) -> Option<(Option<HeardSource>, HandoverStage)> {
-        let base = match self.base_stage() {
-            // Samples of a fallback with a hole would end up before those that fill the hole.
-            BaseStage::Closed(plan) if plan.fallback == Some(at) => {
-                BaseStage::Closed(plan.without_fallback())
-            }
-            BaseStage::Open(plan) if plan.fallback == Some(at) => {
-                BaseStage::Open(plan.without_fallback())
-            }
-            base if !matches!(self.stage, HandoverStage::Suspect { .. }) => {
-                let promoted = self.promoted.filter(|promoted| promoted.source == at)?;
-                return Some((Some(promoted), HandoverStage::Suspect { base, silence }));
-            }
-            _ => return None,
-        };
-        Some((self.promoted, self.with_base(base)))
-    }
-
-    fn on_heard(
-        &self,
-        heard: HeardSource,
-        epoch: Epoch,
-    ) -> Option<(Option<HeardSource>, HandoverStage)> {
+    fn on_heard(&self, heard: HeardSource) -> Option<GroupView> {
         if self.judge(heard.source, heard.weight, heard.payload) != RouteDecision::Elect {
             return None;
         }
-        let successor = Successor { heard, replay_from: ReplayFrom::All, fallback: None };
-        Some(match (self.promoted, self.stage) {
+        let next = GroupView { epoch: Epoch(self.epoch.0 + 1), ..*self };
+        Some(match self.promoted {
             // Only the weight, or the kind of payload, has changed.
-            (Some(promoted), stage) if promoted.source == heard.source => {
+            Some(promoted) if promoted.source == heard.source => {
                 let payload = promoted.payload.max(heard.payload);
-                (Some(HeardSource { payload, ..heard }), stage)
+                GroupView { promoted: Some(HeardSource { payload, ..heard }), ..next }
             }
-            (Some(promoted), _) => {
-                self.promote(successor, Cause::Weight, Some(promoted.source), epoch)
+            Some(_) => self.promote(Some(heard), Cause::Weight),
+            // No source has ever been promoted, so none hands over.
+            None if self.epoch == GroupView::EMPTY.epoch => {
+                GroupView { promoted: Some(heard), ..next }
             }
-            // No source has ever been promoted: nothing was delivered, nothing is held.
-            (None, _) if self.epoch == GroupView::EMPTY.epoch => {
-                (Some(heard), HandoverStage::Steady)
-            }
-            (None, _) => self.promote(successor, Cause::Empty, None, epoch),
+            None => self.promote(Some(heard), Cause::Empty),
         })
     }
 
-    /// `alive` is the source before, if it still sends.
-    fn promote(
-        &self,
-        successor: Successor,
-        cause: Cause,
-        alive: Option<SourceId>,
-        epoch: Epoch,
-    ) -> (Option<HeardSource>, HandoverStage) {
-        let plan = HandoverPlan {
-            epoch,
-            from: self.promoted.map(|before| before.source),
-            to: Some(successor.heard.source),
-            fallback: alive.or(successor.fallback),
-            cause,
-            replay_from: successor.replay_from,
+    fn promote(&self, promoted: Option<HeardSource>, cause: Cause) -> GroupView {
+        let epoch = Epoch(self.epoch.0 + 1);
+        let [from, to] = [self.promoted, promoted].map(|it| Some(it?.source));
+        let mut both = self.promoted.iter().chain(&promoted);
+        let handover = match both.any(|it| it.payload == Payload::RemoteWrite) {
+            true => Some(Handover { epoch, from, to, cause }),
+            false => None,
         };
-        (Some(successor.heard), self.close(plan, successor.heard.payload))
+        GroupView { epoch, promoted, role: self.role, pin: PinState::Unpinned, handover }
     }
 
-    /// No source is promoted any more.
-    fn vacate(&self, epoch: Epoch) -> HandoverStage {
-        let from = self.promoted.map(|before| before.source);
-        let (cause, replay_from) = (Cause::Silence, ReplayFrom::All);
-        let plan = HandoverPlan { epoch, from, to: None, fallback: None, cause, replay_from };
-        self.close(plan, Payload::Other)
-    }
-
-    fn close(&self, plan: HandoverPlan, payload: Payload) -> HandoverStage {
-        let before = self.promoted.map_or(Payload::Other, |before| before.payload);
-        match before.max(payload) {
-            Payload::RemoteWrite => HandoverStage::Closed(plan),
-            // Only remote write is held.
-            Payload::Other => HandoverStage::Steady,
-        }
-    }
-}
-
-impl GroupView {
-    /// A hand-over under way ends here: the next leader begins its own.
     fn on_lead_lost(&self, role: NodeRole) -> Option<GroupView> {
         (role != self.role).then_some(GroupView {
             epoch: Epoch(self.epoch.0 + u64::from(self.role == NodeRole::Leader)),
             promoted: None,
-            stage: HandoverStage::Steady,
             role,
             // It ends when another node leads.
             pin: if role.is_leaderless() { self.pin } else { PinState::Unpinned },
-            cut_off: match (role, self.stage) {
-                // The next leader does it.
-                (NodeRole::Relay(_) | NodeRole::Mirror, _) => None,
-                (_, HandoverStage::Steady) => self.cut_off,
-                (_, HandoverStage::Suspect { .. }) => Some(ReplayFrom::All),
-                (_, HandoverStage::Closed(plan)) => Some(plan.replay_from),
-                (_, HandoverStage::Open(_)) => Some(ReplayFrom::Successor),
-            },
+            handover: None,
         })
     }
 
@@ -625,69 +311,24 @@ impl GroupView {
         if self.role == NodeRole::Leader {
             return None;
         }
-        let (before, successor) = match prior {
+        let (before, promoted) = match prior {
             PriorLead::None if self.epoch == GroupView::EMPTY.epoch => {
                 return Some(GroupView::EMPTY);
             }
             PriorLead::None => (self.epoch, None),
-            PriorLead::Known(epoch, successor) | PriorLead::Own(epoch, successor) => {
-                (epoch.max(self.epoch), successor)
+            PriorLead::Known(epoch, promoted) | PriorLead::Own(epoch, promoted) => {
+                (epoch.max(self.epoch), promoted)
             }
         };
-        let epoch = Epoch(before.0 + 1);
-        // A pin ends with the lead of the node that made it.
-        let pin = match prior {
-            PriorLead::Own(_, Some(_)) => self.pin,
-            _ => PinState::Unpinned,
-        };
-        if matches!(prior, PriorLead::Own(_, Some(_))) && self.cut_off.is_none() {
-            // Nobody else has delivered anything, and the source has kept what it could not send.
-            return Some(GroupView { epoch, promoted: successor, pin, ..GroupView::EMPTY });
-        }
-        // Requests pushed to this node, and deliveries it knows of, come first.
-        let plan = HandoverPlan {
-            epoch,
-            from: None,
-            to: successor.map(|successor| successor.source),
-            fallback: None,
-            cause: Cause::Lead,
-            replay_from: match successor {
-                Some(_) => self.cut_off.unwrap_or(ReplayFrom::Successor),
-                None => ReplayFrom::All,
-            },
-        };
-        let stage = match successor.map_or(Payload::RemoteWrite, |successor| successor.payload) {
-            Payload::RemoteWrite => HandoverStage::Closed(plan),
-            Payload::Other => HandoverStage::Steady,
-        };
-        Some(GroupView {
-            epoch,
-            promoted: successor,
-            stage,
-            role: NodeRole::Leader,
-            pin,
-            cut_off: None,
+        let taken = GroupView { epoch: Epoch(before.0 + 1), promoted, ..GroupView::EMPTY };
+        let to = promoted.map(|promoted| promoted.source);
+        let handover = Handover { epoch: taken.epoch, from: None, to, cause: Cause::Lead };
+        Some(match prior {
+            // A pin ends with the lead of the node that made it.
+            PriorLead::Own(_, Some(_)) => GroupView { pin: self.pin, ..taken },
+            _ if promoted.is_some_and(|it| it.payload == Payload::Other) => taken,
+            _ => GroupView { handover: Some(handover), ..taken },
         })
-    }
-}
-
-impl BaseStage {
-    fn stage(self) -> HandoverStage {
-        match self {
-            BaseStage::Steady => HandoverStage::Steady,
-            BaseStage::Closed(plan) => HandoverStage::Closed(plan),
-            BaseStage::Open(plan) => HandoverStage::Open(plan),
-        }
-    }
-}
-
-impl HeardSource {
-    fn has_sent(&self, payload: Payload) -> bool {
-        payload <= self.payload
-    }
-
-    fn can_hand_over_to(&self, payload: Payload) -> bool {
-        self.payload == Payload::RemoteWrite && payload == Payload::RemoteWrite
     }
 }
 

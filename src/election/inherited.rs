@@ -12,7 +12,7 @@ pub struct SourceSummary {
     pub silence_max: Millis,
     pub clock_offset_ms: Option<i64>,
     pub newest_sample: Option<UnixMillis>,
-    /// End of its last hole.
+    /// End of its last hole. Only earlier releases read it.
     pub whole_since: UnixMillis,
     /// All older samples of its seat are delivered.
     pub floor: UnixMillis,
@@ -27,7 +27,7 @@ pub struct SeatSummary {
     /// The source is known to belong to this seat.
     pub is_placed: bool,
     pub epoch: Epoch,
-    /// `None`: the held requests of all sources are to be sent.
+    /// `None`: the seat is vacant.
     pub promoted: Option<SourceName>,
     pub progress: Option<GroupProgress>,
 }
@@ -38,8 +38,6 @@ pub struct InheritedSource {
     pub summary: SourceSummary,
     /// Time of the newest summary with a seat.
     pub time: UnixMillis,
-    /// Arrival of the first held request.
-    pub held_since: Option<UnixMillis>,
     pub taken_in: Millis,
 }
 
@@ -47,7 +45,6 @@ impl InheritedSource {
     /// Keeps what only the summaries before this one have told.
     #[must_use]
     pub fn after(mut self, before: &InheritedSource) -> InheritedSource {
-        self.held_since = before.held_since.or(self.held_since);
         if self.summary.seat.is_none() {
             self.summary.floor = self.summary.floor.max(before.summary.floor);
             (self.summary.seat, self.time) = (before.summary.seat.clone(), before.time);

@@ -10,7 +10,7 @@ use crate::base::time::{Millis, UnixMillis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupProgress {
-    /// The newest first sample of a request that went out.
+    /// The newest sample that went out.
     pub newest: UnixMillis,
     /// The largest jump of the timestamps that is no hole. `u64::MAX`: not known yet.
     pub step_max: Millis,

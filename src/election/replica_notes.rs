@@ -3,12 +3,6 @@
 
 use std::fmt;
 
-use crate::election::series_list::{Likeness, SeriesList};
-use crate::election::source::SourceName;
-
-/// The part of a standby's series that the promoted source may lack.
-const MISSING_PERCENT_MAX: usize = 20;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaNote {
     standby: String,
@@ -21,6 +15,9 @@ enum Oddity {
     Labels(Vec<String>),
     /// The promoted source lacks so many tenths of the standby's series, such as this one.
     Missing(usize, String),
+    /// The standby has further series of targets that the promoted source scrapes well, such as
+    /// this one.
+    Withheld(String),
     /// Several senders look like one source. Their series may differ in a label.
     Shared(Option<String>),
     /// Servers of several pairs have one name, and another value of this label.
@@ -28,52 +25,38 @@ enum Oddity {
 }
 
 impl ReplicaNote {
-    /// The two sources that were compared.
-    pub fn sources(&self) -> [&str; 2] {
-        [&self.standby, &self.promoted]
+    /// Two sources send the same series but for the labels with these `names`.
+    pub fn labels(standby: &str, promoted: &str, names: Vec<String>) -> ReplicaNote {
+        ReplicaNote::new(standby, promoted, Oddity::Labels(names))
     }
 
-    /// True if the note is about this source alone.
-    pub fn is_about(&self, source: &SourceName) -> bool {
-        let name = source.without_port();
-        self.sources().into_iter().all(|it| it == name)
+    /// The standby fills in for so many `tenths` of its series. The `example` may be empty.
+    pub fn missing(standby: &str, promoted: &str, tenths: usize, example: String) -> ReplicaNote {
+        ReplicaNote::new(standby, promoted, Oddity::Missing(tenths, example))
     }
 
-    /// `likeness` compares the standby with the promoted source; the `example` is a series that only the
-    /// standby sends.
-    pub fn of(
-        [standby, promoted]: [&SourceName; 2],
-        likeness: &Likeness,
-        example: impl FnOnce() -> Option<String>,
-    ) -> Vec<ReplicaNote> {
-        let note = |oddity| ReplicaNote {
-            standby: standby.without_port(),
-            promoted: promoted.without_port(),
-            oddity,
-        };
-        let Likeness { common, series: [of_standby, _], differing } = likeness;
-        let missing = of_standby - common;
-        let labels = Some(differing).filter(|it| !it.is_empty());
-        let labels = labels.map(|labels| note(Oddity::Labels(labels.clone())));
-        let is_much = missing * 100 > of_standby * MISSING_PERCENT_MAX;
-        let missing = is_much.then(|| {
-            let tenths = missing * 10 / (*of_standby).max(1);
-            note(Oddity::Missing(tenths, example().unwrap_or_default()))
-        });
-        labels.into_iter().chain(missing).collect()
+    /// Series of the standby are not stored, lest sums double. The `example` may be empty.
+    pub fn withheld(standby: &str, promoted: &str, example: String) -> ReplicaNote {
+        ReplicaNote::new(standby, promoted, Oddity::Withheld(example))
     }
-}
 
-impl ReplicaNote {
-    /// `list` is finished, and has the series of this source.
-    pub fn of_one(source: &SourceName, list: &SeriesList) -> Option<ReplicaNote> {
-        let name = source.without_port();
-        let oddity = match (list.differs_by_request(), list.repeated_in()) {
-            (Some(label), _) => Oddity::Pairs(label),
-            (None, None) if !list.comes_twice() => return None,
-            (None, label) => Oddity::Shared(label),
-        };
-        Some(ReplicaNote { standby: name.clone(), promoted: name, oddity })
+    /// The source sends each series twice in a scrape interval.
+    pub fn twice(source: &str) -> ReplicaNote {
+        ReplicaNote::new(source, source, Oddity::Shared(None))
+    }
+
+    /// The source sends each series under several values of `label`.
+    pub fn shared(source: &str, label: String) -> ReplicaNote {
+        ReplicaNote::new(source, source, Oddity::Shared(Some(label)))
+    }
+
+    /// Whole requests of the source differ in `label`, which names a pair of servers.
+    pub fn pairs(source: &str, label: &'static str) -> ReplicaNote {
+        ReplicaNote::new(source, source, Oddity::Pairs(label))
+    }
+
+    fn new(standby: &str, promoted: &str, oddity: Oddity) -> ReplicaNote {
+        ReplicaNote { standby: standby.to_owned(), promoted: promoted.to_owned(), oddity }
     }
 }
 
@@ -110,42 +93,41 @@ impl fmt::Display for ReplicaNote {
                  under another, as servers of several clusters or namespaces do that have one name. While one of \
                  them is down, the others hide it, and its data is missing. Give each a highlander_group"
             ),
-            Oddity::Missing(tenths, example) => {
-                let such_as = if example.is_empty() { "" } else { ", such as " };
-                write!(
-                    f,
-                    "the promoted source '{promoted}' lacks {tenths} of 10 series that '{standby}' \
-                     sends{such_as}{example}, and nobody stores them: has it lost targets?"
-                )
-            }
+            Oddity::Missing(tenths, example) => write!(
+                f,
+                "the promoted source '{promoted}' lacks {tenths} of 10 series that '{standby}' \
+                 sends{}. They are stored, because '{standby}' fills in: has '{promoted}' lost targets?",
+                such_as(example)
+            ),
+            Oddity::Withheld(example) => write!(
+                f,
+                "source '{standby}' sends series that the promoted source '{promoted}' lacks, of targets \
+                 that '{promoted}' scrapes well{}. They are not stored, or sums could double: has a \
+                 relabelling reached only one of the two?",
+                such_as(example)
+            ),
         }
     }
+}
+
+fn such_as(example: &str) -> String {
+    if example.is_empty() { String::new() } else { format!(", such as {example}") }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn notes(common: usize, series: [usize; 2], differing: &[&str]) -> Vec<String> {
-        let name = |name: &str| SourceName::Named(name.as_bytes().into());
-        let differing = differing.iter().map(|name| (*name).to_owned()).collect();
-        let likeness = Likeness { common, series, differing };
-        let notes =
-            ReplicaNote::of([&name("b"), &name("a")], &likeness, || Some("{n=\"1\"}".into()));
-        notes.iter().map(ToString::to_string).collect()
-    }
-
     #[test]
     fn a_label_that_differs_is_named_with_the_flag_and_missing_series_are_told() {
-        assert!(notes(100, [100, 110], &[]).is_empty());
-        assert!(notes(85, [100, 85], &[]).is_empty(), "series come and go");
-        let labels = notes(100, [100, 100], &["replica", "zone"]);
-        assert!(labels[0].contains("set --replica-labels replica,zone. If"), "{labels:?}");
-        assert!(labels[0].ends_with("give each a highlander_group"), "{labels:?}");
-        let missing = notes(50, [100, 50], &["replica"]);
-        assert!(
-            missing[1].contains("'a' lacks 5 of 10 series that 'b' sends, such as {n=\"1\"}, and"),
-            "{missing:?}"
-        );
+        let labels =
+            ReplicaNote::labels("b", "a", vec!["replica".into(), "zone".into()]).to_string();
+        assert!(labels.contains("set --replica-labels replica,zone. If"), "{labels}");
+        let missing = ReplicaNote::missing("b", "a", 5, "{n=\"1\"}".into()).to_string();
+        let expected =
+            "'a' lacks 5 of 10 series that 'b' sends, such as {n=\"1\"}. They are stored";
+        assert!(missing.contains(expected), "{missing}");
+        let withheld = ReplicaNote::withheld("b", "a", String::new()).to_string();
+        assert!(withheld.contains("'a' scrapes well. They are not stored"), "{withheld}");
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Each seat is a group of its own, named after the first: `#2` for the second seat of the group
 //! without a name. It has its own promoted source, its own standbys and hand-overs, and the same
-//! leader.
+//! leader and ledger.
 
 use std::collections::HashMap;
 

@@ -19,7 +19,12 @@ pub struct ThreadSettings {
     /// A promoted source with less than this percentage of a replica's series is replaced,
     /// `--min-coverage`.
     pub coverage_min: usize,
-    /// Time before the low mark for which requests are kept, `--hold-window`.
+    pub merge: MergeMode,
+    /// Each source pushes to every node of a cluster.
+    pub is_mirror: bool,
+    /// All endpoints take samples that are older than the newest of their series.
+    pub takes_late_samples: bool,
+    /// The longest that a sample waits for another source, `--hold-window`.
     pub hold_window: Millis,
     /// `--replica-labels` names the labels that tell replicas apart.
     pub has_replica_labels: bool,
@@ -31,6 +36,18 @@ pub struct ThreadSettings {
     pub shutdown_timeout: Millis,
 }
 
+/// The part that standbys have in the stored data, `--merge`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MergeMode {
+    /// A standby fills in every sample that the promoted source misses.
+    #[default]
+    Series,
+    /// A standby fills in only while the promoted source is away.
+    Source,
+    /// A standby's requests are answered and dropped.
+    Off,
+}
+
 impl Default for ThreadSettings {
     fn default() -> Self {
         ThreadSettings {
@@ -38,6 +55,9 @@ impl Default for ThreadSettings {
             expiry: Expiry { expiry: Millis(5000), expiry_max: Millis(90_000) },
             lag_max: None,
             coverage_min: COVERAGE_PERCENT_MIN,
+            merge: MergeMode::Series,
+            is_mirror: false,
+            takes_late_samples: false,
             hold_window: HOLD_WINDOW,
             has_replica_labels: false,
             decoded_bytes_max: DECODED_BYTES_MAX,

@@ -49,7 +49,7 @@ pub struct Record<'r> {
     pub content: RecordContent<'r>,
 }
 
-/// The source of a held request. A sent one belongs to the promoted source of its seat.
+/// The source of a request. Earlier releases name the promoted source of its seat for a sent one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordSource {
     /// Never the name of a further seat.

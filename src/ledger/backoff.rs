@@ -10,6 +10,7 @@ use crate::base::time::Millis;
 pub struct Backoff {
     pause: Millis,
     paused_until: Millis,
+    trouble: Millis,
     /// The first 429 of those in a row, and the time until which a further one belongs to that row.
     throttled: Option<(Millis, Millis)>,
 }
@@ -19,9 +20,19 @@ impl Backoff {
         now < self.paused_until
     }
 
-    /// Returns the end of the last pause. Until then a source may have been kept from bringing its samples.
-    pub fn paused_until(&self) -> Millis {
-        self.paused_until
+    /// Returns the sum of all times in which the endpoints have refused, to the end of the last pause.
+    pub fn trouble(&self) -> Millis {
+        self.trouble
+    }
+
+    /// Returns the part of that sum which is over.
+    pub fn trouble_until(&self, now: Millis) -> Millis {
+        self.trouble.since(self.paused_until.since(now))
+    }
+
+    /// Returns whether the endpoints' last answer was a refusal.
+    pub fn is_failing(&self) -> bool {
+        self.pause > Millis(0)
     }
 
     pub fn on_taken(&mut self) {
@@ -29,12 +40,14 @@ impl Backoff {
     }
 
     pub fn on_refused(&mut self, retry_after: Option<Millis>, now: Millis) {
+        let since = if self.is_failing() { self.paused_until } else { self.paused_until.max(now) };
         // Requests that were in flight together have failed together.
         if !self.is_paused(now) {
             self.pause = self.pause.times(2).clamp(REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX);
         }
         let pause = self.pause.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
         self.paused_until = self.paused_until.max(now.after(pause));
+        self.trouble = self.trouble.after(self.paused_until.since(since));
     }
 
     /// Returns the time for which the endpoints have been throttling.

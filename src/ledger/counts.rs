@@ -15,4 +15,20 @@ pub struct SampleCounts {
     pub throttled: u64,
     /// Older than anything that the ledger knows of the series: the storage may or may not have the round.
     pub before_first: u64,
+    /// Not stored, because the promoted source scrapes the target well and lacks the series.
+    pub withheld: u64,
+}
+
+impl SampleCounts {
+    /// Returns the samples that the storage may lack, by the label of their cause.
+    pub fn missed(&self) -> [(&'static str, u64); 6] {
+        [
+            ("rejected", self.rejected),
+            ("denied", self.denied),
+            ("late", self.late),
+            ("throttled", self.throttled),
+            ("withheld", self.withheld),
+            ("before_first", self.before_first),
+        ]
+    }
 }

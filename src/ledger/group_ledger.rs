@@ -7,20 +7,26 @@
 //! A series is looked at when something happens to it: a sample comes, or an answer. A tick looks only at
 //! requests, each of which knows the sources and the time that its samples wait for.
 
-use std::collections::BTreeSet;
+mod dispatch;
+mod following;
+mod intake;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::backoff::Backoff;
+use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::rule::{Next, Rule};
-use crate::ledger::series::{Kind, Stamp, Stored};
-use crate::ledger::sources::{RankedSource, Slot, Sources};
+use crate::ledger::rule::{Duty, Floor, Rule};
+use crate::ledger::series::{Stamp, Stored};
+use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
 use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
+use crate::ledger::targets::Targets;
+use crate::ledger::word::Doubt;
 use crate::queue::settings::OutOfOrder;
+use crate::wire::remote_write::samples::{Kind, Sample};
 use crate::wire::remote_write::series::SeriesId;
 
 /// A series without a sample for so many minutes has ended: longer than the longest scrape interval.
@@ -28,6 +34,12 @@ const FORGOTTEN_AFTER_MINUTES: u8 = 11;
 const MINUTE: Millis = Millis(60_000);
 /// One part of the table is searched for ended series after this time, and all of them in a minute.
 const SWEEP_EVERY: Millis = Millis(MINUTE.0 / PARTS as u64);
+/// A sample that is no further ahead of our clock is of the present, and one three times as far is not.
+const PRESENT_MS: i64 = 5_000;
+/// A request is made smaller once it has waited so long, and at most one of [`SPARSE_PARTS`] samples is left.
+/// By then those of a healthy standby are covered.
+const SPARSE_AFTER: Millis = Millis(20_000);
+const SPARSE_PARTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerSettings {
@@ -36,20 +48,17 @@ pub struct LedgerSettings {
     pub out_of_order: OutOfOrder,
 }
 
-/// A sample or histogram of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
-    pub series: SeriesId,
-    pub time: UnixMillis,
-    pub kind: Kind,
-}
-
 /// The fate of a request that has come.
 #[derive(Debug)]
 pub enum Admission {
     /// The source gets the answer to `batch`, or 204 if there is none. The caller keeps the body until
     /// [`Ledger::poll_released`] names the request.
-    Taken { request: RequestId, batch: Option<Batch> },
+    Taken {
+        request: RequestId,
+        batch: Option<Batch>,
+        /// Some samples wait, so the request has to be written to the journal.
+        is_held: bool,
+    },
     /// The request would wait behind refused samples. Its source gets 503, and keeps it.
     Behind,
 }
@@ -83,14 +92,34 @@ pub enum Answer {
     },
 }
 
+/// The state of an alert's series at the endpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AlertState {
+    /// It has a stale marker, or nothing was stored.
+    Ended,
+    Open,
+    /// The promoted source has pushed for two steps without it, and owes it a stale marker of this time.
+    Abandoned(SourceId, UnixMillis),
+}
+
 #[derive(Debug)]
 pub struct Ledger {
-    settings: LedgerSettings,
+    pub settings: LedgerSettings,
+    duty: Duty,
+    floor: Floor,
+    doubt: Doubt,
+    /// The time on the wall clock, as of the last tick.
+    present: i64,
+    /// The end of the last time in which another process led.
+    leads_since: Millis,
     table: SeriesTable,
+    targets: Targets,
     sources: Sources,
     held: HeldRequests,
     gaps: Gaps,
     backoff: Backoff,
+    newest_stored: Option<UnixMillis>,
+    last_withheld: Option<(RequestId, u32)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
     /// Number of parts that were swept since the start of the process.
@@ -98,9 +127,27 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// Makes the ledger of a leader, before which nothing was stored.
     pub fn new(settings: LedgerSettings) -> Ledger {
-        let (table, sources, held, gaps, backoff) = Default::default();
-        Ledger { settings, table, sources, held, gaps, backoff, refused: 0, swept: 0 }
+        let (table, targets, sources, held, gaps, backoff) = Default::default();
+        Ledger {
+            settings,
+            duty: Duty::Leads,
+            floor: Floor::NONE,
+            doubt: Doubt::default(),
+            present: Stamp::TIME_MAX,
+            leads_since: Millis(0),
+            table,
+            targets,
+            sources,
+            held,
+            gaps,
+            backoff,
+            newest_stored: None,
+            last_withheld: None,
+            refused: 0,
+            swept: 0,
+        }
     }
 
     /// Takes all sources that the election knows, the best first. To be called at each change, and before a
@@ -110,145 +157,78 @@ impl Ledger {
         self.held.set_ready_where(|_| true);
     }
 
-    pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
-        let source = self.sources.slot_of(source).expect("the election has named the source");
-        let oldest = samples.iter().map(time_of).min();
-        oldest.into_iter().for_each(|oldest| self.sources[source].on_push(oldest, now));
-        if self.refused > 0 && self.sources.is_promoted(source) && self.is_behind(source, samples) {
-            return Admission::Behind;
-        }
-        let index = self.held.add(source, samples.len(), now);
-        self.sources[source].held_requests += 1;
-        samples.iter().for_each(|sample| self.take_in(index, sample, now));
-        let request = self.held[index].id;
-        let batch = self.batch_of(index, now).map(|batch| Batch { forwarded: oldest, ..batch });
-        oldest
-            .filter(|_| batch.is_some())
-            .into_iter()
-            .for_each(|it| self.sources[source].on_forwarded(it));
-        self.held.on_complete(index);
-        Admission::Taken { request, batch }
+    pub fn duty(&self) -> Duty {
+        self.duty
     }
 
-    /// Returns whether a series of the request has refused samples that the request does not repeat.
-    fn is_behind(&self, source: Slot, samples: &[Sample]) -> bool {
-        let (mut refused, mut repeated) = (BTreeSet::new(), BTreeSet::new());
-        for sample in samples {
-            let Some(series) = self.table.find(sample.series) else { continue };
-            let chain = self.held.chain(self.table[series].held);
-            for link in chain.filter(|link| self.held[*link].state == State::Refused) {
-                refused.insert(link);
-                if self.held.stamp(link) == Stamp::new(time_of(sample), source, sample.kind) {
-                    repeated.insert(link);
-                }
+    pub fn set_duty(&mut self, duty: Duty, now: Millis) {
+        match (std::mem::replace(&mut self.duty, duty), duty) {
+            (Duty::Follows, Duty::Follows) => {}
+            (Duty::Follows, _) => {
+                self.leads_since = now;
+                self.held.set_ready_where(|_| true);
             }
+            // At the bound of memory this comes at each beat, when the standbys hold millions of samples.
+            (Duty::Leads, Duty::Hurries) => {
+                self.held.set_ready_where(|request| self.sources.is_promoted(request.source));
+            }
+            (Duty::Leads | Duty::Hurries, _) => {}
         }
-        refused.len() > repeated.len()
     }
 
-    fn take_in(&mut self, request: RequestIndex, sample: &Sample, now: Millis) {
-        let index = self.table.find_or_add(sample.series);
-        let (series, time, kind) = (&mut self.table[index], time_of(sample), sample.kind);
-        let stamp = Stamp::new(time, self.held[request].source, kind);
-        series.minute = minute_of(now);
-        // The distance that ends a gap must not make that gap look usual.
-        let before = series.steps.pace();
-        series.on_sample(stamp, |source| self.sources.rank_of(source));
-        let (pace, next, state) = (series.steps.pace().min(before), Link::NONE, State::Waiting);
-        let link = self.held.push(
-            request,
-            HeldSample { time, next, series: index, pace, kind, state, is_passed_over: false },
-        );
-        let twin = self.held.chain(series.held).find(|other| self.held.stamp(*other) == stamp);
-        match twin.map(|twin| (twin, self.held[twin].state)) {
-            None => self.held.link(&mut series.held, link),
-            // The twin stays until it is acknowledged.
-            Some((_, State::InFlight)) => self.held.settle(link),
-            // A retry takes over, so that its source gets the endpoints' answer.
-            Some((twin, state)) => {
-                (self.held[link].state, self.held[link].pace) = (state, self.held[twin].pace);
-                self.held.unlink(&mut series.held, twin);
-                self.held.link(&mut series.held, link);
-                self.held.settle(twin);
-            }
-        }
-        self.drop_covered(index, now);
+    /// Others have stored samples up to the floor, or this process has without reading them.
+    pub fn set_floor(&mut self, floor: Floor) {
+        self.floor = floor;
+        self.sources.iter_mut().for_each(|source| source.first = None);
     }
 
-    /// Returns the next batch of held samples. To be called after each input, until there is none.
-    pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
-        while !self.backoff.is_paused(now) {
-            let index = self.held.poll_ready()?;
-            if let Some(batch) = self.batch_of(index, now) {
-                return Some(batch);
-            }
-        }
-        None
+    pub fn set_present(&mut self, present: UnixMillis) {
+        self.present = present.0;
     }
 
-    /// Sets all samples of a request in flight that may go now, and notes what the others wait for.
-    fn batch_of(&mut self, index: RequestIndex, now: Millis) -> Option<Batch> {
-        let request = &mut self.held[index];
-        (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
-        let mut places = Vec::new();
-        for place in 0..request.samples.len() as u32 {
-            let HeldSample { state, series, .. } = self.held[Link { request: index, place }];
-            // A covered sample may be the one that another source's has waited for.
-            if state != State::InFlight {
-                self.advance(series, Some((index, &mut places)), now);
-            }
-        }
-        places.sort_unstable();
-        let request = self.held[index].id;
-        (!places.is_empty()).then_some(Batch { request, places, index, forwarded: None })
+    /// Forgets all series, and frees their memory. No request may be held.
+    pub fn forget_series(&mut self) {
+        assert!(self.held.iter().next().is_none(), "a held sample names its series");
+        (self.table, self.targets, self.gaps) = Default::default();
     }
 
-    /// Applies the rule to a series. Samples that may go join `batch` if they are of its request; any other
-    /// request becomes ready.
-    fn advance(
-        &mut self,
-        index: SeriesIndex,
-        mut batch: Option<(RequestIndex, &mut Vec<u32>)>,
-        now: Millis,
-    ) {
-        let (mut first, mut stored) = (self.table[index].held, self.table[index].stored());
-        if self.held.chain(first).any(|link| self.held[link].state == State::InFlight) {
-            return;
-        }
-        loop {
-            match (self.rule(index, stored).next(first, now), &mut batch) {
-                (Next::Nothing, _) => return,
-                (Next::Goes(link, pace), Some((request, places))) if link.request == *request => {
-                    if self.held[link].state == State::Refused {
-                        self.refused -= 1;
-                    } else {
-                        self.held.pass_over(first, link, stored.newest);
-                    }
-                    (self.held[link].state, self.held[link].pace) = (State::InFlight, pace);
-                    places.push(link.place);
-                    (first, stored) = (self.held[link].next, stored.with(self.held.stamp(link)));
-                }
-                (Next::Goes(link, _), _) => return self.held.set_ready(link.request),
-                (Next::Waits { link, awaited, due }, _) => {
-                    return self.held[link.request].on_waiting(awaited, due);
-                }
-            }
-        }
+    fn slot(&self, source: SourceId) -> Slot {
+        self.sources.slot_of(source).expect("the election has named the source")
     }
 
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
-        let Ledger { table, held, sources, gaps, backoff, .. } = self;
+        let Ledger { table, held, sources, gaps, targets, .. } = self;
         let LedgerSettings { hold_window, out_of_order } = self.settings;
-        let (series, well_since) = (&table[index], backoff.paused_until());
-        Rule { series, stored, held, sources, gaps, hold_window, well_since, out_of_order }
+        Rule {
+            series: &table[index],
+            stored,
+            held,
+            sources,
+            gaps,
+            targets,
+            floor: self.floor,
+            doubt: self.doubt,
+            duty: self.duty,
+            hold_window,
+            trouble: self.backoff.trouble(),
+            leads_since: self.leads_since,
+            out_of_order,
+        }
     }
 
     /// Settles the waiting samples of a series that are covered by what the endpoints have acknowledged.
     fn drop_covered(&mut self, index: SeriesIndex, now: Millis) {
-        loop {
-            let (link, stored) = (self.table[index].held, self.table[index].stored());
-            let waits = link != Link::NONE && self.held[link].state == State::Waiting;
-            if !waits || !self.rule(index, stored).is_covered(link) {
+        while let Some(link) = self.table[index].held.some() {
+            // A time in the future must not cover the present for as long as it takes to come.
+            if self.held[link].time <= self.present + PRESENT_MS {
+                self.table[index].forget_after(self.present + 3 * PRESENT_MS);
+            }
+            let may_end = match self.held[link].state {
+                State::Waiting => true,
+                State::Refused => self.duty == Duty::Follows,
+                State::InFlight | State::Settled => false,
+            };
+            if !may_end || !self.rule(index, self.table[index].stored()).is_covered(link) {
                 return;
             }
             self.on_covered(link, now);
@@ -262,96 +242,39 @@ impl Ledger {
             // A round is missed once, however many sources bring it.
             self.gaps.fill(series, time, pace, now);
             self.end(link, |counts| counts.late += 1);
-        } else if kind != Kind::StaleMarker && rule.is_before_first(link) {
+        } else if kind != Kind::StaleMarker && time > self.floor.time && rule.is_before_first(link)
+        {
             self.end(link, |counts| counts.before_first += 1);
         } else {
             self.end(link, |counts| counts.covered += 1);
         }
     }
 
-    pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
-        let source = self.held[batch.index].source;
-        batch
-            .forwarded
-            .into_iter()
-            .for_each(|oldest| self.sources[source].on_answered(oldest, now));
-        let mut gives_up = false;
-        match answer {
-            Answer::Stored | Answer::Rejected | Answer::Denied => self.backoff.on_taken(),
-            Answer::Failed { retry_after } => self.backoff.on_refused(retry_after, now),
-            Answer::Throttled { retry_after } => {
-                gives_up = self.backoff.on_throttled(retry_after, now) >= self.settings.hold_window;
-            }
-        }
-        let mut links: Vec<Link> =
-            batch.places.iter().map(|place| Link { request: batch.index, place: *place }).collect();
-        // A sender may have the samples of a series in any order.
-        links.sort_by_key(|link| self.held[*link].time);
-        let touched: Vec<SeriesIndex> = links.iter().map(|link| self.held[*link].series).collect();
-        for link in links {
-            match answer {
-                Answer::Stored | Answer::Rejected => self.on_decided(link, answer, now),
-                Answer::Denied => self.end(link, |counts| counts.denied += 1),
-                Answer::Throttled { .. } | Answer::Failed { .. } => self.on_refused(link),
-            }
-        }
-        if gives_up {
-            self.give_up_all_that_waits();
-        }
-        for index in touched {
-            self.table[index].minute = minute_of(now);
-            self.drop_covered(index, now);
-            self.advance(index, None, now);
-        }
-    }
-
-    fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
-        let (sample, HeldSample { series: index, pace, .. }) =
-            (self.held.stamp(link), self.held[link]);
-        let (series, time) = (&mut self.table[index], sample.time());
-        let stored = series.stored();
-        if let Some((newest, pace)) =
-            stored.value_time.zip(pace.unpack()).filter(|_| !sample.is_marker())
-        {
-            match time > newest {
-                true => self.gaps.on_stored(index, [newest, time], pace, now),
-                false => self.gaps.fill(index, time, pace, now),
-            }
-        }
-        series.on_stored(sample);
-        let is_filled = !self.sources.is_promoted(sample.source());
-        self.end(link, |counts| match answer {
-            Answer::Rejected => counts.rejected += 1,
-            _ => {
-                (counts.stored, counts.filled) =
-                    (counts.stored + 1, counts.filled + u64::from(is_filled))
-            }
-        });
-    }
-
-    fn on_refused(&mut self, link: Link) {
-        self.held[link].state = State::Refused;
-        self.refused += 1;
-        self.held.set_ready(link.request);
-    }
-
-    /// Takes a sample out of its series, and counts its end.
+    /// Takes a sample out of its series, and counts its end. The process that leads counts it.
     fn end(&mut self, link: Link, count: impl FnOnce(&mut SampleCounts)) {
         let HeldSample { series, state, .. } = self.held[link];
         self.held.unlink(&mut self.table[series].held, link);
         self.refused -= usize::from(state == State::Refused);
-        count(&mut self.sources[self.held[link.request].source].counts);
+        if self.duty != Duty::Follows || state == State::InFlight {
+            count(&mut self.sources[self.held[link.request].source].counts);
+        }
         self.held.settle(link);
     }
 
-    fn give_up_all_that_waits(&mut self) {
+    /// Returns the samples of some requests that are older than `time`, and not in flight.
+    fn waiting_before(&self, time: i64, is_meant: impl Fn(RequestId) -> bool) -> Vec<Link> {
         let mut waiting = Vec::new();
-        for (request, held) in self.held.iter() {
-            let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused);
+        for (request, held) in
+            self.held.iter().filter(|(_, it)| it.oldest < time && is_meant(it.id))
+        {
+            let waits = |it: &HeldSample| {
+                matches!(it.state, State::Waiting | State::Refused) && it.time < time
+            };
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
             waiting.extend(places.map(|(place, _)| Link { request, place }));
         }
-        waiting.into_iter().for_each(|link| self.end(link, |counts| counts.throttled += 1));
+        waiting.sort_by_key(|link| self.held[*link].time);
+        waiting
     }
 
     /// To be called several times a second.
@@ -362,12 +285,15 @@ impl Ledger {
             now >= request.due || request.awaited.iter().any(has_passed)
         });
         self.gaps.forget_before(now.since(MINUTE.times(FORGOTTEN_AFTER_MINUTES.into())));
+        let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
         let due = now.0 / SWEEP_EVERY.0;
         for part in self.swept.max(due.saturating_sub(PARTS as u64))..due {
-            self.table.sweep(part as usize % PARTS, |series| {
-                let minutes = minute_of(now).wrapping_sub(series.minute);
-                minutes > FORGOTTEN_AFTER_MINUTES && series.held == Link::NONE
-            });
+            let part = part as usize % PARTS;
+            self.table.sweep(part, |series| has_ended(series.minute) && series.held == Link::NONE);
+            // A held sample names its target.
+            if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
+                self.targets.sweep(has_ended);
+            }
         }
         self.swept = due;
     }
@@ -379,6 +305,120 @@ impl Ledger {
         Some(request)
     }
 
+    /// Returns a request of which few samples are left. The caller may write a body of these alone, and then
+    /// calls [`Ledger::on_shrunk`].
+    pub fn sparse_request(&self, now: Millis) -> Option<(RequestId, Vec<u32>)> {
+        let mut old = self.held.iter().filter(|(_, it)| now.since(it.arrived) >= SPARSE_AFTER);
+        let (_, request) = old.find(|(index, _)| self.held.is_sparse(*index, SPARSE_PARTS))?;
+        let left = (0..).zip(&request.samples).filter(|(_, it)| it.state == State::Waiting);
+        Some((request.id, left.map(|(place, _)| place).collect()))
+    }
+
+    /// The samples at these places are all that a request has now.
+    pub fn on_shrunk(&mut self, request: RequestId, places: &[u32]) {
+        let Some((request, _)) = self.held.iter().find(|(_, it)| it.id == request) else { return };
+        for (place, old) in (0..).zip(places) {
+            let (old, new) = (Link { request, place: *old }, Link { request, place });
+            let first = &mut self.table[self.held[old].series].held;
+            self.held.unlink(first, old);
+            self.held.relocate(old, new);
+            self.held.link(first, new);
+        }
+        self.held.truncate(request, places.len());
+    }
+
+    /// Returns the census of a source that has just ended.
+    pub fn poll_census(&mut self, now: Millis) -> Option<(SourceId, Census<SourceId>)> {
+        let (source, census) = self.sources.iter_mut().find_map(|source| {
+            Some((source.id, source.census.take_if(|census| census.is_over(now))?))
+        })?;
+        Some((source, census.renamed(|other| self.sources[other].id)))
+    }
+
+    /// Returns the census of a source that is under way.
+    pub fn census(&self, source: SourceId) -> Option<Census<SourceId>> {
+        let census = self.sources[self.sources.slot_of(source)?].census.as_ref()?;
+        Some(census.renamed(|other| self.sources[other].id))
+    }
+
+    /// Returns the request and the place of a sample that was withheld since the last call.
+    pub fn take_withheld(&mut self) -> Option<(RequestId, u32)> {
+        self.last_withheld.take()
+    }
+
+    /// Returns whether the last that a source has sent of a series is a value.
+    pub fn sends(&self, source: SourceId, series: SeriesId) -> bool {
+        let found = self.sources.slot_of(source).zip(self.table.find(series));
+        found
+            .and_then(|(slot, it)| self.table[it].newest_of(slot))
+            .is_some_and(|it| !it.is_marker())
+    }
+
+    /// Returns whether a series' newest stored sample is this source's. `None`: one of the source's still waits.
+    pub fn is_stored_from(&self, source: SourceId, series: SeriesId) -> Option<bool> {
+        let Some((slot, index)) = self.sources.slot_of(source).zip(self.table.find(series)) else {
+            return Some(false);
+        };
+        let series = &self.table[index];
+        if series.stored().newest.is_some_and(|newest| newest.source() == slot) {
+            return Some(true);
+        }
+        self.held.chain(series.held).all(|it| self.held[it.request].source != slot).then_some(false)
+    }
+
+    /// `silence` is the time since the promoted source has sent the series. Its rules may be written late.
+    pub fn alert_state(&self, series: SeriesId, silence: Millis) -> AlertState {
+        let Some(series) = self.table.find(series).map(|index| &self.table[index]) else {
+            return AlertState::Ended;
+        };
+        let Some(stored) = series.stored().newest.filter(|it| !it.is_marker()) else {
+            return if series.held == Link::NONE { AlertState::Ended } else { AlertState::Open };
+        };
+        // Rules are evaluated once a minute by default.
+        let step = series.steps.pace().unpack().map_or(MINUTE.0 as i64, |pace| pace.step);
+        let end = horizon(stored.time() + 2 * step, step);
+        let has_abandoned = |promoted: &Slot| {
+            self.sources[*promoted].has_passed(end)
+                && silence.0 >= end.abs_diff(stored.time())
+                && series.newest_of(*promoted).is_none_or(|it| it.time() <= stored.time())
+        };
+        match self.sources.promoted_beside(stored.source()).filter(has_abandoned) {
+            Some(it) => {
+                AlertState::Abandoned(self.sources[it].id, UnixMillis(stored.time() + step / 2))
+            }
+            None => AlertState::Open,
+        }
+    }
+
+    /// Returns the time before which nothing is held, and no promoted source has anything to bring.
+    pub fn low_mark(&self) -> Option<UnixMillis> {
+        let fronts = self.sources.promoted().filter_map(|it| self.sources[it].front()).min()?;
+        Some(UnixMillis(self.held.iter().fold(fronts, |low, (_, it)| low.min(it.oldest))))
+    }
+
+    /// Returns whether all samples that have not ended are in flight for their sources.
+    pub fn holds_nothing(&self) -> bool {
+        self.waiting_before(i64::MAX, |_| true).is_empty()
+    }
+
+    pub fn newest_stored(&self) -> Option<UnixMillis> {
+        self.newest_stored
+    }
+
+    pub fn last_request(&self) -> RequestId {
+        self.held.last_id()
+    }
+
+    /// Returns the oldest request of which samples may go, or are to be tried again.
+    pub fn first_ready(&self) -> Option<RequestId> {
+        self.held.first_ready()
+    }
+
+    /// Returns whether the endpoints' last answer was a refusal.
+    pub fn is_failing(&self) -> bool {
+        self.backoff.is_failing()
+    }
+
     /// Returns `None` for a source that the election has forgotten.
     pub fn counts(&self, source: SourceId) -> Option<SampleCounts> {
         self.sources.slot_of(source).map(|slot| self.sources[slot].counts)
@@ -388,9 +428,14 @@ impl Ledger {
         self.table.series()
     }
 
+    /// Memory for knowing what is stored.
+    pub fn table_bytes(&self) -> usize {
+        self.table.bytes() + self.targets.bytes() + self.gaps.bytes()
+    }
+
     /// Memory of the ledger, without the bodies that its caller keeps.
     pub fn bytes(&self) -> usize {
-        self.table.bytes() + self.held.bytes() + self.gaps.bytes()
+        self.table_bytes() + self.held.bytes()
     }
 }
 

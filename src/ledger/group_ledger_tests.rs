@@ -3,16 +3,26 @@
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Sample};
-use crate::ledger::series::Kind;
+use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::RankedSource;
 use crate::queue::settings::OutOfOrder;
+use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
 const WINDOW: Millis = Millis(60_000);
 const FAILED: Answer = Answer::Failed { retry_after: None };
+
+fn sample(series: u128, second: i64) -> Sample {
+    let (series, time) = (SeriesId(series), UnixMillis(1000 * second));
+    Sample { series, time, target: TargetId(1), kind: Kind::Value, role: Role::Plain }
+}
+
+fn up(second: i64) -> Sample {
+    Sample { role: Role::Up, ..sample(1, second) }
+}
 
 struct Scene {
     ledger: Ledger,
@@ -34,19 +44,37 @@ impl Scene {
         scene
     }
 
+    fn empty() -> Scene {
+        let settings = LedgerSettings { hold_window: WINDOW, out_of_order: OutOfOrder::Refused };
+        let mut scene = Scene { ledger: Ledger::new(settings), now: Millis(0) };
+        scene.elect([true, true]);
+        scene
+    }
+
+    /// Pushes a request, stores all that goes then, and returns the number of its samples that went at once.
+    fn deliver(&mut self, source: SourceId, samples: &[Sample]) -> usize {
+        self.now = self.now.max(Millis(samples[0].time.0 as u64));
+        let Admission::Taken { batch, .. } = self.ledger.on_request(source, samples, self.now)
+        else {
+            panic!("{samples:?} are refused");
+        };
+        let at_once = batch.as_ref().map_or(0, |batch| batch.places.len());
+        batch.into_iter().for_each(|batch| self.answer(batch, Answer::Stored));
+        while let Some(batch) = self.poll_at(0) {
+            self.answer(batch, Answer::Stored);
+        }
+        at_once
+    }
+
     fn elect(&mut self, [a, b]: [bool; 2]) {
-        let source = |id, is_live| RankedSource { id, seat: 0, is_live };
+        let source = |id, is_live| RankedSource { id, seat: 0, is_live, is_word_final: false };
         self.ledger.on_election(&[source(A, a), source(B, b)]);
     }
 
     fn request(&mut self, source: SourceId, second: u64) -> Admission {
         self.now = self.now.max(Millis(1000 * second));
         let time = UnixMillis(1000 * second as i64);
-        self.ledger.on_request(
-            source,
-            &[Sample { series: SeriesId(7), time, kind: Kind::Value }],
-            self.now,
-        )
+        self.ledger.on_request(source, &[sample(7, time.0 / 1000)], self.now)
     }
 
     fn push(&mut self, source: SourceId, second: u64) -> Option<Batch> {
@@ -146,4 +174,181 @@ fn an_ended_series_is_forgotten_and_each_request_is_released() {
     assert_eq!(scene.ledger.series(), 1);
     assert!(scene.poll_at(13 * 60).is_none());
     assert_eq!(scene.ledger.series(), 0);
+}
+
+#[test]
+fn a_series_that_a_relabelling_has_renamed_in_one_replica_is_stored_under_one_name() {
+    for renames in [A, B] {
+        let mut scene = Scene::empty();
+        for round in 0..20 {
+            for (source, second) in [(A, 16 * round), (B, 16 * round + 4)] {
+                let series = if source == renames && round >= 5 { 8 } else { 7 };
+                let marker = Sample { kind: Kind::StaleMarker, ..sample(7, second) };
+                let marker = (source == renames && round == 5).then_some(marker);
+                let samples = [sample(series, second), up(second)].into_iter().chain(marker);
+                scene.deliver(source, &samples.collect::<Vec<_>>());
+            }
+        }
+        let (a, b) = (scene.counts(A), scene.counts(B));
+        assert_eq!((a.stored, b.stored), (40 + u64::from(renames == A), 0), "{renames:?}");
+        assert!(b.withheld >= 10, "{b:?}");
+    }
+}
+
+#[test]
+fn an_alert_that_only_the_standby_has_is_not_stored_and_any_other_series_is() {
+    let mut scene = Scene::empty();
+    for second in (0..320).step_by(16) {
+        let of_b = |series| Sample { target: TargetId::NONE, ..sample(series, second + 4) };
+        scene.deliver(A, &[up(second)]);
+        scene.deliver(B, &[of_b(7), Sample { role: Role::Alert, ..of_b(8) }]);
+    }
+    assert_eq!(scene.counts(B).stored, 20);
+    let is_stored = |series| scene.ledger.is_stored_from(B, SeriesId(series)) == Some(true);
+    assert_eq!([7, 8].map(is_stored), [true, false]);
+}
+
+#[test]
+fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled() {
+    for (back, filled) in [(176, 0), (272, 7)] {
+        let mut scene = Scene::empty();
+        scene.now = Millis(1000 * back as u64);
+        scene.ledger.set_floor(Floor { time: 160_000, whole_until: 200_000 });
+        for second in (4..back).step_by(16) {
+            assert_eq!(
+                scene.deliver(B, &[Sample { target: TargetId::NONE, ..sample(7, second) }]),
+                0
+            );
+        }
+        scene.deliver(A, &[sample(7, back)]);
+        assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (1, filled), "{back}");
+    }
+}
+
+#[test]
+fn a_sources_own_older_samples_go_and_its_retry_does_not() {
+    let mut scene = Scene::empty();
+    let (first, second) = ([sample(7, 16), sample(7, 32)], [sample(7, 24)]);
+    assert_eq!([&first[..], &first, &second].map(|samples| scene.deliver(A, samples)), [2, 0, 1]);
+}
+
+#[test]
+fn a_time_in_the_future_does_not_cover_the_present() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_present(UnixMillis(48_000));
+    let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &[sample(7, 9_000)], scene.now)
+    else {
+        panic!("nothing is refused");
+    };
+    scene.elect([true, false]);
+    let batch = batch.or_else(|| scene.poll_at(0)).expect("the storage decides");
+    scene.answer(batch, Answer::Rejected);
+    assert_eq!(scene.deliver(A, &[sample(7, 48)]), 1);
+}
+
+#[test]
+fn the_next_leader_sends_what_was_held_or_in_doubt_and_nothing_that_was_stored() {
+    let (mut scene, now) = (Scene::empty(), Millis(0));
+    scene.ledger.set_duty(Duty::Follows, now);
+    for second in [0, 16, 32] {
+        scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
+        if second < 32 {
+            scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
+        }
+    }
+    [4, 20, 36, 52]
+        .into_iter()
+        .for_each(|second| assert_eq!(scene.deliver(B, &[sample(7, second)]), 0));
+    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.elect([false, true]);
+    while let Some(batch) = scene.poll_at(60) {
+        scene.answer(batch, Answer::Stored);
+    }
+    assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (1, 1));
+}
+
+#[test]
+fn without_memory_the_promoted_source_waits_for_nobody_and_the_table_does_not_grow() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_duty(Duty::Hurries, scene.now);
+    assert_eq!(scene.deliver(A, &[sample(8, 96), sample(7, 96)]), 2);
+    assert_eq!(scene.ledger.series(), 1);
+}
+
+#[test]
+fn a_request_of_which_one_sample_waits_is_made_smaller_and_that_sample_goes_later() {
+    let mut scene = Scene::empty();
+    let scrape = |second, series| (10..series).map(|it| sample(it, second)).collect::<Vec<_>>();
+    for second in [0, 16] {
+        scene.deliver(A, &scrape(second, 100));
+    }
+    scene.deliver(B, &scrape(20, 101));
+    let (before, now) = (scene.ledger.bytes(), Millis(40_000));
+    let (request, places) = scene.ledger.sparse_request(now).expect("it is sparse");
+    assert_eq!(places, [90]);
+    scene.ledger.on_shrunk(request, &places);
+    assert!(scene.ledger.bytes() + 90 * 32 == before && scene.ledger.sparse_request(now).is_none());
+    scene.elect([false, true]);
+    assert_eq!(
+        scene.poll_at(40).map(|batch| (batch.request, batch.places)),
+        Some((request, vec![0]))
+    );
+}
+
+#[test]
+fn a_hundred_thousand_samples_of_one_series_are_taken_in_any_order() {
+    let mut scene = Scene::empty();
+    let samples: Vec<_> = (0..100_003).map(|it| sample(7, it * 7_919 % 100_003)).collect();
+    assert_eq!(scene.deliver(A, &samples), samples.len());
+}
+
+#[test]
+fn a_refusal_now_and_then_does_not_begin_the_window_anew() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert!(scene.push(B, 52).is_none());
+    scene.now = Millis(100_000);
+    for answer in [FAILED, Answer::Stored] {
+        let admission = scene.ledger.on_request(A, &[sample(8, 32)], scene.now);
+        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
+        scene.answer(batch, answer);
+    }
+    assert!(scene.poll_at(111).is_none() && scene.poll_at(113).is_some());
+}
+
+#[test]
+fn the_leaders_mark_does_not_end_old_samples_that_have_come_since() {
+    let mut scene = Scene::empty();
+    scene.ledger.set_duty(Duty::Follows, scene.now);
+    assert!(scene.push(B, 4).is_none());
+    let had = scene.ledger.last_request();
+    assert!(scene.push(B, 20).is_none());
+    scene.ledger.on_settled_elsewhere(UnixMillis(100_000), |request| request <= had);
+    assert_eq!([(); 2].map(|()| scene.ledger.poll_released()), [Some(had), None]);
+}
+
+/// A walk along the series for each of its samples would take hours.
+#[test]
+fn a_backfill_of_a_million_samples_of_one_series_is_refused_and_sent_again() {
+    let mut scene = Scene::empty();
+    let kind = |second| if second % 2 == 0 { Kind::Value } else { Kind::StaleMarker };
+    let of = |second| Sample { kind: kind(second), ..sample(7, second) };
+    let samples: Vec<Sample> = (0..1_000_000).rev().map(of).collect();
+    scene.elect([true, false]);
+    for answer in [FAILED, Answer::Stored] {
+        let admission = scene.ledger.on_request(A, &samples, scene.now);
+        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("they go") };
+        scene.answer(batch, answer);
+    }
+    assert_eq!(scene.counts(A).stored, 1_000_000);
+}
+
+#[test]
+fn a_marker_right_behind_a_value_does_not_shorten_the_step() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let marker = Sample { kind: Kind::StaleMarker, ..sample(7, 49) };
+    scene.deliver(A, &[sample(7, 48), marker]);
+    for second in [52, 68] {
+        scene.deliver(B, &[sample(7, second)]);
+    }
+    assert_eq!((scene.counts(A).stored, scene.counts(B).covered), (4, 4));
 }

@@ -4,14 +4,19 @@
 //! of their times, whichever request they came in. So a series finds what waits without a table of its own,
 //! and a request is freed in one piece.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::series::{Kind, Stamp};
+use crate::ledger::series::Stamp;
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::PackedPace;
 use crate::ledger::table::SeriesIndex;
+use crate::ledger::targets::Scope;
+use crate::wire::remote_write::samples::Kind;
+
+/// The end of a longer chain is remembered, so that a backlog is taken in without a walk along it.
+const SHORT_CHAIN_MAX: usize = 8;
 
 /// Number of a request in one ledger. Never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,8 +38,11 @@ pub struct HeldSample {
     pub series: SeriesIndex,
     /// The pace of the series when the sample came. Once it has gone, the one by which it was chosen.
     pub pace: PackedPace,
+    pub scope: Scope,
     pub kind: Kind,
     pub state: State,
+    /// Its source has sent it out of order, and no other has a part in the series.
+    pub is_backfill: bool,
     /// The rule has seen it and chosen a newer sample, so it fills no gap.
     pub is_passed_over: bool,
 }
@@ -46,14 +54,19 @@ pub struct HeldRequest {
     pub id: RequestId,
     pub source: Slot,
     pub arrived: Millis,
+    /// The endpoints' [trouble](super::backoff::Backoff::trouble) before it came.
+    pub trouble_before: Millis,
     pub samples: Vec<HeldSample>,
-    /// Number of samples that are not settled, and one more while the request is being taken in.
+    /// Number of samples that are not settled, and of [pins](HeldRequests::pin).
     unsettled: usize,
+    /// The oldest of its samples.
+    pub oldest: i64,
+    /// Its source has got a 5xx, and is expected to send it again itself until then.
+    pub retried_until: Millis,
     /// The sources that its samples wait for, each with the earliest [horizon](super::sources::horizon).
     pub awaited: Vec<(Slot, i64)>,
     /// A sample has waited long enough then.
     pub due: Millis,
-    is_ready: bool,
 }
 
 impl HeldRequest {
@@ -72,15 +85,19 @@ impl HeldRequest {
 pub struct HeldRequests {
     all: Vec<Option<HeldRequest>>,
     free: Vec<RequestIndex>,
-    /// Requests of which a sample may go. The id tells whether the index is still theirs.
-    ready: VecDeque<(RequestIndex, RequestId)>,
+    /// Requests of which a sample may go, the oldest first.
+    ready: BTreeMap<RequestId, RequestIndex>,
+    /// Ready requests that wait for the next answer, so that they go in one piece.
+    deferred: Vec<(RequestId, RequestIndex)>,
+    /// The last sample of each long chain.
+    ends: BTreeMap<SeriesIndex, Link>,
     released: VecDeque<(RequestId, Slot)>,
     next_id: u64,
     bytes: usize,
 }
 
 impl HeldRequests {
-    /// Begins to take in a request of so many samples. [`HeldRequests::on_complete`] ends that.
+    /// Begins to take in a request of so many samples. It is pinned.
     pub fn add(&mut self, source: Slot, samples: usize, arrived: Millis) -> RequestIndex {
         self.next_id += 1;
         self.bytes += size_of::<HeldRequest>() + samples * size_of::<HeldSample>();
@@ -90,11 +107,13 @@ impl HeldRequests {
             id,
             source,
             arrived,
+            trouble_before: Millis(0),
             samples,
             unsettled: 1,
             awaited: Vec::new(),
             due,
-            is_ready: false,
+            oldest: i64::MAX,
+            retried_until: Millis(0),
         };
         let index = self.free.pop().unwrap_or_else(|| {
             self.all.push(None);
@@ -107,29 +126,37 @@ impl HeldRequests {
     pub fn push(&mut self, request: RequestIndex, sample: HeldSample) -> Link {
         let held = &mut self[request];
         held.unsettled += 1;
+        held.oldest = held.oldest.min(sample.time);
         held.samples.push(sample);
         Link { request, place: held.samples.len() as u32 - 1 }
     }
 
-    pub fn on_complete(&mut self, request: RequestIndex) {
-        self.count_down(request);
+    /// Keeps a request until [`HeldRequests::unpin`], even if all of its samples end.
+    pub fn pin(&mut self, request: RequestIndex) {
+        self[request].unsettled += 1;
     }
 
     /// Ends a sample that is not linked any more. The last one releases its request.
     pub fn settle(&mut self, link: Link) {
         debug_assert!(self[link].state != State::Settled, "a sample ends once");
         self[link].state = State::Settled;
-        self.count_down(link.request);
+        self.unpin(link.request);
     }
 
-    fn count_down(&mut self, index: RequestIndex) {
+    pub fn unpin(&mut self, index: RequestIndex) {
         self[index].unsettled -= 1;
         if let Some(request) = self.all[index.0 as usize].take_if(|it| it.unsettled == 0) {
             self.bytes -=
                 size_of::<HeldRequest>() + request.samples.len() * size_of::<HeldSample>();
+            self.ready.remove(&request.id);
             self.released.push_back((request.id, request.source));
             self.free.push(index);
         }
+    }
+
+    /// Adds a sample that is not held, so that the places of the later ones are right.
+    pub fn push_settled(&mut self, request: RequestIndex, sample: HeldSample) {
+        self[request].samples.push(HeldSample { state: State::Settled, ..sample });
     }
 
     /// Returns the samples of a series from `first` on.
@@ -137,11 +164,29 @@ impl HeldRequests {
         std::iter::successors(first.some(), |link| self[*link].next.some())
     }
 
+    /// Returns the last sample of the chain from `first` that is older than `time`.
+    fn last_before(&mut self, first: Link, time: i64) -> Option<Link> {
+        let series = self[first.some()?].series;
+        let is_before = |link: &Link| self[*link].time < time;
+        let end = self.ends.get(&series).copied().filter(is_before);
+        let walk = self.chain(end.unwrap_or(first)).take_while(is_before);
+        let (steps, last) = walk.enumerate().last()?;
+        if end.is_some() || steps >= SHORT_CHAIN_MAX {
+            self.ends.insert(series, last);
+        }
+        Some(last)
+    }
+
+    /// Returns the sample of the chain from `first` that has this time, source and kind.
+    pub fn twin_of(&mut self, first: Link, stamp: Stamp) -> Option<Link> {
+        let from = self.last_before(first, stamp.time()).map_or(first, |before| self[before].next);
+        let mut of_its_time = self.chain(from).take_while(|it| self[*it].time == stamp.time());
+        of_its_time.find(|other| self.stamp(*other) == stamp)
+    }
+
     /// Puts a sample into the chain that begins at `first`, behind all that are not newer.
     pub fn link(&mut self, first: &mut Link, link: Link) {
-        let time = self[link].time;
-        let before = self.chain(*first).take_while(|other| self[*other].time <= time).last();
-        let place = match before {
+        let place = match self.last_before(*first, self[link].time + 1) {
             Some(before) => &mut self[before].next,
             None => first,
         };
@@ -149,12 +194,36 @@ impl HeldRequests {
     }
 
     pub fn unlink(&mut self, first: &mut Link, link: Link) {
-        let before = self.chain(*first).take_while(|other| *other != link).last();
+        let older = (*first != link).then(|| self.last_before(*first, self[link].time)).flatten();
+        let before = self.chain(older.unwrap_or(*first)).take_while(|other| *other != link).last();
         let next = std::mem::replace(&mut self[link].next, Link::NONE);
         match before {
             Some(before) => self[before].next = next,
             None => *first = next,
         }
+        let series = self[link].series;
+        if self.ends.get(&series) == Some(&link) {
+            self.ends.remove(&series);
+        }
+    }
+
+    /// Returns whether at most one sample in `parts` is left of a request, and nothing pins it.
+    pub fn is_sparse(&self, index: RequestIndex, parts: usize) -> bool {
+        let HeldRequest { samples, unsettled, .. } = &self[index];
+        let waiting = || samples.iter().filter(|it| it.state == State::Waiting).count();
+        unsettled * parts <= samples.len() && waiting() == *unsettled
+    }
+
+    /// Moves a sample that is not linked to the place of a settled one.
+    pub fn relocate(&mut self, from: Link, to: Link) {
+        self[from.request].samples.swap(from.place as usize, to.place as usize);
+    }
+
+    /// Cuts off the settled samples at the end of a request.
+    pub fn truncate(&mut self, index: RequestIndex, samples: usize) {
+        self.bytes -= (self[index].samples.len() - samples) * size_of::<HeldSample>();
+        self[index].samples.truncate(samples);
+        self[index].samples.shrink_to_fit();
     }
 
     /// The rule has chosen a sample, and none of those from `first` up to it that are newer than `stored`.
@@ -171,9 +240,7 @@ impl HeldRequests {
     }
 
     pub fn set_ready(&mut self, index: RequestIndex) {
-        if !std::mem::replace(&mut self[index].is_ready, true) {
-            self.ready.push_back((index, self[index].id));
-        }
+        self.ready.insert(self[index].id, index);
     }
 
     pub fn set_ready_where(&mut self, is_ready: impl Fn(&HeldRequest) -> bool) {
@@ -183,13 +250,29 @@ impl HeldRequests {
     }
 
     pub fn poll_ready(&mut self) -> Option<RequestIndex> {
-        loop {
-            let (index, id) = self.ready.pop_front()?;
-            if let Some(request) = self.all[index.0 as usize].as_mut().filter(|it| it.id == id) {
-                request.is_ready = false;
-                return Some(index);
+        self.ready.pop_first().map(|(_, index)| index)
+    }
+
+    pub fn defer(&mut self, index: RequestIndex) {
+        self.deferred.push((self[index].id, index));
+    }
+
+    pub fn resume_deferred(&mut self) {
+        for (id, index) in self.deferred.drain(..) {
+            if self.all[index.0 as usize].as_ref().is_some_and(|it| it.id == id) {
+                self.ready.insert(id, index);
             }
         }
+    }
+
+    /// Returns the oldest request that is ready or deferred.
+    pub fn first_ready(&self) -> Option<RequestId> {
+        self.deferred.iter().map(|(id, _)| id).chain(self.ready.keys().next()).min().copied()
+    }
+
+    /// Returns the number of the newest request.
+    pub fn last_id(&self) -> RequestId {
+        RequestId(self.next_id)
     }
 
     pub fn poll_released(&mut self) -> Option<(RequestId, Slot)> {

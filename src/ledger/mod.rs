@@ -27,30 +27,35 @@
 //! | --- | --- |
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series goes next? | [`rule`] |
+//! | When does a standby not fill in? | [`word`], [`targets`] |
 //! | What is known of a series, and how is it found? | [`series`], [`table`] |
 //! | What is the interval of a series? | [`steps`] |
-//! | How far has a source come? | [`sources`] |
+//! | How far has a source come? | [`sources`], [`clocks`] |
 //! | Where do samples wait? | [`held`], [`link`] |
 //! | What follows a 5xx or a 429? | [`backoff`] |
 //! | What becomes of a sample that comes late? | [`gaps`] |
+//! | Which sources are replicas of each other? | [`census`], [`label_watch`] |
+//! | How do bodies, the election and the cores come in? | [`io`] |
 //!
-//! All files are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`, and its
-//! `verdict.rs` lists the limits of the rule.
-//!
-//! The proxy does not call the ledger yet: its requests take the way of [`handover`](crate::handover). The
-//! ledger takes ranks and seats from its caller, trusts the sources' clocks, and leaves the bound of its memory
-//! to the caller.
+//! The files beside `io` are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`,
+//! and its `verdict.rs` lists the limits of the rule.
 
 pub mod backoff;
+pub mod census;
+pub mod clocks;
 pub mod counts;
 pub mod gaps;
 pub mod group_ledger;
 #[cfg(test)]
 mod group_ledger_tests;
 pub mod held;
+pub mod io;
+pub mod label_watch;
 pub mod link;
 pub mod rule;
 pub mod series;
 pub mod sources;
 pub mod steps;
 pub mod table;
+pub mod targets;
+pub mod word;

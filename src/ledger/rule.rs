@@ -14,15 +14,49 @@
 //!
 //! A sample that the series has gone past is covered, unless it is *late*: the first of a round in a gap. That
 //! goes at once where the endpoints can take it.
+//!
+//! Two things come on top: the [`Floor`] of a ledger that begins, and the promoted source's [word](super::word).
 
+use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
 use crate::ledger::gaps::Gaps;
-use crate::ledger::held::{HeldRequests, State};
+use crate::ledger::held::{HeldRequest, HeldRequests, State};
 use crate::ledger::link::Link;
-use crate::ledger::series::{Kind, Series, Stamp, Stored};
+use crate::ledger::series::{Flight, Series, Stamp, Stored};
 use crate::ledger::sources::{Slot, Sources, horizon};
 use crate::ledger::steps::{Pace, PackedPace};
+use crate::ledger::targets::Targets;
+use crate::ledger::word::{Doubt, Word, WordRule};
 use crate::queue::settings::OutOfOrder;
+use crate::wire::remote_write::samples::Kind;
+
+/// A sample whose fate hangs on its target's `up` is looked at again after this. They are few.
+const WORD_ASKED_EVERY: Millis = Millis(1_000);
+
+/// The time up to which the storage may have samples that the ledger has never seen.
+///
+/// A standby's sample below it is covered if the promoted source has the series. Else a standby's backlog
+/// would be stored a second time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Floor {
+    pub time: i64,
+    /// A source whose first sample is later has a hole, which others may fill.
+    pub whole_until: i64,
+}
+
+impl Floor {
+    pub const NONE: Floor = Floor { time: -Stamp::TIME_MAX, whole_until: i64::MAX };
+}
+
+/// The part of this node in a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    Leads,
+    /// Memory is full, or the process ends: the promoted sources' samples wait for no other source.
+    Hurries,
+    /// Another process sends, and tells this one what it has stored.
+    Follows,
+}
 
 /// The next step of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +64,8 @@ pub enum Next {
     Nothing,
     /// With the pace by which the sample was chosen.
     Goes(Link, PackedPace),
+    /// The promoted source's word is against the sample.
+    Withheld(Link),
     /// The sample goes at `due`, or once the source has passed the horizon. A new sample may change that.
     Waits {
         link: Link,
@@ -46,9 +82,14 @@ pub struct Rule<'r> {
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
     pub gaps: &'r Gaps,
+    pub targets: &'r Targets,
+    pub floor: Floor,
+    pub doubt: Doubt,
+    pub duty: Duty,
     pub hold_window: Millis,
-    /// The end of the endpoints' last trouble. The time that a sample has waited before does not count.
-    pub well_since: Millis,
+    /// All time in which the endpoints have refused. It does not count as waiting: sources were held up too.
+    pub trouble: Millis,
+    pub leads_since: Millis,
     pub out_of_order: OutOfOrder,
 }
 
@@ -58,21 +99,59 @@ impl Rule<'_> {
     pub fn is_covered(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         let Some(newest) = self.stored.newest else {
-            return sample.is_marker() && self.goes_on(link);
+            return sample.is_marker() && self.goes_on(link) || self.is_below_floor_and_sent(link);
         };
         if self.stored.is_past(sample) {
             // The storage decides about a source's own older samples, as it would without this program.
             let is_own = newest.source() == sample.source();
             let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
-            return !(may_fill && self.is_late(link) || is_own && self.is_before_first(link));
+            let is_backfill = self.held[link].is_backfill || self.is_before_first(link);
+            let is_needed = may_fill && self.is_late(link) || is_own && is_backfill;
+            return !is_needed || self.duty == Duty::Follows;
         }
         if sample.is_marker() && (newest.is_marker() || self.goes_on(link)) {
             return true;
         }
         let is_own = newest.source() == sample.source() && !newest.is_marker();
+        if is_own || sample.is_marker() && self.word().for_marker(link, None) == Word::Final {
+            return false;
+        }
         let round_end =
             self.stored.value_time.zip(self.pace(link)).map(|(time, pace)| time + pace.half());
-        !is_own && round_end.is_some_and(|end| sample.time() <= end)
+        round_end.is_some_and(|end| sample.time() <= end)
+    }
+
+    fn word(&self) -> WordRule<'_> {
+        let Rule { series, stored, held, sources, targets, doubt, .. } = *self;
+        WordRule { doubt, series, stored, held, sources, targets }
+    }
+
+    /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the
+    /// promoted source may have delivered before the ledger began.
+    fn is_below_floor(&self, link: Link) -> bool {
+        let (own, time) = (self.held[link.request].source, self.held[link].time);
+        if self.stored.newest.is_some()
+            || self.duty == Duty::Follows
+            || self.sources.is_promoted(own)
+        {
+            return false;
+        }
+        let goes_on = self.hole_until(self.sources[own].replicas[0]).is_none();
+        time <= self.floor.time + self.pace(link).filter(|_| goes_on).map_or(0, Pace::half)
+    }
+
+    fn is_below_floor_and_sent(&self, link: Link) -> bool {
+        let promoted = || self.sources[self.held[link.request].source].replicas[0];
+        // One that has ended without being stored, as after a 401, covers nothing.
+        let is_promoted = |it: Link| self.held[it.request].source == promoted();
+        self.is_below_floor(link)
+            && self.series.newest_of(promoted()).is_some()
+            && self.held.chain(link).any(is_promoted)
+    }
+
+    /// Returns the first sample of a source that has come with a hole behind the floor.
+    fn hole_until(&self, source: Slot) -> Option<i64> {
+        self.sources[source].first.filter(|first| *first > self.floor.whole_until)
     }
 
     /// Returns whether a value that the series has gone past is the first of a round in a gap.
@@ -87,6 +166,7 @@ impl Rule<'_> {
         is_in_gap
             && sample.kind != Kind::StaleMarker
             && !sample.is_passed_over
+            && !self.word().is_always_final(link)
             && self.stored.filled.is_none_or(is_after)
     }
 
@@ -101,13 +181,11 @@ impl Rule<'_> {
         let marker = self.held.stamp(link);
         let round = marker.time()
             ..=self.pace(link).map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
-        let mut known = self
-            .series
-            .newest()
-            .chain(self.held.chain(self.series.held).map(|it| self.held.stamp(it)));
-        known.any(|it| {
-            round.contains(&it.time()) && it.source() != marker.source() && !it.is_marker()
-        })
+        let held = self.held.chain(link).map(|it| self.held.stamp(it));
+        let mut known = self.series.newest().chain(held.take_while(|it| it.time() <= *round.end()));
+        let is_value = |it: Stamp| it.source() != marker.source() && !it.is_marker();
+        known.any(|it| round.contains(&it.time()) && is_value(it))
+            && self.word().for_marker(link, self.pace(link)) == Word::None
     }
 
     /// The interval may have changed while the sample has waited. The shorter one loses no round.
@@ -122,7 +200,10 @@ impl Rule<'_> {
     /// Chooses among the samples from `first` on, none of which is in flight.
     pub fn next(&self, first: Link, now: Millis) -> Next {
         let chain = self.held.chain(first);
-        if let Some(refused) = chain.clone().find(|link| self.held[*link].state == State::Refused) {
+        let is_refused = |link: &Link| self.held[*link].state == State::Refused;
+        if self.series.flight == Flight::Refused
+            && let Some(refused) = chain.clone().find(is_refused)
+        {
             return Next::Goes(refused, self.held[refused].pace);
         }
         let mut needed = chain.skip_while(|link| self.is_covered(*link));
@@ -132,6 +213,7 @@ impl Rule<'_> {
         }
         let pace = self.pace(oldest);
         let (link, awaited) = match self.held[oldest].kind {
+            Kind::StaleMarker if self.is_last_word(oldest) => (oldest, None),
             Kind::StaleMarker => (oldest, self.awaited_by_marker(self.held.stamp(oldest), pace)),
             Kind::Value | Kind::Down => {
                 let end = self.round_end(self.held[oldest].time, pace);
@@ -151,15 +233,38 @@ impl Rule<'_> {
             }
         };
         // Without a step it is unknown whether another source's sample is of the stored one's round.
-        let is_other = |newest: Stamp| newest.source() != self.held[link.request].source;
+        let own = self.held[link.request].source;
+        let may_tell = |source: Slot| self.sources[source].is_live;
+        let is_other = |it: Stamp| it.source() != own && (may_tell(own) || may_tell(it.source()));
         let awaits_step = pace.is_none() && self.stored.newest.is_some_and(is_other);
-        let patience =
-            Millis(pace.map_or(0, |pace| pace.step.unsigned_abs())).max(self.hold_window);
-        let due = self.held[link.request].arrived.max(self.well_since).after(patience);
-        match now < due && (awaited.is_some() || awaits_step) {
-            true => Next::Waits { link, awaited, due },
-            false => Next::Goes(link, self.packed_pace(oldest)),
+        let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
+        let HeldRequest { arrived, trouble_before, .. } = self.held[link.request];
+        let waits_since = arrived.after(self.trouble.since(trouble_before)).max(self.leads_since);
+        let due = waits_since.after(step.max(self.hold_window));
+        let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
+        let is_patient = self.duty != Duty::Hurries || !self.held.chain(link).any(is_promoted);
+        if is_patient && now < due && (awaited.is_some() || awaits_step) {
+            return Next::Waits { link, awaited, due };
         }
+        let word = match self.held[link].kind {
+            Kind::StaleMarker => self.word().for_marker(link, pace),
+            Kind::Value | Kind::Down => {
+                pace.map_or(Word::None, |it| self.word().against_value(link, it))
+            }
+        };
+        match word {
+            Word::Final if self.held[link].kind != Kind::StaleMarker => Next::Withheld(link),
+            // The word takes two more rounds than a sample.
+            Word::Open(source, horizon) if is_patient && now < due.after(step.times(2)) => {
+                let (awaited, due) = (Some((source, horizon)), now.after(WORD_ASKED_EVERY));
+                Next::Waits { link, awaited, due }
+            }
+            Word::None | Word::Open(..) | Word::Final => Next::Goes(link, self.packed_pace(oldest)),
+        }
+    }
+
+    fn is_last_word(&self, marker: Link) -> bool {
+        self.word().is_always_final(marker) && self.word().for_marker(marker, None) == Word::Final
     }
 
     /// Returns the end of the round of the oldest value that is needed.
@@ -181,9 +286,10 @@ impl Rule<'_> {
         let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
         // A source that has taken a series over does not wait each round for one that has stopped sending it.
         let has_taken_over = self.stored.newest.is_some_and(|newest| newest.source() == own);
-        let recent = pace.map_or(i64::MIN, |pace| sample.time() - pace.gap - pace.step);
+        let is_recent =
+            |time: i64| pace.is_none_or(|it| horizon(time + it.gap, step) > sample.time());
         let sends = |other| {
-            self.series.newest_of(other).is_some_and(|it| !it.is_marker() && it.time() > recent)
+            self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it.time()))
         };
         let is_better = |other| is_down || self.sources[other].rank < self.sources[own].rank;
         // Each distance of an uneven series could be a gap, and the promoted source must not wait for each.
@@ -194,6 +300,15 @@ impl Rule<'_> {
         };
         let gap_end =
             pace.filter(leaves_gap).filter(|_| minds_gaps).map(|pace| sample.time() - pace.half());
+        // While the sources come back, one shard may have a hole that the source's first request had not.
+        let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
+        let own_hole = Some(sample.time()).filter(|it| is_return && *it > self.floor.whole_until);
+        let hole_end = own_hole.or(self.hole_until(own)).filter(|_| self.stored.newest.is_none());
+        let gap_end = gap_end.or(hole_end.map(|end| end - 1));
+        let round_end = match self.is_below_floor(link) {
+            true => round_end.max(self.floor.time + pace.map_or(0, |pace| pace.gap)),
+            false => round_end,
+        };
         self.others(own).find_map(|other| {
             let until = match is_better(other) && (sends(other) || !has_taken_over) {
                 true => round_end,

@@ -6,15 +6,7 @@
 use crate::ledger::link::Link;
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::{Span, Steps};
-
-/// Kinds of samples. A native histogram is a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    Value,
-    /// The series `up` with the value 0: stored like any value, but after another source's 1.
-    Down,
-    StaleMarker,
-}
+use crate::wire::remote_write::samples::Kind;
 
 /// Time and source of a sample, and whether it is a stale marker, in 64 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +83,19 @@ pub struct Series {
     value_before: Span,
     /// Seconds from the first stored sample to the newest, rounded up; at most 18 hours.
     known_seconds: u16,
+    pub flight: Flight,
+    /// More than one source, or another process, has stored samples of the series.
+    pub is_mixed: bool,
+}
+
+/// Sums up the states of a series' held samples, so that nobody has to walk along them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flight {
+    Idle,
+    /// A batch with samples of the series is under way.
+    UnderWay,
+    /// Some samples may be refused.
+    Refused,
 }
 
 const _: () = assert!(size_of::<Series>() == 64);
@@ -106,6 +111,8 @@ impl Series {
             minute: 0,
             value_before: Span::default(),
             known_seconds: 0,
+            flight: Flight::Idle,
+            is_mixed: false,
         }
     }
 
@@ -125,9 +132,18 @@ impl Series {
             self.known_seconds =
                 self.known_seconds.saturating_add(u16::try_from(seconds).unwrap_or(u16::MAX));
         }
+        self.is_mixed |= before.newest.is_some_and(|it| it.source() != sample.source());
         self.stored = after.newest.unwrap_or(sample);
         self.value_before =
             after.value_time.map_or(Span::default(), |time| Span::of(self.stored.time() - time));
+    }
+
+    /// Forgets the samples after `time`: their source's clock was wrong.
+    pub fn forget_after(&mut self, time: i64) {
+        if self.stored.time() > time {
+            (self.stored, self.known_seconds) = (Stamp::NONE, 0);
+        }
+        self.newest.iter_mut().filter(|it| it.time() > time).for_each(|it| *it = Stamp::NONE);
     }
 
     /// Returns the whole second before which the ledger does not know what is stored.
@@ -152,11 +168,16 @@ impl Series {
             if distance <= 0 {
                 return;
             }
-            *last = sample;
-            // A backlog may be of an earlier interval, and a step that is too long loses rounds.
-            let is_shorter =
-                self.steps.pace().unpack().is_none_or(|pace| distance < pace.soonest());
-            if is_shorter || self.newest().all(|other| other.time() < sample.time() + distance) {
+            let has_marker = std::mem::replace(last, sample).is_marker() || sample.is_marker();
+            let is_news = match self.steps.pace().unpack() {
+                None => true,
+                // A scrape loop that was replaced writes its markers at the tick at which the new one scrapes.
+                Some(pace) if has_marker && distance <= pace.step - pace.soonest() => false,
+                Some(pace) if distance < pace.soonest() => true,
+                // A backlog may be of an earlier interval, and a step that is too long loses rounds.
+                Some(_) => self.newest().all(|other| other.time() < sample.time() + distance),
+            };
+            if is_news {
                 self.steps.on_distance(distance);
             }
             return;

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
+use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
 
 /// A sender keeps a sample for 5 s before it sends a batch that is not full.
@@ -23,6 +24,8 @@ pub struct RankedSource {
     /// Sources with one number are replicas of each other.
     pub seat: u32,
     pub is_live: bool,
+    /// The promoted source of its seat has the last word about all series.
+    pub is_word_final: bool,
 }
 
 /// Number of a source in one ledger, of 15 bits.
@@ -30,10 +33,17 @@ pub struct RankedSource {
 pub struct Slot(pub u16);
 
 const SLOTS_MAX: usize = 1 << 15;
+/// So many slots of forgotten sources stay unused. Two replicas that come back with a backlog would otherwise
+/// swap slots, and the distance between their samples would count as the step.
+const SLOTS_RESTING: usize = 16;
 
 #[derive(Debug)]
 pub struct Source {
-    id: SourceId,
+    pub id: SourceId,
+    seat: u32,
+    pub is_word_final: bool,
+    /// The last answer for good to its samples was 401 or 403.
+    pub is_denied: bool,
     /// 0 is the best. `usize::MAX`: the election has forgotten the source.
     pub rank: usize,
     pub is_live: bool,
@@ -45,6 +55,13 @@ pub struct Source {
     unanswered: Vec<i64>,
     /// The oldest of both.
     oldest: i64,
+    /// The oldest sample of its first request since this node leads, and the newest of all.
+    pub first: Option<i64>,
+    pub newest: i64,
+    /// The source that was promoted before this one, and its newest sample at the change.
+    predecessor: Option<(Slot, i64)>,
+    /// The census under way.
+    pub census: Option<Census<Slot>>,
     pub held_requests: usize,
     pub counts: SampleCounts,
 }
@@ -73,6 +90,11 @@ impl Source {
         self.on_push(oldest, now);
     }
 
+    /// Returns the oldest sample that the source has pushed lately, or waits for.
+    pub fn front(&self) -> Option<i64> {
+        (self.oldest != i64::MIN).then_some(self.oldest)
+    }
+
     /// Returns whether the source will bring no sample from before the time that [`horizon`] was given.
     pub fn has_passed(&self, horizon: i64) -> bool {
         self.oldest > horizon
@@ -90,6 +112,7 @@ pub struct Sources(Vec<Source>);
 impl Sources {
     /// Takes all sources that the election knows, the best first.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
+        let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
         let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
         for source in self.0.iter_mut().filter(|source| !is_known(source)) {
             (source.rank, source.is_live, source.replicas) = (usize::MAX, false, Vec::new());
@@ -98,6 +121,7 @@ impl Sources {
         for (rank, source) in ranked.iter().enumerate() {
             let slot = self.slot_of(source.id).unwrap_or_else(|| self.add(source.id));
             (self[slot].rank, self[slot].is_live) = (rank, source.is_live);
+            (self[slot].seat, self[slot].is_word_final) = (source.seat, source.is_word_final);
             slots.push(slot);
         }
         for (source, slot) in ranked.iter().zip(&slots) {
@@ -107,13 +131,26 @@ impl Sources {
             let replicas = ranked.iter().zip(&slots).filter(|(other, _)| is_replica(other));
             self[*slot].replicas = replicas.map(|(_, slot)| *slot).collect();
         }
+        for (seat, old) in before {
+            if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
+                let is_replica = self[old].seat == seat;
+                self[new].predecessor = is_replica.then_some((old, self[old].newest));
+            }
+        }
     }
 
-    /// Series may still name the slot's last source. Its samples are older than any of the new one.
+    /// Series may still name the slot's last source, so the slot that has rested longest is taken.
     fn add(&mut self, id: SourceId) -> Slot {
         let (replicas, pushed, unanswered, counts) = Default::default();
         let source = Source {
             id,
+            seat: 0,
+            is_word_final: false,
+            is_denied: false,
+            first: None,
+            newest: i64::MIN,
+            predecessor: None,
+            census: None,
             rank: 0,
             is_live: false,
             replicas,
@@ -123,7 +160,11 @@ impl Sources {
             held_requests: 0,
             counts,
         };
-        let free = self.0.iter().position(|it| it.rank == usize::MAX && it.held_requests == 0);
+        let is_free =
+            |place: &usize| self.0[*place].rank == usize::MAX && self.0[*place].held_requests == 0;
+        let free = || (0..self.0.len()).filter(is_free);
+        let free =
+            free().min_by_key(|it| self.0[*it].newest).filter(|_| free().count() > SLOTS_RESTING);
         let place = free.unwrap_or(self.0.len());
         assert!(place < SLOTS_MAX, "a group has far fewer sources");
         match free {
@@ -140,6 +181,34 @@ impl Sources {
     /// Returns a greater number for a worse source, and the greatest for one that is not live.
     pub fn rank_of(&self, slot: Slot) -> usize {
         self.0.get(usize::from(slot.0)).filter(|it| it.is_live).map_or(usize::MAX, |it| it.rank)
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Source> {
+        self.0.iter_mut()
+    }
+
+    /// Returns the best live source of each seat.
+    pub fn promoted(&self) -> impl Iterator<Item = Slot> {
+        let all = (0..self.0.len() as u16).map(Slot);
+        all.filter(|slot| self[*slot].is_live && self.is_promoted(*slot))
+    }
+
+    fn promoted_in(&self, seat: u32) -> Option<Slot> {
+        self.promoted().find(|slot| self[*slot].seat == seat)
+    }
+
+    /// Returns the best live source of the seat in which this one is, or was.
+    pub fn promoted_beside(&self, slot: Slot) -> Option<Slot> {
+        self.promoted_in(self[slot].seat)
+    }
+
+    /// Returns the source that speaks for this one's seat about a time: the one that was promoted then.
+    pub fn speaker(&self, slot: Slot, time: i64) -> Slot {
+        let promoted = if self.is_promoted(slot) { slot } else { self[slot].replicas[0] };
+        match self[promoted].predecessor {
+            Some((before, until)) if time <= until && self[before].is_live => before,
+            Some(_) | None => promoted,
+        }
     }
 
     /// Returns whether no live source of its seat is better.

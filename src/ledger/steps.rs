@@ -104,6 +104,16 @@ impl Steps {
         self.unevenness >= IRREGULAR
     }
 
+    /// Returns whether the distances take turns, as those of two senders with one interval do. A federation
+    /// that leaves out every third sample makes them multiples.
+    pub fn is_alternating(&self) -> bool {
+        let [Some(a), Some(b), Some(c), Some(d)] = { self.distances }.map(Span::ms) else {
+            return false;
+        };
+        let is_same = |one: i64, other: i64| (one - other).abs() <= (a + b) / (5 * JITTER_PARTS);
+        is_same(a, c) && is_same(b, d) && ![a, 2 * a, a / 2].iter().any(|it| is_same(*it, b))
+    }
+
     /// Unknown until a source has sent two samples.
     pub fn pace(&self) -> PackedPace {
         let (step, longest) =

@@ -20,6 +20,11 @@ const CHUNK_ENTRIES: usize = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesIndex(u32);
 
+impl SeriesIndex {
+    /// Stands for a series that the table had no room for.
+    pub const NONE: SeriesIndex = SeriesIndex(u32::MAX);
+}
+
 #[derive(Debug)]
 pub struct SeriesTable {
     parts: Box<[Part]>,
@@ -42,7 +47,7 @@ struct Place {
     entry: SeriesIndex,
 }
 
-const EMPTY: Place = Place { tag: 0, entry: SeriesIndex(u32::MAX) };
+const EMPTY: Place = Place { tag: 0, entry: SeriesIndex::NONE };
 
 impl Default for SeriesTable {
     fn default() -> SeriesTable {
@@ -58,6 +63,24 @@ impl SeriesTable {
         places
             .find(|place| place.tag == tag && self[place.entry].key == key)
             .map(|place| place.entry)
+    }
+
+    /// Returns the entry behind `last` if it is this series'. A scrape repeats the order of the one before, so
+    /// this spares most look-ups their cache miss. The 64 bits of the key are enough for one candidate.
+    pub fn find_behind(&self, SeriesIndex(last): SeriesIndex, id: SeriesId) -> Option<SeriesIndex> {
+        let next = last.checked_add(1)? as usize;
+        let entry = self.chunks.get(next / CHUNK_ENTRIES)?.get(next % CHUNK_ENTRIES)?;
+        (entry.key == split(id).2).then_some(SeriesIndex(next as u32))
+    }
+
+    /// Brings the index places of these series into the cache. Without a branch between them, their misses
+    /// overlap.
+    pub fn prefetch(&self, ids: impl Iterator<Item = SeriesId>) {
+        let tags = ids.map(split).map(|(part, tag, _)| {
+            let part = &self.parts[part];
+            part.places.get(part.home(tag)).map_or(0, |place| place.tag)
+        });
+        std::hint::black_box(tags.fold(0, |all, tag| all ^ tag));
     }
 
     pub fn find_or_add(&mut self, id: SeriesId) -> SeriesIndex {
@@ -92,6 +115,8 @@ impl SeriesTable {
             self.parts[part].entries().partition(|place| has_ended(&self[place.entry]));
         if !ended.is_empty() {
             self.series -= ended.len();
+            // A free entry must not be found behind its neighbour.
+            ended.iter().for_each(|place| self[place.entry].key = !self[place.entry].key);
             self.free.extend(ended.iter().map(|place| place.entry));
             self.rebuild(part, kept);
         }
@@ -110,12 +135,11 @@ impl SeriesTable {
         self.series
     }
 
+    /// Free entries do not count. They are used again before the table grows.
     pub fn bytes(&self) -> usize {
         let later_chunks = self.chunks.len().saturating_sub(1) * CHUNK_ENTRIES;
         let entries = self.chunks.first().map_or(0, Vec::capacity) + later_chunks;
-        entries * size_of::<Series>()
-            + self.index_bytes
-            + self.free.capacity() * size_of::<SeriesIndex>()
+        (entries - self.free.len()) * size_of::<Series>() + self.index_bytes
     }
 }
 
@@ -195,7 +219,9 @@ mod tests {
             let entry = table.find_or_add(id(number));
             table[entry].minute = (number % 2) as u8;
         }
+        let before = table.bytes();
         (0..PARTS).for_each(|part| table.sweep(part, |series| series.minute == 1));
+        assert!(table.bytes() <= before - 5_000 * size_of::<Series>());
         assert!((0..10_000).all(|number| table.find(id(number)).is_some() == (number % 2 == 0)));
         for number in 10_000..15_000 {
             let entry = table.find_or_add(id(number));

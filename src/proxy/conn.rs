@@ -5,6 +5,7 @@
 
 mod answer;
 mod forward;
+mod merge;
 mod opening;
 mod refuse;
 mod relay;
@@ -23,10 +24,10 @@ use crate::base::limits::{
     BUFFER_BYTES, BUFFER_BYTES_TRUSTED, COPIES_BATCH_BYTES, DIRECT_BYTES_MIN, HEAD_DEADLINE,
     IDLE_DEADLINE, LARGE_READ_CONNECTIONS_MAX,
 };
-use crate::base::time::Nanos;
-use crate::cluster::io::cluster_sync::ClusterMode;
+use crate::base::time::{Millis, Nanos};
 use crate::election::group_view::RouteDecision;
 use crate::election::source::Payload;
+use crate::election::thread_settings::MergeMode;
 use crate::proxy::authenticator::{Authenticator, LoginStep};
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling;
@@ -43,6 +44,7 @@ use crate::wire::http::rewrite::{HeadForm, LENGTH_LINE_BYTES_MAX, RELAY_LINES_BY
 use crate::wire::remote_write::announcement::Announcement;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
+use crate::wire::remote_write::write_request::buffer_capacity;
 
 /// One connection and all it owns.
 struct SourceConn {
@@ -59,6 +61,8 @@ struct SourceConn {
     has_sent_request: bool,
     /// Length of the last request, if the next one is to be read into a buffer for just that.
     expected_bytes: Option<usize>,
+    /// The time from which the next request that is forwarded unread is asked for its first timestamp.
+    next_sampling: Millis,
 }
 
 /// A request's head, without the bytes that it was parsed from: those may move.
@@ -100,7 +104,15 @@ impl InboundRequest {
     }
 
     fn payload(&self) -> Payload {
-        self.protocol().map_or(Payload::Other, |_| Payload::RemoteWrite)
+        payload_of(self.protocol(), self.config.merge)
+    }
+}
+
+/// With `--merge off` the election treats remote write like any other request.
+fn payload_of(protocol: Option<Protocol>, merge: MergeMode) -> Payload {
+    match (protocol, merge) {
+        (Some(_), MergeMode::Series | MergeMode::Source) => Payload::RemoteWrite,
+        (None, _) | (_, MergeMode::Off) => Payload::Other,
     }
 }
 
@@ -128,6 +140,8 @@ struct ReceivedBody {
     ///
     /// [`WriteRequest::received_digest`]: crate::wire::remote_write::write_request::WriteRequest::received_digest
     digest: Option<u64>,
+    /// The decoded message without its sender's replica labels, if that is known already.
+    message: Option<Vec<u8>>,
 }
 
 impl ReceivedBody {
@@ -139,6 +153,7 @@ impl ReceivedBody {
             share: None,
             replica_labels: None,
             digest: None,
+            message: None,
         }
     }
 }
@@ -185,6 +200,7 @@ pub async fn serve(core: Rc<Core>, stream: TcpStream, peer: SocketAddr, number: 
         endpoint_head: Vec::new(),
         has_sent_request: false,
         expected_bytes: None,
+        next_sampling: Millis(0),
         core,
     };
     let mut next = conn.read_proxy_header().await;
@@ -250,7 +266,7 @@ impl SourceConn {
             {
                 Err(Refusal::UnknownWrite.into())
             }
-            (Ok(RouteDecision::AnswerOnly), _) => {
+            (Ok(RouteDecision::AnswerOnly), None | Some(Protocol::V1)) => {
                 self.count(Counter::Standby, Counter::StandbyBytes, body.bytes);
                 self.answer_accepted(request, None, RequestOutcome::Standby).await
             }
@@ -259,9 +275,12 @@ impl SourceConn {
             (Ok(_), _) if request.body_use == BodyUse::Skip => {
                 Err(Refusal::PromotionChanged.into())
             }
+            (Ok(route), Some(protocol)) if body.replica_labels.is_some() => {
+                self.handle_write(request, body, protocol, route).await
+            }
             (Ok(RouteDecision::Relay(to)), _) => self.relay(request, body, to).await,
-            (Ok(RouteDecision::Forward), Some(protocol)) if self.keeps_nothing(request) => {
-                self.forward_unkept(request, body, protocol).await
+            (Ok(RouteDecision::Forward), Some(protocol)) if self.is_unread(request) => {
+                self.forward_unread(request, body, protocol).await
             }
             (Ok(route), Some(protocol)) => self.handle_write(request, body, protocol, route).await,
             (Ok(RouteDecision::Forward), None) => self.forward_other(request, body).await,
@@ -378,10 +397,9 @@ impl SourceConn {
         self.resolver.identify(&head)?;
         let announcement = Announcement::of(&head);
         let protocol = protocol_of(announcement);
-        let payload = protocol.map_or(Payload::Other, |_| Payload::RemoteWrite);
-        // A first guess, without effect: it tells how to read the body. `follow_route` decides.
-        let route = self.resolver.judge(payload);
         let config = self.core.config();
+        // A first guess, without effect: it tells how to read the body. `follow_route` decides.
+        let route = self.resolver.judge(payload_of(protocol, config.merge));
         let relay_room = match route {
             RouteDecision::Relay(_) | RouteDecision::Elect | RouteDecision::Park
                 if config.relay.is_some() =>
@@ -390,8 +408,11 @@ impl SourceConn {
             }
             _ => RelayRoom::NotNeeded,
         };
+        // The answer to 2.0 has counts, and replica labels may name another source.
+        let is_needed = protocol == Some(Protocol::V2)
+            || protocol.is_some() && !config.identity_config.replica_labels.is_empty();
         let body_use = match route {
-            RouteDecision::AnswerOnly => BodyUse::Skip,
+            RouteDecision::AnswerOnly if !is_needed => BodyUse::Skip,
             _ => BodyUse::Keep,
         };
         let form = match (relay_room, route) {
@@ -451,7 +472,7 @@ impl SourceConn {
         let length = self.trusted_length(request);
         let is_kept = request.protocol().is_some()
             && request.relay_room == RelayRoom::NotNeeded
-            && !self.keeps_nothing(request);
+            && !(self.is_unread(request) && request.config.only_endpoint().is_some());
         // A small one is copied: its own head and the room for the endpoint's would be kept with
         // it.
         let kept = length.filter(|bytes| is_kept && *bytes >= DIRECT_BYTES_MIN);
@@ -463,7 +484,7 @@ impl SourceConn {
         let read = match (request.framing, request.body_use, apart) {
             (Framing::Length(_), BodyUse::Keep, Some(bytes)) => {
                 let head = &self.endpoint_head;
-                let mut buffer = self.core.replay_buffer.body_buffer(head.len() + bytes);
+                let mut buffer = Vec::with_capacity(buffer_capacity(head.len() + bytes));
                 buffer.extend_from_slice(head);
                 let read = self.buffer.read_apart(stream, slot, buffer, bytes).await;
                 read.map(|(buffer, share)| ReceivedBody {
@@ -473,6 +494,7 @@ impl SourceConn {
                     share,
                     replica_labels: None,
                     digest: None,
+                    message: None,
                 })
             }
             (Framing::Length(length), BodyUse::Keep, None) => {
@@ -500,6 +522,7 @@ impl SourceConn {
                     share: chunked.share,
                     replica_labels: None,
                     digest: None,
+                    message: None,
                 })
             }
         };
@@ -515,12 +538,9 @@ impl SourceConn {
         })
     }
 
-    /// Nothing is kept of a lone source that sends too much for it. Requests for more than one
-    /// endpoint get a buffer of their own in any case.
-    fn keeps_nothing(&self, request: &InboundRequest) -> bool {
-        // Other nodes hold its requests, and have to hear which are delivered.
-        let is_mirrored = self.core.journal.copies == Some(ClusterMode::Mirror);
-        self.resolver.keeps_nothing() && !is_mirrored && request.config.only_endpoint().is_some()
+    /// True if remote write of the promoted source goes past the ledger.
+    fn is_unread(&self, request: &InboundRequest) -> bool {
+        request.config.merge == MergeMode::Off || self.resolver.is_unread()
     }
 
     /// The length of a body that is to be kept and for which memory is taken at once.

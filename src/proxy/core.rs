@@ -11,7 +11,7 @@ use std::mem::{Discriminant, discriminant};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crossbeam::channel::Sender;
@@ -28,11 +28,15 @@ use crate::cluster::relay_token::{self, RelayToken};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::Event;
 use crate::election::identity::IdentityConfig;
-use crate::handover::io::messages::{self, CoreMailbox};
-use crate::handover::io::replay_buffer::ReplayBuffer;
+use crate::election::io::publish::publish;
+use crate::election::thread_settings::MergeMode;
 use crate::journal::io::hold_dir::HoldDir;
 use crate::journal::outbox::Outbox;
+use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::context::Moment;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::failed_replays::FailedReplays;
+use crate::proxy::parking::ParkedTasks;
 use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
@@ -42,6 +46,7 @@ use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{CoreLoad, Counters, RequestOutcome};
 use crate::runtime::pending_replies::PendingReplies;
+use crate::runtime::waker::CoreWaker;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
@@ -50,10 +55,8 @@ use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
 use crate::wire::http::rewrite::{HeadForm, Route, RouteId};
-use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
-use crate::wire::remote_write::snappy::BlockEncoder;
 use crate::wire::remote_write::write_request::WriteRequest;
 use crate::wire::seal::Seal;
 
@@ -70,7 +73,14 @@ pub struct Core {
     pub conn_pool: ConnPool,
     /// Name of its thread in log lines.
     pub name: String,
-    pub replay_buffer: ReplayBuffer,
+    pub ledgers: Arc<Ledgers>,
+    /// Number of all cores.
+    pub cores: usize,
+    /// Number of the cores that have stopped serving connections.
+    pub drained_cores: Arc<AtomicUsize>,
+    /// Number of held requests that this core is sending.
+    pub replays: Cell<usize>,
+    pub parked: ParkedTasks,
     pub journal: CoreJournal,
     pub appends: PendingAppends,
     pub known_sources: Arc<KnownSources>,
@@ -84,7 +94,7 @@ pub struct Core {
     pub tls_faults_logged: RefCell<HashMap<Discriminant<TlsFault>, Millis>>,
     /// Nodes of an earlier release, which can't read zstd, and when they have said so.
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
-    pub body_scratch: RefCell<BodyScratch>,
+    pub body_scratch: RefCell<BodyReader>,
     /// The core only finishes what is in flight.
     pub draining: Cell<bool>,
     /// See [`Core::just_now`].
@@ -115,16 +125,6 @@ impl CoreJournal {
 /// A sealed token, and when it was made.
 pub type LastRelayToken = RefCell<Option<(UnixMillis, Rc<[u8]>)>>;
 
-/// Memory for looking into bodies, used again and again.
-#[derive(Debug, Default)]
-pub struct BodyScratch {
-    /// The decoded beginning of a body.
-    pub front: Vec<u8>,
-    pub decoder: Decoder,
-    pub encoder: BlockEncoder,
-    pub times: Vec<i64>,
-}
-
 impl Core {
     /// The configuration for a request that comes, or is replayed, now.
     pub fn config(&self) -> ConfigSnapshot {
@@ -134,6 +134,9 @@ impl Core {
     /// Takes over a new configuration. Requests under way end under the one before.
     pub fn on_config(&self, settings: Arc<CoreSettings>) {
         self.conn_pool.close_unused(|to| settings.endpoints.is_current(to));
+        let mut reader = self.body_scratch.borrow_mut();
+        // Held requests were read under the earlier limit, and are decoded again.
+        reader.decoded_bytes_max = reader.decoded_bytes_max.max(settings.decoded_bytes_max);
         self.config.replace(Rc::new(settings));
     }
 
@@ -168,6 +171,10 @@ impl Core {
         self.just_now()
     }
 
+    pub fn moment(&self) -> Moment {
+        Moment { now: self.now(), unix_now: self.clock.unix_now() }
+    }
+
     pub fn nanos(&self) -> Nanos {
         let (now, nanos) = self.clock.both();
         self.last_reading.set(now);
@@ -180,11 +187,10 @@ impl Core {
         self.last_reading.get()
     }
 
-    /// Applies an event of a request to the view of its group, see [`messages::publish`]. Silence
+    /// Applies an event of a request to the view of its group, see [`publish`]. Silence
     /// is the ticker's business.
     pub fn publish(&self, group: &Arc<GroupState>, event: Event) {
-        let coordinator = self.replay_buffer.coordinator();
-        messages::publish(&self.groups, &self.log, coordinator, group, event, Millis(0));
+        publish(&self.groups, &self.log, group, event, Millis(0));
     }
 
     /// Logs a fault of a handshake, each kind once in a while: anybody can make handshakes fail.
@@ -264,7 +270,7 @@ pub struct CoreHandle {
     pub index: usize,
     pub load: CoreLoad,
     pub counters: Counters,
-    pub mailbox: Arc<CoreMailbox>,
+    pub waker: Arc<CoreWaker>,
     pub hold_dir_trouble: LatestTrouble,
     pub copies_trouble: LatestTrouble,
     inbox: ArrayQueue<Accepted>,
@@ -280,7 +286,7 @@ impl CoreHandle {
             index,
             load: CoreLoad::default(),
             counters: Counters::of_endpoints(ENDPOINTS_EVER_MAX),
-            mailbox: Arc::new(CoreMailbox::new(waker)),
+            waker: Arc::new(CoreWaker::new(waker)),
             hold_dir_trouble: LatestTrouble::default(),
             copies_trouble: LatestTrouble::default(),
             inbox: ArrayQueue::new(INBOX_MAX),
@@ -324,7 +330,7 @@ impl CoreHandle {
 
     /// Wakes the core: for a beat, or because something waits for it.
     pub fn wake(&self) {
-        self.mailbox.wake();
+        self.waker.wake();
     }
 
     /// Tells the core to finish what is in flight, until `deadline` at the latest.
@@ -357,6 +363,7 @@ pub struct CoreSettings {
     /// The form of heads that are kept until their endpoints are known.
     pub common_route: Route,
     pub identity_config: Arc<IdentityConfig>,
+    pub merge: MergeMode,
     pub body_bytes_max: usize,
     /// Memory for large bodies, over all cores.
     pub body_budget: LargeBodyBudget,

@@ -1,4 +1,4 @@
-//! State that a replay keeps between its tries: the pause that an endpoint has asked for, and the pieces
+//! State that a replay keeps between its tries: the denials of a source, and the pieces
 //! that are left of a halved request. All replayed requests of a group come to one core.
 
 use std::cell::RefCell;
@@ -21,8 +21,6 @@ pub struct FailedReplays(RefCell<HashMap<GroupId, FailedReplay>>);
 #[derive(Default)]
 pub struct FailedReplay {
     last_try: Millis,
-    /// The end of the longest `Retry-After`.
-    pub paused_until: Millis,
     /// Requests by their digests, as far as they are left for each endpoint.
     pub unfinished: HashMap<(EndpointId, u128), Redelivery>,
     /// The first and the latest of the denials in a row.

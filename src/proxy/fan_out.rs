@@ -15,7 +15,8 @@ use std::task::Poll;
 use crate::base::limits::COPIES_DEADLINE;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
-use crate::handover::kept_requests::DeliveryOutcome;
+use crate::election::source_state::SourceState;
+use crate::ledger::group_ledger::Answer;
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling::{self, DueAnswer};
 use crate::proxy::queueing::{Origin, Queueing};
@@ -35,8 +36,11 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 pub struct FanOutResult {
     pub answer: SourceAnswer,
-    pub outcome: DeliveryOutcome,
+    pub outcome: Answer,
 }
+
+/// The outcome of a request that was not sent, or not answered.
+pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
 
 /// The answer for the source, with the connection that it came on. `None`: the request was taken, and
 /// this program says so itself.
@@ -44,17 +48,19 @@ pub type SourceAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
 
 pub type Boxed<'s, T> = Pin<Box<dyn Future<Output = T> + 's>>;
 
-/// Sends a request to every endpoint, as long as this node leads the group.
+/// Sends a request to every endpoint, as long as this node leads the group. With `recorded_for`, it is
+/// written to the journal as that source's.
 pub async fn send(
     core: &Rc<Core>,
     slot: &DeadlineSlot,
     group: &Arc<GroupState>,
+    recorded_for: Option<&Arc<SourceState>>,
     request: &WriteRequest,
 ) -> FanOutResult {
-    let due_answer = match record_sending(core, group, request).await {
+    let due_answer = match record_sending(core, group, recorded_for, request).await {
         Ok(due_answer) => due_answer,
         Err(refusal) => {
-            return FanOutResult { answer: Err(refusal), outcome: DeliveryOutcome::Unsent };
+            return FanOutResult { answer: Err(refusal), outcome: UNANSWERED };
         }
     };
     // The configuration of now: the request may have waited for long.
@@ -71,9 +77,7 @@ pub async fn send(
         // Boxed: the way to one endpoint must not get longer for it.
         None => Box::pin(send_to_each(core, &config, group, request)).await,
     };
-    if let Some(due_answer) = due_answer.filter(|_| result.outcome.is_certain()) {
-        journaling::on_answered(core, group, due_answer);
-    }
+    journaling::on_answered(core, due_answer, result.outcome);
     result
 }
 
@@ -82,10 +86,12 @@ pub async fn send(
 pub async fn record_sending(
     core: &Rc<Core>,
     group: &Arc<GroupState>,
+    recorded_for: Option<&Arc<SourceState>>,
     request: &WriteRequest,
 ) -> Result<Option<DueAnswer>, Refusal> {
-    let recorded = core.journal.is_on().then(|| journaling::on_sent(core, group, request));
-    let Some((due_answer, copy)) = recorded.flatten() else { return Ok(None) };
+    let source = recorded_for.filter(|_| core.journal.is_on());
+    let recorded = source.and_then(|source| journaling::on_sent(core, group, source, request));
+    let Some((due_answer, copy)) = recorded else { return Ok(None) };
     if let Some(copy) = copy {
         let began = core.now();
         copy.received().await;
@@ -164,15 +170,15 @@ fn worst_answer(
     results.sort_by_key(|(id, result)| (Reverse(result.grade()), context.endpoints.place(*id)));
     let mut results = results.into_iter().map(|(_, result)| result);
     let worst = results.next().unwrap_or(EndpointResult::own(Ok(())));
-    let mut outcome = worst.grade().outcome();
+    let mut outcome = worst.outcome();
     let (mut invalid_samples, mut pause) = (worst.invalid_samples, worst.retry_after);
     for other in results {
-        outcome = outcome.and(other.grade().outcome());
+        outcome = together(outcome, other.outcome());
         invalid_samples = invalid_samples.max(other.invalid_samples);
         pause = pause.max(other.retry_after);
         discard(context, other.answer);
     }
-    if outcome.is_certain() {
+    if !matches!(outcome, Answer::Throttled { .. } | Answer::Failed { .. }) {
         core.handle.counters.add(Counter::SamplesRefused, invalid_samples);
     }
     // The retry goes to all endpoints, so it has to keep the longest pause that one asks for.
@@ -184,6 +190,24 @@ fn worst_answer(
         None => worst.answer,
     };
     FanOutResult { answer, outcome }
+}
+
+/// Returns the outcome of a request at two endpoints.
+pub fn together(one: Answer, other: Answer) -> Answer {
+    let pause = |answer| match answer {
+        Answer::Throttled { retry_after } | Answer::Failed { retry_after } => retry_after,
+        Answer::Stored | Answer::Rejected | Answer::Denied => None,
+    };
+    let retry_after = pause(one).max(pause(other));
+    match (one, other) {
+        (Answer::Failed { .. }, _) | (_, Answer::Failed { .. }) => Answer::Failed { retry_after },
+        (Answer::Throttled { .. }, _) | (_, Answer::Throttled { .. }) => {
+            Answer::Throttled { retry_after }
+        }
+        (Answer::Stored, Answer::Stored) | (Answer::Denied, Answer::Denied) => one,
+        // Another source's samples would be stored twice where these were taken.
+        _ => Answer::Rejected,
+    }
 }
 
 /// Gives back the connection of an answer that nobody reads.
@@ -242,27 +266,38 @@ impl EndpointResult {
         FanOutResult { outcome: self.outcome(), answer: self.answer }
     }
 
-    pub fn outcome(&self) -> DeliveryOutcome {
-        self.grade().outcome()
+    pub fn outcome(&self) -> Answer {
+        let retry_after = self.retry_after;
+        let is_unsupported = match &self.answer {
+            Ok(answer) => answer.as_ref().is_some_and(|(_, head)| head.status == 415),
+            Err(refusal) => *refusal == Refusal::EndpointTakesVersion1,
+        };
+        match self.grade() {
+            // The source may send the same samples in another form.
+            _ if is_unsupported => Answer::Denied,
+            Grade::Stored | Grade::Answered(WriteStatus::Taken) => Answer::Stored,
+            Grade::Answered(WriteStatus::Rejected) => Answer::Rejected,
+            // The source gets this answer and drops the request. Another source's may be taken.
+            Grade::Answered(WriteStatus::TooLarge | WriteStatus::Denied) => Answer::Denied,
+            Grade::Answered(WriteStatus::Throttled) => Answer::Throttled { retry_after },
+            Grade::Answered(WriteStatus::Failed) | Grade::Unanswered => {
+                Answer::Failed { retry_after }
+            }
+        }
     }
 
     fn grade(&self) -> Grade {
         match &self.answer {
             Ok(None) => Grade::Stored,
             Ok(Some((_, answer))) => Grade::Answered(WriteStatus::of(answer.status)),
-            // In doubt, a hand-over would try these for ever.
+            // In doubt, the ledger would try these for ever.
             Err(Refusal::QueueTooSmall | Refusal::Head(_) | Refusal::EndpointTakesVersion1) => {
                 Grade::Answered(WriteStatus::Rejected)
             }
-            // A failed connect is a doubt too: the source tries again, and if it dies, a hand-over does.
+            // A failed connect is a doubt too: the source tries again, and if it dies, the ledger does.
             Err(_) => Grade::Unanswered,
         }
     }
-}
-
-/// Returns the outcome of an answer that goes to the source as it is.
-pub fn outcome_of(answer: &AnswerHead) -> DeliveryOutcome {
-    Grade::Answered(WriteStatus::of(answer.status)).outcome()
 }
 
 /// An endpoint's result, by its consequence for the source. The worst is the greatest.
@@ -272,18 +307,6 @@ enum Grade {
     Stored,
     Answered(WriteStatus),
     Unanswered,
-}
-
-impl Grade {
-    fn outcome(self) -> DeliveryOutcome {
-        use WriteStatus::*;
-        match self {
-            Grade::Stored | Grade::Answered(Taken) => DeliveryOutcome::Acknowledged,
-            // The source gets this answer, and decides itself.
-            Grade::Answered(Rejected | TooLarge | Denied) => DeliveryOutcome::Rejected,
-            Grade::Answered(Throttled | Failed) | Grade::Unanswered => DeliveryOutcome::Doubtful,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -298,8 +321,13 @@ mod tests {
         assert!(of(599) < Grade::Unanswered && Grade::Stored < of(204));
         assert_eq!([403, 404, 409, 499].map(of), [401, 401, 400, 400].map(of));
         assert_eq!(of(301), of(500), "a redirect that nobody follows is the endpoint's fault");
-        let [taken, rejected, .., many, failed] = statuses.map(|status| of(status).outcome());
-        assert_eq!((taken, rejected), (DeliveryOutcome::Acknowledged, DeliveryOutcome::Rejected));
-        assert_eq!((many, failed), (DeliveryOutcome::Doubtful, DeliveryOutcome::Doubtful));
+    }
+
+    #[test]
+    fn another_sources_samples_take_the_place_of_denied_ones_only_if_no_endpoint_has_taken_them() {
+        let paused = Answer::Throttled { retry_after: Some(Millis(9)) };
+        assert_eq!(together(Answer::Denied, Answer::Denied), Answer::Denied);
+        assert_eq!(together(Answer::Denied, Answer::Stored), Answer::Rejected);
+        assert_eq!(together(paused, UNANSWERED), Answer::Failed { retry_after: Some(Millis(9)) });
     }
 }

@@ -8,18 +8,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::base::limits::COPIES_DEADLINE;
-use crate::base::time::Nanos;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
-use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
-use crate::handover::inherited_requests::Inherited;
-use crate::handover::low_mark::MemoryPressure;
 use crate::journal::io::hold_dir::HoldDirFault;
-use crate::journal::io::summaries::{has_lone_source, inherited_of, record_of, sender_of, take_in};
+use crate::journal::io::summaries::{inherited_of, record_of, take_in};
 use crate::journal::outbox::{CopyBatch, Outbox};
 use crate::journal::record::{COPY_SALT, Record, RecordContent, Records};
+use crate::ledger::group_ledger::Answer;
+use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::context::Moment;
+use crate::ledger::io::request_ledger::inherited::Inherited;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::core::Core;
 use crate::proxy::source_keys;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
@@ -40,6 +41,7 @@ pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
 
 /// The record that is due when the endpoints have answered a request for good.
 pub struct DueAnswer {
+    seat: Arc<GroupState>,
     source: Arc<SourceState>,
     content: RecordContent<'static>,
 }
@@ -54,7 +56,7 @@ pub fn on_held<'c>(
     let head = config.common_head(request).map_err(Refusal::Head)?;
     let mut record =
         record_of(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
-    append(core, &mut record, seat, source).map_err(|_| Refusal::HoldDirFailed)?;
+    append(core, &mut record, seat).map_err(|_| Refusal::HoldDirFailed)?;
     // In mirror mode each node gets it from its source.
     Ok(if core.journal.copies == Some(ClusterMode::Relay) {
         copy(core, seat, &record)
@@ -63,46 +65,52 @@ pub fn on_held<'c>(
     })
 }
 
-/// To be called before a request goes to the endpoints. `None`: no other process needs to know of it.
+/// To be called before a request goes to the endpoints. `seat` is any of the source's group.
 pub fn on_sent<'c>(
     core: &'c Rc<Core>,
     seat: &Arc<GroupState>,
+    source: &Arc<SourceState>,
     request: &WriteRequest,
 ) -> Option<(DueAnswer, PendingCopy<'c>)> {
-    if core.journal.copies != Some(ClusterMode::Mirror) && has_lone_source(seat) {
-        return None;
-    }
-    let (source, config) = (sender_of(seat)?, core.config());
+    let own = || core.groups.seats_of(seat).into_iter().find(|seat| source.is_in(seat.id));
+    let seat =
+        if source.is_in(seat.id) { seat.clone() } else { own().unwrap_or_else(|| seat.clone()) };
+    let config = core.config();
     let head = config.common_head(request).ok()?;
     let content = RecordContent::sent(request, &head);
-    let pending = write(core, seat, &source, content);
-    Some((DueAnswer { source, content: content.answered() }, pending))
+    let pending = write(core, &seat, source, content);
+    Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, pending))
 }
 
 /// Nobody waits for this copy: without it the request is sent again, with the same values.
-pub fn on_answered(core: &Rc<Core>, seat: &Arc<GroupState>, due: DueAnswer) {
-    write(core, seat, &due.source, due.content);
+pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
+    if let Some(due) = due.filter(|_| matches!(answer, Answer::Stored | Answer::Rejected)) {
+        write(core, &due.seat, &due.source, due.content);
+    }
 }
 
 /// Takes in the records of the node that leads.
 pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
-    // The groups that this node leads come first. A mirror holds as much as it can in any case.
-    let is_mirror = core.journal.copies == Some(ClusterMode::Mirror);
-    let pressure_max = if is_mirror { MemoryPressure::Shrink } else { MemoryPressure::Fold };
-    let has_room = core.replay_buffer.pressure() <= pressure_max;
-    let (config, now, time) = (core.config(), core.now(), core.clock.unix_now());
+    let (config, at) = (core.config(), core.moment());
+    let has_room = core.ledgers.context.memory.has_room_for_copies();
     let mut records = Records::of(bytes, COPY_SALT);
     for record in &mut records {
-        let inherited = inherited_of(&record.content, &config.identity_config.replica_labels);
-        let known = take_in(&core.groups, &record.source, &inherited, time, now);
+        let known = take_in(&core.groups, &record.source, at.unix_now, at.now);
         let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
-        if !has_room {
-            // Its source is noted all the same, so that earlier copies of it are not forgotten.
+        let inherited = inherited_of(&record.content, &config.identity_config.replica_labels);
+        // Sent and answered requests cover held ones, and so make room.
+        if !has_room && matches!(inherited, Inherited::Held(_)) {
             continue;
         }
-        inherit(core, &seat, source.id, inherited, core.clock.nanos());
+        inherit(
+            &core.ledgers,
+            &mut core.body_scratch.borrow_mut(),
+            (&seat, &source),
+            inherited,
+            at,
+        );
         // After all nodes have restarted, this one may be the first to lead. A fault is told there.
-        let _ = append(core, &mut Record { time, ..record }, &seat, &source);
+        let _ = append(core, &mut Record { time: at.unix_now, ..record }, &seat);
     }
     if !has_room {
         return Err(Refusal::HoldFull);
@@ -110,31 +118,28 @@ pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
     if records.rest().is_empty() { Ok(()) } else { Err(Refusal::CopiesUnreadable) }
 }
 
-/// Keeps a record of an earlier process, or of the node that leads, for a hand-over.
+/// Gives a record of an earlier process, or of the node that leads, to its group's ledger.
 pub fn inherit(
-    core: &Core,
-    seat: &Arc<GroupState>,
-    source: SourceId,
+    ledgers: &Ledgers,
+    reader: &mut BodyReader,
+    (seat, source): (&Arc<GroupState>, &Arc<SourceState>),
     inherited: Inherited,
-    arrived: Nanos,
+    at: Moment,
 ) {
-    let keyed = |request| match seat.source_name(source) {
-        Some(name) => source_keys::of_inherited(seat, &name, request),
-        None => request,
-    };
+    let keyed = |request| source_keys::of_inherited(seat, &source.name, request);
     let inherited = match inherited {
         Inherited::Held(request) => Inherited::Held(keyed(request)),
         Inherited::Sent(request) => Inherited::Sent(keyed(request)),
         Inherited::Answered(digest) => Inherited::Answered(digest),
     };
-    core.replay_buffer.inherit(seat, source, inherited, arrived);
+    let ledger = ledgers.of(seat);
+    let reading = inherited.request().and_then(|it| reader.read(it, &ledger.aliases()).ok());
+    ledger.lock().on_inherited(source, &inherited, reading, at);
 }
 
 pub fn on_beat(core: &Core) {
     core.journal.outboxes.borrow_mut().retain(|_, outbox| !outbox.is_idle(core.now()));
-    if let Some(Err(fault)) =
-        core.journal.hold_dir.as_ref().map(|dir| dir.borrow_mut().on_beat(&core.groups))
-    {
+    if let Some(Err(fault)) = core.journal.hold_dir.as_ref().map(|dir| dir.borrow_mut().on_beat()) {
         tell_of_hold_dir(core, &fault);
     }
 }
@@ -147,7 +152,7 @@ fn write<'c>(
 ) -> PendingCopy<'c> {
     let mut record = record_of(seat, source, content, core.clock.unix_now());
     // A fault is told there.
-    let _ = append(core, &mut record, seat, source);
+    let _ = append(core, &mut record, seat);
     copy(core, seat, &record)
 }
 
@@ -155,10 +160,9 @@ fn append(
     core: &Core,
     record: &mut Record<'_>,
     seat: &Arc<GroupState>,
-    source: &Arc<SourceState>,
 ) -> Result<(), HoldDirFault> {
     let Some(dir) = &core.journal.hold_dir else { return Ok(()) };
-    dir.borrow_mut().append(record, seat, source).inspect_err(|fault| {
+    dir.borrow_mut().append(record, &core.groups.first_seat(seat)).inspect_err(|fault| {
         core.handle.counters.add(Counter::HoldDirUnwritten, 1);
         tell_of_hold_dir(core, fault);
     })

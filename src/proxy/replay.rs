@@ -1,58 +1,92 @@
-//! Sends a held request to all endpoints, for a hand-over.
+//! Ticks the ledgers whose home is this core, and sends the samples that have waited in them.
 //!
-//! The coordinator has a request tried until every endpoint has answered it for good.
+//! Their sources have had their answers, so this program does what a source would do: the ledger has a request
+//! tried until every endpoint has answered it for good.
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::limits::REPLAY_DENIED_MAX;
+use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::handover::kept_requests::DeliveryOutcome;
+use crate::ledger::group_ledger::Answer;
+use crate::ledger::io::request_ledger::Outgoing;
+use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::core::Core;
-use crate::proxy::fan_out::{Boxed, EndpointResult, join_all, record_sending};
+use crate::proxy::fan_out::{
+    Boxed, EndpointResult, UNANSWERED, join_all, record_sending, together,
+};
 use crate::proxy::journaling;
 use crate::proxy::queueing::{Origin, Queueing};
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::recipient::Recipient;
-use crate::upstream::redelivery::{FailedTry, Losses, Redelivery, samples_of};
+use crate::upstream::redelivery::{FailedTry, Redelivery};
 use crate::upstream::waiting::WaitingPlace;
+use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Tries a request once. Returns the outcome, and the number of its samples that an endpoint lacks for
-/// good.
-pub async fn send_held(
-    core: &Rc<Core>,
-    group: &Arc<GroupState>,
-    request: &WriteRequest,
-) -> (DeliveryOutcome, u64) {
-    let now = core.now();
-    let is_paused = core.failed_replays.change(group.id, now, |it| now < it.paused_until);
-    if is_paused || !group.may_send(|| now) {
-        return (DeliveryOutcome::Unsent, 0);
+pub fn on_beat(core: &Rc<Core>) {
+    for shared in core.ledgers.all().values().filter(|it| is_home(core, it)) {
+        let mut ledger = shared.lock();
+        // With a journal on disk, the next process goes on waiting.
+        if core.draining.get() && core.journal.hold_dir.is_none() {
+            ledger.on_stopping();
+        }
+        ledger.on_tick(&mut core.body_scratch.borrow_mut(), &core.handle.counters, core.moment());
+        drop(ledger);
+        send_due(core, shared);
     }
+}
+
+/// Returns whether a core that stops has sent all that would end with the process.
+pub fn is_done(core: &Core) -> bool {
+    // Acquire: until it has drained, another core may add to these ledgers.
+    let are_drained = core.drained_cores.load(Ordering::Acquire) == core.cores;
+    let is_sent =
+        |it: &Arc<SharedLedger>| !is_home(core, it) || are_drained && !it.lock().has_unsent();
+    core.replays.get() == 0
+        && (core.journal.hold_dir.is_some() || core.ledgers.all().values().all(is_sent))
+}
+
+fn is_home(core: &Core, ledger: &SharedLedger) -> bool {
+    ledger.home_core(core.cores) == core.handle.index
+}
+
+fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
+    while let Some(outgoing) = { shared.lock().poll_outgoing(core.moment()) } {
+        core.replays.set(core.replays.get() + 1);
+        let (core, shared) = (core.clone(), shared.clone());
+        monoio::spawn(async move {
+            let answer = send_held(&core, &shared.group, &outgoing).await;
+            shared.lock().on_answer(outgoing, answer, core.moment());
+            core.replays.set(core.replays.get() - 1);
+            send_due(&core, &shared);
+        });
+    }
+}
+
+/// Tries a request once.
+async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
     // The configuration of now: the request may have been held for long.
     let config = core.config();
-    let Ok(request) = config.with_common_head(request) else {
-        return (DeliveryOutcome::Rejected, 0);
+    let written = core.body_scratch.borrow_mut().write(&outgoing.request, outgoing.part.as_ref());
+    // It was read when it came, and no head of ours is unreadable.
+    let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
+        return Answer::Rejected;
     };
-    let Ok(due_answer) = record_sending(core, group, &request).await else {
-        return (DeliveryOutcome::Unsent, 0);
+    let Ok(due_answer) = record_sending(core, group, Some(&outgoing.source), &request).await else {
+        return UNANSWERED;
     };
     let (context, may_send) = (core.send_context(&config), || group.may_send(|| core.now()));
+    // The samples of a standby must not hold up those of a source whose credentials are good.
+    let denied_max = if outgoing.is_promoted { REPLAY_DENIED_MAX } else { Millis(0) };
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        send_to_one(core, group.id, &request, to).await
-    };
-    let queued = |stored| match EndpointResult::own(stored).outcome() {
-        DeliveryOutcome::Acknowledged => Some(Losses::default()),
-        DeliveryOutcome::Rejected => {
-            let rejected_samples = samples_of(&request, config.decoded_bytes_max);
-            Some(Losses { rejected_samples, ..Losses::default() })
-        }
-        DeliveryOutcome::Doubtful | DeliveryOutcome::Unsent => None,
+        send_to_one(core, group.id, &request, denied_max, to).await
     };
     let queueing = Queueing::of(core, &config, group, &request);
     let mut all: Vec<Boxed<'_, _>> = Vec::new();
@@ -60,27 +94,28 @@ pub async fn send_held(
         all.push(Box::pin(direct(*id)));
     }
     for (_, append) in queueing.appends(Origin::Replay) {
-        all.push(Box::pin(async { queued(append.await) }));
+        all.push(Box::pin(async { (EndpointResult::own(append.await).outcome(), 0) }));
     }
-    let Some(losses) = join_all(all).await.into_iter().collect::<Option<Vec<Losses>>>() else {
-        return (DeliveryOutcome::Doubtful, 0);
-    };
-    queueing.on_stored_everywhere();
-    if let Some(due_answer) = due_answer {
-        journaling::on_answered(core, group, due_answer);
+    let results = join_all(all).await;
+    let answer =
+        results.iter().map(|(answer, _)| *answer).reduce(together).unwrap_or(Answer::Stored);
+    if matches!(answer, Answer::Stored | Answer::Rejected | Answer::Denied) {
+        queueing.on_stored_everywhere();
+        let invalid_samples = results.iter().map(|(_, invalid)| *invalid).max();
+        core.handle.counters.add(Counter::SamplesRefused, invalid_samples.unwrap_or_default());
     }
-    let most = |count: fn(&Losses) -> u64| losses.iter().map(count).max().unwrap_or_default();
-    core.handle.counters.add(Counter::SamplesRefused, most(|it| it.invalid_samples));
-    (DeliveryOutcome::Acknowledged, most(|it| it.invalid_samples + it.rejected_samples))
+    journaling::on_answered(core, due_answer, answer);
+    answer
 }
 
-/// Returns `None` if the request has to be tried again.
+/// Returns the endpoint's answer, and the number of samples of invalid series that were taken out.
 async fn send_to_one(
     core: &Core,
     group: GroupId,
     request: &WriteRequest,
+    denied_max: Millis,
     to: Recipient<'_>,
-) -> Option<Losses> {
+) -> (Answer, u64) {
     let (key, source) = ((to.id, request.digest()), (to.id, request.source()));
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
     let mut redelivery = unfinished.unwrap_or_else(|| Redelivery::of(request.clone()));
@@ -89,16 +124,16 @@ async fn send_to_one(
     let denied_for = core.failed_replays.change(group, now, |it| it.on_try(source, is_denied, now));
     let losses = match tried {
         Ok(losses) => losses,
-        Err(failed) if denied_for >= REPLAY_DENIED_MAX => {
+        Err(failed) if is_denied && denied_for >= denied_max => {
             redelivery.give_up(&failed.words, to.context.decoded_bytes_max)
         }
-        Err(FailedTry { words, retry_after, .. }) => {
-            core.failed_replays.change(group, now, |it| {
-                it.paused_until = it.paused_until.max(now.after(retry_after.unwrap_or_default()));
-                it.unfinished.insert(key, redelivery);
-            });
+        Err(FailedTry { words, retry_after, status }) => {
+            core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
             to.on_failed(request, WaitingPlace::Hold, words, retry_after);
-            return None;
+            return match status {
+                Some(WriteStatus::Throttled) => (Answer::Throttled { retry_after }, 0),
+                Some(_) | None => (Answer::Failed { retry_after }, 0),
+            };
         }
     };
     to.on_ended(request);
@@ -108,5 +143,10 @@ async fn send_to_one(
     {
         core.log.error(&format!("a held request is dropped: endpoint '{name}' {rejection}"));
     }
-    Some(losses)
+    let answer = match losses.rejection {
+        _ if is_denied => Answer::Denied,
+        Some(_) => Answer::Rejected,
+        None => Answer::Stored,
+    };
+    (answer, losses.invalid_samples)
 }

@@ -3,7 +3,7 @@
 //! A Prometheus sends the same target for as long as it lives, so identifying a request costs it a
 //! comparison of two short texts.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,20 +18,18 @@ use crate::cluster::relay_token::{self, RelayToken, RelayTokenError};
 use crate::election::group_state::{GroupState, RegistryFull};
 use crate::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
 use crate::election::identity::{IdentityConfig, SourceIdentity};
+use crate::election::replica_values::{Sender, SenderContext};
 use crate::election::source::{GroupName, IdentityMode, Payload, SenderInfo, SourceName, Weight};
 use crate::election::source_state::{AnswerEffect, SourceState};
-use crate::election::timestamp_sampler::{SampleDepth, TimestampSampler};
-use crate::handover::io::replay_buffer::GroupBuffer;
-use crate::proxy::core::{BodyScratch, Core, LastRelayToken};
+use crate::ledger::io::shared_ledger::SharedLedger;
+use crate::proxy::core::{Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
 use crate::wire::http::credentials::CredentialReader;
 use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::target::Parameters;
-use crate::wire::remote_write::first_series::first_series;
-use crate::wire::remote_write::points::{Span, first_timestamp};
-use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
 
 /// The source behind one connection.
 pub struct SourceResolver {
@@ -58,7 +56,9 @@ pub struct SourceResolver {
     claimed: Option<ClaimedIdentity>,
     /// With replica labels only: the identity without them, and the last request's replica.
     by_head: Option<ClaimedIdentity>,
-    replica: Option<Box<[u8]>>,
+    replica: Option<Sender>,
+    /// The value that named the sender of the last request, unless the head has named another client since.
+    sender_value: Option<ReplicaValue>,
     /// The rules have changed since it was named.
     has_new_rules: bool,
     login: VerifiedIdentity,
@@ -66,7 +66,6 @@ pub struct SourceResolver {
     /// The connection has carried requests of several sources: a balancer holds it, no source.
     is_shared: bool,
     resolved: Option<ResolvedSource>,
-    timestamp_sampler: Cell<TimestampSampler>,
     /// The token for requests that this node relays.
     own_relay_token: LastRelayToken,
 }
@@ -93,19 +92,30 @@ struct ClaimedIdentity {
 
 impl ClaimedIdentity {
     /// Names the source by its replica labels where an address would have to do.
-    fn of_replica(&self, replica: &[u8]) -> ClaimedIdentity {
-        let mut claimed = self.clone();
-        if let Some(login) = self.login_beside_address.as_deref().filter(|_| !replica.is_empty()) {
-            let name = match login {
-                "" => replica.to_vec(),
-                login => [login.as_bytes(), b"@", replica].concat(),
-            };
-            claimed.name = SourceName::Named(match name.len() {
-                ..=NAME_BYTES_MAX => name.into(),
-                _ => format!("{:032x}", XxHash3_128::oneshot(&name)).into_bytes().into(),
-            });
-        }
-        claimed
+    fn of_replica(
+        &self,
+        sender: Option<&Sender>,
+        peer: SocketAddr,
+        connection: u64,
+    ) -> ClaimedIdentity {
+        let name = match (sender, self.login_beside_address.as_deref()) {
+            (Some(Sender::Labelled(value)), Some(login)) => {
+                let name = match login {
+                    "" => value.name(),
+                    login => [login.as_bytes(), b"@", &value.name()].concat(),
+                };
+                SourceName::Named(match name.len() {
+                    ..=NAME_BYTES_MAX => name.into(),
+                    _ => format!("{:032x}", XxHash3_128::oneshot(&name)).into_bytes().into(),
+                })
+            }
+            // The client's port may change with each request that a balancer forwards.
+            (Some(Sender::ByConnection), Some(_)) => {
+                SourceName::Connection(SocketAddr::new(self.address.ip(), peer.port()), connection)
+            }
+            (Some(Sender::ByHead) | None, _) | (_, None) => self.name.clone(),
+        };
+        ClaimedIdentity { name, ..self.clone() }
     }
 
     fn differs_in_port_only(&self, other: &ClaimedIdentity) -> bool {
@@ -123,7 +133,8 @@ struct ResolvedSource {
     group: Arc<GroupState>,
     source: Arc<SourceState>,
     weight: Weight,
-    buffer: Rc<GroupBuffer>,
+    /// Made at the first remote write request: other payloads need none.
+    ledger: OnceCell<Arc<SharedLedger>>,
 }
 
 impl Drop for SourceResolver {
@@ -180,12 +191,12 @@ impl SourceResolver {
             claimed: None,
             by_head: None,
             replica: None,
+            sender_value: None,
             has_new_rules: false,
             login: VerifiedIdentity::default(),
             credentials: CredentialReader::default(),
             is_shared: false,
             resolved: None,
-            timestamp_sampler: Cell::default(),
             own_relay_token: RefCell::default(),
         }
     }
@@ -280,10 +291,16 @@ impl SourceResolver {
                 // A gateway has sent the request of another tenant.
                 self.replica = None;
             }
+            let is_same_client = |before: &ClaimedIdentity| {
+                (&before.group, &before.name) == (&claimed.group, &claimed.name)
+            };
+            if has_new_rules || !self.by_head.as_ref().is_some_and(is_same_client) {
+                self.sender_value = None;
+            }
             self.has_new_rules |= has_new_rules;
             // Until its body is read, a request comes from the same replica as the last one.
-            let replica = self.replica.as_deref().unwrap_or_default();
-            self.claim(claimed.of_replica(replica), has_new_rules);
+            let named = claimed.of_replica(self.replica.as_ref(), self.peer, self.connection);
+            self.claim(named, has_new_rules);
             self.by_head = Some(claimed);
         }
         self.forwarded = forwarded;
@@ -296,23 +313,55 @@ impl SourceResolver {
         Ok(())
     }
 
+    /// True if another node has named the source, and so has taken the sender's labels out already.
+    pub fn is_stripped(&self) -> bool {
+        let is_named = |it: &ClaimedIdentity| it.login_beside_address.is_none();
+        self.by_head.as_ref().is_some_and(|it| it.hop == Hop::FromNode && is_named(it))
+    }
+
+    /// Finds the senders of a request with these replica labels, the main one first. A request without series
+    /// has none.
+    pub fn find_senders(&mut self, tallies: &[Tally]) -> Vec<Sender> {
+        let Some(by_head) = &self.by_head else { return vec![Sender::ByHead] };
+        if tallies.is_empty() {
+            return Vec::new();
+        }
+        let context = SenderContext {
+            labels: &self.identity_config.replica_labels,
+            group: &by_head.group,
+            origin: &by_head.name,
+            is_named: by_head.login_beside_address.is_none(),
+            connection: self.sender_value.as_ref(),
+            now: self.core.now(),
+        };
+        let found = self.core.groups.replica_values.on_request(tallies, &context);
+        if found.was_misnamed {
+            self.replica = None;
+        }
+        self.sender_value = found.senders.first().and_then(Sender::value).cloned();
+        found.senders
+    }
+
     /// Names the source by the replica labels of its samples, if nothing else does. `None`: the request has no
     /// samples, such as the metadata that a Prometheus sends by itself; it comes from the same replica as the
     /// last one. False: there was none.
-    pub fn on_replica(&mut self, replica: Option<&[u8]>) -> bool {
+    pub fn on_replica(&mut self, sender: Option<Sender>) -> bool {
         let Some(by_head) = &self.by_head else { return true };
-        let Some(replica) = replica else {
+        if sender.is_none() {
             return self.replica.is_some() || by_head.login_beside_address.is_none();
-        };
+        }
         let has_new_rules = std::mem::take(&mut self.has_new_rules);
-        if has_new_rules || self.replica.as_deref() != Some(replica) {
-            self.replica = Some(replica.into());
-            self.claim(by_head.of_replica(replica), has_new_rules);
+        if has_new_rules || self.replica != sender {
+            let had_no_name = self.replica.as_ref().and_then(Sender::value).is_none();
+            let named = by_head.of_replica(sender.as_ref(), self.peer, self.connection);
+            self.replica = sender;
+            self.claim(named, has_new_rules || had_no_name);
         }
         true
     }
 
-    fn claim(&mut self, claimed: ClaimedIdentity, has_new_rules: bool) {
+    /// With `is_renamed` another name means the same sender, and no connection that several share.
+    fn claim(&mut self, claimed: ClaimedIdentity, is_renamed: bool) {
         if let Some(same) =
             self.claimed.as_mut().filter(|before| before.differs_in_port_only(&claimed))
         {
@@ -323,9 +372,7 @@ impl SourceResolver {
                 let group = resolved.group.seat_of.as_ref().unwrap_or(&resolved.group.name);
                 resolved.source.name != claimed.name || *group != claimed.group
             };
-            // New rules may give the same source another name.
-            if let Some(other) = self.resolved.as_ref().filter(is_other).filter(|_| !has_new_rules)
-            {
+            if let Some(other) = self.resolved.as_ref().filter(is_other).filter(|_| !is_renamed) {
                 self.is_shared = true;
                 other.source.on_shared_connection();
             }
@@ -478,8 +525,8 @@ impl SourceResolver {
             let ClaimedIdentity { group, name, weight, address, .. } = claimed;
             let attached = self.core.groups.attach(group, name, *weight, *address);
             let (group, source) = attached.map_err(|full| self.on_full(full))?;
-            let buffer = self.core.replay_buffer.group_buffer(&group);
-            self.resolved = Some(ResolvedSource { group, source, weight: *weight, buffer });
+            let (weight, ledger) = (*weight, OnceCell::new());
+            self.resolved = Some(ResolvedSource { group, source, weight, ledger });
         }
         Ok(())
     }
@@ -511,80 +558,10 @@ impl SourceResolver {
         {
             return Err(Refusal::PromotionReserved);
         }
-        if payload == Payload::RemoteWrite && self.core.groups.awaits_place(group, source) {
-            return Ok(RouteDecision::Hold);
-        }
         let address = self.claimed.as_ref().map_or(self.peer, |claimed| claimed.address);
         let heard = HeardSource { source: source.id, weight: *weight, address, payload };
         self.core.publish(group, Event::Heard(heard));
         Ok(self.judge(payload))
-    }
-
-    /// Looks at the timestamps of a remote write request, if one is due, and then decides its route
-    /// again: a hole in its samples may just have put the source under suspicion. The second value
-    /// is the oldest sample, if it was looked at.
-    pub fn sample(
-        &self,
-        route: RouteDecision,
-        protocol: Protocol,
-        body: &[u8],
-    ) -> Result<(RouteDecision, Option<UnixMillis>), Refusal> {
-        match self.sample_timestamps(protocol, body) {
-            Some(oldest) => Ok((self.decide(Payload::RemoteWrite)?, Some(oldest))),
-            None => Ok((route, None)),
-        }
-    }
-
-    fn sample_timestamps(&self, protocol: Protocol, body: &[u8]) -> Option<UnixMillis> {
-        let now = self.core.just_now();
-        let mut sampler = self.timestamp_sampler.get();
-        if !sampler.is_due(now) {
-            return None;
-        }
-        let ResolvedSource { group, source, .. } = self.resolved();
-        let Some(first) = self.first_timestamp(protocol, body) else {
-            sampler.on_undated(now);
-            self.timestamp_sampler.set(sampler);
-            return None;
-        };
-        let series = first_series(protocol, &self.core.body_scratch.borrow().front);
-        let unix_now = self.core.clock.unix_now();
-        let depth = sampler.on_first(first, source.behind_max(), now, unix_now);
-        self.timestamp_sampler.set(sampler);
-        let span = match depth {
-            SampleDepth::First => None,
-            SampleDepth::All => self.timestamp_span(protocol, body),
-        };
-        let (ends, gap) = match span {
-            Some(Span { oldest_ms, newest_ms, gap_ms, gap_to_ms }) => {
-                let gap = (Millis(gap_ms), UnixMillis(gap_to_ms));
-                ((UnixMillis(oldest_ms), UnixMillis(newest_ms)), Some(gap))
-            }
-            None => ((first, first), None),
-        };
-        if let Some(series) = series {
-            source.on_first_series(series, first);
-        }
-        let has_hole = group.on_samples(source, self.core.handle.index, ends, gap);
-        source.on_clock_reading(self.core.handle.index, ends.1, unix_now);
-        if has_hole {
-            self.core.publish(group, Event::HoleSuspected(source.id));
-        }
-        Some(ends.0)
-    }
-
-    fn timestamp_span(&self, protocol: Protocol, body: &[u8]) -> Option<Span> {
-        let mut scratch = self.core.body_scratch.borrow_mut();
-        let BodyScratch { decoder, times, .. } = &mut *scratch;
-        let limit = self.core.config().decoded_bytes_max;
-        Span::of_block(protocol, body, limit, decoder, times).ok().flatten()
-    }
-
-    /// The timestamp of the first sample in a body. The front of the body stays decoded.
-    pub fn first_timestamp(&self, protocol: Protocol, body: &[u8]) -> Option<UnixMillis> {
-        let mut scratch = self.core.body_scratch.borrow_mut();
-        let limit = self.core.config().decoded_bytes_max;
-        first_timestamp(protocol, body, limit, &mut scratch.front).map(UnixMillis)
     }
 
     pub fn group(&self) -> &Arc<GroupState> {
@@ -598,19 +575,17 @@ impl SourceResolver {
     /// True if the source's data goes out.
     pub fn is_promoted(&self) -> bool {
         let ResolvedSource { group, source, .. } = self.resolved();
-        group.view().forwards_from(source.id)
+        group.view().is_promoted(source.id)
     }
 
-    /// The group's part of this core's replay buffer.
-    pub fn buffer(&self) -> &Rc<GroupBuffer> {
-        &self.resolved().buffer
+    pub fn ledger(&self) -> &Arc<SharedLedger> {
+        let ResolvedSource { group, ledger, .. } = self.resolved();
+        ledger.get_or_init(|| self.core.ledgers.of(group))
     }
 
-    /// See [`GroupBuffer::keeps_nothing`].
-    pub fn keeps_nothing(&self) -> bool {
-        self.resolved.as_ref().is_some_and(|ResolvedSource { source, buffer, .. }| {
-            buffer.keeps_nothing() && !source.is_listed_alone()
-        })
+    /// True if the source is alone in its group, so that its requests are forwarded unread.
+    pub fn is_unread(&self) -> bool {
+        self.resolved.is_some() && self.ledger().is_unread() && self.is_promoted()
     }
 
     /// Marks a request as on its way to the endpoint: its source waits, and is not silent.

@@ -320,7 +320,7 @@ impl ReadBuffer {
         if self.buffer.capacity() == headroom + bytes {
             self.move_to_front();
         } else if is_piece {
-            let mut piece = self.core.replay_buffer.body_buffer(headroom + bytes);
+            let mut piece = Vec::with_capacity(buffer_capacity(headroom + bytes));
             piece.resize(headroom, 0);
             self.switch_to(piece);
         } else {

@@ -13,13 +13,12 @@ use crate::base::limits::{BEAT, BEAT_MISSED, STANDSTILL, UNCONNECTED_REMEMBERED}
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Event, NodeRole};
+use crate::election::io::publish::publish;
 use crate::election::io::state_file::StateFileThread;
 use crate::election::promotion::{Candidate, WantedSource};
 use crate::election::source::GroupId;
 use crate::election::thread_settings::{SharedThreadSettings, ThreadSettings};
-use crate::handover::io::messages::{self, CoreToCoordinator};
-use crate::handover::low_mark::HoldWindow;
-use crate::handover::memory::HandoverMemory;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::core::CoreHandle;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
 use crate::runtime::clock::Clock;
@@ -35,8 +34,7 @@ pub struct Ticker {
     pub shared_settings: SharedThreadSettings,
     /// The settings at the last beat.
     pub settings: Arc<ThreadSettings>,
-    pub memory: Arc<HandoverMemory>,
-    pub coordinator: Sender<CoreToCoordinator>,
+    pub ledgers: Arc<Ledgers>,
     pub state_file: Option<StateFileThread>,
 }
 
@@ -115,7 +113,7 @@ impl Ticker {
         may_elect: bool,
         is_tick: bool,
     ) {
-        let unix_now = self.clock.unix_now();
+        self.counters.add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_full()));
         let groups = self.groups.all();
         let mut moved = MovedSources::default();
         for group in groups.values().filter(|it| it.seat_of.is_some() || !it.seats.is_empty()) {
@@ -124,8 +122,7 @@ impl Ticker {
         for group in groups.values() {
             let monitor = monitors.entry(group.id).or_default();
             monitor.take_in_moved(group, &mut moved);
-            monitor.update(group, now, unix_now);
-            monitor.update_progress(group, &self.settings.expiry, now);
+            monitor.update(group, now);
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
                 self.log_clocks(group, monitor);
@@ -136,16 +133,15 @@ impl Ticker {
             if may_elect {
                 self.elect(group, monitor, now, is_tick);
             }
-            self.release(group, monitor);
             if is_tick {
                 self.forget(group, monitor.candidates(), now);
             }
         }
         if is_tick {
-            self.memory.follow_budget();
             monitors.retain(|id, _| groups.values().any(|group| group.id == *id));
             drop(groups);
             self.groups.forget_unused();
+            self.ledgers.forget_unused();
         }
     }
 
@@ -164,10 +160,13 @@ impl Ticker {
         let snapshot = |view| monitor.snapshot(view, wanted, now, self.clock.unix_now());
         let event = snapshot(**group.view())
             .check_replacement(&self.settings.expiry, self.settings.lag_max);
-        self.publish(group, event);
+        self.publish(group, event.map(|event| (event, Millis(0))));
+        // A request that has just come about is ended at once.
+        self.wanted_source(group, now);
         if is_tick {
             let event = snapshot(**group.view()).check_silence(&self.settings.expiry);
             self.publish(group, event);
+            monitor.publish_lost(group, &self.settings.expiry, now);
         }
     }
 
@@ -196,22 +195,7 @@ impl Ticker {
 
     fn publish(&self, group: &Arc<GroupState>, event: Option<(Event, Millis)>) {
         let Some((event, silence)) = event else { return };
-        let (groups, log, coordinator) = (&self.groups, &self.log, &self.coordinator);
-        messages::publish(groups, log, coordinator, group, event, silence);
-    }
-
-    /// Tells the cores which requests they may release.
-    fn release(&self, group: &GroupState, monitor: &GroupMonitor) {
-        let (view, pressure) = (**group.view(), self.memory.pressure());
-        let release = |window| monitor.release(view, window, pressure, self.clock.unix_now());
-        if let Some((mark, _)) = group.marks.needed_window().and_then(release) {
-            group.marks.raise_unneeded(mark);
-        }
-        let Some((mark, window)) = release(self.settings.hold_window) else { return };
-        group.marks.raise_release(mark);
-        if window == HoldWindow::Shrunk {
-            self.counters.add(Counter::WindowShrunk, 1);
-        }
+        publish(&self.groups, &self.log, group, event, silence);
     }
 
     /// Forgets standbys that have been silent for longer than any limit: they make room for others.

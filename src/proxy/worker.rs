@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
-use crossbeam::channel::{Receiver, Sender, bounded};
+use crossbeam::channel::{Receiver, bounded};
 use monoio::io::AsyncReadRent as _;
 use monoio::net::{TcpStream, UnixStream as AsyncUnixStream};
 
@@ -17,18 +17,18 @@ use crate::base::limits::BEAT;
 use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
-use crate::handover::io::messages::{CoordinatorToCore, CoreToCoordinator};
-use crate::handover::io::replay_buffer::ReplayBuffer;
-use crate::handover::memory::{HandoverMemory, MemoryShare};
 use crate::journal::io::hold_dir::HoldDir;
+use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::conn;
 use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
 use crate::proxy::failed_replays::FailedReplays;
+use crate::proxy::parking::ParkedTasks;
 use crate::proxy::{journaling, replay};
 use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::PendingAppends;
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
-use crate::runtime::buffers::{BodyPool, ReadPool};
+use crate::runtime::buffers::ReadPool;
 use crate::runtime::clock::{Clock, Deadlines, unix_now};
 use crate::runtime::driver::{self, DriverChoice, DriverKind};
 use crate::runtime::log::Log;
@@ -47,10 +47,11 @@ pub struct WorkerSettings {
     pub driver: DriverChoice,
     /// Free bytes in front of every request buffer.
     pub headroom: usize,
-    pub memory: Arc<HandoverMemory>,
-    /// Memory that a core may keep ready, of that for hand-overs.
-    pub idle_bytes_max: usize,
-    pub coordinator: Sender<CoreToCoordinator>,
+    pub ledgers: Arc<Ledgers>,
+    /// Number of all cores.
+    pub cores: usize,
+    /// Number of the cores that have stopped serving connections.
+    pub drained_cores: Arc<AtomicUsize>,
     /// `None`: everybody may push.
     pub password_checker: Option<Arc<PasswordChecker>>,
     /// `None`: the core is not pinned.
@@ -122,18 +123,20 @@ fn new_core(
 ) -> Core {
     // Any odd start will do; the time makes two processes differ.
     let seed = u64::from(std::process::id()) << 8 | handle.index as u64 | 1;
-    let memory_share = MemoryShare::new(start.memory);
-    let body_pool = BodyPool::new(start.idle_bytes_max);
     let wake = || {
         let handle = handle.clone();
         Box::new(move || handle.wake())
     };
     let appends = PendingAppends::new(wake());
     let password_checks = PendingChecks::new(wake());
-    let replay_buffer =
-        ReplayBuffer::new(handle.index, memory_share, body_pool, start.coordinator, start.clock);
+    let reader =
+        BodyReader::new(start.ledgers.context.hasher.clone(), start.settings.decoded_bytes_max);
     Core {
-        replay_buffer,
+        ledgers: start.ledgers,
+        cores: start.cores,
+        drained_cores: start.drained_cores,
+        replays: Cell::new(0),
+        parked: ParkedTasks::default(),
         journal: CoreJournal {
             hold_dir: hold_dir.map(RefCell::new),
             copies: start.copies,
@@ -149,7 +152,7 @@ fn new_core(
         zstd_refused_by: RefCell::default(),
         conn_pool: ConnPool::default(),
         name: format!("core {}", handle.index),
-        body_scratch: RefCell::default(),
+        body_scratch: RefCell::new(reader),
         handle,
         config: RefCell::new(Rc::new(start.settings)),
         groups: start.groups,
@@ -168,7 +171,7 @@ fn new_core(
 /// Runs until the core is told to stop and its last connection has ended.
 async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()> {
     let mut wakes = vec![0; 64];
-    let mut last_beat = Millis(0);
+    let (mut last_beat, mut is_drained) = (Millis(0), false);
     loop {
         let (read, back) = wake_reader.read(wakes).await;
         wakes = back;
@@ -188,20 +191,17 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
                 ConfigChange::Queue(sender) => start_sender(&core, *sender),
             }
         }
-        while let Some(message) = core.handle.mailbox.take() {
-            on_message(&core, message);
-        }
         core.appends.on_wake();
         core.password_checks.on_woken();
         core.deadlines.resume_yielded();
-        core.replay_buffer.wake_parked();
+        core.parked.wake_all();
         let now = core.now();
         let stops_at = core.handle.stops_at();
         core.draining.set(stops_at.is_some());
         // Where endpoints have queues the core is woken far more often than it beats.
         let is_beat = now.since(last_beat) >= Millis(BEAT.0 / 2);
         if is_beat || core.draining.get() {
-            core.replay_buffer.on_beat(&core.handle.counters);
+            replay::on_beat(&core);
             core.deadlines.sweep(now, core.draining.get());
             core.conn_pool.prune(now);
         }
@@ -214,7 +214,12 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         }
         // Relaxed: lone numbers; the beat is read by a watcher that is late anyway.
         core.handle.load.beat.store(now.0, Ordering::Relaxed);
-        let idle = core.handle.load.connections.load(Ordering::Relaxed) == 0;
+        let has_connections = core.handle.load.connections.load(Ordering::Relaxed) > 0;
+        if core.draining.get() && !has_connections && !std::mem::replace(&mut is_drained, true) {
+            // Release: whoever sees this finds all requests of this core in their ledgers.
+            core.drained_cores.fetch_add(1, Ordering::Release);
+        }
+        let idle = is_drained && !has_connections && replay::is_done(&core);
         if let Some(deadline) = stops_at.filter(|deadline| idle || now >= *deadline) {
             // This core stores no more requests. Those of other cores are sent after the restart.
             core.senders.stop(deadline);
@@ -222,33 +227,6 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
                 core.conn_pool.close_all();
                 return Ok(());
             }
-        }
-    }
-}
-
-fn on_message(core: &Rc<Core>, message: CoordinatorToCore) {
-    match message {
-        CoordinatorToCore::Gather(group, epoch, wanted) => {
-            core.replay_buffer.on_gather(&group, epoch, wanted)
-        }
-        CoordinatorToCore::Verdict(group, id, verdict) => {
-            core.replay_buffer.on_verdict(group, id, verdict)
-        }
-        CoordinatorToCore::Replayed(group, to) => core.replay_buffer.on_replayed(&group, to),
-        CoordinatorToCore::List(group, source) => core.replay_buffer.on_list(&group, source),
-        CoordinatorToCore::Inherit(group, source, inherited, at) => {
-            journaling::inherit(core, &group, source, inherited, at)
-        }
-        CoordinatorToCore::Move { source, from, to } => {
-            core.replay_buffer.on_move(source, &from, &to)
-        }
-        CoordinatorToCore::Send(group, id, request) => {
-            let core = core.clone();
-            monoio::spawn(async move {
-                let (outcome, dropped) = replay::send_held(&core, &group, &request).await;
-                core.replay_buffer
-                    .tell_coordinator(CoreToCoordinator::ReplaySent(group, id, outcome, dropped));
-            });
         }
     }
 }

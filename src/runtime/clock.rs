@@ -69,19 +69,6 @@ impl Clock {
             Timer::Simulated(_) => UnixMillis((self.nanos().0 / 1_000_000) as i64),
         }
     }
-
-    /// Converts `at` to the wall clock as it is set now.
-    pub fn unix_at(&self, at: Nanos) -> UnixMillis {
-        let past_ms = self.nanos().0.saturating_sub(at.0) / 1_000_000;
-        self.unix_now().before(Millis(past_ms))
-    }
-
-    /// Converts a time of the wall clock, past or future, to nanoseconds since the start.
-    pub fn nanos_at(&self, at: UnixMillis) -> Nanos {
-        let ahead_ms = i128::from(at.0) - i128::from(self.unix_now().0);
-        let nanos = i128::from(self.nanos().0) + ahead_ms * 1_000_000;
-        Nanos(u64::try_from(nanos.max(0)).unwrap_or(u64::MAX))
-    }
 }
 
 /// Reads the wall clock.

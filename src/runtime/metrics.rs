@@ -38,13 +38,13 @@ counters! {
     ConnectionsRefused = "highlander_connections_refused_total":
         "Connections beyond the limit, answered 503.",
     Forwarded = "highlander_requests_forwarded_total":
-        "Requests of a promoted source that were answered by the endpoint.",
+        "Requests of which samples went to the endpoints at once, and that got their answer.",
     ForwardedBytes = "highlander_forwarded_bytes_total": "Body bytes of those.",
     Standby = "highlander_requests_standby_total":
         "Requests of a standby that are not remote write, read and answered 204.",
     StandbyBytes = "highlander_standby_bytes_total": "Body bytes of those.",
     Held = "highlander_requests_held_total":
-        "Remote write requests of a standby, kept for a hand-over.",
+        "Remote write requests of which nothing went out at once: held, or covered.",
     HeldBytes = "highlander_held_bytes_total": "Body bytes of those.",
     HoldRefused = "highlander_requests_not_held_total":
         "Remote write requests of a standby that there was no room for, answered 503.",
@@ -52,23 +52,23 @@ counters! {
     CopiesSent = "highlander_cluster_copies_sent_total": "Records of held, sent and answered requests that the next leader has taken.",
     CopiesUnsent = "highlander_cluster_copies_unsent_total": "Records that the next leader did not get.",
     Parked = "highlander_requests_parked_total":
-        "Requests that waited for a hand-over, or for a leader.",
+        "Requests that waited for a leader.",
     Filtered = "highlander_requests_filtered_total":
-        "Live requests that went through the filter of an open hand-over.",
+        "Requests of which only a part went out at once, written anew.",
     Covered = "highlander_requests_covered_total":
-        "Those of which nothing was new, answered and not sent on.",
+        "Requests of which all samples were covered when they came.",
     DeliveredFolded = "highlander_delivered_folded_total":
-        "Delivered requests that were read into a watermark early, for want of room.",
+        "Held requests that were written anew with the few samples that still wait.",
     DeliveredDropped = "highlander_delivered_dropped_total":
-        "Times that delivered requests of a source alone in its group were let go of for want of use.",
+        "Requests that were forwarded unread: their source is alone in its group, or --merge is off.",
     WindowShrunk = "highlander_hold_window_shrunk_total":
-        "Beats at which covered requests were released before their window was over.",
+        "Beats at which --hold-memory was full, so that promoted sources waited for no standby.",
     DoubtsForgotten = "highlander_doubts_forgotten_total":
-        "Requests in doubt that were forgotten because there were too many.",
+        "Always 0: samples in doubt are tried until they are answered.",
     HandOvers = "highlander_handovers_total": "Hand-overs in which everything held was sent on.",
     SamplesReplayed = "highlander_handover_samples_replayed_total": "Held samples that were sent on.",
     SamplesSkipped = "highlander_handover_samples_skipped_total":
-        "Held samples that had been delivered already.",
+        "Held samples of a new promoted source that were covered during its hand-over.",
     SamplesLost = "highlander_handover_samples_lost_total":
         "Held samples in requests that an endpoint rejected; it may have stored a part of them.",
     SamplesRefused = "highlander_samples_refused_total":
@@ -277,7 +277,7 @@ labels! {
     Forwarded = "forwarded",
     /// Another node has answered the request.
     Relayed = "relayed",
-    /// The request is kept for a hand-over.
+    /// Samples of the request wait in the ledger.
     Held = "held",
     /// The request came from a standby and is not remote write.
     Standby = "standby",

@@ -10,3 +10,4 @@ pub mod named_file;
 pub mod pending_replies;
 pub mod process;
 pub mod resolver;
+pub mod waker;

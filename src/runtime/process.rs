@@ -36,12 +36,6 @@ pub fn read_stats() -> Option<ProcessStats> {
     })
 }
 
-/// Huge pages make memory cheaper while it grows. When it shrinks, they keep much of what was freed.
-pub fn stop_huge_pages() {
-    // Without permission the process stays larger.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 /// Raises the limit of descriptors as far as allowed, and returns the number of source connections
 /// that fit beside `others`. Each may need `per_connection` descriptors for its endpoints, besides
 /// its own.

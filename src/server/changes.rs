@@ -26,6 +26,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         instance_id,
         recognition,
         body_bytes_max,
+        merge,
         hold_window,
         hold_bytes_max,
         hold_dir,
@@ -82,6 +83,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         ("--health-expiry", expiry.expiry != now.expiry.expiry),
         ("--health-expiry-max", expiry.expiry_max != now.expiry.expiry_max),
         ("--max-body", *body_bytes_max != now.body_bytes_max),
+        ("--merge", *merge != now.merge),
         ("--hold-window", *hold_window != now.hold_window),
         ("--hold-memory", *hold_bytes_max != now.hold_bytes_max),
         ("--max-decoded", *decoded_bytes_max != now.decoded_bytes_max),
@@ -280,6 +282,7 @@ mod tests {
             cli.log_format = Some("json".into());
             cli.cluster_bind = Some("127.0.0.1:3".into());
             cli.max_body = Some("1MiB".into());
+            cli.merge = Some("off".into());
             cli.log_level = Some("warn".into());
         });
         let changes = between(&before, &now);
@@ -296,7 +299,7 @@ mod tests {
         ];
         let expected = flags.map(|flag| format!("{flag} can't change while it runs: restart"));
         assert_eq!(changes.faults, expected);
-        assert_eq!(changes.taken, ["--max-body changed", "--log-level changed"]);
+        assert_eq!(changes.taken, ["--max-body changed", "--merge changed", "--log-level changed"]);
     }
 
     #[test]

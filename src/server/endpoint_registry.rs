@@ -103,6 +103,7 @@ impl EndpointRegistry {
             routes: self.routes.clone(),
             common_route: Route::common(),
             identity_config: Arc::new(config.recognition.clone()),
+            merge: config.merge,
             body_bytes_max: config.body_bytes_max,
             decoded_bytes_max: config.decoded_bytes_max,
             body_budget: common.budget.clone(),

@@ -1,10 +1,12 @@
 //! Derives the settings of all threads other than the cores, and how many connections the open
 //! files allow.
 
+use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::config::Config;
 use crate::config::queue::Delivery;
 use crate::election::source::IdentityMode;
 use crate::election::thread_settings::ThreadSettings;
+use crate::queue::settings::OutOfOrder;
 use crate::runtime::process;
 
 pub fn of(config: &Config) -> ThreadSettings {
@@ -13,6 +15,12 @@ pub fn of(config: &Config) -> ThreadSettings {
         expiry: config.expiry,
         lag_max: config.lag_max,
         coverage_min: config.coverage_min,
+        merge: config.merge,
+        is_mirror: config.cluster.as_ref().is_some_and(|it| it.mode == ClusterMode::Mirror),
+        takes_late_samples: config
+            .endpoints
+            .iter()
+            .all(|it| it.out_of_order == OutOfOrder::Allowed),
         hold_window: config.hold_window,
         has_replica_labels: !config.recognition.replica_labels.is_empty(),
         decoded_bytes_max: config.decoded_bytes_max,

@@ -11,7 +11,7 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 22] = [
+const ORDER: [&str; 21] = [
     "base",
     "wire",
     "runtime",
@@ -21,7 +21,6 @@ const ORDER: [&str; 22] = [
     "queue",
     "election",
     "ledger",
-    "handover",
     "cluster",
     "journal",
     "proxy",
@@ -40,7 +39,7 @@ const ORDER: [&str; 22] = [
 const ROOF: &str = "cli";
 
 /// Capabilities without any I/O.
-const PURE: [&str; 3] = ["base", "wire", "ledger"];
+const PURE: [&str; 2] = ["base", "wire"];
 
 /// Files whose job is state that threads share. They may name no socket, file, thread or clock.
 const SHARED: &[&str] = &[
@@ -49,8 +48,6 @@ const SHARED: &[&str] = &[
     "election/group_state.rs",
     "election/source_state.rs",
     "election/thread_settings.rs",
-    "handover/history.rs",
-    "handover/memory.rs",
     "runtime/metrics.rs",
 ];
 

@@ -27,6 +27,9 @@ fn the_demo_shows_a_failover_without_a_sample_lost_or_doubled_in_under_half_a_mi
     };
     assert_eq!(figure("overlapping"), 0);
     assert_eq!(figure("missing"), 0, "{stdout}");
-    // 100 series, 25 s, from two sources one after the other.
-    assert!((2400..2900).contains(&figure("stored")), "{stdout}");
+    // 110 series for 25 s, 10 of which only the standbys have.
+    assert!((2700..2900).contains(&figure("stored")), "{stdout}");
+    assert!((240..=260).contains(&figure("filled in")), "{stdout}");
+    let down = stdout.lines().find_map(|line| line.strip_prefix("rounds with up = 0"));
+    assert_eq!(down.map(str::trim), Some("0"), "{stdout}");
 }

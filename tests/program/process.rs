@@ -502,17 +502,3 @@ fn four_hundred_half_sent_requests_cost_little_and_disturb_no_other() {
     assert!(slowest < Duration::from_secs(2), "{slowest:?}");
     assert_eq!(half.len(), 400);
 }
-
-#[test]
-fn the_thread_that_decodes_gives_way_to_the_cores() {
-    let (program, _) = Program::start(&format!("http://{}", storage()), &[]);
-    let nice_of = |name: &str| {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", program.child.id())).ok()?;
-        let mut stats =
-            threads.filter_map(|it| std::fs::read_to_string(it.ok()?.path().join("stat")).ok());
-        stats.find(|stat| stat.contains(name))?.split(' ').nth(18)?.parse::<i32>().ok()
-    };
-    crate::support::until("the priority is lower", || {
-        nice_of("(core-0)").is_some_and(|core| nice_of("(handover)") == Some((core + 5).min(19)))
-    });
-}

@@ -8,7 +8,6 @@ use chrono::{Local, TimeZone as _};
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::cli::Cli;
 use highlander::config::Config;
-use highlander::election::continuity::Continuity;
 use highlander::election::expiry::{PauseHistory, Presence};
 use highlander::election::group_state::GroupRegistry;
 use highlander::election::group_view::{Event, HeardSource};
@@ -60,31 +59,16 @@ fn the_originals_sample_log_is_reproduced_line_by_line() {
         heard: first,
         presence,
         pauses: PauseHistory::new(Millis(44_000)),
-        continuity: Continuity::new(Millis(44_000), UnixMillis(44_000)),
         newest_sample: None,
-        must_retry: false,
-        late: Millis(0),
-        is_clock_unsettled: false,
         lacks_series: false,
         may_lack_series: false,
-        awaits_place: false,
-        is_being_placed: false,
+        is_placed: false,
     }];
     for second in 45..=55 {
         let (now, unix_now) = (Millis(second * 1000), UnixMillis(second as i64 * 1000));
         let (view, candidates) = (**group.view(), &candidates);
-        let snapshot = GroupSnapshot {
-            view,
-            candidates,
-            low_mark: None,
-            progress: None,
-            resumed_at: None,
-            suspect_for: Millis(0),
-            wanted: None,
-            is_lead_certain: true,
-            now,
-            unix_now,
-        };
+        let snapshot =
+            GroupSnapshot { view, candidates, wanted: None, is_lead_certain: true, now, unix_now };
         let change = snapshot
             .check_silence(&config.expiry)
             .and_then(|(event, silence)| group.on_event(event, silence));

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use highlander::cluster::group_status::GroupKey;
 use highlander::election::source::GroupName;
 
-use crate::judge::{ADDED, Expected, Replicas, Verdict};
 use crate::pair::{FIRST_PUSH_MAX, HEAVY, LIGHT, SETTLED};
 use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::{Batches, Prometheus, Setup};
@@ -23,6 +22,7 @@ use crate::stage::{SERIES, arrived, note};
 use crate::storage::{Kind, Storage};
 use crate::tap::Tap;
 use crate::target::{Target, now_ms};
+use crate::verdict::{ADDED, Expected, Replicas, Verdict};
 
 /// The longest time without a leader after its death, which is noticed within two seconds.
 pub const LEADERLESS_MAX: Duration = Duration::from_secs(5);
@@ -278,6 +278,7 @@ impl Cluster {
         let expected = Expected {
             series: SERIES + ADDED.len(),
             replicas: Replicas::Changing(self.promotions() - 1),
+            scrapes: self.target.scrapes(),
             scrape_ms: self.scrape(&self.sources[0].setup).as_millis() as i64,
             from_ms: self.promoted_ms,
             to_ms,

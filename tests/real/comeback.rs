@@ -1,13 +1,13 @@
 //! A replica goes away and comes back: before or after it counts as lost, restarted or frozen.
 //!
-//! A heavier replica that comes back late is held at first, as a standby is. It is promoted as soon
-//! as the promoted one has delivered everything up to the heavier one's first push. A replica that
-//! comes back in time stays promoted, and its hole is filled with the standby's samples.
+//! A heavier replica that comes back late is a standby at first, and is promoted about a scrape and
+//! six seconds after its first push. A replica that comes back in time stays promoted, and its hole is
+//! filled with the standby's samples.
 
 use std::thread;
 use std::time::Duration;
 
-use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, LIGHT, LOST, Pair, VACANT};
+use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, HELD_MAX, LIGHT, LOST, Pair, VACANT};
 use crate::prometheus::Edition;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
@@ -32,25 +32,18 @@ fn a_restarted_heavier_one_is_promoted_again_and_nothing_is_missing() {
 }
 
 #[test]
-fn a_promoted_one_that_is_back_before_it_is_lost_is_replaced_by_the_standby_for_a_while() {
-    /// With the five seconds until a Prometheus scrapes, this is twice the longest pause that a busy machine
-    /// makes: a shorter one may be usual for a source that is known for some seconds only.
+fn a_promoted_one_that_is_back_before_it_is_lost_keeps_its_seat_and_the_standby_fills_its_hole() {
+    /// A Prometheus scrapes only five seconds after its start, so the hole is longer by that.
     const DOWN: Duration = Duration::from_secs(8);
-    // A Prometheus scrapes only five seconds after its start, however short it was down.
     let mut pair = start("quick-restart", &["--health-expiry", "25s"]);
-    pair.kill(HEAVY);
-    thread::sleep(DOWN);
-    pair.start_again(HEAVY);
-    pair.await_take_over(3);
-    thread::sleep(HEARD);
-    pair.stop(HEAVY);
-    thread::sleep(DOWN);
-    pair.start_again(HEAVY);
-    pair.await_take_over(6);
-    thread::sleep(HEARD);
+    for end in [Pair::kill, Pair::stop] {
+        end(&mut pair, HEAVY);
+        thread::sleep(DOWN);
+        pair.start_again(HEAVY);
+        pair.await_scrapes(HEAVY, 12);
+    }
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY, LIGHT, HEAVY]);
-    pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER, LOST, VACANT, BIGGER]);
-    pair.stage.proxy.assert_handed_over(4);
+    pair.assert_told(&[BIGGER]);
 }
 
 #[test]
@@ -59,13 +52,13 @@ fn a_promoted_one_that_is_frozen_for_25_seconds_leaves_no_hole() {
     pair.replica(HEAVY).freeze();
     thread::sleep(Duration::from_secs(25));
     pair.replica(HEAVY).thaw();
-    pair.await_take_over(3);
-    thread::sleep(HEARD);
+    thread::sleep(HELD_MAX + HEARD);
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
-    // The length of its history decides whether it is lost before it is back. If it is, it has a
-    // hole.
-    pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER]);
-    pair.stage.proxy.assert_handed_over(2);
+    // The length of its history decides whether it is lost before it is back.
+    if pair.stage.proxy.election().len() > 1 {
+        pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER]);
+        pair.stage.proxy.assert_handed_over(2);
+    }
 }
 
 #[test]

@@ -5,12 +5,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::ingress::Ingress;
-use crate::judge::{ADDED, Expected, Replicas, Verdict};
 use crate::pair::{HEARD, SETTLED};
 use crate::prometheus::{Batches, Prometheus, Setup};
 use crate::stage::{Stage, arrived};
 use crate::storage::Kind;
 use crate::target::{Target, now_ms};
+use crate::verdict::{ADDED, Expected, Replicas, Verdict};
 
 const SERIES: usize = 1000;
 /// Two scrapes, and ten seconds at least, tell the series of a new source.
@@ -71,6 +71,7 @@ fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_o
         let expected = Expected {
             series: SERIES + ADDED.len(),
             replicas: Replicas::Exactly(&replicas),
+            scrapes: target.scrapes(),
             scrape_ms: 1000,
             from_ms,
             to_ms,

@@ -4,10 +4,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::judge::{ADDED, Expected, Replicas, Verdict};
 use crate::prometheus::{Batches, Edition, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, arrived};
 use crate::target::now_ms;
+use crate::verdict::{ADDED, Expected, Replicas, Verdict};
 
 /// Defaults of the proxy's `--health-expiry` and `--health-tick`.
 pub const EXPIRY: Duration = Duration::from_secs(5);
@@ -17,8 +17,7 @@ const SLACK: Duration = Duration::from_secs(5);
 /// The time from a replica's start to its first push: a Prometheus scrapes after five seconds, and
 /// then waits for a batch.
 pub const FIRST_PUSH_MAX: Duration = Duration::from_secs(20);
-/// The longest time that a heavier source is held, until the promoted one has delivered everything
-/// up to the heavier one's first push.
+/// The longest time from a heavier source's first push to its promotion: a scrape and some six seconds.
 pub const HELD_MAX: Duration = Duration::from_secs(10);
 /// A pair runs this long before anything happens to it: the proxy knows the pauses of both then.
 pub const SETTLED: Duration = Duration::from_secs(12);
@@ -141,6 +140,7 @@ impl Pair {
         let expected = Expected {
             series: SERIES + ADDED.len(),
             replicas: Replicas::Exactly(replicas),
+            scrapes: self.stage.target.scrapes(),
             scrape_ms: self.scrape().as_millis() as i64,
             from_ms: self.promoted_ms,
             to_ms: now_ms(),

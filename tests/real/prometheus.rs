@@ -160,6 +160,7 @@ pub struct Prometheus {
     program: Program,
     edition: Edition,
     port: u16,
+    config_file: PathBuf,
 }
 
 impl Prometheus {
@@ -211,6 +212,20 @@ impl Prometheus {
             started.kill();
         }
         panic!("no salt brings the scrapes apart");
+    }
+
+    /// Starts a Prometheus 3.x with this configuration. A second start under the same name finds the
+    /// data of the first.
+    pub fn start_with(dir: &Path, name: &str, config: &str) -> Prometheus {
+        run(dir, name, Edition::New, free_port(), config, &[])
+    }
+
+    pub fn reload(&self, config: &str) {
+        // The last reload may still be reading the file.
+        let next = self.config_file.with_extension("next");
+        fs::write(&next, config).expect("a configuration file");
+        fs::rename(next, &self.config_file).expect("both are in one folder");
+        self.program.signal("HUP");
     }
 
     /// Starts a storage that accepts remote writes of both versions and scrapes nothing.
@@ -316,7 +331,7 @@ fn run(
     args.extend(flags.iter().map(|flag| (*flag).to_owned()));
     let mut program = Program::start(dir, name, &edition.binary(), &args);
     program.await_ready(|| http::get(port, "/-/ready").is_ok());
-    Prometheus { program, edition, port }
+    Prometheus { program, edition, port, config_file: file }
 }
 
 fn run_agent(
@@ -338,5 +353,5 @@ fn run_agent(
     args.extend(write_urls.iter().map(|url| format!("-remoteWrite.url={url}")));
     let mut program = Program::start(dir, name, &edition.binary(), &args);
     program.await_ready(|| http::get(port, "/health").is_ok());
-    Prometheus { program, edition, port }
+    Prometheus { program, edition, port, config_file: file }
 }

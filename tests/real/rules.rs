@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::http;
-use crate::judge::{Expected, Replicas, Verdict};
+use crate::judge::Sample;
 use crate::pair::{BIGGER, EXPIRY, FIRST_PUSH_MAX, HEAVY, LIGHT, LOST, VACANT};
 use crate::program::{Program, free_port};
 use crate::prometheus::peer;
@@ -18,6 +18,7 @@ use crate::series::{LOAD, REPLICA_STEP};
 use crate::stage::{Stage, arrived};
 use crate::storage::Kind;
 use crate::target::now_ms;
+use crate::verdict::{Expected, Replicas, Verdict};
 
 /// A result for each is more than one request of a vmalert, which spreads them over its writers.
 const SERIES: usize = 300;
@@ -67,12 +68,17 @@ fn start(stage: &Stage, replica: u64, parameters: &str) -> Program {
 
 fn assert_whole(stage: &Stage, replicas: &[u64], promoted_ms: i64) {
     let delay_ms = DELAY.as_millis() as i64;
+    let (scrape_ms, from_ms) = (INTERVAL.as_millis() as i64, promoted_ms - delay_ms);
+    let to_ms = now_ms() - delay_ms;
+    // One of the two has evaluated the rule at each multiple of the interval.
+    let evaluation = |round| Sample { time: round * scrape_ms, replica: 0, is_marker: false };
     let expected = Expected {
         series: SERIES,
         replicas: Replicas::Exactly(replicas),
-        scrape_ms: INTERVAL.as_millis() as i64,
-        from_ms: promoted_ms - delay_ms,
-        to_ms: now_ms() - delay_ms,
+        scrapes: (from_ms / scrape_ms..=to_ms / scrape_ms).map(evaluation).collect(),
+        scrape_ms,
+        from_ms,
+        to_ms,
     };
     let look = || Verdict::of(&stage.storage.samples(), &expected);
     let verdict = arrived(ARRIVAL_MAX, look, |verdict| verdict.missing() > 0);

@@ -12,8 +12,8 @@ use crate::storage::Kind;
 const NO_ZSTD: &str = "does not take zstd";
 
 /// Kills the promoted replica of a pair and starts it again when the other one is heard, so that
-/// each takes over from the other. The log reports at least `handed_over_min` hand-overs.
-fn there_and_back(name: &'static str, kind: Kind, setups: [Setup; 2], handed_over_min: usize) {
+/// each takes over from the other.
+fn there_and_back(name: &'static str, kind: Kind, setups: [Setup; 2]) {
     let mut pair = Pair::start(Stage::set(name, SERIES, kind, &[]), setups);
     pair.kill(HEAVY);
     pair.await_failover(1, EXPIRY);
@@ -23,7 +23,7 @@ fn there_and_back(name: &'static str, kind: Kind, setups: [Setup; 2], handed_ove
     thread::sleep(HEARD);
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER]);
-    pair.stage.proxy.assert_handed_over(handed_over_min);
+    pair.stage.proxy.assert_handed_over(2);
 }
 
 fn version_2(setup: Setup) -> Setup {
@@ -47,15 +47,13 @@ fn a_pair_that_speaks_version_2_fails_over_and_no_sender_counts_a_failed_sample(
 #[test]
 fn version_1_and_version_2_in_one_group_take_over_from_each_other() {
     let [heavy, light] = Pair::setups([Edition::Old, Edition::New]);
-    there_and_back("versions-1-and-2", Kind::Prometheus, [heavy, version_2(light)], 2);
+    there_and_back("versions-1-and-2", Kind::Prometheus, [heavy, version_2(light)]);
 }
 
 #[test]
 fn a_vmagent_and_a_prometheus_take_over_from_each_other() {
     let setups = Pair::setups([Edition::Agent, Edition::Old]);
-    // A series that the new source never delivers keeps a hand-over open, and its line is logged
-    // only at the end: there may be none yet.
-    there_and_back("vmagent", Kind::OldVictoria, setups, 0);
+    there_and_back("vmagent", Kind::OldVictoria, setups);
 }
 
 /// Kills the promoted one of two vmagents that speak zstd, and returns what the proxy has logged.

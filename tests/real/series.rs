@@ -2,7 +2,7 @@
 //!
 //! Every replica scrapes the same series from the same target, as a group does, so their labels are
 //! equal. The value shows the replica: the target counts its scrapes by each replica and gives each
-//! a range of numbers (see [`Sample::replica`]). A number that is left out is a missing sample.
+//! a range of numbers (see [`Sample::replica`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,11 +26,6 @@ impl Sample {
     /// The replica that scraped the sample.
     pub fn replica(&self) -> u64 {
         self.value as u64 / REPLICA_STEP
-    }
-
-    /// The number of the replica's scrape.
-    pub fn scrape(&self) -> u64 {
-        self.value as u64 % REPLICA_STEP
     }
 }
 

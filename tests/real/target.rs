@@ -10,6 +10,7 @@ use std::net::TcpStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use crate::judge::Sample;
 use crate::listener::Listener;
 use crate::program::LOCAL;
 use crate::series::{LOAD, REPLICA_STEP};
@@ -44,6 +45,18 @@ impl Target {
 
     pub fn port(&self) -> u16 {
         self.listener.address().port()
+    }
+
+    /// The scrapes of all replicas, by time.
+    pub fn scrapes(&self) -> Vec<Sample> {
+        let scrapes = self.shared.scrapes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = Vec::new();
+        for (replica, times) in scrapes.iter() {
+            let replica = *replica as usize;
+            all.extend(times.iter().map(|&time| Sample { time, replica, is_marker: false }));
+        }
+        all.sort_unstable();
+        all
     }
 
     /// Times of this replica's scrapes, in milliseconds since 1970.

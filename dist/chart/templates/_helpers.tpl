@@ -33,6 +33,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
   "hold_memory" .Values.holdMemory
   "hold_dir" "/var/lib/highlander/hold"
   "shutdown_timeout" "30s" -}}
+{{- /* Helm reads a bare `off` as false. The default is left out, for images that lack the key. */ -}}
+{{- if eq (toString .Values.merge) "false" -}}
+{{- $_ := set $config "merge" "off" -}}
+{{- else if ne (.Values.merge | default "series") "series" -}}
+{{- $_ := set $config "merge" .Values.merge -}}
+{{- end -}}
 {{- if .Values.replicaLabels -}}
 {{- $_ := set $config "replica_labels" (join "," .Values.replicaLabels) -}}
 {{- end -}}

@@ -3,10 +3,14 @@
 //! The other proxies are set up as well as their manuals allow: bodies stay in memory, connections
 //! to the receiver are kept, nothing is logged per request. A proxy that loses by a default would
 //! prove nothing.
+//!
+//! Highlander runs with `--merge off`, and forwards unread as its peers do. These loads repeat their
+//! samples, which the ledger would drop; `dedup` measures the ledger.
 
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::str::FromStr;
 
 use super::child::Recipe;
@@ -205,6 +209,12 @@ fn highlander(
     let listen = format!("127.0.0.1:{}", site.port);
     let cores = site.cores.to_string();
     let mut argv = words(&[&binary, "-r", &remote, "-l", &listen, "--cores", &cores, "-i", "perf"]);
+    // An earlier build may lack the flag.
+    let help = Command::new(path).arg("--help").output().during(path.display())?;
+    let is_chosen = programs.highlander_args.iter().any(|arg| arg.starts_with("--merge"));
+    if String::from_utf8_lossy(&help.stdout).contains("--merge") && !is_chosen {
+        argv.extend(words(&["--merge", "off"]));
+    }
     argv.extend(words(more));
     argv.extend(programs.highlander_args.iter().cloned());
     Ok(argv)

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::body::now_ms;
 use crate::fault::Fault;
 use crate::runner::http::Client;
-use crate::scrape::{Sheet, nine_labels};
+use crate::scrape::Sheet;
 
 /// A Prometheus waits so long for an answer (`remote_timeout`).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,7 +46,6 @@ pub struct Source {
 #[derive(Default)]
 pub struct Counts {
     bodies: AtomicU64,
-    bytes: AtomicU64,
     errors: AtomicU64,
     late_ms_max: AtomicU64,
     answer_ms_max: AtomicU64,
@@ -59,7 +58,7 @@ pub struct Scrapes {
     /// Each body with its place in the scrape interval.
     bodies: Vec<(Duration, Mutex<SharedBody>)>,
     /// The start of the first source, also in Unix milliseconds.
-    began: OnceLock<(Instant, i64)>,
+    began: Mutex<Option<(Instant, i64)>>,
 }
 
 struct SharedBody {
@@ -88,14 +87,19 @@ impl Rate {
 
 impl Scrapes {
     /// Each scrape is late by `phase` of an interval, so that two sources do not have the same times.
-    pub fn new(rate: Rate, phase: f64) -> Arc<Self> {
+    pub fn new(rate: Rate, phase: f64, labels: fn(usize) -> Vec<u8>) -> Arc<Self> {
         let (each, count) = (rate.body_samples, rate.series / rate.body_samples);
         let body = |number: usize| {
             let offset = rate.interval().mul_f64((number as f64 / count as f64 + phase).fract());
-            let sheet = Sheet::with_labels(number * each..(number + 1) * each, 1, nine_labels);
+            let sheet = Sheet::with_labels(number * each..(number + 1) * each, 1, labels);
             (offset, Mutex::new(SharedBody { sheet, time_ms: 0, bytes: Arc::default() }))
         };
-        Arc::new(Self { rate, bodies: (0..count).map(body).collect(), began: OnceLock::new() })
+        Arc::new(Self { rate, bodies: (0..count).map(body).collect(), began: Mutex::new(None) })
+    }
+
+    /// Lets the next source begin at the current time, and not with a backlog.
+    pub fn rewind(&self) {
+        *self.began.lock().expect("nobody panics with it") = None;
     }
 
     fn body(&self, number: usize, time_ms: i64) -> Arc<[u8]> {
@@ -116,7 +120,8 @@ impl Source {
     pub fn start(address: SocketAddr, path: &str, scrapes: &Arc<Scrapes>) -> Result<Self, Fault> {
         let (counts, stop) = (Arc::new(Counts::default()), Arc::new(AtomicBool::new(false)));
         let now = (Instant::now(), now_ms()?.cast_signed());
-        let (began, began_ms) = *scrapes.began.get_or_init(|| now);
+        let (began, began_ms) =
+            *scrapes.began.lock().expect("nobody panics with it").get_or_insert(now);
         let start = |first: usize| {
             let mut bodies: Vec<_> =
                 (first..scrapes.bodies.len()).step_by(scrapes.rate.connections).collect();
@@ -190,7 +195,7 @@ impl Shard {
             self.counts.answer_ms_max.fetch_max(answer_ms, Ordering::Relaxed);
             match status {
                 Ok(status) => {
-                    self.counts.on_answer(status, body.len());
+                    self.counts.on_answer(status);
                     if status / 100 != 5 && status != 429 {
                         return true;
                     }
@@ -220,10 +225,9 @@ impl Shard {
 }
 
 impl Counts {
-    fn on_answer(&self, status: u16, body_bytes: usize) {
+    fn on_answer(&self, status: u16) {
         if (200..300).contains(&status) {
             self.bodies.fetch_add(1, Ordering::Relaxed);
-            self.bytes.fetch_add(body_bytes as u64, Ordering::Relaxed);
         }
         *self.statuses.lock().expect("nobody panics with it").entry(status).or_default() += 1;
     }
@@ -231,11 +235,6 @@ impl Counts {
     /// Accepted bodies.
     pub fn bodies(&self) -> u64 {
         self.bodies.load(Ordering::Relaxed)
-    }
-
-    /// The size of the accepted bodies.
-    pub fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
     }
 
     /// The longest time from a due scrape to its answer since the last call.

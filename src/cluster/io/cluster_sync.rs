@@ -6,28 +6,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crossbeam::channel::Sender;
-
 use crate::base::limits::{LOW_MARK_SLACK, PARK_MAX, PROMOTION_RESERVED, RECONNECT_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceStatus};
-use crate::cluster::io::seat_statuses::{GroupMap, lowest_mark, seat_statuses, source_status};
+use crate::cluster::io::seat_statuses::{GroupMap, seat_statuses, source_status};
 use crate::cluster::member::ClusterMember;
 use crate::election::group_state::{GroupRegistry, GroupState};
-use crate::election::group_view::{
-    Epoch, Event, GroupView, HandoverStage, HeardSource, NodeRole, PriorLead,
-};
+use crate::election::group_view::{Epoch, Event, GroupView, HeardSource, NodeRole, PriorLead};
+use crate::election::io::inheritance::Inheritance;
+use crate::election::io::publish::publish;
 use crate::election::progress::GroupProgress;
 use crate::election::source::{GroupName, Payload};
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::SharedThreadSettings;
-use crate::handover::io::inheritance::Inheritance;
-use crate::handover::io::messages::{self, CoreMailbox, CoreToCoordinator};
-use crate::handover::low_mark::{HoldWindow, MemoryPressure, window_kept};
-use crate::handover::memory::HandoverMemory;
+use crate::ledger::io::shared_ledger::Ledgers;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
+use crate::runtime::waker::CoreWaker;
 
 /// Handling of requests on a node that does not lead, `--cluster-mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,11 +39,9 @@ pub struct ClusterSync {
     pub groups: Arc<GroupRegistry>,
     pub mode: ClusterMode,
     pub thread_settings: SharedThreadSettings,
-    /// Held requests are released sooner when this runs full.
-    pub memory: Arc<HandoverMemory>,
+    pub ledgers: Arc<Ledgers>,
     /// Cores that wake up after a change.
-    pub cores: Vec<Arc<CoreMailbox>>,
-    pub coordinator: Sender<CoreToCoordinator>,
+    pub cores: Vec<Arc<CoreWaker>>,
     pub clock: Clock,
     pub log: Log,
     pub counters: Arc<Counters>,
@@ -87,7 +81,7 @@ impl ClusterSync {
             let view = **group.view();
             if view.role == NodeRole::Leader {
                 let promoted = view.promoted.and_then(|promoted| source_status(&group, &promoted));
-                let low = lowest_mark(&groups, &group);
+                let low = group.marks.low_mark.known();
                 member.on_group_state(&group.name, view.epoch, promoted, low);
                 member.on_progress(&group.name, group.progress());
                 member.on_seats(&group.name, seat_statuses(&groups, &group), now);
@@ -140,7 +134,7 @@ impl ClusterSync {
                     let told = member.leadership();
                     group.set_progress(told.progress(name).map(GroupProgress::told_late));
                     self.restore_seats(&group, told.seats(name), &inheritance, led_last, now);
-                    inheritance.restore(&group, self.clock.unix_now());
+                    inheritance.restore(&group);
                 }
                 Event::LeadTaken(match status {
                     // All nodes have restarted: only the journal knows the group.
@@ -185,9 +179,11 @@ impl ClusterSync {
     }
 
     fn inherit(&self, group: &GroupState, now: Millis) -> Inheritance {
-        Inheritance::take(group, now, |source, silence_max| {
-            self.has_heard(source, silence_max, now)
-        })
+        Inheritance::take(
+            group,
+            (now, self.thread_settings.load().expiry.expiry),
+            |source, silence_max| self.has_heard(source, silence_max, now),
+        )
     }
 
     /// Sources that push to every node have been heard here, or not, without the last leader.
@@ -197,13 +193,10 @@ impl ClusterSync {
 
     /// Goes on with the further seats of a group from its journal, and returns the state of the first one.
     fn resume(&self, group: &Arc<GroupState>, inheritance: &Inheritance) -> PriorLead {
-        for seat in inheritance.open_seats(&self.groups, &self.cores, group) {
-            self.publish(
-                &seat,
-                Event::LeadTaken(inheritance.restore(&seat, self.clock.unix_now())),
-            );
+        for seat in inheritance.open_seats(&self.groups, group) {
+            self.publish(&seat, Event::LeadTaken(inheritance.restore(&seat)));
         }
-        inheritance.restore(group, self.clock.unix_now())
+        inheritance.restore(group)
     }
 
     /// Tells each group that this node leads where the copies of its requests go.
@@ -228,18 +221,8 @@ impl ClusterSync {
 
     /// Publishes an event and wakes the cores. False: the event changed nothing.
     fn publish(&self, group: &Arc<GroupState>, event: Event) -> bool {
-        let (groups, log, coordinator) = (&self.groups, &self.log, &self.coordinator);
-        let publish = |event| messages::publish(groups, log, coordinator, group, event, Millis(0));
-        let has_changed = publish(event);
+        let has_changed = publish(&self.groups, &self.log, group, event, Millis(0));
         if has_changed {
-            let view = **group.view();
-            let promoted = view.promoted.map(|promoted| promoted.source);
-            for source in group.sources().all.iter().filter(|_| !view.role.is_leaderless()) {
-                // Nobody could say yet that this is a hole, and who fills it.
-                if source.take_jump_unled() && Some(source.id) == promoted {
-                    publish(Event::HoleSuspected(source.id));
-                }
-            }
             self.align_seats(group);
             self.cores.iter().for_each(|core| core.wake());
         }
@@ -269,7 +252,7 @@ impl ClusterSync {
         if let Some(low) = low {
             // A slow scrape bears the time of its begin.
             let low = low.min(self.clock.unix_now());
-            group.marks.raise_held_floor(low.before(LOW_MARK_SLACK));
+            group.marks.inherited_floor.raise(low.before(LOW_MARK_SLACK));
         }
     }
 
@@ -284,9 +267,9 @@ impl ClusterSync {
         let SourceStatus { name, weight, address, payload, silence_max } = status;
         let (seat, source) = self.groups.attach(group, &name, weight, address).ok()?;
         if !self.has_heard(&source, silence_max, now) {
-            // Its pauses are known here, and its connections. If it has died meanwhile, it may be back with a hole
-            // before a longer silence is over.
-            source.expect(now, if led_last { PROMOTION_RESERVED } else { silence_max });
+            let granted = if led_last { silence_max.max(PROMOTION_RESERVED) } else { silence_max };
+            let expiry = self.thread_settings.load().expiry.expiry;
+            source.expect(now, source.silence_to_return(granted, expiry));
         }
         if payload == Payload::RemoteWrite {
             source.on_remote_write();
@@ -296,8 +279,7 @@ impl ClusterSync {
         Some((seat, source, heard))
     }
 
-    /// Gives the further seats of a group its own role. They stay as long as no other node leads: what they have
-    /// delivered and hold is needed if this one leads again.
+    /// Gives the further seats of a group its own role. They stay as long as no other node leads.
     fn align_seats(&self, group: &GroupState) {
         let role = group.view().role;
         let event = match role {
@@ -324,14 +306,14 @@ impl ClusterSync {
         now: Millis,
     ) {
         let mut restored = vec![group.id];
-        for SeatStatus { number, epoch, low_mark, sources } in seats {
+        for SeatStatus { number, epoch, sources, .. } in seats {
             let expected =
                 sources.into_iter().filter_map(|it| self.expect(&group.name, it, led_last, now));
             let expected: Vec<_> = expected.collect();
             let seat = match expected.first() {
                 None => continue,
                 Some(_) if number == 1 => group.clone(),
-                // There is all that this node has delivered for the promoted source, and holds of others.
+                // The seat has stayed open since this node led before.
                 Some((known, ..)) if !restored.contains(&known.id) => known.clone(),
                 Some(_) => match self.groups.open_seat(group, NodeRole::LeaderUnknown) {
                     Ok(seat) => seat,
@@ -344,10 +326,7 @@ impl ClusterSync {
             }
             if number > 1 {
                 restored.push(seat.id);
-                inheritance.restore(&seat, self.clock.unix_now());
-                if !led_last {
-                    self.go_on_from(&seat, low_mark);
-                }
+                inheritance.restore(&seat);
                 let promoted = expected.first().map(|(.., heard)| *heard);
                 let prior = prior_lead(led_last, epoch, promoted);
                 self.publish(&seat, Event::LeadTaken(prior));
@@ -357,12 +336,11 @@ impl ClusterSync {
 
     fn place(&self, source: &Arc<SourceState>, from: &Arc<GroupState>, seat: &Arc<GroupState>) {
         if from.id != seat.id {
-            messages::move_source(&self.groups, &self.cores, source, [from, seat]);
+            self.groups.move_source(source, from, seat);
         }
     }
 
-    /// Another node leads the group now, and places the sources. All that is held of them belongs to the group
-    /// itself again.
+    /// Another node leads the group now, and places the sources. They belong to the group itself again.
     fn close_seats(&self, group: &Arc<GroupState>) {
         let groups = self.groups.all();
         for seat in group.seats.groups().iter().filter_map(|it| groups.get(it)) {
@@ -393,48 +371,22 @@ impl ClusterSync {
         }
     }
 
-    /// Lets the cores release held requests that other leaders have covered.
+    /// Lets the ledgers drop the held samples that other leaders have delivered.
     pub fn release_covered(&self, member: &ClusterMember) {
-        let configured = self.thread_settings.load().hold_window;
-        let (kept, window) = window_kept(configured, self.memory.pressure());
-        let mut is_shrunk = false;
         for (name, group) in self.groups.all().iter() {
-            let role = group.view().role;
-            let is_held = matches!(role, NodeRole::Mirror | NodeRole::LeaderGone);
-            let Some(low) = member.leadership().status(name).and_then(|status| status.low_mark)
-            else {
-                continue;
-            };
-            let low = low.min(self.clock.unix_now());
-            if is_held || matches!(role, NodeRole::Relay(_)) {
-                group.marks.raise_release(low.before(kept.max(configured)));
-                self.go_on_from(group, Some(low));
+            if !matches!(group.view().role, NodeRole::Leader | NodeRole::LeaderUnknown) {
+                self.go_on_from(group, member.leadership().status(name).and_then(|it| it.low_mark));
             }
-            if matches!(role, NodeRole::Relay(_)) && self.memory.pressure() >= MemoryPressure::Fold
-            {
-                // Covered copies give way to the groups that this node leads.
-                group.marks.raise_release_held(low.before(LOW_MARK_SLACK));
-            }
-            if is_held && window == HoldWindow::Shrunk {
-                group.marks.raise_release_held(low.before(kept));
-                is_shrunk = true;
-            }
-        }
-        if is_shrunk {
-            self.counters.add(Counter::WindowShrunk, 1);
         }
     }
 
     /// True if no hand-over is under way in any group that this node leads.
     pub fn is_steady(&self) -> bool {
-        self.groups.all().values().all(is_steady)
+        self.groups.all().keys().all(|name| self.is_group_steady(name))
     }
 
     pub fn is_group_steady(&self, name: &GroupName) -> bool {
-        let groups = self.groups.all();
-        let is_of_it =
-            |group: &&Arc<GroupState>| group.name == *name || group.seat_of.as_ref() == Some(name);
-        groups.values().filter(is_of_it).all(is_steady)
+        self.groups.all().get(name).is_none_or(|it| self.ledgers.status(it).handovers.is_empty())
     }
 }
 
@@ -444,11 +396,6 @@ fn prior_lead(led_last: bool, epoch: Epoch, promoted: Option<HeardSource>) -> Pr
         true => PriorLead::Own(epoch, promoted),
         false => PriorLead::Known(epoch, promoted),
     }
-}
-
-fn is_steady(group: &Arc<GroupState>) -> bool {
-    let view = **group.view();
-    view.closed_plan().is_none() && !matches!(view.stage, HandoverStage::Suspect { .. })
 }
 
 /// Reports new and forgotten groups to the member. Returns those that it had no room for.
@@ -495,9 +442,7 @@ mod tests {
     use crate::cluster::node::Node;
     use crate::election::group_view::RouteDecision;
     use crate::election::source::{Payload, SourceId, SourceName, Weight};
-    use crate::election::thread_settings::ThreadSettings;
-    use crate::handover::low_mark::MemoryPressure;
-    use crate::handover::memory::MemoryShare;
+    use crate::ledger::io::context::LedgerContext;
     use crate::runtime::log::{Format, Level};
     use crate::wire::seal::Stamp;
 
@@ -514,14 +459,13 @@ mod tests {
             settle_max: Millis(0),
             seed: 1,
         };
-        let (coordinator, _) = crossbeam::channel::unbounded();
+        let context = LedgerContext::for_test(GroupRegistry::new(1, 10).without_leader());
         let sync = ClusterSync {
-            groups: Arc::new(GroupRegistry::new(1, 10).without_leader()),
+            groups: context.groups.clone(),
             mode,
-            thread_settings: ThreadSettings::default().shared(),
-            memory: Arc::new(HandoverMemory::new(1 << 20)),
+            thread_settings: context.settings.clone(),
+            ledgers: Arc::new(Ledgers::new(context)),
             cores: Vec::new(),
-            coordinator,
             clock: Clock::start(),
             log: Log::start(Level::Error, Format::Text).expect("a thread"),
             counters: Arc::default(),
@@ -568,7 +512,7 @@ mod tests {
         };
         let ((group, _), (_, moved)) = (attach(b"a"), attach(b"b"));
         let seat = sync.groups.open_seat(&group, NodeRole::LeaderUnknown).expect("there is room");
-        assert!(messages::move_source(&sync.groups, &[], &moved, [&group, &seat]));
+        assert!(sync.groups.move_source(&moved, &group, &seat));
         moved.on_placed();
         (group, seat, moved)
     }
@@ -601,53 +545,18 @@ mod tests {
             }
         }
         assert!(moved.is_in(seat.id) && moved.is_placed());
-        let held_floor = |group: &GroupState| group.marks.bounds().held_floor;
+        let held_floor = |group: &GroupState| group.marks.inherited_floor.time();
         assert_eq!(held_floor(&group), UnixMillis::MIN, "nobody else has delivered anything");
         let relay = NodeRole::Relay(other.address);
         let led_elsewhere = GroupLeader::OtherNode(other.address);
         assert_eq!(on_led(&mut sync, led_elsewhere, other), [relay; 2]);
         assert!(moved.is_in(group.id) && !moved.is_placed(), "that node places it");
         // A census may be late.
-        messages::move_source(&sync.groups, &[], &moved, [&group, &seat]);
+        sync.groups.move_source(&moved, &group, &seat);
         sync.sync_groups(&mut alone(ClusterMode::Relay).0, Millis(2000));
         assert!(moved.is_in(group.id));
         on_led(&mut sync, GroupLeader::ThisNode, other);
         assert!(held_floor(&group) > UnixMillis::MIN);
-    }
-
-    #[test]
-    fn a_hole_that_shows_while_nobody_leads_is_looked_into_by_the_next_leader() {
-        let (member, mut sync) = alone(ClusterMode::Relay);
-        let (group, _, moved) = with_two_seats(&sync);
-        let source = group.sources().all[0].clone();
-        for source in [&source, &moved] {
-            let on_sample = |at| {
-                let at = UnixMillis(at);
-                assert!(!group.on_samples(source, 0, (at, at), None), "nobody's samples go out");
-            };
-            on_sample(1_000);
-            source.set_steps_max(Millis(2_000), Millis(0));
-            on_sample(60_000);
-        }
-        let promoted = SourceStatus {
-            name: source.name.clone(),
-            weight: Weight(0),
-            address: address(9),
-            payload: Payload::RemoteWrite,
-            silence_max: Millis(5_000),
-        };
-        let status = GroupStatus {
-            group: GroupName::default(),
-            term: Term(1),
-            leader: member.me(),
-            listen: address(1),
-            epoch: Epoch(3),
-            promoted: Some(promoted),
-            low_mark: None,
-        };
-        let (name, lead) = (GroupName::default(), GroupLeader::ThisNode);
-        sync.on_leader_changed(&member, &name, lead, Some(Box::new(status)), Millis(1000));
-        assert!(matches!(group.view().stage, HandoverStage::Suspect { .. }));
     }
 
     #[test]
@@ -673,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_for_another_leader_is_let_go_of_sooner_when_there_is_no_room() {
+    fn the_low_mark_of_another_leader_becomes_the_floor_of_what_is_held_for_it() {
         let (mut member, sync) = alone(ClusterMode::Mirror);
         let group = sync.groups.group(&GroupName::default()).expect("there is room");
         group.on_event(Event::LeadLost(NodeRole::Mirror), Millis(0)).expect("it was nobody's");
@@ -690,12 +599,7 @@ mod tests {
         let message = ClusterMessage::GroupStatuses(vec![status]).encode();
         member.on_datagram(Stamp { process: 1, sequence: 1 }, &message, Millis(1)).expect("good");
         sync.release_covered(&member);
-        let kept = window_kept(sync.thread_settings.load().hold_window, MemoryPressure::None).0;
-        assert_eq!(group.marks.release_before(), low.before(kept));
-        let holding = MemoryShare::new(sync.memory.clone());
-        holding.change(0, 1 << 20);
-        sync.release_covered(&member);
-        assert_eq!(group.marks.release_before(), low.before(LOW_MARK_SLACK));
+        assert_eq!(group.marks.inherited_floor.time(), low.before(LOW_MARK_SLACK));
     }
 
     #[test]

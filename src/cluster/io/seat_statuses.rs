@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::time::UnixMillis;
 use crate::cluster::group_status::{SeatStatus, SourceStatus};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::HeardSource;
@@ -12,19 +11,6 @@ use crate::election::source::{GroupName, SourceName};
 use crate::election::source_state::SourceState;
 
 pub type GroupMap = BTreeMap<GroupName, Arc<GroupState>>;
-
-/// The low mark of a group and its further seats, by which other nodes release what they hold. `None`: one of
-/// them has none. A backfill holds the mark up: its old samples look like those of a source that is behind, which
-/// the next leader may need.
-pub fn lowest_mark(groups: &GroupMap, group: &GroupState) -> Option<UnixMillis> {
-    let mut low = group.marks.low_mark()?;
-    for seat in group.seats.groups().iter().filter_map(|seat| groups.get(seat)) {
-        if seat.view().promoted.is_some() {
-            low = low.min(seat.marks.low_mark()?);
-        }
-    }
-    Some(low)
-}
 
 /// The seats of a group that have a promoted source, if there is more than one seat.
 pub fn seat_statuses(groups: &GroupMap, group: &GroupState) -> Vec<SeatStatus> {
@@ -39,7 +25,7 @@ pub fn seat_statuses(groups: &GroupMap, group: &GroupState) -> Vec<SeatStatus> {
         let standbys = sources.all.iter().filter(is_standby).map(|source| source.heard());
         let mut told = vec![source_status(seat, &promoted)?];
         told.extend(standbys.filter_map(|heard| source_status(seat, &heard)));
-        let low_mark = seat.marks.low_mark();
+        let low_mark = seat.marks.low_mark.known();
         Some(SeatStatus { number, epoch: view.epoch, low_mark, sources: told })
     };
     let further = group.seats.groups();

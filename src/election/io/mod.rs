@@ -1,3 +1,6 @@
-//! The file that remembers the promoted sources.
+//! The election among threads, and across processes: its state file, and what another process has left.
 
+pub mod inheritance;
+pub mod publish;
+pub mod shared_replica_values;
 pub mod state_file;

@@ -12,9 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::base::limits::{HOLD_SEGMENT_BYTES, HOLD_SLOW_WRITE, QUEUE_RETRY, QUEUE_SLOW_FOR};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
-use crate::election::group_state::{GroupRegistry, GroupState};
-use crate::election::group_view::NodeRole;
-use crate::election::source_state::SourceState;
+use crate::election::group_state::GroupState;
 use crate::journal::record::{END, Record, Records, SEGMENT_HEAD};
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
@@ -59,8 +57,7 @@ pub(super) struct HoldSegment {
 }
 
 struct RecordedSource {
-    seat: Arc<GroupState>,
-    source: Arc<SourceState>,
+    group: Arc<GroupState>,
     newest: UnixMillis,
 }
 
@@ -108,43 +105,35 @@ impl<D: Disk> HoldDir<D> {
         }
     }
 
-    /// Writes a record of a source in this seat, and gives it its sequence.
+    /// Writes a record of a source in this group, and gives it its sequence.
     pub fn append(
         &mut self,
         record: &mut Record<'_>,
-        seat: &Arc<GroupState>,
-        source: &Arc<SourceState>,
+        group: &Arc<GroupState>,
     ) -> Result<(), HoldDirFault> {
         record.sequence = self.space.first_sequence + self.clock.nanos().0;
         let key = record.source.key();
-        self.on_recorded(key, seat, source, record.time);
+        self.on_recorded(key, group, record.time);
         self.use_disk(|dir| dir.write(record, key, dir.space.bytes_for_new_records()))
     }
 
-    /// Keeps the records of a source for as long as its seat needs them.
+    /// Keeps the records of a source for as long as its group needs them.
     pub(super) fn on_recorded(
         &mut self,
         key: SourceKey,
-        seat: &Arc<GroupState>,
-        source: &Arc<SourceState>,
+        group: &Arc<GroupState>,
         time: UnixMillis,
     ) {
-        match self.sources.get_mut(&key).filter(|known| known.source.id == source.id) {
+        match self.sources.get_mut(&key).filter(|known| known.group.id == group.id) {
             Some(known) => known.newest = known.newest.max(time),
             None => {
-                let (seat, source) = (seat.clone(), source.clone());
-                self.sources.insert(key, RecordedSource { seat, source, newest: time });
+                _ = self.sources.insert(key, RecordedSource { group: group.clone(), newest: time })
             }
         }
     }
 
     /// Deletes a file that nobody needs any more: one at a time, for that may take milliseconds.
-    pub fn on_beat(&mut self, groups: &GroupRegistry) -> Result<(), HoldDirFault> {
-        for known in self.sources.values_mut().filter(|it| !it.source.is_in(it.seat.id)) {
-            if let Some(seat) = groups.all().values().find(|seat| known.source.is_in(seat.id)) {
-                known.seat = seat.clone();
-            }
-        }
+    pub fn on_beat(&mut self) -> Result<(), HoldDirFault> {
         self.use_disk(|dir| {
             let Some(oldest) = dir.segments.front() else { return dir.remove_spare() };
             if dir.needed_bytes(oldest) == 0 {
@@ -308,20 +297,13 @@ impl<D: Disk> HoldDir<D> {
 }
 
 impl RecordedSource {
-    /// As long as in memory. When room is short, all goes that is covered.
+    /// Records stay for `--hold-window`, to tell the next process what is stored. When room is short, only
+    /// those stay that came after the oldest held request.
     fn needed_since(&self, space: &HoldDirSpace) -> UnixMillis {
-        let RecordedSource { seat, source, .. } = self;
-        let may_lead = matches!(seat.view().role, NodeRole::Leader | NodeRole::LeaderUnknown);
-        if seat.is_forgotten() {
-            UnixMillis(i64::MAX)
-        } else if !source.is_in(seat.id)
-            || may_lead && !source.is_placed() && seat.unplaced().contains(&source.id)
-        {
-            UnixMillis::MIN
-        } else if space.is_short() {
-            seat.marks.release_before().max(seat.marks.delivered_before())
-        } else {
-            seat.marks.release_before()
+        match (self.group.is_forgotten(), space.is_short()) {
+            (true, _) => UnixMillis::MAX,
+            (false, true) => self.group.marks.held_since.time(),
+            (false, false) => self.group.marks.recorded_since.time(),
         }
     }
 }

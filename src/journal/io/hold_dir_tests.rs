@@ -1,6 +1,7 @@
 use std::path::PathBuf;
 
 use super::*;
+use crate::election::group_state::GroupRegistry;
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::journal::io::summaries::record_of;
@@ -42,13 +43,15 @@ impl Process {
         let (seat, source) =
             self.groups.attach(&group, &name, Weight(0), address).expect("there is room");
         source.on_placed();
-        seat.marks.raise_held_floor(UnixMillis(delivered));
+        for mark in [&seat.marks.inherited_floor, &seat.marks.held_since] {
+            mark.raise(UnixMillis(delivered));
+        }
         let request = WriteRequest::new(vec![7; 1000], 0, Protocol::V1);
         let mut record =
             record_of(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
         let dir = &mut self.opened.dirs[0];
-        dir.on_beat(&self.groups)?;
-        dir.append(&mut record, &seat, &source)
+        dir.on_beat()?;
+        dir.append(&mut record, &seat)
     }
 }
 

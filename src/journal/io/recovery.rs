@@ -11,14 +11,15 @@ use crate::base::limits::LARGE_BODIES_BYTES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupRegistry;
+use crate::election::group_state::GroupState;
 use crate::election::source::GroupName;
-use crate::handover::inherited_requests::Inherited;
-use crate::handover::io::messages::CoordinatorToCore;
+use crate::election::source_state::SourceState;
 use crate::journal::io::hold_dir::{
     HoldDir, HoldDirSpace, HoldSegment, read_segment, segment_name, spare_name,
 };
 use crate::journal::io::summaries::{inherited_of, take_in};
 use crate::journal::record::{END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD};
+use crate::ledger::io::request_ledger::inherited::Inherited;
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
@@ -37,8 +38,8 @@ pub struct OpenedHoldDir<D: Disk> {
     /// One for each core.
     pub dirs: Vec<HoldDir<D>>,
     pub space: Arc<HoldDirSpace>,
-    /// The requests that were found. One core must get them before any group is led.
-    pub messages: Vec<CoordinatorToCore>,
+    /// The records that were found, in order and with their times. The ledgers must get them before any group is led.
+    pub records: Vec<(Arc<GroupState>, Arc<SourceState>, Inherited, UnixMillis)>,
     /// Number of held requests among them.
     pub held: usize,
     /// Damaged files and more, for the log.
@@ -76,19 +77,19 @@ pub fn open<D: Disk + Clone>(
         |_| HoldDir::new(disk.clone(), space.clone(), clock, std::mem::take(&mut segments));
     let mut dirs: Vec<HoldDir<D>> = (0..settings.cores).map(new_dir).collect();
     records.sort_by_key(|record| record.sequence);
-    let (all, mut messages, mut held) = (records.len(), Vec::new(), 0);
+    let (all, mut taken, mut held) = (records.len(), Vec::new(), 0);
     for FoundRecord { time, source: told, inherited, .. } in records {
-        if let Ok((seat, source)) = take_in(groups, &told, &inherited, time, clock.now()) {
-            dirs[0].on_recorded(told.key(), &seat, &source, time);
+        if let Ok((seat, source)) = take_in(groups, &told, time, clock.now()) {
+            dirs[0].on_recorded(told.key(), &seat, time);
             held += usize::from(matches!(inherited, Inherited::Held(_)));
-            messages.push(CoordinatorToCore::Inherit(seat, source.id, inherited, clock.nanos()));
+            taken.push((seat, source, inherited, time));
         }
     }
-    if let dropped @ 1.. = all - messages.len() {
+    if let dropped @ 1.. = all - taken.len() {
         warnings
             .push(format!("{dropped} records beyond --max-groups or --max-sources are dropped"));
     }
-    Ok(OpenedHoldDir { dirs, space, messages, held, warnings })
+    Ok(OpenedHoldDir { dirs, space, records: taken, held, warnings })
 }
 
 #[derive(Default)]
@@ -157,7 +158,7 @@ impl FoundRecords {
                 !is_old || seat.is_some_and(|seat| !seat.is_placed)
             }
             RecordKind::Sent if !self.sent.insert((source.key(), content.id)) => false,
-            // Old ones only tell the scrape intervals of their series.
+            // Old ones only tell what is stored of slow series.
             RecordKind::Sent | RecordKind::Answered => {
                 let has_room =
                     self.sent_bytes < settings.memory_bytes_max / if is_old { 4 } else { 1 };

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState, RegistryFull};
-use crate::election::group_view::{HandoverStage, NodeRole, ReplayFrom};
+use crate::election::group_view::NodeRole;
 use crate::election::inherited::{InheritedSource, SeatSummary, SourceSummary};
-use crate::election::progress::GroupProgress;
 use crate::election::seats::seat_number;
 use crate::election::source::SourceName;
 use crate::election::source_state::SourceState;
-use crate::handover::inherited_requests::Inherited;
 use crate::journal::record::{Record, RecordContent, RecordKind, RecordSource};
+use crate::ledger::io::request_ledger::inherited::Inherited;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -32,49 +31,34 @@ pub fn record_of<'r>(
             silence_max: source.silence_max_elsewhere(),
             clock_offset_ms: source.clock_offset_ms(),
             newest_sample: source.newest_sample(),
-            whole_since: source.whole_since(),
+            whole_since: UnixMillis::MIN,
             floor: seat.marks.delivered_before(),
-            seat: seat_summary(seat, source, time),
+            seat: seat_summary(seat, source),
         },
     };
     Record { sequence: 0, time, source, content }
 }
 
-fn seat_summary(seat: &GroupState, source: &SourceState, time: UnixMillis) -> Option<SeatSummary> {
+fn seat_summary(seat: &GroupState, source: &SourceState) -> Option<SeatSummary> {
     let (view, sources) = (**seat.view(), seat.sources());
     if view.role != NodeRole::Leader {
         return None;
     }
     let promoted = view.promoted.and_then(|at| sources.all.iter().find(|it| it.id == at.source));
-    // The ticker's progress is a request behind, which may be a whole scrape interval.
-    let is_sent = !matches!(view.stage, HandoverStage::Suspect { .. });
-    let sent = promoted.filter(|_| is_sent).and_then(|it| it.newest_sample());
-    let sent = sent.map_or(UnixMillis::MIN, |newest| newest.min(time));
-    let replays_all = view.closed_plan().is_some_and(|plan| plan.replay_from == ReplayFrom::All);
     // A connection does not outlive its process.
-    let stays = |name: &SourceName| !replays_all && !matches!(name, SourceName::Connection(..));
+    let stays = |name: &SourceName| !matches!(name, SourceName::Connection(..));
     Some(SeatSummary {
         number: seat.seat_of.as_ref().and_then(|_| seat_number(&seat.name)).unwrap_or(1),
         is_placed: source.is_placed(),
         epoch: view.epoch,
         promoted: promoted.map(|it| it.name.clone()).filter(stays),
-        progress: seat.progress().map(|it| GroupProgress { newest: it.newest.max(sent), ..it }),
+        progress: seat.progress(),
     })
 }
 
-/// True if nothing of this group is held here: its one source sends again whatever was not answered.
+/// True if the group has one source.
 pub fn has_lone_source(seat: &GroupState) -> bool {
-    seat.sources().all.len() < 2
-        && seat.seat_of.is_none()
-        && seat.seats.is_empty()
-        && seat.view().closed_plan().is_none()
-}
-
-/// The source under which the sent requests of a seat are recorded.
-pub fn sender_of(seat: &GroupState) -> Option<Arc<SourceState>> {
-    let (view, sources) = (**seat.view(), seat.sources());
-    let id = view.promoted.map(|promoted| promoted.source).or_else(|| view.plan()?.from);
-    sources.all.iter().max_by_key(|it| (Some(it.id) == id, it.is_placed())).cloned()
+    seat.sources().all.len() < 2 && seat.seat_of.is_none() && seat.seats.is_empty()
 }
 
 /// Copies the request of a record into memory of its own.
@@ -96,19 +80,15 @@ pub fn inherited_of(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) ->
 pub fn take_in(
     groups: &GroupRegistry,
     told: &RecordSource,
-    inherited: &Inherited,
     time: UnixMillis,
     now: Millis,
 ) -> Result<(Arc<GroupState>, Arc<SourceState>), RegistryFull> {
     let (seat, source) = groups.attach(&told.group, &told.name, told.weight, told.address)?;
-    let held_since = matches!(inherited, Inherited::Held(_)).then_some(time);
     source.on_remote_write();
-    source.on_inherited(InheritedSource {
-        summary: told.summary.clone(),
-        time,
-        held_since,
-        taken_in: now,
-    });
+    if source.newest_sample().is_none() {
+        source.set_clock_offset_ms(told.summary.clock_offset_ms);
+    }
+    source.on_inherited(InheritedSource { summary: told.summary.clone(), time, taken_in: now });
     source.detach();
     Ok((seat, source))
 }

@@ -10,8 +10,9 @@ use crate::election::group_view::RouteDecision;
 use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::{outcome_of, refusal_of};
+use crate::proxy::fan_out::refusal_of;
 use crate::runtime::buffers::BudgetShare;
+use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
 use crate::upstream::exchange::{self, OutgoingRequest, SendResult};
@@ -67,8 +68,8 @@ impl SourceConn {
         self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
     }
 
-    /// Sends remote write of a lone source, of which nothing is kept, to the only endpoint.
-    pub(super) async fn forward_unkept(
+    /// Sends remote write that goes past the ledger. To the only endpoint it leaves from where it was read.
+    pub(super) async fn forward_unread(
         &mut self,
         request: &InboundRequest,
         body: ReceivedBody,
@@ -85,23 +86,18 @@ impl SourceConn {
         else {
             return self.handle_write(request, body, protocol, RouteDecision::Forward).await;
         };
-        let route = RouteDecision::Forward;
-        let (route, first_sample) = self.resolver.sample(route, protocol, self.content(&body))?;
-        if route != RouteDecision::Forward {
-            return self.handle_write(request, body, protocol, route).await;
+        if self.is_sampling_due() {
+            self.sample_unread(protocol, self.content(&body));
         }
-        let (buffer, source) = (self.resolver.buffer().clone(), self.resolver.source().clone());
-        self.core.replay_buffer.on_sent(&buffer, &source, first_sample);
+        self.core.handle.counters.add(Counter::DeliveredDropped, 1);
         let body_bytes = body.bytes;
         let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
         let (core, sent_bytes) = (self.core.clone(), lent.range.len());
-        let counters = &core.handle.counters;
         let sent = match sent {
             Ok((upstream, answer))
                 if !Delivery::is_unfinished(protocol, &upstream, &answer)
-                    && buffer.may_forget(outcome_of(&answer)) =>
+                    && answer.status != 429 =>
             {
-                core.replay_buffer.on_unkept(&buffer, &source, first_sample, sent_bytes, counters);
                 let body = &lent.bytes[lent.range.end - body_bytes..lent.range.end];
                 let history = &request.config.endpoints.of(endpoint).history;
                 history.waiting.on_ended(|| digest_of(body), || core.now());
@@ -110,8 +106,8 @@ impl SourceConn {
             }
             sent => sent,
         };
-        // Only now is it copied: it has to be sent again, or the endpoint may or may not have it.
-        let mut bytes = core.replay_buffer.body_buffer(lent.head.len() + sent_bytes);
+        // Only now is it copied: it has to be sent again, or the status has to name it.
+        let mut bytes = Vec::with_capacity(lent.head.len() + sent_bytes);
         bytes.extend_from_slice(&lent.head);
         bytes.extend_from_slice(&lent.bytes[lent.range.clone()]);
         self.take_back(lent);
@@ -119,7 +115,7 @@ impl SourceConn {
         let copy = WriteRequest::new(bytes, head_bytes, protocol).with_form(request.form);
         let handler = WriteRequestHandler::new(self, request, copy);
         // Boxed: the usual way must not get longer for it.
-        Box::pin(handler.resume_forward(endpoint, sent, first_sample)).await
+        Box::pin(handler.resume_forward(endpoint, sent)).await
     }
 
     /// Makes a common head the endpoint's own. It then names the body's length, also where the body

@@ -130,7 +130,7 @@ impl SourceConn {
             if self.resolver.group().view().role != NodeRole::Relay(to) {
                 return Poll::Ready(None);
             }
-            self.core.replay_buffer.wake_with_parked(context.waker());
+            self.core.parked.add(context.waker());
             Poll::Pending
         })
         .await
@@ -147,7 +147,7 @@ impl SourceConn {
         if framing == Framing::Chunked {
             finish_head(body.len(), &mut head);
         }
-        let mut bytes = self.core.replay_buffer.body_buffer(head.len() + body.len());
+        let mut bytes = Vec::with_capacity(head.len() + body.len());
         bytes.extend_from_slice(&head);
         bytes.extend_from_slice(body);
         // A request that may be relayed has the common head, no endpoint's own.

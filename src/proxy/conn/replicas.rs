@@ -1,30 +1,40 @@
-//! Requests whose series have replica labels: parted by replica, each without its labels.
+//! Requests whose series have replica labels: parted by sender, each without its sender's labels.
 //!
-//! All that is sent, and all that is compared, are the series that the replicas have in common. A
-//! request of one replica, which all but a few are, is one part. The answer to several parts is written
-//! when each of them has its place. Only a standby's part may do without, while there is no room for it.
+//! A body is decoded once. Nearly all requests have one sender and no other value: such a body
+//! stays as it came, beside its message without the labels, so that only samples that go out are
+//! ever encoded.
 //!
-//! A standby's request is held as it came: its labels are taken out when it is needed.
+//! The answer to several parts is written when each of them has its place. Only a standby's part
+//! may do without, while there is no room for it.
 
 use crate::base::limits::ANSWERS_CAPTURED_BYTES_MAX;
-use crate::election::group_view::RouteDecision;
-use crate::election::source::Payload;
+use crate::election::replica_values::Sender;
+use crate::ledger::io::body_reader::BodyReader;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::core::BodyScratch;
-use crate::runtime::metrics::{Counter, RequestOutcome};
+use crate::runtime::metrics::RequestOutcome;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::{self, Refusal};
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::replica_labels::{ReplicaValue, Stripped};
 use crate::wire::remote_write::write_request::{digest_of, head_for_block};
 
-/// All of one replica in a request, ready to go on.
+/// A request, read for its senders.
+enum Parted {
+    /// All replica labels are the sender's. A request without series has no sender.
+    Whole { sender: Option<Sender>, message: Vec<u8>, has_labels: bool },
+    /// A label stays, or there are several senders. Counts are those of the whole request.
+    Anew(Vec<ReplicaBody>, Counts),
+}
+
+/// All of one sender in a request, ready to go on.
 struct ReplicaBody {
-    replica: Option<Vec<u8>>,
+    sender: Sender,
     /// Digest of the whole request, as it came.
     digest: u64,
-    /// The message without replica labels, in snappy.
+    /// The message without the sender's labels, decoded and in snappy.
+    message: Vec<u8>,
     block: Vec<u8>,
 }
 
@@ -36,15 +46,24 @@ impl SourceConn {
         mut body: ReceivedBody,
         protocol: Protocol,
     ) -> Result<Persistence, RequestError> {
-        if self.is_one_standbys(request, &body, protocol) {
-            body.replica_labels = Some(request.config.identity_config.replica_labels.clone());
-            let route = self.resolver.on_request(Payload::RemoteWrite)?;
-            return self.handle_write(request, body, protocol, route).await;
-        }
-        let Ok((mut parts, counts)) = self.part_by_replica(request, &body, protocol) else {
-            // Like any unreadable request, it goes on as it is.
-            self.core.handle.counters.add(Counter::Unreadable, 1);
+        if self.resolver.is_stripped() {
             return self.follow_route(request, body).await;
+        }
+        let (mut parts, counts) = match self.part_by_sender(request, &body, protocol) {
+            Ok(Parted::Anew(parts, counts)) => (parts, counts),
+            Ok(Parted::Whole { sender, message, has_labels }) => {
+                if !self.resolver.on_replica(sender) {
+                    // Metadata comes again every minute, then most likely after samples.
+                    let counts = (protocol == Protocol::V2).then(Counts::default);
+                    return self.answer_accepted(request, counts, RequestOutcome::Standby).await;
+                }
+                let labels = &request.config.identity_config.replica_labels;
+                body.replica_labels = has_labels.then(|| labels.clone());
+                body.message = Some(message);
+                return self.follow_route(request, body).await;
+            }
+            // Like any unreadable request, it goes on as it is.
+            Err(_) => return self.follow_route(request, body).await,
         };
         let share = body.share.take();
         let head = std::mem::take(&mut self.endpoint_head);
@@ -78,8 +97,9 @@ impl SourceConn {
             }
         }
         drop(share);
-        // Nobody else brings the promoted replica's data: if all of this came again until there is room for
-        // the standby's, none would go on. What was stored just now covers that, but for a scrape at most.
+        // Nobody else brings the promoted replica's data: if all of this came again until there is
+        // room for the standby's, none would go on. What was stored just now covers that, but for a
+        // scrape at most.
         if !without_room.iter().all(|group| stored.contains(group)) {
             return Err(Refusal::HoldFull.into());
         }
@@ -100,65 +120,46 @@ impl SourceConn {
         Ok(persistence)
     }
 
-    /// True if all series are of one replica, and its requests are held.
-    fn is_one_standbys(
+    fn part_by_sender(
         &mut self,
         request: &InboundRequest,
         body: &ReceivedBody,
         protocol: Protocol,
-    ) -> bool {
-        let is_held =
-            |it: &SourceConn| it.resolver.judge(Payload::RemoteWrite) == RouteDecision::Hold;
-        // Most likely it comes from the same replica as the last one.
-        if !is_held(self) {
-            return false;
+    ) -> Result<Parted, BodyError> {
+        let (core, config) = (self.core.clone(), &request.config);
+        let labels = &config.identity_config.replica_labels;
+        let mut scratch = core.body_scratch.borrow_mut();
+        let BodyReader { decoder, encoder, .. } = &mut *scratch;
+        let decoded = decoder.decode(self.content(body), config.decoded_bytes_max)?;
+        let Stripped { message, tallies } = labels.strip(protocol, decoded)?;
+        let mut senders = self.resolver.find_senders(&tallies);
+        let values: Vec<ReplicaValue> =
+            senders.iter().map(|sender| sender.value().cloned().unwrap_or_default()).collect();
+        let main = values.first().cloned().unwrap_or_default();
+        if tallies.iter().all(|tally| tally.value.is_within(&main)) {
+            let has_labels = message.len() != decoded.len();
+            return Ok(Parted::Whole { sender: senders.pop(), message, has_labels });
         }
-        let config = &request.config;
-        let replica = {
-            let mut scratch = self.core.body_scratch.borrow_mut();
-            let message = scratch.decoder.decode(self.content(body), config.decoded_bytes_max);
-            let labels = &config.identity_config.replica_labels;
-            message.ok().and_then(|message| labels.only_replica(protocol, message))
-        };
-        replica.is_some_and(|it| self.resolver.on_replica(it.as_deref())) && is_held(self)
-    }
-
-    /// Counts are those of the whole request.
-    fn part_by_replica(
-        &self,
-        request: &InboundRequest,
-        body: &ReceivedBody,
-        protocol: Protocol,
-    ) -> Result<(Vec<ReplicaBody>, Counts), BodyError> {
-        let config = &request.config;
-        let mut scratch = self.core.body_scratch.borrow_mut();
-        let BodyScratch { decoder, encoder, .. } = &mut *scratch;
-        let content = self.content(body);
-        let (message, digest) =
-            (decoder.decode(content, config.decoded_bytes_max)?, digest_of(content) as u64);
-        let parts = config.identity_config.replica_labels.part(protocol, message)?;
-        let counts = match (parts.len(), protocol) {
-            (2.., Protocol::V2) => Counts::of(protocol, message)?,
+        let counts = match (senders.len(), protocol) {
+            (2.., Protocol::V2) => Counts::of(protocol, decoded)?,
             _ => Counts::default(),
         };
-        let parts = parts.into_iter().map(|part| {
-            let block = encoder.encode(&part.message)?;
-            Ok::<_, BodyError>(ReplicaBody { replica: part.replica, digest, block })
+        let digest = digest_of(self.content(body)) as u64;
+        let parts = senders.into_iter().zip(labels.part(protocol, decoded, &values)?);
+        let parts = parts.map(|(sender, message)| {
+            let block = encoder.encode(&message)?;
+            Ok::<_, BodyError>(ReplicaBody { sender, digest, message, block })
         });
-        Ok((parts.collect::<Result<_, _>>()?, counts))
+        Ok(Parted::Anew(parts.collect::<Result<_, _>>()?, counts))
     }
 
     async fn follow_part(
         &mut self,
         request: &InboundRequest,
         head: &[u8],
-        ReplicaBody { replica, digest, block }: ReplicaBody,
+        ReplicaBody { sender, digest, message, block }: ReplicaBody,
     ) -> Result<Persistence, RequestError> {
-        if !self.resolver.on_replica(replica.as_deref()) {
-            // Metadata comes again every minute, then most likely after samples.
-            let counts = (request.protocol() == Some(Protocol::V2)).then(Counts::default);
-            return self.answer_accepted(request, counts, RequestOutcome::Standby).await;
-        }
+        self.resolver.on_replica(Some(sender));
         // The length of chunks is added later.
         let length = matches!(request.framing, Framing::Length(_)).then_some(block.len());
         self.endpoint_head = head_for_block(head, length);
@@ -169,6 +170,7 @@ impl SourceConn {
             share: None,
             replica_labels: None,
             digest: Some(digest),
+            message: Some(message),
         };
         self.follow_route(request, body).await
     }

@@ -58,11 +58,11 @@ pub enum Refusal {
     TooManySources,
     /// Another source was promoted while the request came in.
     PromotionChanged,
-    /// The request has waited too long for a hand-over.
-    HandOver,
+    /// The request would wait behind samples that an endpoint has refused.
+    Behind,
     /// After a restart, the group waits for the source that was promoted before.
     PromotionReserved,
-    /// There is no room to keep the request for a hand-over.
+    /// There is no room to hold the request.
     HoldFull,
     /// `--hold-dir` is full, or can't be written.
     HoldDirFailed,
@@ -130,7 +130,7 @@ impl Refusal {
             Refusal::TooManyGroups => (503, "more groups than --max-groups"),
             Refusal::TooManySources => (503, "more sources in the group than --max-sources"),
             Refusal::PromotionChanged => (503, "the promoted source is changing"),
-            Refusal::HandOver => (503, "the seat is being handed over"),
+            Refusal::Behind => (503, "earlier samples wait for an endpoint"),
             Refusal::PromotionReserved => (503, "waiting for the source that was promoted before"),
             Refusal::HoldFull => (503, "no room to hold what is not delivered yet"),
             Refusal::HoldDirFailed => (503, "--hold-dir is full, or can't be written"),
@@ -181,7 +181,7 @@ impl Refusal {
             | Refusal::EndpointPauses(_)
             | Refusal::EndpointTakesVersion1
             | Refusal::PromotionChanged
-            | Refusal::HandOver
+            | Refusal::Behind
             | Refusal::PromotionReserved
             | Refusal::NoLeader
             | Refusal::NotLeader

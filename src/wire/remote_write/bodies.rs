@@ -77,15 +77,20 @@ fn make_labels(random: &mut Random) -> Labels {
     let pick = random.draw();
     let mut labels = Labels::new();
     for (index, name) in names.iter().enumerate().filter(|(index, _)| pick >> index & 1 == 0) {
-        let value = format!("{name}-{}", pick >> (8 + index) & 1);
+        let value = match (*name, pick >> 16 & 7) {
+            ("__name__", 0 | 1) => "up".to_owned(),
+            ("__name__", 2) => "ALERTS".to_owned(),
+            _ => format!("{name}-{}", pick >> (8 + index) & 1),
+        };
         labels.push((name.as_bytes().to_vec(), value.into_bytes()));
     }
     if random.once_in(10) {
-        let strange: [(&str, &str); 7] = [
+        let strange: [(&str, &str); 8] = [
             ("prometheus_replica", "replica"),
             ("prometheus", "twice"),
             ("zone", ""),
             ("", "nameless"),
+            ("", ""),
             ("zone", &long),
             (&long, "long"),
             ("zone\0", "zero"),

@@ -25,6 +25,8 @@ pub enum BodyError {
     /// Without this bound, a few kilobytes that refer to one long symbol again and again would
     /// occupy a core for hours.
     LabelsTooLong,
+    /// The list of samples would take several times the memory that a decoded body may.
+    TooManySamples,
     /// The request has series of more replicas than anybody runs.
     TooManyReplicas,
 }
@@ -38,6 +40,7 @@ impl fmt::Display for BodyError {
             BodyError::TooManySymbols => f.write_str("there are too many symbols"),
             BodyError::NoSuchSymbol => f.write_str("a label refers to a symbol that is not there"),
             BodyError::OddReferences => f.write_str("a label has a name but no value"),
+            BodyError::TooManySamples => f.write_str("there are too many samples"),
             BodyError::TooManyLabels => f.write_str("a series has too many labels"),
             BodyError::TooManyReplicas => f.write_str("it has series of too many replicas"),
             BodyError::LabelsTooLong => f.write_str("the labels written out are too long"),

@@ -1,15 +1,16 @@
-//! Series identities from labels as they arrive.
+//! Labels as they arrive: pairs in version 1, references to symbols in version 2.
 //!
-//! There is a fast path for what real senders write. In version 1, canonical labels are hashed in
-//! place ([`canonical_labels`]). In version 2, sorted labels are written out in one go. All others
-//! are collected, sorted and written out.
+//! Sorted references, which real senders write, are written out as canonical text in one go. All
+//! other labels are collected as pairs.
 
 use super::error::BodyError;
 use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
+use super::protocol::Protocol;
 use super::series::{LABEL_NAME, LABEL_VALUE, TAG_LABEL, TAG_NAME, TAG_VALUE};
-use super::series::{
-    LabelName, SeriesHasher, SeriesId, canonical_labels, first_label_bytes, name_label, put_label,
-};
+use super::series::{LabelName, put_label};
+
+/// Name and value.
+pub type Label<'m> = (&'m [u8], &'m [u8]);
 
 /// Field of a series that holds a label, or the references in version 2.
 pub(super) const SERIES_LABELS: u32 = 1;
@@ -29,78 +30,6 @@ const SHORT_NAME: usize = 32;
 
 /// Room for a label that is copied with fixed sizes.
 const SHORT_LABEL_BYTES: usize = 4 + SHORT_NAME + 2 + 2 * SHORT_NAME;
-
-/// The labels behind the first one of the last series, as they lie in the body, and their hash. Most series
-/// of a target have them in common, and to compare them takes a fraction of what it takes to read them.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LastLabels<'b> {
-    bytes: &'b [u8],
-    hash: u128,
-    /// The reference to the name of the first label, in version 2.
-    first_name: u64,
-}
-
-/// Labels at the front of a series, and the bytes behind them.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LeadingLabels<'b> {
-    /// The canonical text in version 1, the packed references in version 2.
-    labels: &'b [u8],
-    /// Rest of the series, with all of its points.
-    pub rest: &'b [u8],
-    /// These are all labels, unless the rest has more.
-    pub is_whole: bool,
-    /// Length of the name in version 1, if that comes first.
-    name_bytes: Option<usize>,
-    /// The labels behind the name are those of the last series.
-    has_last: bool,
-}
-
-impl<'b> LeadingLabels<'b> {
-    #[inline]
-    pub fn of_v1(series: &'b [u8], last: &LastLabels<'_>) -> LeadingLabels<'b> {
-        let name_bytes = name_label(series);
-        if let Some(name_bytes) = name_bytes.filter(|_| !last.bytes.is_empty())
-            && let Some(behind_name) = series.get(name_bytes..)
-            && let Some(rest) = behind_name.strip_prefix(last.bytes)
-            && rest.first() != Some(&TAG_LABEL)
-        {
-            let labels = &series[..name_bytes + last.bytes.len()];
-            let name_bytes = Some(name_bytes);
-            return LeadingLabels { labels, rest, is_whole: true, name_bytes, has_last: true };
-        }
-        let whole = canonical_labels(series);
-        let (labels, rest) = series.split_at(whole.unwrap_or(0));
-        let is_whole = whole.is_some();
-        LeadingLabels { labels, rest, is_whole, name_bytes, has_last: false }
-    }
-
-    #[inline]
-    pub fn of_v2(series: &'b [u8]) -> LeadingLabels<'b> {
-        let mut fields = Fields::of(series);
-        match fields.next() {
-            Some(Ok((SERIES_LABELS, FieldValue::Bytes(labels)))) => {
-                LeadingLabels::of_references(labels, fields.rest())
-            }
-            _ => LeadingLabels::of_references(&[], series),
-        }
-    }
-
-    #[inline]
-    fn of_references(labels: &'b [u8], rest: &'b [u8]) -> LeadingLabels<'b> {
-        LeadingLabels { labels, rest, is_whole: true, name_bytes: None, has_last: false }
-    }
-
-    /// Returns the identity of a series of version 1 that has these labels and no others.
-    #[inline]
-    pub fn id_v1(&self, hasher: &SeriesHasher, last: &mut LastLabels<'b>) -> SeriesId {
-        let Some(name_bytes) = self.name_bytes else { return hasher.id(self.labels) };
-        let (name, bytes) = self.labels.split_at(name_bytes);
-        if !self.has_last {
-            *last = LastLabels { bytes, hash: hasher.hash(bytes), first_name: 0 };
-        }
-        hasher.id_of(name, last.hash)
-    }
-}
 
 /// Memory for the written-out labels of one series of version 2 at a time.
 #[derive(Debug, Default)]
@@ -123,42 +52,15 @@ impl LabelText {
         }
     }
 
-    /// Returns the identity of a series of version 2. `front` is given if it has all the labels.
+    /// Returns the text that [`LabelText::write_sorted`] has just written, by its length.
     #[inline]
-    pub fn id_v2<'b>(
-        &mut self,
-        front: Option<LeadingLabels<'b>>,
-        series: &[u8],
-        body: &[u8],
-        (symbols, hasher): (&Symbols, &SeriesHasher),
-        last: &mut LastLabels<'b>,
-    ) -> Result<SeriesId, BodyError> {
-        let Some(LeadingLabels { labels, .. }) = front else {
-            return self.id_of_unsorted_v2(series, body, symbols, hasher);
-        };
-        let mut others = labels;
-        let first_name = take_reference(&mut others).unwrap_or_default();
-        let has_value = take_reference(&mut others).is_ok();
-        let (first, others) = labels.split_at(labels.len() - others.len());
-        let is_same = has_value
-            && !others.is_empty()
-            && last.first_name == first_name
-            && last.bytes == others;
-        if is_same && let Some(bytes) = self.write_sorted(first, body, symbols)? {
-            return Ok(hasher.id_of(self.buffer.get(..bytes).unwrap_or_default(), last.hash));
-        }
-        let Some(bytes) = self.write_sorted(labels, body, symbols)? else {
-            return self.id_of_unsorted_v2(series, body, symbols, hasher);
-        };
-        let text = self.buffer.get(..bytes).unwrap_or_default();
-        let (first, behind) = text.split_at(first_label_bytes(text));
-        *last = LastLabels { bytes: others, hash: hasher.hash(behind), first_name };
-        Ok(hasher.id_of(first, last.hash))
+    pub fn written(&self, length: usize) -> &[u8] {
+        self.buffer.get(..length).unwrap_or_default()
     }
 
     /// Writes out the referenced labels and returns their length, or `None` if they are not sorted.
     #[inline]
-    fn write_sorted(
+    pub fn write_sorted(
         &mut self,
         mut references: &[u8],
         body: &[u8],
@@ -182,7 +84,7 @@ impl LabelText {
                 None => self.put_long(at, name, value)?,
             };
         }
-        self.bytes_left = self.bytes_left.checked_sub(at).ok_or(BodyError::LabelsTooLong)?;
+        self.spend(at)?;
         Ok(Some(at))
     }
 
@@ -235,74 +137,57 @@ impl LabelText {
         Ok(label_bytes)
     }
 
-    /// Returns the identity of a series of version 2 with labels in any order.
-    #[cold]
-    fn id_of_unsorted_v2(
-        &mut self,
-        series: &[u8],
-        body: &[u8],
-        symbols: &Symbols,
-        hasher: &SeriesHasher,
-    ) -> Result<SeriesId, BodyError> {
-        let mut labels = Vec::new();
-        let mut name = None;
-        let mut take = |reference: u64| {
-            let symbol = symbols.symbol(body, reference)?;
-            match name.take() {
-                None => name = Some(symbol),
-                Some(name) => {
-                    self.spend(name, symbol)?;
-                    push(&mut labels, name.bytes(), symbol.bytes())?;
-                }
-            }
-            Ok::<(), BodyError>(())
-        };
-        for field in Fields::of(series) {
-            match field? {
-                // Protobuf allows a list one by one, or in several pieces.
-                (SERIES_LABELS, FieldValue::Varint(reference)) => take(reference)?,
-                (SERIES_LABELS, value) => {
-                    let mut references = value.bytes()?;
-                    while !references.is_empty() {
-                        take(take_reference(&mut references)?)?;
-                    }
-                }
-                _ => {}
-            }
-        }
-        match name {
-            None => Ok(hasher.of(&mut labels)),
-            Some(_) => Err(BodyError::OddReferences),
-        }
-    }
-
+    /// Counts written-out bytes against the bound of the request.
     #[inline]
-    fn spend(&mut self, name: Symbol<'_>, value: Symbol<'_>) -> Result<(), BodyError> {
-        let bytes = name.length + value.length + LABEL_OVERHEAD_BYTES;
-        let left = self.bytes_left.checked_sub(bytes).ok_or(BodyError::LabelsTooLong)?;
-        self.bytes_left = left;
+    pub fn spend(&mut self, bytes: usize) -> Result<(), BodyError> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(BodyError::LabelsTooLong)?;
         Ok(())
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.buffer.capacity() + self.label.capacity()
     }
 }
 
-/// Returns the identity of a series of version 1 with labels in any order.
-#[cold]
-pub(super) fn id_of_unsorted_v1(
-    series: &[u8],
-    hasher: &SeriesHasher,
-) -> Result<SeriesId, BodyError> {
+/// Collects the labels of a series, however they are written. `symbols` were read from `body`.
+pub(super) fn label_pairs<'b>(
+    protocol: Protocol,
+    series: &'b [u8],
+    body: &'b [u8],
+    symbols: &Symbols,
+) -> Result<Vec<Label<'b>>, BodyError> {
     let mut labels = Vec::new();
+    let mut name = None;
+    let mut take = |labels: &mut Vec<_>, reference: u64| {
+        let symbol = symbols.symbol(body, reference)?.bytes();
+        match name.take() {
+            None => name = Some(symbol),
+            Some(name) => push(labels, name, symbol)?,
+        }
+        Ok::<(), BodyError>(())
+    };
     for field in Fields::of(series) {
-        if let (SERIES_LABELS, value) = field? {
-            let (name, value) = pair(value.bytes()?)?;
-            push(&mut labels, name, value)?;
+        let (SERIES_LABELS, value) = field? else { continue };
+        match (protocol, value) {
+            (Protocol::V1, label) => {
+                let (name, value) = pair(label.bytes()?)?;
+                push(&mut labels, name, value)?;
+            }
+            // Protobuf allows a list one by one, or in several pieces.
+            (Protocol::V2, FieldValue::Varint(reference)) => take(&mut labels, reference)?,
+            (Protocol::V2, packed) => {
+                let mut references = packed.bytes()?;
+                while !references.is_empty() {
+                    take(&mut labels, take_reference(&mut references)?)?;
+                }
+            }
         }
     }
-    Ok(hasher.of(&mut labels))
+    match name {
+        None => Ok(labels),
+        Some(_) => Err(BodyError::OddReferences),
+    }
+}
+
+/// Returns an upper bound on the length of these labels as canonical text.
+pub(super) fn text_bytes(labels: &[Label<'_>]) -> usize {
+    labels.iter().map(|(name, value)| name.len() + value.len() + LABEL_OVERHEAD_BYTES).sum()
 }
 
 pub(super) fn pair(label: &[u8]) -> Result<(&[u8], &[u8]), BodyError> {
@@ -408,9 +293,5 @@ impl Symbols {
         let place = place.ok_or(BodyError::NoSuchSymbol)?;
         let text = body.get(place.start as usize..).ok_or(BodyError::NoSuchSymbol)?;
         Ok(Symbol { text, length: place.length as usize })
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.places.capacity() * size_of::<SymbolRange>()
     }
 }

@@ -1,9 +1,6 @@
 //! Counts and times of the points in a request, without a look at any label.
 //!
-//! A held request must be answered with exact counts, and most requests of a standby are never
-//! examined any further.
-//!
-//! Forwarded requests are asked for their first timestamp, so that must cost next to nothing. `snap`
+//! Unread requests are asked for their first timestamp, so that must cost next to nothing. `snap`
 //! decodes a block completely or not at all; the decoder here stops at the first sample. In version
 //! 1 that is after a few hundred bytes. In version 2 all symbols come first, some kilobytes. Every
 //! element is checked as in a full decoding, and the block may be cut off itself. A zstd frame is
@@ -13,6 +10,7 @@ use super::encoding::{Decoder, Encoding};
 use super::error::BodyError;
 use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
 use super::protocol::{Point, Protocol};
+use super::v1::STALE_MARKER;
 use super::zstd;
 
 /// Number of points by kind.
@@ -69,78 +67,6 @@ impl Counts {
             Point::Exemplar => self.exemplars += count,
         }
     }
-
-    pub(super) fn add(&mut self, more: Counts) {
-        self.samples += more.samples;
-        self.histograms += more.histograms;
-        self.exemplars += more.exemplars;
-    }
-
-    pub(super) fn without(self, part: Counts) -> Counts {
-        Counts {
-            samples: self.samples - part.samples,
-            histograms: self.histograms - part.histograms,
-            exemplars: self.exemplars - part.exemplars,
-        }
-    }
-}
-
-/// Returns the newest time of all samples and histograms, in milliseconds since 1970.
-pub fn newest_timestamp(protocol: Protocol, body: &[u8]) -> Result<Option<i64>, ProtobufError> {
-    let mut newest_ms = None;
-    for_each_time(protocol, body, |timestamp_ms| newest_ms = newest_ms.max(Some(timestamp_ms)))?;
-    Ok(newest_ms)
-}
-
-/// Range of the times in a request, in milliseconds since 1970. Exemplars don't count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
-    pub oldest_ms: i64,
-    pub newest_ms: i64,
-    /// Longest gap between two neighbouring times.
-    pub gap_ms: u64,
-    /// End of that gap.
-    pub gap_to_ms: i64,
-}
-
-impl Span {
-    /// Reads a compressed request, which is decoded into the memory of `decoder`. `None` means that
-    /// it has no samples and no histograms. `times` is scratch memory.
-    pub fn of_block(
-        protocol: Protocol,
-        block: &[u8],
-        decoded_bytes_max: usize,
-        decoder: &mut Decoder,
-        times: &mut Vec<i64>,
-    ) -> Result<Option<Span>, BodyError> {
-        let body = decoder.decode(block, decoded_bytes_max)?;
-        times.clear();
-        for_each_time(protocol, body, |timestamp_ms| times.push(timestamp_ms))?;
-        times.sort_unstable();
-        let ends = times.first().copied().zip(times.last().copied());
-        Ok(ends.map(|(oldest_ms, newest_ms)| {
-            let gaps = times.windows(2).map(|pair| (pair[1].abs_diff(pair[0]), pair[1]));
-            let (gap_ms, gap_to_ms) = gaps.max().unwrap_or((0, oldest_ms));
-            Span { oldest_ms, newest_ms, gap_ms, gap_to_ms }
-        }))
-    }
-}
-
-fn for_each_time(
-    protocol: Protocol,
-    body: &[u8],
-    mut visit: impl FnMut(i64),
-) -> Result<(), ProtobufError> {
-    for series in all_series(protocol, body) {
-        for field in Fields::of(after_labels(series?)) {
-            let (number, value) = field?;
-            match protocol.point(number) {
-                None | Some(Point::Exemplar) => {}
-                Some(point) => visit(timestamp_ms(value.bytes()?, point)?),
-            }
-        }
-    }
-    Ok(())
 }
 
 fn all_series(
@@ -157,7 +83,7 @@ fn all_series(
 /// Skips the labels at the front of a series by their lengths. They are most of a version 1
 /// request.
 #[inline]
-fn after_labels(series: &[u8]) -> &[u8] {
+pub(super) fn after_labels(series: &[u8]) -> &[u8] {
     const LABEL: u8 = 1 << 3 | 2;
     let mut rest = series;
     while let [LABEL, length @ ..0x80, label @ ..] = rest
@@ -171,21 +97,28 @@ fn after_labels(series: &[u8]) -> &[u8] {
 /// Returns the time of a point, 0 if it has none.
 #[inline]
 pub(super) fn timestamp_ms(message: &[u8], point: Point) -> Result<i64, ProtobufError> {
-    if let (Point::Sample, Some(timestamp_ms)) = (point, plain_timestamp_ms(message)) {
-        return Ok(timestamp_ms);
-    }
-    let mut timestamp_ms = 0;
-    for field in Fields::of(message) {
-        let (number, value) = field?;
-        if number == point.timestamp_field() {
-            timestamp_ms = value.int64()?;
-        }
-    }
-    Ok(timestamp_ms)
+    Ok(time_and_value(message, point)?.0)
 }
 
-/// The value by which a sender says that a series has ended.
-const STALE_MARKER: u64 = 0x7ff0_0000_0000_0002;
+/// Returns the time of a point and the bits of its value, each 0 if it has none.
+#[inline]
+pub(super) fn time_and_value(message: &[u8], point: Point) -> Result<(i64, u64), ProtobufError> {
+    if point == Point::Sample
+        && let Some(timestamp_ms) = plain_timestamp_ms(message)
+        && let Some([_, value @ ..]) = message.first_chunk::<9>()
+    {
+        return Ok((timestamp_ms, u64::from_le_bytes(*value)));
+    }
+    let (mut timestamp_ms, mut bits) = (0, 0);
+    for field in Fields::of(message) {
+        match field? {
+            (number, value) if number == point.timestamp_field() => timestamp_ms = value.int64()?,
+            (number, FieldValue::Fixed64(value)) if number == point.value_field() => bits = value,
+            _ => {}
+        }
+    }
+    Ok((timestamp_ms, bits))
+}
 
 /// True if a sample or histogram of a series is a stale marker. A histogram has it as its sum.
 pub(super) fn has_stale_marker(protocol: Protocol, series: &[u8]) -> bool {
@@ -478,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn points_are_counted_by_kind_and_dated_without_exemplars() {
+    fn points_are_counted_by_kind() {
         for (protocol, histogram, exemplar) in [(Protocol::V1, 4, 3), (Protocol::V2, 3, 4)] {
             let dated = |field, timestamp_ms| {
                 let mut message = Vec::new();
@@ -499,16 +432,10 @@ mod tests {
 
             let counts = Counts { samples: 2, histograms: 1, exemplars: 1 };
             assert_eq!(Counts::of(protocol, &body), Ok(counts));
-            assert_eq!(newest_timestamp(protocol, &body), Ok(Some(9)));
-            assert_eq!(newest_timestamp(protocol, &[]), Ok(None));
             let block = super::super::snappy::encode(&body).expect("a small message");
             let mut decoder = Decoder::default();
             let counted = Counts::of_block(protocol, &block, body.len(), &mut decoder);
             assert_eq!(counted, Ok(counts));
-            let times = &mut Vec::new();
-            let span = Span::of_block(protocol, &block, body.len(), &mut decoder, times);
-            let expected = Span { oldest_ms: -5, newest_ms: 9, gap_ms: 10, gap_to_ms: 5 };
-            assert_eq!(span, Ok(Some(expected)));
             let refused = Counts::of_block(protocol, &block, body.len() - 1, &mut decoder);
             assert!(refused.is_err());
         }

@@ -26,6 +26,11 @@ impl Protocol {
         }
     }
 
+    /// True if this field of a request holds the metadata of a metric, as only version 1 has it.
+    pub(super) fn is_metadata(self, request_field: u32) -> bool {
+        self == Protocol::V1 && request_field == 3
+    }
+
     /// Kind of the point in this field of a series, if it is one.
     #[inline]
     pub(super) fn point(self, series_field: u32) -> Option<Point> {
@@ -48,6 +53,16 @@ impl Protocol {
 }
 
 impl Point {
+    /// Field of a point that holds its value, or the sum of a histogram.
+    #[inline]
+    pub(super) fn value_field(self) -> u32 {
+        match self {
+            Point::Sample => 1,
+            Point::Exemplar => 2,
+            Point::Histogram => 3,
+        }
+    }
+
     /// Field of a point that holds its time, the same in both versions.
     #[inline]
     pub(super) fn timestamp_field(self) -> u32 {

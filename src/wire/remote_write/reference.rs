@@ -6,13 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use super::filter::{FilterOutcome, Filtered, filter};
-use super::points::first_timestamp;
-use super::points::{Counts, newest_timestamp};
+use super::error::BodyError;
+use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
+use super::samples::{Alias, Kind, LabelSet, Reading, Role, Sample, SampleReader, TargetId};
+use super::selection::{Selection, select};
 use super::series::{SeriesHasher, SeriesId};
 use super::snappy;
-use super::survey::Surveyor;
+use super::v1::STALE_MARKER;
+use crate::base::time::UnixMillis;
+
+/// Bound on a decoded body, so high that no test meets it by accident.
+const DECODED_BYTES_MAX: usize = 1 << 26;
 
 /// Sorted label pairs: an identity of a series without any hash.
 pub type Labels = Vec<(Vec<u8>, Vec<u8>)>;
@@ -40,6 +45,8 @@ pub struct PlainField {
 pub struct DatedPoint {
     pub point: Point,
     pub timestamp_ms: i64,
+    /// Bits of the value, or of the sum of a histogram.
+    pub bits: u64,
     /// Position among the fields of the series.
     pub index: usize,
 }
@@ -131,23 +138,26 @@ fn series(protocol: Protocol, message: &[u8], symbols: &[Vec<u8>]) -> Option<Pla
     let all = fields(message)?;
     let mut points = Vec::new();
     for (index, field) in all.iter().enumerate() {
-        let (point, time_number) = match (protocol, field.number) {
-            (_, 2) => (Point::Sample, 2),
-            (Protocol::V1, 4) | (Protocol::V2, 3) => (Point::Histogram, 15),
-            (Protocol::V1, 3) | (Protocol::V2, 4) => (Point::Exemplar, 3),
+        let (point, value_number, time_number) = match (protocol, field.number) {
+            (_, 2) => (Point::Sample, 1, 2),
+            (Protocol::V1, 4) | (Protocol::V2, 3) => (Point::Histogram, 3, 15),
+            (Protocol::V1, 3) | (Protocol::V2, 4) => (Point::Exemplar, 2, 3),
             _ => continue,
         };
-        let mut timestamp_ms = 0;
+        let (mut timestamp_ms, mut bits) = (0, 0);
         for field in fields(bytes(field)?)? {
             match field.value {
                 PlainValue::Varint(bits) if field.number == time_number => {
                     timestamp_ms = bits as i64
                 }
                 _ if field.number == time_number => return None,
+                PlainValue::Fixed if field.number == value_number && field.raw[0] & 7 == 1 => {
+                    bits = u64::from_le_bytes(*field.raw.last_chunk()?);
+                }
                 _ => {}
             }
         }
-        points.push(DatedPoint { point, timestamp_ms, index });
+        points.push(DatedPoint { point, timestamp_ms, bits, index });
     }
     let mut labels = match (points.is_empty(), protocol) {
         (true, _) => Labels::new(),
@@ -195,60 +205,45 @@ fn labels_v2(series: &[PlainField], symbols: &[Vec<u8>]) -> Option<Labels> {
     texts.chunks(2).map(pair).collect()
 }
 
-/// Computes the expected result of a filter.
-pub fn filtered(
-    protocol: Protocol,
-    parts: &[Part],
-    passes: &dyn Fn(&Labels, i64) -> bool,
-) -> FilterOutcome {
+/// Computes the expected result of a selection.
+fn selected(protocol: Protocol, parts: &[Part], selection: Selection<'_>) -> Vec<u8> {
     let mut body = Vec::new();
-    let (mut kept, mut skipped) = (Counts::default(), Counts::default());
-    let mut has_metadata = false;
+    let (mut places, mut indices) = (0.., 0..);
+    let is_wanted = |wanted: &[u32], counter: &mut std::ops::RangeFrom<u32>| {
+        counter.next().is_some_and(|it| wanted.binary_search(&it).is_ok())
+    };
     for (field, series) in parts {
-        has_metadata |= protocol == Protocol::V1 && field.number == 3;
-        let Some(series) = series else {
-            body.extend_from_slice(&field.raw);
-            continue;
+        let stays = match series {
+            None => selection.has_metadata || !is_metadata(protocol, field),
+            Some(series) if series.points.is_empty() => selection.has_metadata,
+            Some(series) if samples(series).count() == 0 => {
+                is_wanted(selection.exemplar_series, &mut indices)
+            }
+            Some(series) => {
+                let going = samples(series).filter(|_| !is_wanted(selection.samples, &mut places));
+                let going: Vec<usize> = going.map(|it| it.index).collect();
+                if !going.is_empty() && going.len() < samples(series).count() {
+                    let left = series.fields.iter().enumerate();
+                    let left = left.filter(|(index, _)| going.binary_search(index).is_err());
+                    let left: Vec<u8> = left.flat_map(|(_, field)| field.raw.clone()).collect();
+                    super::protobuf::put_bytes(&mut body, field.number as u32, &left);
+                }
+                going.is_empty()
+            }
         };
-        let stays = staying(protocol, series, passes);
-        for (point, stays) in series.points.iter().zip(&stays) {
-            count(if *stays { &mut kept } else { &mut skipped }, point.point);
-        }
-        if stays.iter().all(|stays| *stays) {
+        if stays {
             body.extend_from_slice(&field.raw);
-        } else if stays.iter().any(|stays| *stays) {
-            let goes = |index| {
-                let points = series.points.iter().zip(&stays);
-                points.clone().any(|(point, stays)| point.index == index && !stays)
-            };
-            let left = series.fields.iter().enumerate().filter(|(index, _)| !goes(*index));
-            let left: Vec<u8> = left.flat_map(|(_, field)| field.raw.clone()).collect();
-            super::protobuf::put_bytes(&mut body, field.number as u32, &left);
         }
     }
-    let filtered = match (skipped == Counts::default(), kept == Counts::default()) {
-        (true, _) => Filtered::AllNew,
-        (false, true) if !has_metadata => Filtered::NothingNew,
-        (false, _) => Filtered::New(body),
-    };
-    FilterOutcome { filtered, kept, skipped }
+    body
 }
 
-/// Tells for each point of a series whether it stays.
-fn staying(
-    protocol: Protocol,
-    series: &PlainSeries,
-    passes: &dyn Fn(&Labels, i64) -> bool,
-) -> Vec<bool> {
-    let pass = |it: &DatedPoint| passes(&series.labels, it.timestamp_ms);
-    let dated = || series.points.iter().filter(|it| it.point != Point::Exemplar);
-    let one_stays = dated().any(pass);
-    let all_went = dated().count() > 0 && !one_stays;
-    let stays = |it: &DatedPoint| match it.point {
-        Point::Sample | Point::Histogram => pass(it),
-        Point::Exemplar => one_stays || (pass(it) && !(all_went && protocol == Protocol::V2)),
-    };
-    series.points.iter().map(stays).collect()
+fn is_metadata(protocol: Protocol, field: &PlainField) -> bool {
+    protocol == Protocol::V1 && field.number == 3
+}
+
+fn samples(series: &PlainSeries) -> impl Iterator<Item = &DatedPoint> {
+    series.points.iter().filter(|it| it.point != Point::Exemplar)
 }
 
 fn count(counts: &mut Counts, point: Point) {
@@ -259,49 +254,138 @@ fn count(counts: &mut Counts, point: Point) {
     }
 }
 
-/// Asserts that the fast decoder agrees about a body, well-formed or not. Points that are not newer
-/// than `newest_ms` of their series are filtered out. Returns the result of the filter, or `None`
-/// if the body is malformed.
+/// Asserts that reading and selecting agree with the reference about a body, well-formed or not.
+///
+/// `picks` is asked about each sample, each series of exemplars, and the metadata. Returns the
+/// selected message, or `None` if the body is malformed or beyond a bound.
 pub fn check(
     protocol: Protocol,
     body: &[u8],
-    newest_ms: impl Fn(&Labels) -> Option<i64>,
-) -> Option<FilterOutcome> {
+    aliases: &[Alias],
+    mut picks: impl FnMut() -> bool,
+) -> Option<Vec<u8>> {
     let hasher = SeriesHasher::new(1);
-    let mut surveyor = Surveyor::new(hasher.clone(), 1 << 26);
-    let parts = decode(protocol, body);
-    let all_series = || parts.iter().flatten().filter_map(|(_, series)| series.as_ref());
-    let identified: BTreeMap<SeriesId, &Labels> =
-        all_series().map(|it| (identity(&hasher, &it.labels), &it.labels)).collect();
-
-    let passes = |labels: &Labels, ms| newest_ms(labels).is_none_or(|newest_ms| ms > newest_ms);
-    let outcome = filter(protocol, body, &mut surveyor, |id, ms| match identified.get(&id) {
-        Some(labels) => passes(labels, ms),
-        None => parts.is_none() || panic!("a series that is not in the body"),
-    });
-    let Some(parts) = &parts else {
-        assert!(outcome.is_err(), "malformed, and yet filtered");
+    let mut reader = SampleReader::new(hasher.clone());
+    let reading = reader.read(protocol, body, aliases, DECODED_BYTES_MAX);
+    if let Err(BodyError::TooManyLabels | BodyError::LabelsTooLong | BodyError::TooManySamples) =
+        reading
+    {
+        return None;
+    }
+    let Some(parts) = decode(protocol, body) else {
+        assert!(reading.is_err(), "malformed, and yet read");
+        // Selecting looks at less than reading does, so it only must not panic.
+        drop(select(protocol, body, Selection::default()));
         return None;
     };
-    let outcome = outcome.expect("well-formed");
-    assert_eq!(outcome, filtered(protocol, parts, &passes));
+    let reading = reading.expect("well-formed");
+    check_reading(protocol, &parts, (&hasher, aliases), &reading);
+    assert_eq!(Counts::of(protocol, body), Ok(reading.counts));
+    check_first_timestamp(protocol, body, reading.samples.first().map(|it| it.time.0));
 
-    let points = || all_series().flat_map(|series| series.points.iter());
-    let mut counts = Counts::default();
-    points().for_each(|it| count(&mut counts, it.point));
-    assert_eq!(Counts::of(protocol, body), Ok(counts));
-    let dated: Vec<i64> =
-        points().filter(|it| it.point != Point::Exemplar).map(|it| it.timestamp_ms).collect();
-    assert_eq!(newest_timestamp(protocol, body), Ok(dated.iter().max().copied()));
+    let mut pick = |count: usize| (0..count as u32).filter(|_| picks()).collect::<Vec<u32>>();
+    let (places, indices) = (pick(reading.samples.len()), pick(reading.exemplar_series.len()));
+    let selection =
+        Selection { samples: &places, exemplar_series: &indices, has_metadata: picks() };
+    let message = select(protocol, body, selection).expect("well-formed");
+    assert_eq!(message, selected(protocol, &parts, selection));
 
+    let again = reader.read(protocol, &message, aliases, DECODED_BYTES_MAX).expect("well-formed");
+    assert!(again.samples.iter().eq(places.iter().map(|at| &reading.samples[*at as usize])));
+    let exemplar_series = indices.iter().map(|at| &reading.exemplar_series[*at as usize]);
+    assert!(again.exemplar_series.iter().eq(exemplar_series));
+    assert_eq!(again.has_metadata, reading.has_metadata && selection.has_metadata);
+    Some(message)
+}
+
+fn check_reading(
+    protocol: Protocol,
+    parts: &[Part],
+    (hasher, aliases): (&SeriesHasher, &[Alias]),
+    reading: &Reading,
+) {
+    let mut expected = Reading::default();
+    let mut first_places = BTreeMap::new();
+    for (field, series) in parts {
+        let Some(series) = series.as_ref().filter(|series| !series.points.is_empty()) else {
+            expected.has_metadata |= series.is_some() || is_metadata(protocol, field);
+            continue;
+        };
+        series.points.iter().for_each(|it| count(&mut expected.counts, it.point));
+        let labels = aliased(&series.labels, aliases);
+        let (id, role) = (identity(hasher, &labels), role(&labels));
+        if samples(series).count() == 0 {
+            expected.exemplar_series.push(id);
+            continue;
+        }
+        let real = LabelSet::of(series.labels.iter().map(|(name, value)| (name, value)));
+        if role == Role::Alert {
+            expected.alerts.push((id, real.clone()));
+        }
+        first_places.insert(expected.samples.len() as u32, real);
+        let target = target(hasher, &labels);
+        expected.samples.extend(samples(series).map(|it| {
+            let is_zero = it.point == Point::Sample && it.bits << 1 == 0;
+            let kind = match it.bits {
+                STALE_MARKER => Kind::StaleMarker,
+                _ if is_zero && role == Role::Up => Kind::Down,
+                _ => Kind::Value,
+            };
+            Sample { series: id, time: UnixMillis(it.timestamp_ms), target, kind, role }
+        }));
+    }
+    assert_eq!(reading.samples, expected.samples);
+    assert_eq!(reading.counts, expected.counts);
+    assert_eq!(reading.exemplar_series, expected.exemplar_series);
+    assert_eq!(reading.has_metadata, expected.has_metadata);
+    assert_eq!(reading.alerts, expected.alerts);
+    assert!(reading.examples.len() <= 4);
+    for (place, labels) in &reading.examples {
+        assert_eq!(first_places.get(place), Some(labels));
+    }
+}
+
+fn aliased(labels: &Labels, aliases: &[Alias]) -> Labels {
+    let apply = |(name, value): &(Vec<u8>, Vec<u8>)| match aliases
+        .iter()
+        .find(|it| *it.name == **name && *it.from == **value)
+    {
+        Some(alias) if alias.to.is_empty() => None,
+        Some(alias) => Some((name.clone(), alias.to.to_vec())),
+        None => Some((name.clone(), value.clone())),
+    };
+    let mut labels: Labels = labels.iter().filter_map(apply).collect();
+    labels.sort();
+    labels
+}
+
+fn role(labels: &Labels) -> Role {
+    match labels.iter().find(|(name, _)| name == b"__name__").map(|(_, value)| &value[..]) {
+        Some(b"up") => Role::Up,
+        Some(b"ALERTS" | b"ALERTS_FOR_STATE") => Role::Alert,
+        _ => Role::Plain,
+    }
+}
+
+fn target(hasher: &SeriesHasher, labels: &Labels) -> TargetId {
+    let mut text = Vec::new();
+    for wanted in [&b"instance"[..], b"job"] {
+        match labels.iter().find(|(name, value)| name == wanted && !value.is_empty()) {
+            Some((name, value)) => super::series::put_label(&mut text, name, value),
+            None => return TargetId::NONE,
+        }
+    }
+    TargetId(hasher.hash(&text) as u64)
+}
+
+fn check_first_timestamp(protocol: Protocol, body: &[u8], expected: Option<i64>) {
     let block = snappy::encode(body).expect("a small message");
-    assert_eq!(first(protocol, &block, body.len()), dated.first().copied());
+    assert_eq!(first(protocol, &block, body.len()), expected);
     // Only some prefixes of a large body are tested, or one would take a second.
     for end in (0..block.len()).step_by(1 + block.len() / 64) {
         let found = first(protocol, &block[..end], body.len());
-        assert!(found.is_none() || found == dated.first().copied(), "cut at {end}");
+        assert!(found.is_none() || found == expected, "cut at {end}");
     }
-    Some(outcome)
 }
 
 /// Returns the identity of a series, to compare with one from a body.

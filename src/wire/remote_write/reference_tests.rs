@@ -4,104 +4,53 @@ use std::collections::BTreeMap;
 
 use super::bodies::{MadeSeries, Random, Style, make_series, write};
 use super::encoding::Decoder;
-use super::filter::Filtered;
-use super::points::{Counts, Span, first_timestamp};
+use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
 use super::reference::{Labels, check, decode, identity};
+use super::samples::{Alias, SampleReader};
 use super::series::{SeriesHasher, SeriesId};
-use super::survey::Surveyor;
 use super::{snappy, zstd};
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
 
-/// Newest delivered times of some of the series, near the times in the bodies.
-fn watermark(all: &[MadeSeries], random: &mut Random) -> BTreeMap<Labels, i64> {
-    let mut watermark = BTreeMap::new();
-    for series in all {
-        let mut labels = series.labels.clone();
-        labels.sort();
-        let near = 1_700_000_000_000 + random.below(10) as i64 - 1;
-        match random.below(12) {
-            0..4 => {}
-            4 => drop(watermark.insert(labels, random.one_of(&[i64::MIN, 0, i64::MAX]))),
-            _ => drop(watermark.insert(labels, near)),
-        }
-    }
-    watermark
+/// Makes up to three aliases for labels of these series.
+fn aliases(all: &[MadeSeries], random: &mut Random) -> Vec<Alias> {
+    let labels: Vec<_> =
+        all.iter().flat_map(|it| &it.labels).filter(|it| !it.1.is_empty()).collect();
+    let count = if labels.is_empty() { 0 } else { random.below(4) };
+    let alias = |_| {
+        let (name, from) = random.one_of(&labels);
+        let to = random.one_of(&[&[][..], b"a", b"zz", &[b'v'; 130]]);
+        Alias { name: name[..].into(), from: from[..].into(), to: to.into() }
+    };
+    (0..count).map(alias).collect()
 }
 
 #[test]
-fn a_body_of_any_kind_is_filtered_counted_and_dated_as_the_reference_does() {
-    let mut outcomes = [0; 3];
-    for seed in 0..800 {
+fn a_body_of_any_kind_is_read_and_selected_from_as_the_reference_does() {
+    let mut shortened = 0;
+    for seed in 0..1500 {
         let random = &mut Random(seed);
         let all = make_series(random, 8);
-        let watermark = watermark(&all, random);
+        let aliases = aliases(&all, random);
         for protocol in PROTOCOLS {
             let style = if seed % 3 == 0 { Style::Plain } else { Style::Strange };
             let body = write(protocol, &all, style, random);
-            let outcome = check(protocol, &body, |labels| watermark.get(labels).copied());
-            outcomes[match outcome.expect("well-formed").filtered {
-                Filtered::NothingNew => 0,
-                Filtered::AllNew => 1,
-                Filtered::New(_) => 2,
-            }] += 1;
+            let part = check(protocol, &body, &aliases, || random.once_in(2)).expect("well-formed");
+            shortened += usize::from(part.len() < body.len());
         }
     }
-    assert!(outcomes.iter().all(|count| *count > 50), "{outcomes:?}");
+    assert!(shortened > 2000, "{shortened}");
 }
 
 #[test]
-fn what_is_left_says_sample_by_sample_what_it_should() {
+fn selecting_everything_gives_the_body_byte_for_byte() {
     for seed in 0..200 {
         let random = &mut Random(seed);
         let all = make_series(random, 8);
-        let watermark = watermark(&all, random);
         for protocol in PROTOCOLS {
             let body = write(protocol, &all, Style::Strange, random);
-            let newest = |labels: &Labels| watermark.get(labels).copied();
-            let outcome = check(protocol, &body, newest).expect("well-formed");
-            let left = match outcome.filtered {
-                Filtered::NothingNew => Vec::new(),
-                Filtered::AllNew => body.clone(),
-                Filtered::New(left) => left,
-            };
-            let samples = |body: &[u8]| -> Vec<(Labels, i64, Vec<u8>)> {
-                let parts = decode(protocol, body).expect("well-formed");
-                let all = parts.into_iter().filter_map(|(_, series)| series);
-                all.flat_map(|series| {
-                    let samples = series.points.iter().filter(|it| it.point != Point::Exemplar);
-                    let raw = |index: usize| series.fields[index].raw.clone();
-                    samples
-                        .map(|it| (series.labels.clone(), it.timestamp_ms, raw(it.index)))
-                        .collect::<Vec<_>>()
-                })
-                .collect()
-            };
-            let mut expected = samples(&body);
-            expected.retain(|(labels, ms, _)| newest(labels).is_none_or(|newest| *ms > newest));
-            assert_eq!(samples(&left), expected, "SEED={seed}");
-        }
-    }
-}
-
-#[test]
-fn what_is_left_is_all_new_when_it_is_filtered_again() {
-    for seed in 0..200 {
-        let random = &mut Random(seed);
-        let all = make_series(random, 8);
-        let watermark = watermark(&all, random);
-        for protocol in PROTOCOLS {
-            let body = write(protocol, &all, Style::Strange, random);
-            let newest = |labels: &Labels| watermark.get(labels).copied();
-            let outcome = check(protocol, &body, newest).expect("well-formed");
-            if let Filtered::New(left) = outcome.filtered
-                && outcome.kept.exemplars == 0
-            {
-                let again = check(protocol, &left, newest).expect("well-formed");
-                assert_eq!(again.filtered, Filtered::AllNew, "SEED={seed}");
-                assert_eq!(again.kept, outcome.kept, "SEED={seed}");
-            }
+            assert_eq!(check(protocol, &body, &[], || true), Some(body), "SEED={seed}");
         }
     }
 }
@@ -141,16 +90,14 @@ fn a_request_says_the_same_in_zstd_as_in_snappy_and_cut_off_nothing() {
         for protocol in PROTOCOLS {
             let body = write(protocol, &all, Style::Strange, random);
             let read = |body: &[u8]| {
-                let (decoder, times) = (&mut Decoder::default(), &mut Vec::new());
-                let counts = Counts::of_block(protocol, body, 1 << 20, decoder).ok();
-                let span = Span::of_block(protocol, body, 1 << 20, decoder, times).ok();
-                (counts, span, first_timestamp(protocol, body, 1 << 20, &mut Vec::new()))
+                let counts = Counts::of_block(protocol, body, 1 << 20, &mut Decoder::default());
+                (counts.ok(), first_timestamp(protocol, body, 1 << 20, &mut Vec::new()))
             };
             let frame = zstd::encode(&body, &[]);
             let block = snappy::encode(&body).expect("a small message");
             assert_eq!(read(&frame), read(&block), "SEED={seed}");
             for end in (1..frame.len()).step_by(1 + frame.len() / 64) {
-                assert_eq!(read(&frame[..end]), (None, None, None), "SEED={seed} cut at {end}");
+                assert_eq!(read(&frame[..end]), (None, None), "SEED={seed} cut at {end}");
             }
         }
     }
@@ -161,12 +108,11 @@ fn a_body_cut_at_any_byte_is_read_as_the_reference_reads_it() {
     for seed in 0..30 {
         let random = &mut Random(seed);
         let all = make_series(random, 6);
-        let watermark = watermark(&all, random);
+        let aliases = aliases(&all, random);
         for protocol in PROTOCOLS {
             let body = write(protocol, &all, Style::Strange, random);
             for end in 0..body.len() {
-                let newest = |labels: &Labels| watermark.get(labels).copied();
-                check(protocol, &body[..end], newest);
+                check(protocol, &body[..end], &aliases, || random.once_in(2));
             }
         }
     }
@@ -178,7 +124,7 @@ fn a_body_with_bytes_changed_is_read_as_the_reference_reads_it() {
     for seed in 0..1200 {
         let random = &mut Random(seed);
         let all = make_series(random, 4);
-        let watermark = watermark(&all, random);
+        let aliases = aliases(&all, random);
         for protocol in PROTOCOLS {
             let mut body = write(protocol, &all, Style::Strange, random);
             for _ in 0..=random.below(3) {
@@ -187,8 +133,7 @@ fn a_body_with_bytes_changed_is_read_as_the_reference_reads_it() {
                     *byte = random.draw() as u8;
                 }
             }
-            let newest = |labels: &Labels| watermark.get(labels).copied();
-            read += usize::from(check(protocol, &body, newest).is_some());
+            read += usize::from(check(protocol, &body, &aliases, || random.once_in(2)).is_some());
         }
     }
     assert!((100..2300).contains(&read), "{read} of 2400 were well-formed");
@@ -197,16 +142,16 @@ fn a_body_with_bytes_changed_is_read_as_the_reference_reads_it() {
 #[test]
 fn a_series_has_one_identity_in_both_versions_and_in_any_order_and_no_other_has_it() {
     let hasher = SeriesHasher::new(7);
-    let mut surveyor = Surveyor::new(hasher.clone(), 1 << 20);
+    let mut reader = SampleReader::new(hasher.clone());
     let mut ids = |protocol, body: &[u8]| -> Vec<SeriesId> {
-        let mut survey = surveyor.open(protocol, body).expect("well-formed");
-        survey.next_batch().expect("well-formed").iter().map(|mention| mention.id).collect()
+        let reading = reader.read(protocol, body, &[], 1 << 20).expect("well-formed");
+        reading.samples.iter().map(|sample| sample.series).collect()
     };
     let mut owners: BTreeMap<SeriesId, Labels> = BTreeMap::new();
     for seed in 0..1000 {
         let random = &mut Random(seed);
         let mut all = make_series(random, 8);
-        all.retain(|series| !series.points.is_empty());
+        all.iter_mut().for_each(|series| series.points = vec![(Point::Sample, 1, 1)]);
         let sorted = |series: &MadeSeries| {
             let mut labels = series.labels.clone();
             labels.sort();

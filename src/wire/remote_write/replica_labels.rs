@@ -1,9 +1,14 @@
-//! Replica labels, taken out of a request.
+//! Replica labels, counted and taken out of a request.
 //!
 //! Replicas of one Prometheus give each of their series an external label such as
 //! `prometheus_replica`, with another value in each replica. Without it they send the same series;
-//! its value tells them apart. Everything else of a request stays byte for byte, only a symbol that
-//! no series refers to any more may be left in version 2.
+//! its value tells them apart. A scraped series may have a label of that name too, which must stay.
+//! So one walk takes out all values and counts them, and only a request with a value that is not
+//! its sender's is walked again. Everything else of a request stays byte for byte, only a symbol
+//! that no series refers to any more may be left in version 2.
+
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use super::error::BodyError;
 use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
@@ -11,25 +16,470 @@ use super::protobuf::{FieldValue, Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
 use super::series::{TAG_LABEL, TAG_NAME};
 
-/// Where a series of version 1 has labels that are to be taken out.
-struct SeriesCuts<'c> {
-    /// Its field in the message.
-    field_at: usize,
-    /// Its first byte behind the field's head.
-    start: usize,
-    /// Bytes that are left of it.
-    left: usize,
-    cuts: &'c [(usize, usize)],
-}
-
 /// Tag of a series in a request of version 1, as senders write it.
 const TAG_SERIES: u8 = 1 << 3 | 2;
+
+/// The label `__name__="up"` as a field of a series of version 1.
+const UP_LABEL: &[u8] = b"\x0a\x0e\x0a\x08__name__\x12\x02up";
 
 /// Replicas in one request. An agent that gathers the data of so many is none that anybody runs.
 const REPLICAS_MAX: usize = 256;
 
-/// The labels behind the name of the last series, and what is cut of them. The series of a target have most
-/// of them in common, and to compare them is quicker than to read them.
+/// Values that are counted in one request, twice the series of a Prometheus' batch. Further values
+/// name no sender.
+const TALLIES_MAX: usize = 4096;
+
+/// Names of the labels that only tell replicas apart, `--replica-labels`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaLabels {
+    names: Vec<Box<[u8]>>,
+    /// The [`length_bit`] of each name.
+    lengths: u64,
+}
+
+/// The values of a series' replica labels, in the order of their names. A missing label has an
+/// empty value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct ReplicaValue(Arc<[Box<[u8]>]>);
+
+/// The series of one request that have the same replica labels.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tally {
+    pub value: ReplicaValue,
+    pub series: usize,
+    /// One of the series is named `up`. Prometheus writes that series itself, exporters don't.
+    pub has_up: bool,
+}
+
+/// A request without any replica label, and the values that it had.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Stripped {
+    pub message: Vec<u8>,
+    /// In order of appearance, the series without replica labels too. Empty if the request has no
+    /// series.
+    pub tallies: Vec<Tally>,
+}
+
+impl ReplicaLabels {
+    pub fn new(names: &[String]) -> ReplicaLabels {
+        ReplicaLabels {
+            names: names.iter().map(|name| name.as_bytes().into()).collect(),
+            lengths: names.iter().fold(0, |bits, name| bits | length_bit(name.len())),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// Takes all replica labels out of a decoded request, and counts their values.
+    pub fn strip(&self, protocol: Protocol, message: &[u8]) -> Result<Stripped, BodyError> {
+        self.strip_values(protocol, message, Taken::All)
+    }
+
+    /// Takes all replica labels out of a decoded request.
+    pub fn take_out(&self, protocol: Protocol, message: &[u8]) -> Result<Vec<u8>, BodyError> {
+        Ok(self.strip(protocol, message)?.message)
+    }
+
+    /// Makes a message for each of the `senders`, without the labels that have this sender's
+    /// values. A series belongs to the sender with exactly its values, or else to the first. Series
+    /// keep their order.
+    pub fn part(
+        &self,
+        protocol: Protocol,
+        message: &[u8],
+        senders: &[ReplicaValue],
+    ) -> Result<Vec<Vec<u8>>, BodyError> {
+        match senders {
+            [] => Ok(Vec::new()),
+            [only] => Ok(vec![self.strip_values(protocol, message, Taken::Of(only))?.message]),
+            _ if senders.len() > REPLICAS_MAX => Err(BodyError::TooManyReplicas),
+            _ => self.part_each(protocol, message, senders),
+        }
+    }
+
+    /// The name of the first label that a series with `value` keeps in a request of `sender`.
+    pub fn kept_name(&self, value: &ReplicaValue, sender: &ReplicaValue) -> Option<&[u8]> {
+        let is_kept = |place: &usize| !Taken::Of(sender).has(*place, value.at(*place));
+        (0..self.names.len()).find(is_kept).map(|place| &*self.names[place])
+    }
+
+    fn strip_values(
+        &self,
+        protocol: Protocol,
+        message: &[u8],
+        taken: Taken<'_>,
+    ) -> Result<Stripped, BodyError> {
+        let quick = (protocol == Protocol::V1).then(|| self.strip_usual_v1(message, taken));
+        quick.flatten().map_or_else(|| self.strip_each(protocol, message, taken), Ok)
+    }
+
+    fn strip_each(
+        &self,
+        protocol: Protocol,
+        message: &[u8],
+        taken: Taken<'_>,
+    ) -> Result<Stripped, BodyError> {
+        let mut copier = SeriesCopier::new(self, protocol, message)?;
+        let (mut out, mut tallies) = (Vec::with_capacity(message.len()), Tallies::default());
+        let mut fields = Fields::of(message);
+        while let Some(field) = fields.next_whole() {
+            let (number, bytes) = field?;
+            if number != protocol.series_field() {
+                out.extend_from_slice(bytes);
+                continue;
+            }
+            copier.copy(bytes, taken)?;
+            tallies.turn_to(&copier.values);
+            tallies.add(copier.is_up);
+            put_bytes(&mut out, number, &copier.series);
+        }
+        Ok(Stripped { message: out, tallies: tallies.all })
+    }
+
+    fn part_each(
+        &self,
+        protocol: Protocol,
+        message: &[u8],
+        senders: &[ReplicaValue],
+    ) -> Result<Vec<Vec<u8>>, BodyError> {
+        let mut copier = SeriesCopier::new(self, protocol, message)?;
+        let mut parts = vec![Vec::new(); senders.len()];
+        let mut fields = Fields::of(message);
+        while let Some(field) = fields.next_whole() {
+            let (number, bytes) = field?;
+            if number != protocol.series_field() {
+                // Each part needs the symbols; metadata is said once.
+                let takers = if protocol == Protocol::V2 { parts.len() } else { 1 };
+                parts[..takers].iter_mut().for_each(|part| part.extend_from_slice(bytes));
+                continue;
+            }
+            copier.copy(bytes, Taken::All)?;
+            let place = senders.iter().position(|sender| sender.is(&copier.values));
+            if place.is_none() {
+                copier.copy(bytes, Taken::Of(&senders[0]))?;
+            }
+            put_bytes(&mut parts[place.unwrap_or(0)], number, &copier.series);
+        }
+        Ok(parts)
+    }
+
+    /// Does the work of [`ReplicaLabels::strip_each`] for nearly all requests of version 1. `None`:
+    /// the series are written in a way that no sender uses.
+    fn strip_usual_v1(&self, message: &[u8], taken: Taken<'_>) -> Option<Stripped> {
+        let (mut out, mut tallies) = (Vec::with_capacity(message.len()), Tallies::default());
+        let (mut values, mut cuts) = (vec![&b""[..]; self.names.len()], Vec::new());
+        let mut last = LastCuts::default();
+        // Up to here the message is copied.
+        let mut copied = 0;
+        let mut fields = Fields::of(message);
+        loop {
+            let field_at = message.len() - fields.rest().len();
+            let Some(field) = fields.next() else { break };
+            let (number, value) = field.ok()?;
+            if number != Protocol::V1.series_field() {
+                continue;
+            }
+            let series = value.bytes().ok()?;
+            let end = message.len() - fields.rest().len();
+            let behind = behind_name(series);
+            cuts.clear();
+            if last.is_same(behind) {
+                last.put_cuts(end - behind.len(), &mut cuts);
+                tallies.add(series.starts_with(UP_LABEL));
+            } else {
+                let (rest, is_up) = self.find_cuts(series, end, taken, &mut values, &mut cuts)?;
+                let labels = &behind[..behind.len().saturating_sub(rest)];
+                last.note(labels, end - behind.len(), &cuts);
+                tallies.turn_to(&values);
+                tallies.add(is_up);
+            }
+            if cuts.is_empty() {
+                continue;
+            }
+            // The length in the field's head changes, its tag does not.
+            if message.get(field_at) != Some(&TAG_SERIES) {
+                return None;
+            }
+            out.extend_from_slice(message.get(copied..=field_at)?);
+            let cut: usize = cuts.iter().map(|(from, to)| to - from).sum();
+            put_varint(&mut out, (series.len() - cut) as u64);
+            copied = end - series.len();
+            for (from, to) in &cuts {
+                out.extend_from_slice(message.get(copied..*from)?);
+                copied = *to;
+            }
+        }
+        out.extend_from_slice(message.get(copied..)?);
+        Some(Stripped { message: out, tallies: tallies.all })
+    }
+
+    /// Notes the values of a series that ends at `end` in its message, and the places of the labels
+    /// to take out. Returns the number of bytes behind its labels, and true for `up`.
+    #[inline]
+    fn find_cuts<'m>(
+        &self,
+        series: &'m [u8],
+        end: usize,
+        taken: Taken<'_>,
+        values: &mut [&'m [u8]],
+        cuts: &mut Vec<(usize, usize)>,
+    ) -> Option<(usize, bool)> {
+        values.fill(b"");
+        let (mut rest, mut is_up) = (series, false);
+        while let Some((head_bytes, label_bytes)) = label_bytes(rest) {
+            let (label, after) = rest.split_at_checked(label_bytes)?;
+            is_up |= label == UP_LABEL;
+            let label = &label[head_bytes..];
+            let [TAG_NAME, name_bytes @ 0..0x80, text @ ..] = label else { return None };
+            if let Some(place) = self.place(text.get(..usize::from(*name_bytes))?) {
+                // `LastCuts` has no room for a cut in the name.
+                if label.starts_with(b"\x0a\x08__name__") {
+                    return None;
+                }
+                values[place] = pair(label).ok()?.1;
+                if taken.has(place, values[place]) {
+                    cuts.push((end - rest.len(), end - after.len()));
+                }
+            }
+            rest = after;
+        }
+        // Behind the labels there is one sample, or more than that, but no other label.
+        let is_later = |field: Result<(u32, _), _>| field.is_ok_and(|it| it.0 > SERIES_LABELS);
+        (is_one_sample(rest) || Fields::of(rest).all(is_later)).then_some((rest.len(), is_up))
+    }
+
+    #[inline]
+    fn place(&self, name: &[u8]) -> Option<usize> {
+        if self.lengths & length_bit(name.len()) == 0 {
+            return None;
+        }
+        self.names.iter().position(|own| **own == *name)
+    }
+}
+
+impl ReplicaValue {
+    pub fn new(values: &[&[u8]]) -> ReplicaValue {
+        ReplicaValue(values.iter().map(|value| (*value).into()).collect())
+    }
+
+    /// True for a series without replica labels.
+    pub fn is_empty(&self) -> bool {
+        self.present().next().is_none()
+    }
+
+    /// The name of a replica: its values, with slashes between.
+    pub fn name(&self) -> Vec<u8> {
+        self.present().map(|(_, value)| value).collect::<Vec<_>>().join(&b'/')
+    }
+
+    /// True if at least one label has the same value in both.
+    pub fn agrees_with(&self, other: &ReplicaValue) -> bool {
+        self.present().any(|(place, value)| other.at(place) == value)
+    }
+
+    /// True if `other` has all of these labels with the same values.
+    pub fn is_within(&self, other: &ReplicaValue) -> bool {
+        self.present().all(|(place, value)| other.at(place) == value)
+    }
+
+    /// Memory of the values.
+    pub fn bytes(&self) -> usize {
+        self.0.iter().map(|value| size_of::<Box<[u8]>>() + value.len()).sum()
+    }
+
+    fn is(&self, values: &[&[u8]]) -> bool {
+        values.iter().enumerate().all(|(place, value)| self.at(place) == *value)
+    }
+
+    fn at(&self, place: usize) -> &[u8] {
+        self.0.get(place).map_or(&[], |value| value)
+    }
+
+    fn present(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        self.0.iter().map(|value| &**value).enumerate().filter(|(_, value)| !value.is_empty())
+    }
+}
+
+/// The replica labels that are taken out of a series.
+#[derive(Clone, Copy)]
+enum Taken<'v> {
+    All,
+    /// Labels with this sender's value, and empty ones, which mean nothing to a storage.
+    Of(&'v ReplicaValue),
+}
+
+impl Taken<'_> {
+    #[inline]
+    fn has(self, place: usize, value: &[u8]) -> bool {
+        match self {
+            Taken::All => true,
+            Taken::Of(sender) => value.is_empty() || sender.at(place) == value,
+        }
+    }
+}
+
+/// Counts series by their values. A run of series with the same values needs no lookup.
+#[derive(Default)]
+struct Tallies<'m> {
+    all: Vec<Tally>,
+    places: HashMap<Vec<&'m [u8]>, usize>,
+    /// The place of the last series' values. It lies behind the end if they are not counted.
+    current: usize,
+}
+
+impl<'m> Tallies<'m> {
+    #[inline]
+    fn turn_to(&mut self, values: &[&'m [u8]]) {
+        if self.all.get(self.current).is_some_and(|tally| tally.value.is(values)) {
+            return;
+        }
+        self.current = self.places.get(values).copied().unwrap_or(self.all.len());
+        if self.current == self.all.len() && self.all.len() < TALLIES_MAX {
+            self.places.insert(values.to_vec(), self.current);
+            self.all.push(Tally { value: ReplicaValue::new(values), series: 0, has_up: false });
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, is_up: bool) {
+        if let Some(tally) = self.all.get_mut(self.current) {
+            tally.series += 1;
+            tally.has_up |= is_up;
+        }
+    }
+}
+
+/// Copies one series at a time without replica labels, however it is written.
+struct SeriesCopier<'m> {
+    labels: &'m ReplicaLabels,
+    protocol: Protocol,
+    message: &'m [u8],
+    symbols: Symbols,
+    /// The copy of the last series, the values of its replica labels, and true if its name is `up`.
+    series: Vec<u8>,
+    values: Vec<&'m [u8]>,
+    is_up: bool,
+    /// Scratch memory for version 2: the references that stay, and the other fields.
+    references: Vec<u8>,
+    rest: Vec<u8>,
+}
+
+impl<'m> SeriesCopier<'m> {
+    fn new(
+        labels: &'m ReplicaLabels,
+        protocol: Protocol,
+        message: &'m [u8],
+    ) -> Result<SeriesCopier<'m>, BodyError> {
+        let mut symbols = Symbols::default();
+        if protocol == Protocol::V2 {
+            symbols.read(message, message.len())?;
+        }
+        Ok(SeriesCopier {
+            labels,
+            protocol,
+            message,
+            symbols,
+            series: Vec::new(),
+            values: vec![&b""[..]; labels.names.len()],
+            is_up: false,
+            references: Vec::new(),
+            rest: Vec::new(),
+        })
+    }
+
+    /// `field` is a series with its tag and length.
+    fn copy(&mut self, field: &'m [u8], taken: Taken<'_>) -> Result<(), BodyError> {
+        let series = Fields::of(field).next().ok_or(BodyError::NoSuchSymbol)??.1.bytes()?;
+        self.series.clear();
+        self.values.fill(b"");
+        self.is_up = false;
+        match self.protocol {
+            Protocol::V1 => self.copy_v1(series, taken),
+            Protocol::V2 => self.copy_v2(series, taken),
+        }
+    }
+
+    fn copy_v1(&mut self, series: &'m [u8], taken: Taken<'_>) -> Result<(), BodyError> {
+        let mut fields = Fields::of(series);
+        while let Some(field) = fields.next_whole() {
+            let (number, bytes) = field?;
+            if number == SERIES_LABELS {
+                let label = Fields::of(bytes).next().ok_or(BodyError::OddReferences)??.1.bytes()?;
+                let (name, value) = pair(label)?;
+                if self.on_label(name, value, taken) {
+                    continue;
+                }
+            }
+            self.series.extend_from_slice(bytes);
+        }
+        Ok(())
+    }
+
+    fn copy_v2(&mut self, series: &[u8], taken: Taken<'_>) -> Result<(), BodyError> {
+        self.references.clear();
+        self.rest.clear();
+        let mut name = None;
+        let mut fields = Fields::of(series);
+        while let Some(field) = fields.next_whole() {
+            let (number, bytes) = field?;
+            if number != SERIES_LABELS {
+                self.rest.extend_from_slice(bytes);
+                continue;
+            }
+            // Protobuf allows a list one by one, or in several pieces.
+            match Fields::of(bytes).next().ok_or(BodyError::OddReferences)??.1 {
+                FieldValue::Varint(reference) => self.on_reference(&mut name, reference, taken)?,
+                value => {
+                    let mut references = value.bytes()?;
+                    while !references.is_empty() {
+                        self.on_reference(&mut name, take_reference(&mut references)?, taken)?;
+                    }
+                }
+            }
+        }
+        if name.is_some() {
+            return Err(BodyError::OddReferences);
+        }
+        put_bytes(&mut self.series, SERIES_LABELS, &self.references);
+        self.series.extend_from_slice(&self.rest);
+        Ok(())
+    }
+
+    /// `pending` holds the reference to a name until that to its value comes.
+    #[inline]
+    fn on_reference(
+        &mut self,
+        pending: &mut Option<u64>,
+        reference: u64,
+        taken: Taken<'_>,
+    ) -> Result<(), BodyError> {
+        let Some(first) = pending.take() else {
+            *pending = Some(reference);
+            return Ok(());
+        };
+        let name = self.symbols.symbol(self.message, first)?.bytes();
+        let value = self.symbols.symbol(self.message, reference)?.bytes();
+        if !self.on_label(name, value, taken) {
+            put_varint(&mut self.references, first);
+            put_varint(&mut self.references, reference);
+        }
+        Ok(())
+    }
+
+    /// Notes a label of the series. True if it is taken out.
+    #[inline]
+    fn on_label(&mut self, name: &[u8], value: &'m [u8], taken: Taken<'_>) -> bool {
+        self.is_up |= value == b"up" && name == b"__name__";
+        let Some(place) = self.labels.place(name) else { return false };
+        self.values[place] = value;
+        taken.has(place, value)
+    }
+}
+
+/// The labels behind the name of the last series, and what is cut of them. The series of a target
+/// have most of them in common, and to compare them is quicker than to read them.
 #[derive(Default)]
 struct LastCuts<'m> {
     labels: &'m [u8],
@@ -57,333 +507,6 @@ impl<'m> LastCuts<'m> {
         if !labels.is_empty() {
             self.cuts.extend(cuts.iter().map(|(from, to)| (from - labels_at, to - labels_at)));
         }
-    }
-}
-
-/// Names of the labels that only tell replicas apart, `--replica-labels`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReplicaLabels {
-    names: Vec<Box<[u8]>>,
-    /// The [`length_bit`] of each name.
-    lengths: u64,
-}
-
-/// All of a request that comes from one replica.
-#[derive(Debug, PartialEq, Eq)]
-pub struct ReplicaPart {
-    /// Values of its replica labels, with slashes between; empty if it has none. `None`: there are no series,
-    /// so nothing tells the replica.
-    pub replica: Option<Vec<u8>>,
-    pub message: Vec<u8>,
-}
-
-impl ReplicaLabels {
-    pub fn new(names: &[String]) -> ReplicaLabels {
-        ReplicaLabels {
-            names: names.iter().map(|name| name.as_bytes().into()).collect(),
-            lengths: names.iter().fold(0, |bits, name| bits | length_bit(name.len())),
-        }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.names.is_empty()
-    }
-
-    /// Takes the labels out of a decoded request, and parts it by replica. Each series keeps its
-    /// order within its part. A request without series is one part.
-    pub fn part(&self, protocol: Protocol, message: &[u8]) -> Result<Vec<ReplicaPart>, BodyError> {
-        if protocol == Protocol::V1
-            && let Some(part) = self.only_part(message)
-        {
-            return Ok(vec![part]);
-        }
-        self.part_each(protocol, message)
-    }
-
-    /// Takes the labels out of a decoded request, whosever series it has.
-    pub fn take_out(&self, protocol: Protocol, message: &[u8]) -> Result<Vec<u8>, BodyError> {
-        let mut parts = self.part(protocol, message)?;
-        Ok(match parts.len() {
-            1 => parts.swap_remove(0).message,
-            // The messages of several parts are one, too. Those of version 2 begin with the same symbols.
-            _ => parts.into_iter().flat_map(|part| part.message).collect(),
-        })
-    }
-
-    /// Returns what [`ReplicaPart::replica`] says of a decoded request that comes from one replica, at a
-    /// third of the price. `None`: there are several, or only a closer look can tell.
-    pub fn only_replica(&self, protocol: Protocol, message: &[u8]) -> Option<Option<Vec<u8>>> {
-        match protocol {
-            Protocol::V1 => self.read_v1(message, |_| Some(())),
-            Protocol::V2 => self.read_v2(message),
-        }
-    }
-
-    fn part_each(&self, protocol: Protocol, message: &[u8]) -> Result<Vec<ReplicaPart>, BodyError> {
-        let mut symbols = Symbols::default();
-        if protocol == Protocol::V2 {
-            symbols.read(message, message.len())?;
-        }
-        let mut parts: Vec<ReplicaPart> = Vec::new();
-        // Whatever is no series: metadata, symbols, unknown fields.
-        let mut common = Vec::new();
-        let (mut series, mut values) = (Vec::new(), vec![&b""[..]; self.names.len()]);
-        let mut replica = Vec::new();
-        let mut fields = Fields::of(message);
-        while let Some(field) = fields.next_whole() {
-            let (number, bytes) = field?;
-            if number != protocol.series_field() {
-                common.extend_from_slice(bytes);
-                continue;
-            }
-            let whole = Fields::of(bytes).next().ok_or(BodyError::NoSuchSymbol)??.1.bytes()?;
-            series.clear();
-            values.fill(b"");
-            match protocol {
-                Protocol::V1 => self.strip_v1(whole, &mut series, &mut values)?,
-                Protocol::V2 => {
-                    self.strip_v2(whole, message, &symbols, &mut series, &mut values)?;
-                }
-            }
-            put_name(&mut replica, &values);
-            // Series of one replica come one after the other.
-            let is_its = |part: &ReplicaPart| part.replica.as_ref() == Some(&replica);
-            let last = parts.last().filter(|last| is_its(last)).map(|_| parts.len() - 1);
-            let place = last.or_else(|| parts.iter().position(is_its));
-            let place = match place {
-                Some(place) => place,
-                None if parts.len() == REPLICAS_MAX => return Err(BodyError::TooManyReplicas),
-                None => {
-                    let room = if parts.is_empty() { message.len() } else { 0 };
-                    let part = ReplicaPart {
-                        replica: Some(replica.clone()),
-                        message: Vec::with_capacity(room),
-                    };
-                    parts.push(part);
-                    parts.len() - 1
-                }
-            };
-            put_bytes(&mut parts[place].message, number, &series);
-        }
-        if parts.is_empty() {
-            return Ok(vec![ReplicaPart { replica: None, message: common }]);
-        }
-        for (place, part) in parts.iter_mut().enumerate() {
-            // Each part needs the symbols, which come first; metadata is said once.
-            match protocol {
-                Protocol::V2 => _ = part.message.splice(0..0, common.iter().copied()),
-                Protocol::V1 if place == 0 => part.message.extend_from_slice(&common),
-                Protocol::V1 => {}
-            }
-        }
-        Ok(parts)
-    }
-
-    /// Does the work of [`ReplicaLabels::part`] for nearly all requests of version 1. `None`: the series
-    /// come from several replicas, or are written in a way that no sender uses.
-    fn only_part(&self, message: &[u8]) -> Option<ReplicaPart> {
-        let mut out = Vec::with_capacity(message.len());
-        // Up to here the message is copied.
-        let mut copied = 0;
-        let replica = self.read_v1(message, |series| {
-            if series.cuts.is_empty() {
-                return Some(());
-            }
-            // The length in the field's head changes, its tag does not.
-            if message.get(series.field_at) != Some(&TAG_SERIES) {
-                return None;
-            }
-            out.extend_from_slice(message.get(copied..=series.field_at)?);
-            put_varint(&mut out, series.left as u64);
-            copied = series.start;
-            for (from, to) in series.cuts {
-                out.extend_from_slice(message.get(copied..*from)?);
-                copied = *to;
-            }
-            Some(())
-        })?;
-        out.extend_from_slice(message.get(copied..)?);
-        Some(ReplicaPart { replica, message: out })
-    }
-
-    /// Gives the places of the labels in each series to `on_series`, and returns whose series they are.
-    #[inline]
-    fn read_v1(
-        &self,
-        message: &[u8],
-        mut on_series: impl FnMut(SeriesCuts<'_>) -> Option<()>,
-    ) -> Option<Option<Vec<u8>>> {
-        let mut replica: Option<Vec<&[u8]>> = None;
-        let (mut values, mut cuts) = (vec![&b""[..]; self.names.len()], Vec::new());
-        let mut last = LastCuts::default();
-        let mut fields = Fields::of(message);
-        loop {
-            let field_at = message.len() - fields.rest().len();
-            let Some(field) = fields.next() else { break };
-            let (number, value) = field.ok()?;
-            if number != Protocol::V1.series_field() {
-                continue;
-            }
-            let series = value.bytes().ok()?;
-            let end = message.len() - fields.rest().len();
-            let behind = behind_name(series);
-            cuts.clear();
-            if last.is_same(behind) {
-                last.put_cuts(end - behind.len(), &mut cuts);
-                let cut: usize = cuts.iter().map(|(from, to)| to - from).sum();
-                let (start, left) = (end - series.len(), series.len() - cut);
-                on_series(SeriesCuts { field_at, start, left, cuts: &cuts })?;
-                continue;
-            }
-            values.fill(b"");
-            let (mut rest, mut left) = (series, series.len());
-            while let Some((head_bytes, label_bytes)) = label_bytes(rest) {
-                let (label, after) = rest.split_at_checked(label_bytes)?;
-                let label = &label[head_bytes..];
-                let [TAG_NAME, name_bytes @ 0..0x80, text @ ..] = label else { return None };
-                if self.lengths & length_bit(usize::from(*name_bytes)) != 0
-                    && let Some(place) = self.place(text.get(..usize::from(*name_bytes))?)
-                {
-                    values[place] = pair(label).ok()?.1;
-                    cuts.push((end - rest.len(), end - after.len()));
-                    left -= rest.len() - after.len();
-                }
-                rest = after;
-            }
-            // Behind the labels there is one sample, or more than that, but no other label.
-            let is_later = |field: Result<(u32, _), _>| field.is_ok_and(|it| it.0 > SERIES_LABELS);
-            if !is_one_sample(rest) && !Fields::of(rest).all(is_later) {
-                return None;
-            }
-            if replica.as_ref().is_none_or(|replica| *replica != values) {
-                if replica.is_some() {
-                    return None;
-                }
-                replica = Some(values.clone());
-            }
-            on_series(SeriesCuts { field_at, start: end - series.len(), left, cuts: &cuts })?;
-            last.note(
-                &behind[..behind.len().saturating_sub(rest.len())],
-                end - behind.len(),
-                &cuts,
-            );
-        }
-        Some(replica.map(|values| name_of(&values)))
-    }
-
-    fn read_v2(&self, message: &[u8]) -> Option<Option<Vec<u8>>> {
-        let mut symbols = Symbols::default();
-        symbols.read(message, message.len()).ok()?;
-        let mut replica: Option<Vec<&[u8]>> = None;
-        let (mut values, mut left) = (vec![&b""[..]; self.names.len()], Vec::new());
-        for field in Fields::of(message) {
-            let (number, value) = field.ok()?;
-            if number != Protocol::V2.series_field() {
-                continue;
-            }
-            values.fill(b"");
-            left.clear();
-            let series = value.bytes().ok()?;
-            self.strip_v2(series, message, &symbols, &mut left, &mut values).ok()?;
-            if *replica.get_or_insert_with(|| values.clone()) != values {
-                return None;
-            }
-        }
-        Some(replica.map(|values| name_of(&values)))
-    }
-
-    fn place(&self, name: &[u8]) -> Option<usize> {
-        self.names.iter().position(|own| **own == *name)
-    }
-
-    /// Copies a series of version 1 without its replica labels, and notes their values.
-    fn strip_v1<'m>(
-        &self,
-        series: &'m [u8],
-        out: &mut Vec<u8>,
-        values: &mut [&'m [u8]],
-    ) -> Result<(), BodyError> {
-        let mut fields = Fields::of(series);
-        while let Some(field) = fields.next_whole() {
-            let (number, bytes) = field?;
-            if number == SERIES_LABELS {
-                let label = Fields::of(bytes).next().ok_or(BodyError::OddReferences)??.1.bytes()?;
-                let (name, value) = pair(label)?;
-                if let Some(place) = self.place(name) {
-                    values[place] = value;
-                    continue;
-                }
-            }
-            out.extend_from_slice(bytes);
-        }
-        Ok(())
-    }
-
-    /// Copies a series of version 2 without the references to its replica labels, and notes their
-    /// values.
-    fn strip_v2<'m>(
-        &self,
-        series: &[u8],
-        message: &'m [u8],
-        symbols: &Symbols,
-        out: &mut Vec<u8>,
-        values: &mut [&'m [u8]],
-    ) -> Result<(), BodyError> {
-        let mut kept = Vec::new();
-        let mut name = None;
-        let mut take = |reference: u64| {
-            let Some(first) = name.take() else {
-                name = Some(reference);
-                return Ok(());
-            };
-            match self.place(symbols.symbol(message, first)?.bytes()) {
-                Some(place) => values[place] = symbols.symbol(message, reference)?.bytes(),
-                None => [first, reference].iter().for_each(|it| put_varint(&mut kept, *it)),
-            }
-            Ok::<(), BodyError>(())
-        };
-        let mut rest = Vec::new();
-        let mut fields = Fields::of(series);
-        while let Some(field) = fields.next_whole() {
-            let (number, bytes) = field?;
-            if number != SERIES_LABELS {
-                rest.extend_from_slice(bytes);
-                continue;
-            }
-            // Protobuf allows a list one by one, or in several pieces.
-            match Fields::of(bytes).next().ok_or(BodyError::OddReferences)??.1 {
-                FieldValue::Varint(reference) => take(reference)?,
-                value => {
-                    let mut references = value.bytes()?;
-                    while !references.is_empty() {
-                        take(take_reference(&mut references)?)?;
-                    }
-                }
-            }
-        }
-        if name.is_some() {
-            return Err(BodyError::OddReferences);
-        }
-        put_bytes(out, SERIES_LABELS, &kept);
-        out.extend_from_slice(&rest);
-        Ok(())
-    }
-}
-
-/// The name of a replica, by the values of its labels.
-fn name_of(values: &[&[u8]]) -> Vec<u8> {
-    let mut name = Vec::new();
-    put_name(&mut name, values);
-    name
-}
-
-fn put_name(name: &mut Vec<u8>, values: &[&[u8]]) {
-    name.clear();
-    for value in values.iter().filter(|value| !value.is_empty()) {
-        if !name.is_empty() {
-            name.push(b'/');
-        }
-        name.extend_from_slice(value);
     }
 }
 
@@ -425,17 +548,18 @@ fn label_bytes(series: &[u8]) -> Option<(usize, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
-    use crate::wire::remote_write::survey::Surveyor;
+    use crate::wire::remote_write::reference::{self, Labels};
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
     use crate::wire::remote_write::v2::RequestBuilder;
 
     type Series<'s> = &'s [(&'s str, &'s str)];
 
+    const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
+
     fn message(protocol: Protocol, all: &[Series<'_>]) -> Vec<u8> {
         let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
-        for (number, labels) in all.iter().enumerate() {
-            let sample = [Sample { value: 1.5, timestamp_ms: number as i64 }];
+        for labels in all {
+            let sample = [Sample { value: 1.5, timestamp_ms: 7 }];
             one.push(labels, &sample);
             two.push(labels, &sample);
         }
@@ -445,39 +569,43 @@ mod tests {
         }
     }
 
-    fn identities(protocol: Protocol, message: &[u8]) -> Vec<(SeriesId, i64)> {
-        let mut surveyor = Surveyor::new(SeriesHasher::new(7), 1 << 20);
-        let mut survey = surveyor.open(protocol, message).expect("it can be read");
-        let batch = survey.next_batch().expect("it can be read");
-        batch.iter().map(|mention| (mention.id, mention.newest_ms)).collect()
+    fn series(protocol: Protocol, message: &[u8]) -> Vec<Labels> {
+        let parts = reference::decode(protocol, message).expect("it can be read");
+        parts.into_iter().filter_map(|(_, series)| Some(series?.labels)).collect()
     }
 
-    fn parts(protocol: Protocol, all: &[Series<'_>], names: &[&str]) -> Vec<ReplicaPart> {
-        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let parts = ReplicaLabels::new(&names).part(protocol, &message(protocol, all));
-        parts.expect("it can be read")
+    fn labels(names: &[&str]) -> ReplicaLabels {
+        ReplicaLabels::new(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
+    }
+
+    fn value(values: &[&str]) -> ReplicaValue {
+        ReplicaValue::new(&values.iter().map(|value| value.as_bytes()).collect::<Vec<_>>())
     }
 
     #[test]
-    fn what_is_left_is_what_the_replica_would_send_without_the_label() {
-        let with: [Series<'_>; 2] = [
-            &[("__name__", "up"), ("job", "a"), ("prometheus_replica", "k8s-0"), ("z", "k8s-0")],
-            &[("__name__", "go"), ("prometheus_replica", "k8s-0")],
+    fn one_walk_takes_the_labels_out_and_counts_their_values() {
+        let with: [Series<'_>; 5] = [
+            &[("__name__", "go"), ("r", "k8s-0"), ("z", "k8s-0")],
+            &[("__name__", "up"), ("r", "k8s-0"), ("z", "k8s-0")],
+            &[("__name__", "upper"), ("r", "db"), ("z", "up")],
+            &[("__name__", "info")],
+            &[("__name__", "go"), ("r", "k8s-0")],
         ];
-        let without: [Series<'_>; 2] =
-            [&[("__name__", "up"), ("job", "a"), ("z", "k8s-0")], &[("__name__", "go")]];
-        for protocol in [Protocol::V1, Protocol::V2] {
-            let mut found = parts(protocol, &with, &["prometheus_replica"]);
-            let part = found.pop().expect("there is one");
-            assert_eq!((found.len(), part.replica.as_deref()), (0, Some(&b"k8s-0"[..])));
-            let labels = ReplicaLabels::new(&["prometheus_replica".to_owned()]);
-            let replica = labels.only_replica(protocol, &message(protocol, &with));
-            assert_eq!(replica, Some(part.replica));
+        let without: [Series<'_>; 5] = [
+            &[("__name__", "go"), ("z", "k8s-0")],
+            &[("__name__", "up"), ("z", "k8s-0")],
+            &[("__name__", "upper"), ("z", "up")],
+            &[("__name__", "info")],
+            &[("__name__", "go")],
+        ];
+        let tallies = [("k8s-0", 3, true), ("db", 1, false), ("", 1, false)]
+            .map(|(name, series, has_up)| Tally { value: value(&[name]), series, has_up });
+        for protocol in PROTOCOLS {
+            let found = labels(&["r"]).strip(protocol, &message(protocol, &with)).expect("whole");
+            assert_eq!(found.tallies, tallies);
             let expected = message(protocol, &without);
-            assert_eq!(identities(protocol, &part.message), identities(protocol, &expected));
-            if protocol == Protocol::V1 {
-                assert_eq!(part.message, expected);
-            }
+            assert_eq!(series(protocol, &found.message), series(protocol, &expected));
+            assert!(protocol == Protocol::V2 || found.message == expected);
         }
     }
 
@@ -504,77 +632,66 @@ mod tests {
                 put_bytes(out, 1, &[&labels[..], b"\x12\x02\x10\x07"].concat());
                 put_bytes(out, 3, b"metadata");
             }
-            let part = ReplicaPart { replica: Some(b"b".to_vec()), message: without };
-            assert_eq!(labels.part(Protocol::V1, &with), Ok(vec![part]));
+            assert_eq!(labels.take_out(Protocol::V1, &with), Ok(without));
         }
     }
 
     #[test]
     fn the_quick_way_and_the_thorough_one_agree() {
         let long = "x".repeat(20_000);
-        let all: [Series<'_>; 5] = [
+        let all: [Series<'_>; 6] = [
             &[("__name__", "up"), ("id", &long[..300]), ("r", "k8s-0"), ("z", &long)],
-            &[("__name__", "up"), ("a", ""), ("r", "k8s-0"), ("s", "k8s-0")],
             &[("__name__", "up_2"), ("a", ""), ("r", "k8s-0"), ("s", "k8s-0")],
-            &[("__name__", "go"), ("a", ""), ("r", "k8s-0")],
+            &[("__name__", "up"), ("a", ""), ("r", "k8s-0"), ("s", "k8s-0")],
+            &[("A", "b"), ("__name__", "up"), ("r", "db")],
+            &[("__name__", "go"), ("a", ""), ("r", "k8s-0"), ("replica_2", "db")],
             &[("r", "k8s-0")],
         ];
-        let labels = ReplicaLabels::new(&["r".to_owned(), "replica_2".to_owned()]);
-        for some in [&all[..1], &all[1..], &all[1..3], &all[1..2], &all[4..], &[]] {
-            let message = message(Protocol::V1, some);
-            let thorough = labels.part_each(Protocol::V1, &message).expect("it can be read");
-            let quick = labels.only_part(&message);
-            assert_eq!(
-                quick.is_none(),
-                some.len() == 1 && some[0].len() == 4 && some[0][3].0 == "z"
-            );
-            assert!(quick.is_none_or(|quick| vec![quick] == thorough));
+        let (labels, sender) = (labels(&["r", "replica_2"]), value(&["k8s-0", ""]));
+        for taken in [Taken::All, Taken::Of(&sender)] {
+            for some in [&all[1..], &all[1..3], &all[1..2], &all[5..], &[]] {
+                let message = message(Protocol::V1, some);
+                let thorough = labels.strip_each(Protocol::V1, &message, taken).expect("whole");
+                assert_eq!(labels.strip_usual_v1(&message, taken), Some(thorough));
+            }
+            assert_eq!(labels.strip_usual_v1(&message(Protocol::V1, &all), taken), None);
         }
     }
 
     #[test]
-    fn a_request_of_several_replicas_is_parted_and_keeps_its_order() {
+    fn each_sender_gets_its_series_and_only_its_values_are_taken_out() {
         let all: [Series<'_>; 5] = [
-            &[("__name__", "a"), ("c", "x"), ("r", "1")],
-            &[("__name__", "a"), ("c", "x"), ("r", "2")],
-            &[("__name__", "b"), ("c", "x"), ("r", "1")],
-            &[("__name__", "b")],
-            &[("__name__", "b"), ("c", "y"), ("r", "1")],
+            &[("__name__", "a"), ("r", "1")],
+            &[("__name__", "b"), ("r", "2")],
+            &[("__name__", "c"), ("r", "db")],
+            &[("__name__", "d")],
+            &[("__name__", "e"), ("c", "x"), ("r", "1")],
         ];
-        for protocol in [Protocol::V1, Protocol::V2] {
-            let found = parts(protocol, &all, &["c", "r"]);
-            let labels = ReplicaLabels::new(&["c".to_owned(), "r".to_owned()]);
-            assert_eq!(labels.only_replica(protocol, &message(protocol, &all)), None);
-            let whole = labels.take_out(protocol, &message(protocol, &all)).expect("it is whole");
-            assert_eq!(identities(protocol, &whole).len(), all.len());
-            let times = |part: &ReplicaPart| {
-                let identities = identities(protocol, &part.message);
-                identities.into_iter().map(|(_, time)| time).collect::<Vec<_>>()
+        let first: [Series<'_>; 4] =
+            [&[("__name__", "a")], all[2], all[3], &[("__name__", "e"), ("c", "x")]];
+        let (labels, senders) = (labels(&["c", "r"]), [value(&["", "1"]), value(&["", "2"])]);
+        for protocol in PROTOCOLS {
+            let parts = |senders| {
+                let parts = labels.part(protocol, &message(protocol, &all), senders);
+                parts.expect("whole").iter().map(|part| series(protocol, part)).collect::<Vec<_>>()
             };
-            let found: Vec<_> = found
-                .iter()
-                .map(|part| (part.replica.clone().expect("it has series"), times(part)))
-                .collect();
-            let expected = [("x/1", vec![0, 2]), ("x/2", vec![1]), ("", vec![3]), ("y/1", vec![4])];
-            assert_eq!(
-                found,
-                expected.map(|(replica, times)| (replica.as_bytes().to_vec(), times))
-            );
+            let expected = |all: &[Series<'_>]| series(protocol, &message(protocol, all));
+            assert_eq!(parts(&senders), [expected(&first), expected(&[&[("__name__", "b")]])]);
+            let alone = [first[0], all[1], first[1], first[2], first[3]];
+            assert_eq!(parts(&senders[..1]), [expected(&alone)]);
         }
+        assert_eq!(labels.kept_name(&value(&["x", "1"]), &senders[0]), Some(&b"c"[..]));
+        assert_eq!(value(&["x", "1"]).name(), b"x/1");
     }
 
     #[test]
     fn a_request_without_such_labels_stays_as_it_is_and_a_torn_one_is_an_error() {
-        for protocol in [Protocol::V1, Protocol::V2] {
-            let all: [Series<'_>; 1] = [&[("__name__", "up"), ("job", "a")]];
-            let message = message(protocol, &all);
-            let found = parts(protocol, &all, &["r"]);
-            assert_eq!((found.len(), &found[0].message), (1, &message));
-            let labels = ReplicaLabels::new(&["r".to_owned()]);
-            assert!(labels.part(protocol, &message[..message.len() - 1]).is_err());
-            let empty = labels.part(protocol, b"").expect("it is a message");
-            assert_eq!(empty, [ReplicaPart { replica: None, message: Vec::new() }]);
-            assert_eq!(labels.only_replica(protocol, b""), Some(None));
+        for protocol in PROTOCOLS {
+            let message = message(protocol, &[&[("__name__", "up"), ("job", "a")]]);
+            let labels = labels(&["r"]);
+            assert_eq!(labels.take_out(protocol, &message).as_ref(), Ok(&message));
+            assert!(labels.strip(protocol, &message[..message.len() - 1]).is_err());
+            assert_eq!(labels.strip(protocol, b"").expect("it is a message").tallies, []);
         }
     }
 }

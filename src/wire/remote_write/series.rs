@@ -11,7 +11,7 @@
 //! 10⁻²⁵). The secret keeps a source from choosing labels that collide. XXH3 makes no cryptographic
 //! promise, but an attacker could only have samples of its own group taken for delivered.
 
-use super::protobuf::{put_bytes, put_varint, take_bytes, take_varint};
+use super::protobuf::{Fields, put_bytes, put_varint, take_bytes, take_varint};
 
 /// Field numbers of prometheus.Label.
 pub(super) const LABEL_NAME: u32 = 1;
@@ -127,6 +127,36 @@ pub(super) fn canonical_labels(series: &[u8]) -> Option<usize> {
     }
 }
 
+/// Name and value of a label, and all of its bytes.
+type CanonicalPair<'t> = ((&'t [u8], &'t [u8]), &'t [u8]);
+
+/// Returns the labels of a canonical text.
+#[inline]
+pub(super) fn canonical_pairs(mut text: &[u8]) -> impl Iterator<Item = CanonicalPair<'_>> {
+    std::iter::from_fn(move || {
+        if let [TAG_LABEL, both @ 1..0x80, TAG_NAME, name_bytes, ..] = *text {
+            let label;
+            (label, text) = text.split_at_checked(2 + usize::from(both))?;
+            let (name, value) = label.get(4..)?.split_at_checked(usize::from(name_bytes))?;
+            return Some(((name, value.get(2..).unwrap_or_default()), label));
+        }
+        let (pair, label) = long_canonical_pair(text)?;
+        text = text.get(label.len()..)?;
+        Some((pair, label))
+    })
+}
+
+/// Reads the first label of a canonical text if that label is long or has no name.
+#[cold]
+fn long_canonical_pair(text: &[u8]) -> Option<CanonicalPair<'_>> {
+    let (_, label, bytes) = Fields::of(text).next_with_bytes()?.ok()?;
+    let part = |wanted| {
+        let mut parts = Fields::of(label.bytes().ok()?).flatten();
+        parts.find(|(number, _)| *number == wanted)?.1.bytes().ok()
+    };
+    Some(((part(LABEL_NAME).unwrap_or_default(), part(LABEL_VALUE).unwrap_or_default()), bytes))
+}
+
 /// Returns the length of the first label of a series if that is its name, and short.
 #[inline]
 pub(super) fn name_label(series: &[u8]) -> Option<usize> {
@@ -137,7 +167,7 @@ pub(super) fn name_label(series: &[u8]) -> Option<usize> {
 
 /// Returns the length of the first label of a canonical text.
 #[inline]
-pub(super) fn first_label_bytes(canonical: &[u8]) -> usize {
+fn first_label_bytes(canonical: &[u8]) -> usize {
     match canonical {
         [TAG_LABEL, length @ ..0x80, ..] => 2 + usize::from(*length),
         _ => {

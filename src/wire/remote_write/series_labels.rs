@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use super::error::BodyError;
+pub use super::labels::Label;
 use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
 use super::points::{has_stale_marker, timestamp_ms};
 use super::protobuf::{FieldValue, Fields};
@@ -10,13 +11,10 @@ use super::protocol::{Point, Protocol};
 use super::series::TAG_LABEL;
 
 /// Labels of a series that are remembered for the next one.
-pub(super) const LABELS_REMEMBERED_MAX: usize = 128;
+const LABELS_REMEMBERED_MAX: usize = 128;
 
 /// Characters of a series in the log.
 const SERIES_CHARS_MAX: usize = 500;
-
-/// Name and value.
-pub type Label<'m> = (&'m [u8], &'m [u8]);
 
 /// The newest sample or histogram of a series in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,10 @@
 
 use crate::base::limits::QUEUE_CLAIM_SERIES_MAX;
 use crate::wire::remote_write::encoding::Decoder;
+use crate::wire::remote_write::identity::{Identifier, Scratch};
+use crate::wire::remote_write::labels::SERIES_LABELS;
+use crate::wire::remote_write::protobuf::Fields;
 use crate::wire::remote_write::series::SeriesHasher;
-use crate::wire::remote_write::survey::Surveyor;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,14 +47,15 @@ impl SeriesSet {
 #[derive(Debug)]
 pub struct SeriesSetReader {
     decoded_bytes_max: usize,
-    surveyor: Surveyor,
+    hasher: SeriesHasher,
+    scratch: Scratch,
     decoder: Decoder,
 }
 
 impl SeriesSetReader {
     pub fn new(hasher: SeriesHasher, decoded_bytes_max: usize) -> SeriesSetReader {
-        let surveyor = Surveyor::new(hasher, decoded_bytes_max);
-        SeriesSetReader { decoded_bytes_max, surveyor, decoder: Decoder::default() }
+        let (scratch, decoder) = (Scratch::default(), Decoder::default());
+        SeriesSetReader { decoded_bytes_max, hasher, scratch, decoder }
     }
 
     /// Returns [`SeriesSet::Unknown`] for bodies that can't be read, hold no series or very many,
@@ -63,19 +66,29 @@ impl SeriesSetReader {
 
     fn series(&mut self, request: &WriteRequest) -> Option<Vec<u64>> {
         let body = self.decoder.decode(request.body(), self.decoded_bytes_max).ok()?;
-        let mut survey = self.surveyor.open(request.protocol(), body).ok()?;
+        let protocol = request.protocol();
+        let (keys, bytes_max) = ((&self.hasher, &[][..]), self.decoded_bytes_max);
+        let mut identifier =
+            Identifier::open(protocol, body, keys, &mut self.scratch, bytes_max).ok()?;
         let mut series = Vec::new();
-        loop {
-            let batch = survey.next_batch().ok()?;
-            if batch.is_empty() {
-                break;
-            }
-            series.extend(batch.iter().map(|mention| mention.id.0 as u64));
-            if series.len() > QUEUE_CLAIM_SERIES_MAX {
+        for field in Fields::of(body) {
+            let (number, value) = field.ok()?;
+            if protocol.is_metadata(number) || series.len() > QUEUE_CLAIM_SERIES_MAX {
                 return None;
             }
+            if number != protocol.series_field() {
+                continue;
+            }
+            let entry = value.bytes().ok()?;
+            let mut front = identifier.split(entry);
+            for field in Fields::of(front.rest) {
+                if field.ok()?.0 == SERIES_LABELS {
+                    front.on_more_labels();
+                }
+            }
+            series.push(identifier.identify(entry, front).ok()?.series.0 as u64);
         }
-        (!survey.has_metadata() && !series.is_empty()).then_some(series)
+        (1..=QUEUE_CLAIM_SERIES_MAX).contains(&series.len()).then_some(series)
     }
 }
 

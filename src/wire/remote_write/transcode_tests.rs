@@ -83,7 +83,10 @@ fn two_parts_hold_each_point_once_wherever_they_meet() {
         for middle in 0..=items {
             let parts = [0..middle, middle..items].map(|it| whole.part(it).expect("it was read"));
             let mut counts = Counts::of(protocol, &parts[0]).expect("it is well-formed");
-            counts.add(Counts::of(protocol, &parts[1]).expect("it is well-formed"));
+            let second = Counts::of(protocol, &parts[1]).expect("it is well-formed");
+            counts.samples += second.samples;
+            counts.histograms += second.histograms;
+            counts.exemplars += second.exemplars;
             assert_eq!(counts, Counts { samples: 3, histograms: 1, exemplars: 1 });
             assert_eq!(message(protocol, &parts[0]).items(), Ok(middle));
             if protocol == Protocol::V1 {

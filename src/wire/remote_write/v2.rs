@@ -1,7 +1,7 @@
 //! Remote write 2.0, `io.prometheus.write.v2.Request`: building.
 //!
 //! Each string is written once as a symbol, and a series refers to its labels by number. Reading is
-//! the work of [`survey`](super::survey).
+//! the work of [`samples`](super::samples).
 
 use std::collections::HashMap;
 

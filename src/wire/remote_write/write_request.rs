@@ -269,11 +269,6 @@ impl WriteRequest {
         &self.bytes[self.start as usize..]
     }
 
-    /// Returns the buffer, unless somebody else still uses it.
-    pub fn into_buffer(self) -> Option<Vec<u8>> {
-        Arc::into_inner(self.bytes)
-    }
-
     /// Tells whether both have the same body, as when a source retries a request.
     pub fn has_same_body(&self, other: &WriteRequest) -> bool {
         self.body() == other.body()

@@ -10,6 +10,7 @@ tenant_headers: [X-Team]
 replica_labels: prometheus_replica, __replica__
 trust_weight: true
 max_body: 32MiB
+merge: source
 hold_window: 2m
 hold_memory: 512MiB
 hold_dir: hold

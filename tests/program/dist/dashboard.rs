@@ -12,7 +12,7 @@ const ROWS: &[&str] = &[
     "Who is promoted",
     "Hand-overs and their cost",
     "Endpoints and queues",
-    "Memory for hand-overs",
+    "Memory of the ledgers",
     "Cluster",
     "Process",
 ];

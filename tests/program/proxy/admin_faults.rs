@@ -99,7 +99,7 @@ fn sources_that_are_told_503_are_named_with_the_limit_that_they_met() {
     let mut push = || {
         at += 100;
         let _ = a.ask(&write("a", 5, Protocol::V1, at, 1.0));
-        let _ = b.ask(&write("b", 1, Protocol::V1, at + 30, 2.0));
+        let _ = b.ask(&write("b", 1, Protocol::V1, at + 300_000, 2.0));
         let _ = proxy.connect().ask(&push_of("", "", "c"));
         assert_eq!(proxy.connect().ask(&push_of("other", "", "a")).status, 503);
         std::thread::sleep(Duration::from_millis(10));
@@ -157,7 +157,7 @@ fn a_pair_that_has_lost_one_half_says_so_until_that_is_back() {
 }
 
 #[test]
-fn sources_whose_external_labels_differ_are_named_after_their_first_hand_over() {
+fn sources_without_common_series_are_named_after_their_first_hand_over() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, quick);
     let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -166,7 +166,7 @@ fn sources_whose_external_labels_differ_are_named_after_their_first_hand_over() 
         for step in 0..3 {
             let sample = [Sample { value: 1.0, timestamp_ms: at + step * 1000 }];
             let mut request = WriteRequestBuilder::new();
-            request.push(&[("__name__", "up"), ("replica", name)], &sample);
+            request.push(&[("__name__", "up"), ("job", name)], &sample);
             let body = snappy::encode(&request.finish()).expect("a small message");
             let request = remote_write(name, weight, "prometheus.WriteRequest", &body);
             assert_eq!(client.ask(&request).status, 204);

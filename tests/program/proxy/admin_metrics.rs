@@ -42,8 +42,11 @@ fn how_long_requests_took_is_seen_by_what_became_of_them() {
         for request in 0..3 {
             assert_eq!(one.ask(&write("one", 9, Protocol::V1, at + request, 1.0)).status, 204);
         }
-        assert_eq!(two.ask(&write("two", 1, Protocol::V1, at, 1.0)).status, 204);
-        assert_eq!(two.ask(&write("two", 1, Protocol::V2, at, 1.0)).status, 204);
+        for (protocol, at) in
+            [(Protocol::V1, at), (Protocol::V1, at + 1000), (Protocol::V2, at + 2000)]
+        {
+            assert_eq!(two.ask(&write("two", 1, protocol, at, 1.0)).status, 204);
+        }
         assert_eq!(two.ask(&push_of("", "", "two")).status, 204);
         let gone = b"POST /w?highlander_source=one&highlander_weight=9 HTTP/1.1\r\nHost: a\r\n\
                      Content-Length: 4\r\n\r\ngone";
@@ -61,7 +64,7 @@ fn how_long_requests_took_is_seen_by_what_became_of_them() {
             ("standby", 1.0),
             ("failed", 1.0),
             ("relayed", 0.0),
-            ("covered", 0.0),
+            ("covered", 1.0),
             ("refused", 0.0),
             ("malformed", 0.0),
         ] {
@@ -212,8 +215,8 @@ fn a_thousand_groups_of_four_sources_are_shown_within_bounds() {
     assert_eq!(of("highlander_promoted_info{"), GROUPS);
     assert_eq!(of("highlander_source_silence_seconds{"), 4 * GROUPS);
     // Each group and each of its sources has so many series; all others are the process's own.
-    assert!(series < GROUPS * (12 + 4) + 600, "{series} series");
-    assert!(metrics.len() < 2_000_000, "{} bytes", metrics.len());
+    assert!(series < GROUPS * (13 + 4 * 10) + 600, "{series} series");
+    assert!(metrics.len() < 7_000_000, "{} bytes", metrics.len());
     assert!(took < Duration::from_secs(2), "{took:?}");
     let (succeeded, output) = promtool(&metrics);
     assert!(succeeded && output.is_empty(), "{output}");

@@ -16,17 +16,24 @@ use highlander::election::source::{GroupName, SourceName, Weight};
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::seal::{Seal, Stamp};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::proxy::handover::{
-    PUSHED, assert_filled_by_standby, await_hand_overs, now_ms, push_pair, stored, write,
+    assert_filled_by_standby, await_hand_overs, now_ms, push_pair, stored, write,
 };
 use crate::support::*;
 
-/// A free port for each node's datagrams.
+/// A free port for each node's datagrams. The system gives these to nobody who asks for any port, and no two
+/// tests get the same.
 pub fn ports(count: usize) -> Vec<u16> {
-    let bind = || UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    let sockets: Vec<UdpSocket> = (0..count).map(|_| bind()).collect();
-    sockets.iter().map(|it| it.local_addr().expect("a bound socket").port()).collect()
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let next = || {
+        10_000
+            + ((std::process::id() * 500 + TAKEN.fetch_add(1, Ordering::Relaxed)) % 20_000) as u16
+    };
+    let free =
+        std::iter::repeat_with(next).filter(|port| UdpSocket::bind(("127.0.0.1", *port)).is_ok());
+    free.take(count).collect()
 }
 
 /// Makes a proxy the node at `place` among those with these ports.
@@ -522,7 +529,7 @@ fn after_a_leader_that_heard_nobody_the_standby_fills_the_hole_of_the_promoted_s
     // Both sources push to this node alone, and one of them dies with it.
     nodes.remove(leader).running.stop();
     let back = start("epoll", endpoint.address, &ports, leader);
-    assert_filled_by_standby(&back, &endpoint, begin, PUSHED);
+    assert_filled_by_standby(&back, &endpoint, begin);
     assert!(count(&back, Counter::Relayed) > 0, "the other node leads");
     for node in nodes.into_iter().chain([back]) {
         node.running.stop();

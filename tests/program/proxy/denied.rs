@@ -100,8 +100,9 @@ fn a_held_request_goes_with_the_newest_token_of_its_source() {
     let mut new = fail_over(&rig.proxy, "Authorization: Bearer old\r\n", &[scrape(&["held"], at)]);
     rig.await_wrong(&["401: token expired", "in a hand-over"]);
     let live = request("new", 1, "Authorization: Bearer new\r\n", &scrape(&["held"], at + 1));
-    assert_eq!(new.ask(&live).status, 204);
+    until("it is behind them no more", || new.ask(&live).status == 204);
     await_hand_overs(&rig.proxy, 1);
+    until("both arrive", || storage.times("held").len() >= 2);
     assert_eq!((storage.times("held"), rig.count("handover_samples_lost")), (vec![at, at + 1], 0));
     rig.stop();
 }

@@ -295,7 +295,7 @@ fn a_request_that_one_endpoint_stores_and_another_rejects_is_not_sent_again_in_a
         let expected: Vec<_> = of_a.chain(of_b).collect();
         assert_eq!(stored(&stores), expected, "nothing comes twice");
         let cost = proxy.running.history()[0].cost;
-        assert_eq!((cost.replayed, cost.skipped, cost.lost), (0, 15, 15), "one lacks all of them");
+        assert_eq!((cost.replayed, cost.lost), (0, 15), "one lacks all of them");
     });
 }
 
@@ -348,15 +348,17 @@ fn a_hand_over_sends_on_to_all_and_waits_for_all() {
 }
 
 #[test]
-fn requests_of_a_lone_source_too_fast_to_be_kept_go_to_all_endpoints() {
+fn requests_that_are_forwarded_unread_go_to_all_endpoints() {
     on_both_drivers(|driver| {
         let endpoints = [Endpoint::storage(), Endpoint::storage()];
-        let proxy = before_all(driver, &[&endpoints[0], &endpoints[1]], |_| {});
+        let proxy = before_all(driver, &[&endpoints[0], &endpoints[1]], |cli| {
+            cli.merge = Some("off".into())
+        });
         let mut client = proxy.connect();
         let mut sent = Vec::new();
         let deadline = Instant::now() + PATIENCE;
         while proxy.running.count(Counter::DeliveredDropped) < 4 {
-            assert!(Instant::now() < deadline, "all of it is kept");
+            assert!(Instant::now() < deadline, "all of it is read");
             let number = sent.len();
             sent.push([&number.to_le_bytes()[..], &body(4_000_000)].concat());
             assert_eq!(client.ask(&opaque(&sent[number])).status, 204);

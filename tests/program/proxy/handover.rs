@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use highlander::runtime::metrics::Counter;
-use highlander::wire::remote_write::protobuf::put_bytes;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::v2::RequestBuilder;
@@ -13,9 +12,17 @@ use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::support::*;
 
+/// Returns a later time at each call of a thread: a second sample of one time would be covered.
 pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
-    since.as_millis() as i64
+    thread_local!(static LAST: std::cell::Cell<i64> = const { std::cell::Cell::new(0) });
+    loop {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+        let now = since.as_millis() as i64;
+        if LAST.replace(now) != now {
+            return now;
+        }
+        std::thread::sleep(Duration::from_micros(200));
+    }
 }
 
 /// A request of `source` with one sample of each of three series.
@@ -102,9 +109,8 @@ fn push_until_accepted(node: &Proxy, request: &[u8]) {
 }
 
 /// Source `a` is back, and has lost what it had not pushed. Source `b` has kept everything and comes
-/// a little later. Nothing may be missing then, or be there twice. `filled_from` is the first scrape of
-/// `b` that is stored.
-pub fn assert_filled_by_standby(node: &Proxy, endpoint: &Endpoint, start: i64, filled_from: i64) {
+/// a little later. Nothing may be missing then, or be there twice.
+pub fn assert_filled_by_standby(node: &Proxy, endpoint: &Endpoint, start: i64) {
     let push = |source, scrapes: std::ops::Range<i64>, late, value| {
         for scrape in scrapes {
             let at = start + scrape * 1000 + late;
@@ -116,18 +122,11 @@ pub fn assert_filled_by_standby(node: &Proxy, endpoint: &Endpoint, start: i64, f
         std::thread::sleep(Duration::from_millis(700));
         push("b", PUSHED..END, 300, 2.0);
     });
-    let of_a = (0..PUSHED).map(|scrape| (start + scrape * 1000, 1.0));
-    let of_b = (filled_from..END).map(|scrape| (start + scrape * 1000 + 300, 2.0));
-    let mut stored = stored(endpoint);
-    if filled_from < PUSHED && stored.get(PUSHED as usize).is_some_and(|it| it.1 == 2.0) {
-        // Source `b` had the seat for a moment, if a tick came between the ends of both. Then its
-        // sample of the last round that `a` has delivered is covered.
-        let of_round = (start + filled_from * 1000 + 300, 2.0);
-        if !stored.contains(&of_round) {
-            stored.insert(PUSHED as usize, of_round);
-        }
-    }
-    assert_eq!(stored, of_a.chain(of_b).collect::<Vec<_>>());
+    let of_a = |scrape| (start + scrape * 1000, 1.0);
+    let of_b = (PUSHED..BACK).map(|scrape| (start + scrape * 1000 + 300, 2.0));
+    let due: Vec<_> = (0..PUSHED).map(of_a).chain(of_b).chain((BACK..END).map(of_a)).collect();
+    until("the held samples are sent", || stored(endpoint).last() >= due.last());
+    assert_eq!(stored(endpoint), due);
 }
 
 #[test]
@@ -137,8 +136,7 @@ fn after_a_while_without_any_source_the_one_that_kept_its_samples_fills_the_hole
     let start = push_pair(&proxy);
     // Both have lost their connections, and then their place.
     std::thread::sleep(Duration::from_secs(2));
-    // The last scrape that was held is a little newer than the last one that was delivered.
-    assert_filled_by_standby(&proxy, &endpoint, start, PUSHED - 1);
+    assert_filled_by_standby(&proxy, &endpoint, start);
 }
 
 #[test]
@@ -152,7 +150,7 @@ fn after_a_restart_together_with_the_promoted_source_the_standby_fills_the_hole(
     let start = push_pair(&proxy);
     proxy.running.stop();
     let proxy = Proxy::with("epoll", endpoint.address, keeping);
-    assert_filled_by_standby(&proxy, &endpoint, start, PUSHED);
+    assert_filled_by_standby(&proxy, &endpoint, start);
 }
 
 #[test]
@@ -179,7 +177,7 @@ fn a_standbys_requests_are_sent_on_when_the_promoted_source_dies_and_nothing_twi
         assert_eq!(stored(&endpoint), of_a.chain(of_b).collect::<Vec<_>>());
         let record = &proxy.running.history()[0];
         assert_eq!((record.from.as_str(), record.to.as_str()), ("a", "b"));
-        assert_eq!((record.cost.replayed, record.cost.skipped, record.cost.lost), (15, 15, 0));
+        assert_eq!((record.cost.replayed, record.cost.lost), (15, 0));
     });
 }
 
@@ -220,7 +218,7 @@ fn a_body_that_cannot_be_read_is_sent_as_it_is_live_and_in_a_hand_over() {
         let got = endpoint.got();
         let bodies: Vec<&[u8]> = got.iter().map(|got| got.body.as_slice()).collect();
         assert_eq!(bodies, [b"live".as_slice(), b"held"]);
-        assert_eq!(proxy.running.count(Counter::Unreadable), 1);
+        assert_eq!(proxy.running.count(Counter::Unreadable), 2);
     });
 }
 
@@ -236,12 +234,9 @@ fn a_standby_is_told_to_come_again_when_there_is_no_room_and_the_promoted_one_go
         let mut refused = 0;
         for scrape in 0..200 {
             let at = start + scrape * 100;
-            // Without room for a single request the source has to try again, too, until some
-            // requests are folded.
-            while a.ask(&write("a", 5, Protocol::V1, at, 1.0)).status == 503 {
-                std::thread::sleep(Duration::from_millis(5));
-            }
-            let answer = b.ask(&write("b", 1, Protocol::V1, at + 30, 2.0));
+            assert_eq!(a.ask(&write("a", 5, Protocol::V1, at, 1.0)).status, 204);
+            // The standby is so far ahead that nothing of it is covered.
+            let answer = b.ask(&write("b", 1, Protocol::V1, at + 30_000, 2.0));
             if answer.status == 503 {
                 assert!(answer.head.contains("Retry-After: "), "{answer:?}");
                 refused += 1;
@@ -251,7 +246,6 @@ fn a_standby_is_told_to_come_again_when_there_is_no_room_and_the_promoted_one_go
         }
         assert!(refused > 50, "{refused}");
         assert_eq!(proxy.running.count(Counter::HoldRefused), refused);
-        assert!(proxy.running.count(Counter::DeliveredFolded) > 0);
         assert_eq!(stored(&endpoint).len(), 200);
     });
 }
@@ -336,105 +330,47 @@ fn a_promoted_source_that_falls_behind_is_replaced_by_a_fresher_one() {
         assert_eq!((record.to.as_str(), record.cause.to_string().as_str()), ("b", "lag"));
         let stored = stored(&endpoint);
         assert!(stored.is_sorted_by(|one, next| one.0 < next.0), "{stored:?}");
-        let from_a = stored.iter().take_while(|(_, value)| *value == 1.0).count();
-        assert!(stored[from_a..].iter().all(|(_, value)| *value == 2.0), "{stored:?}");
         let gap = stored.windows(2).map(|two| two[1].0 - two[0].0).max();
         assert!(gap < Some(1500), "{gap:?}");
     });
 }
 
-/// Random bytes, which can't be compressed.
-struct SplitMix64(u64);
-
-impl Iterator for SplitMix64 {
-    type Item = u8;
-
-    fn next(&mut self) -> Option<u8> {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        Some((mixed >> 56) as u8)
-    }
-}
-
-/// A request as of [`write`] with so many random bytes, and with a series of its own if they are
-/// many.
-fn write_wide(source: &str, weight: u64, timestamp_ms: i64, value: f64, bytes: usize) -> Vec<u8> {
-    let mut request = WriteRequestBuilder::new();
-    for series in ["a", "b", "c"] {
-        request.push(&[("__name__", "up"), ("job", series)], &[Sample { value, timestamp_ms }]);
-    }
-    if bytes > 1000 {
-        request.push(&[("__name__", "up"), ("job", "gone")], &[Sample { value, timestamp_ms }]);
-    }
-    let mut message = request.finish();
-    let noise = SplitMix64(timestamp_ms as u64);
-    put_bytes(&mut message, 15, &noise.take(bytes).collect::<Vec<u8>>());
-    remote_write(
-        source,
-        weight,
-        "prometheus.WriteRequest",
-        &snappy::encode(&message).expect("it is small"),
-    )
-}
-
 #[test]
-fn of_a_lone_source_that_is_too_fast_nothing_is_kept_and_a_standby_takes_over_as_soon_as_it_is_held()
- {
+fn a_lone_source_is_forwarded_unread_and_the_backlog_of_a_new_standby_is_not_stored_again() {
     on_both_drivers(|driver| {
         let endpoint = Endpoint::storage();
-        let proxy = Proxy::with(driver, endpoint.address, quick);
-        let mut a = proxy.connect();
-        let (mut sent_by_a, mut sent): (Vec<i64>, Vec<_>) = Default::default();
-        let mut push_a = |bytes: usize| {
-            let at = now_ms().max(sent_by_a.last().map_or(0, |last| last + 1));
-            let request = write_wide("a", 5, at, 1.0, bytes);
-            assert_eq!(a.ask(&request).status, 204);
-            sent_by_a.push(at);
-            sent.push(request);
+        let proxy = Proxy::with(driver, endpoint.address, |cli| {
+            quick(cli);
+            cli.hold_window = Some("3s".into());
+        });
+        let (mut a, mut b, start) = (proxy.connect(), proxy.connect(), now_ms() - 600_000);
+        let mut scrapes = 0;
+        let mut push_a = || {
+            assert_eq!(
+                a.ask(&write("a", 5, Protocol::V1, start + scrapes * 1000, 1.0)).status,
+                204
+            );
+            scrapes += 1;
+            // The first timestamp is read four times a second.
+            std::thread::sleep(Duration::from_millis(400));
+            scrapes
         };
-        // Some of these requests fill the room of a lone source; later ones are not kept.
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while proxy.running.count(Counter::DeliveredDropped) < 4 {
-            assert!(Instant::now() < deadline, "all of it is kept");
-            push_a(4_000_000);
+        while proxy.running.count(Counter::DeliveredDropped) < 8 {
+            assert!(push_a() < 100, "it is read for ever");
         }
-        let gone = now_ms();
-        let mut b = proxy.connect();
-        let mut sent_by_b = Vec::new();
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while sent_by_b.len() < 10 {
-            assert!(Instant::now() < deadline, "the standby is never held");
-            push_a(10);
-            let at = now_ms();
-            match b.ask(&write("b", 1, Protocol::V1, at, 2.0)).status {
-                204 => sent_by_b.push(at),
-                // The standby's samples cannot be compared yet with those that were delivered and
-                // not kept.
-                503 => assert!(sent_by_b.is_empty(), "held once, held always"),
-                status => panic!("{status}"),
-            }
-            std::thread::sleep(Duration::from_millis(100));
+        let next = push_a();
+        for scrape in 0..next + 3 {
+            assert_eq!(
+                b.ask(&write("b", 1, Protocol::V1, start + scrape * 1000 + 200, 2.0)).status,
+                204
+            );
         }
-        // After a series has ended, nothing tells how far it was delivered.
-        let mut ended = WriteRequestBuilder::new();
-        let old = Sample { value: 2.0, timestamp_ms: gone - 20 };
-        ended.push(&[("__name__", "up"), ("job", "gone")], &[old]);
-        let ended = snappy::encode(&ended.finish()).expect("it is small");
-        assert_eq!(b.ask(&remote_write("b", 1, "prometheus.WriteRequest", &ended)).status, 204);
+        let end = push_a();
         drop(a);
         await_hand_overs(&proxy, 1);
-        assert!(
-            endpoint.got().iter().all(|got| got.body != ended),
-            "what may be there is not sent"
-        );
-        let last = sent_by_a[sent_by_a.len() - 1];
-        let of_a = sent_by_a.iter().map(|at| (*at, 1.0));
-        // The sample right behind it is of the same round.
-        let of_b = sent_by_b.iter().filter(|at| **at > last + 30).map(|at| (*at, 2.0));
+        let of_a = (0..end).map(|scrape| (start + scrape * 1000, 1.0));
+        let of_b = (end..next + 3).map(|scrape| (start + scrape * 1000 + 200, 2.0));
         assert_eq!(stored(&endpoint), of_a.chain(of_b).collect::<Vec<_>>());
-        for (got, sent) in endpoint.got().iter().zip(&sent) {
-            assert!(sent.ends_with(&got.body), "byte for byte");
-        }
     });
 }
 

@@ -19,6 +19,7 @@ mod fan;
 pub mod handover;
 pub mod hold_dir;
 mod hostile;
+mod merge;
 mod outages;
 mod queued;
 mod redirects;

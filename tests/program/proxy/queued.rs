@@ -276,57 +276,21 @@ fn a_queue_in_use_by_another_process_is_refused() {
 }
 
 #[test]
-fn a_busy_core_still_releases_kept_requests() {
+fn a_busy_core_still_ticks_its_ledgers() {
     on_both_drivers(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
-        let proxy = Proxy::run(queued(driver, &[&nowhere], &folder, &[0], |_| {}));
+        let brief = |cli: &mut highlander::cli::Cli| cli.hold_window = Some("1s".into());
+        let proxy = Proxy::run(queued(driver, &[&nowhere], &folder, &[0], brief));
         let mut client = proxy.connect();
-        // A lone source's requests are not all kept for long.
-        for number in 0..12_u8 {
-            let body = [&[number][..], &body(4_000_000)].concat();
-            assert_eq!(client.ask(&opaque(&body)).status, 204);
-        }
         let deadline = Instant::now() + PATIENCE;
         let mut number = 0_u64;
         while proxy.running.count(Counter::DeliveredDropped) == 0 {
-            assert!(Instant::now() < deadline, "all of it is kept");
+            assert!(Instant::now() < deadline, "the lone source is read for ever");
             // The queue reports each of these requests as stored.
             let answer = client.ask(&opaque(&number.to_le_bytes()));
             assert_eq!(answer.status, 204);
             number += 1;
         }
-    });
-}
-
-#[test]
-fn a_source_that_sends_too_much_to_be_kept_has_no_requests_kept() {
-    on_both_drivers(|driver| {
-        let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
-        let mut config = queued(driver, &[&nowhere], &folder, &[], |_| {});
-        // The queue has room for every attempt.
-        let setting = QueueSetting { bytes_max: 2 << 30, ..folder.setting(0) };
-        config.endpoints[0].delivery = Delivery::Queued(setting);
-        let proxy = Proxy::run(config);
-        let mut client = proxy.connect();
-        let dropped = || proxy.running.count(Counter::DeliveredDropped);
-        let mut send = |numbers: std::ops::Range<u8>| {
-            for number in numbers {
-                let body = [&[number][..], &body(500_000)].concat();
-                assert_eq!(client.ask(&opaque(&body)).status, 204);
-            }
-        };
-        // On a machine that is busy for a tenth of a second, the source sends little, and its
-        // requests are kept again.
-        let is_unkept = (0..20).any(|_| {
-            // The first 80 requests exceed the room of a lone source.
-            send(0..80);
-            let before = dropped();
-            assert!(before > 0, "it is alone");
-            send(80..120);
-            // If these were kept, they would have to fill the room before any is dropped.
-            dropped() - before >= 20
-        });
-        assert!(is_unkept, "{} were dropped", dropped());
     });
 }
 

@@ -110,8 +110,9 @@ fn a_redirect_that_would_lose_the_data_is_refused_and_named() {
     let moved = redirecting(301, format!("http://{}/w?key=secret", storage.address));
     let proxy = with_admin(&moved);
     let mut source = proxy.connect();
+    let request = one(1.0);
     for _ in 0..2 {
-        assert_eq!(source.ask(&one(1.0)).status, 502, "the source has to keep it");
+        assert_eq!(source.ask(&request).status, 502, "the source has to keep it");
     }
     assert!(moved.got().iter().all(|got| got.connection == 0), "its connection is used again");
     assert!(storage.got().is_empty());

@@ -152,29 +152,24 @@ fn an_invalid_series_does_not_hold_up_a_hand_over() {
     let _new = fail_over(&rig.proxy, "", &[with_invalid_series(at)]);
     await_hand_overs(&rig.proxy, 1);
     assert_only_the_invalid_series_is_lost(&storage, &rig, at);
-    assert_eq!(rig.count("handover_samples_lost"), 1);
     rig.stop();
 }
 
 #[test]
-fn a_lone_source_of_which_nothing_is_kept_gets_past_an_invalid_series_too() {
+fn a_source_that_is_forwarded_unread_gets_past_an_invalid_series_too() {
     let (storage, at) = (picky(), now_ms());
-    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |_| {});
-    let mut source = rig.proxy.connect();
-    send_until_nothing_is_kept(&rig, &mut source);
+    let (rig, mut source) = unread(&storage);
     assert_eq!(source.ask(&request("a", 1, "", &with_invalid_series(at))).status, 204);
     assert_only_the_invalid_series_is_lost(&storage, &rig, at);
     rig.stop();
 }
 
-/// Has the lone source `a` send so much that its requests go out from where they were read.
-pub fn send_until_nothing_is_kept(rig: &Rig, source: &mut Client) {
-    let large = request("a", 1, "", &[scrape(&["large"], now_ms()), ballast(2 << 20)].concat());
-    until("nothing is kept", || {
-        assert_eq!(source.ask(&large).status, 204);
-        rig.count("delivered_dropped") > 0
-    });
-    assert_eq!(source.ask(&large).status, 204);
+/// Starts a proxy whose requests go out from where they were read, and returns a connection to it.
+pub fn unread(storage: &Storage) -> (Rig, Client) {
+    let rig =
+        Rig::with(storage, Way::Direct, Folder::new(), "", |cli| cli.merge = Some("off".into()));
+    let source = rig.proxy.connect();
+    (rig, source)
 }
 
 #[test]

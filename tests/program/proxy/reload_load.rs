@@ -14,6 +14,8 @@ use crate::proxy::handover::{await_hand_overs, now_ms, stored as all_stored, wri
 use crate::proxy::reload::{ANN, ANNS, BOB, Rig, heads, queued, remote_write};
 use crate::support::{Endpoint, Proxy, find, on_both_drivers, until};
 
+const STEP: i64 = 32;
+
 /// A source that pushes until it is stopped.
 struct Source {
     stop: Arc<AtomicBool>,
@@ -35,15 +37,17 @@ impl Source {
         let named = format!("highlander_source={name} ").into_bytes();
         let thread = thread::spawn(move || {
             let (mut pushed, mut failed) = (Vec::new(), 0);
+            // All sources scrape at the same times, and none misses one when the machine stalls.
+            let mut at = now_ms() / STEP * STEP;
             while !stopped.load(Ordering::Relaxed) {
-                let at = now_ms();
                 let request = write(name, weight, Protocol::V1, at, value);
                 let place = find(&request, &named).expect("it says its name");
                 let rest = &request[place + named.len()..];
                 let answer = client.ask(&[&request[..place], &of_group, rest].concat());
                 failed += usize::from(!(200..300).contains(&answer.status));
                 pushed.push(at);
-                thread::sleep(Duration::from_millis(3));
+                at += STEP;
+                thread::sleep(Duration::from_millis(u64::try_from(at - now_ms()).unwrap_or(0)));
             }
             (pushed, failed)
         });
@@ -104,14 +108,19 @@ fn a_hundred_reloads_under_load_fail_nothing_and_lose_nothing() {
                 .unwrap_or_else(|faults| panic!("{faults:?}"));
             // Each configuration gets its share of the load, however slow the machine is.
             let before = rig.proxy.running.count(Counter::Forwarded);
-            until("requests pass", || rig.proxy.running.count(Counter::Forwarded) >= before + 8);
+            until("requests pass", || rig.proxy.running.count(Counter::Forwarded) >= before + 6);
         }
         await_hand_overs(&rig.proxy, 1);
         // The sources push without reloads for a moment, so that the last samples arrive.
         thread::sleep(Duration::from_millis(200));
-        let of_others = [light, steady, spare].map(Source::stop);
+        let (of_spare, of_light) = (spare.stop(), light.stop());
+        // The standby must have nothing that the promoted source has not sent.
+        thread::sleep(Duration::from_millis(200));
+        let of_others = [of_light, steady.stop(), of_spare];
         let failed = of_heavy.1 + of_others.iter().map(|(_, failed)| failed).sum::<usize>();
         let [(of_light, _), (of_steady, _), _] = &of_others;
+        let is_last = |got: &(i64, f64)| got.1 == 2.0 && Some(&got.0) == of_light.last();
+        until("the held samples are sent", || all_stored(constant).iter().any(is_last));
         let last = of_heavy.0[of_heavy.0.len() - 1];
         let after = of_light.iter().filter(|at| **at > last);
         let of_one = of_heavy.0.iter().map(|at| (*at, 1.0)).chain(after.map(|at| (*at, 2.0)));

@@ -235,12 +235,21 @@ fn a_request_with_series_of_several_replicas_is_parted() {
 fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys() {
     let endpoint = Endpoint::storage();
     let mut config = config("auto", &endpoint);
-    config.hold_bytes_max = 20 << 10;
+    config.hold_bytes_max = 1 << 20;
     let proxy = Proxy::run(config);
     let mut agent = proxy.connect();
     let (mut at, deadline) = (now_ms() - 3_600_000, Instant::now() + Duration::from_secs(60));
-    let mut accepted = 0;
+    let (mut accepted, mut other, began) = (0, proxy.connect(), Instant::now());
     while accepted < 50 {
+        // By now the standby is known to be a replica, and another one fills the memory.
+        if began.elapsed() > Duration::from_secs(8) {
+            other.ask(&crate::support::remote_write(
+                "z",
+                0,
+                "prometheus.WriteRequest",
+                &body(100_000),
+            ));
+        }
         let refused = proxy.running.count(Counter::HoldRefused);
         at += 100;
         let both = write(Protocol::V1, &["k8s-0", "k8s-1"], at);
@@ -283,4 +292,114 @@ fn a_reload_that_names_sources_anew_makes_no_connection_a_balancers() {
         sources.iter().any(|source| source["connected"] == true)
     };
     until("no source has a connection", || !connected());
+}
+
+/// One sample of each series, given by its name and its `prometheus_replica`, which may be empty.
+fn write_series(series: &[(&str, &str)], timestamp_ms: i64) -> Vec<u8> {
+    let mut message = WriteRequestBuilder::new();
+    for (name, replica) in series {
+        let labels = [("__name__", *name), ("job", "a"), ("prometheus_replica", *replica)];
+        let labels = &labels[..if replica.is_empty() { 2 } else { 3 }];
+        message.push(labels, &[Sample { value: 1.0, timestamp_ms }]);
+    }
+    request(&message.finish(), "prometheus.WriteRequest")
+}
+
+/// The times that are stored of the series with this name and this `prometheus_replica`.
+fn times_of(endpoint: &Endpoint, name: &str, replica: &str) -> Vec<i64> {
+    let mut times = Vec::new();
+    for got in endpoint.got().iter() {
+        let message = encoding::decode(&got.body, 1 << 20).expect("it can be read");
+        let walked = highlander::wire::remote_write::v1::walk(&message, &mut |series| {
+            let has = |name: &str, value: &str| {
+                let found = series.labels().find(|label| label.0 == name.as_bytes());
+                found.map_or(&b""[..], |label| label.1) == value.as_bytes()
+            };
+            if has("__name__", name) && has("prometheus_replica", replica) {
+                times.extend(series.samples().map(|sample| sample.timestamp_ms));
+            }
+        });
+        walked.expect("it is well-formed");
+    }
+    times
+}
+
+fn source_count(proxy: &Proxy) -> usize {
+    let status = get(&mut admin(proxy), "/api/v1/status");
+    let status: serde_json::Value = serde_json::from_slice(&status.body).expect("JSON");
+    let groups = status["groups"].as_array().expect("a list");
+    groups.iter().map(|group| group["sources"].as_array().expect("a list").len()).sum()
+}
+
+#[test]
+fn an_exporters_own_replica_label_stays_and_names_no_source() {
+    let endpoint = Endpoint::storage();
+    let proxy = Proxy::run(config("auto", &endpoint));
+    let mut pair = [("k8s-0", 0, proxy.connect()), ("k8s-1", 100, proxy.connect())];
+    let start = now_ms() - 10_000;
+    let rounds = [0, 1000, 2000, 3000].map(|it| start + it);
+    for at in rounds {
+        for (replica, offset, connection) in &mut pair {
+            let mixed = [("lag", "db1"), ("lag", "db2"), ("up", *replica)];
+            for series in [&mixed[..], &[("size", "db1")]] {
+                assert_eq!(connection.ask(&write_series(series, at + *offset)).status, 204);
+            }
+        }
+    }
+    for (name, replica) in [("up", ""), ("lag", "db1"), ("lag", "db2"), ("size", "db1")] {
+        until("each round is stored", || times_of(&endpoint, name, replica).len() >= rounds.len());
+        assert_eq!(times_of(&endpoint, name, replica), rounds, "{name} {replica}");
+    }
+    assert!(times_of(&endpoint, "lag", "").is_empty());
+    assert_eq!(source_count(&proxy), 2);
+}
+
+#[test]
+fn series_that_a_pair_federates_keep_their_origins_label_and_are_stored_once() {
+    let endpoint = Endpoint::storage();
+    let proxy = Proxy::run(config("auto", &endpoint));
+    let mut pair = [("k8s-0", 0, proxy.connect()), ("k8s-1", 100, proxy.connect())];
+    let start = now_ms() - 10_000;
+    let rounds = [0, 1000, 2000, 3000].map(|it| start + it);
+    for at in rounds {
+        for (replica, offset, connection) in &mut pair {
+            let series = [("up", *replica), ("go", *replica), ("up", "leaf-0"), ("up", "leaf-1")];
+            let request = write_series(&series, at + *offset);
+            // Both have one address here, so only their names make them two origins.
+            let line = format!("POST /api/v1/write?highlander_source={replica}");
+            let request = [line.as_bytes(), &request["POST /api/v1/write".len()..]].concat();
+            assert_eq!(connection.ask(&request).status, 204);
+        }
+    }
+    for replica in ["", "leaf-0", "leaf-1"] {
+        until("each round is stored", || times_of(&endpoint, "up", replica).len() >= rounds.len());
+        assert_eq!(times_of(&endpoint, "up", replica), rounds, "{replica}");
+    }
+    assert!(times_of(&endpoint, "up", "k8s-1").is_empty());
+    until("the status names the label", || {
+        let status = get(&mut admin(&proxy), "/api/v1/status");
+        find(&status.body, b"label 'prometheus_replica'").is_some()
+    });
+}
+
+#[test]
+fn series_without_the_label_belong_to_the_sender_of_their_request_or_connection() {
+    let endpoint = Endpoint::storage();
+    let proxy = Proxy::run(config("auto", &endpoint));
+    let mut pair = [("k8s-0", 0, proxy.connect()), ("k8s-1", 100, proxy.connect())];
+    let start = now_ms() - 10_000;
+    let rounds = [0, 1000, 2000, 3000].map(|it| start + it);
+    for at in rounds {
+        for (replica, offset, connection) in &mut pair {
+            for series in [&[("target_info", ""), ("up", *replica)][..], &[("build_info", "")]] {
+                assert_eq!(connection.ask(&write_series(series, at + *offset)).status, 204);
+            }
+        }
+    }
+    for name in ["up", "target_info", "build_info"] {
+        until("each round is stored", || times_of(&endpoint, name, "").len() >= rounds.len());
+        assert_eq!(times_of(&endpoint, name, ""), rounds, "{name}");
+    }
+    assert!(!has_label(&endpoint));
+    assert_eq!(source_count(&proxy), 2);
 }

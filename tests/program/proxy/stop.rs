@@ -1,14 +1,13 @@
-//! A request that waits while its node stops: it is refused only if time runs out.
+//! Requests and samples that wait while their node stops.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
+use crate::proxy::cluster;
 use crate::proxy::handover::now_ms;
-use crate::proxy::refused::{fail_over, until_well};
 use crate::proxy::storage::*;
 use crate::support::*;
+use highlander::runtime::metrics::Counter;
 
 /// Stops a proxy in the background, and returns when it takes no more connections.
 fn begin_to_stop(proxy: Proxy) -> std::thread::JoinHandle<()> {
@@ -20,34 +19,31 @@ fn begin_to_stop(proxy: Proxy) -> std::thread::JoinHandle<()> {
     stopping
 }
 
-/// Has a live request wait for a hand-over to a storage that is down until the flag is set.
-fn park(shutdown_timeout: &str) -> (Storage, Arc<AtomicBool>, Proxy, Client) {
-    let (storage, is_well) = until_well(|got| match got.has("first") {
-        true => Verdict::take(),
-        false => Verdict::refuse(503, "down"),
-    });
-    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
-        cli.shutdown_timeout = Some(shutdown_timeout.into());
-    });
-    let mut new = fail_over(&rig.proxy, "", &[scrape(&["up"], now_ms() - 500)]);
-    until("the replay has begun", || storage.requests() > 1);
-    new.send(&request("new", 1, "", &scrape(&["up"], now_ms())));
-    until("the request waits", || rig.count("requests_parked") == 1);
-    (storage, is_well, rig.proxy, new)
+#[test]
+fn a_sample_of_the_promoted_source_that_waits_for_a_standby_is_sent_by_a_node_that_stops() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = Rig::start(&storage, Way::Direct);
+    let (mut a, mut b, start) = (rig.proxy.connect(), rig.proxy.connect(), now_ms() - 60_000);
+    let times = [0, 1000, 2000, 9000].map(|at| start + at);
+    for at in times {
+        assert_eq!(a.ask(&request("a", 2, "", &scrape(&["work"], at))).status, 204);
+        assert_eq!(b.ask(&request("b", 1, "", &scrape(&["work"], start))).status, 204);
+    }
+    assert_eq!(storage.times("work"), times[..3], "the standby may fill the gap");
+    rig.stop();
+    assert_eq!(storage.times("work"), times);
 }
 
 #[test]
-fn a_request_that_waits_for_a_hand_over_is_delivered_by_a_node_that_stops() {
-    let (storage, is_well, proxy, mut source) = park("30s");
-    let stopping = begin_to_stop(proxy);
-    is_well.store(true, Ordering::SeqCst);
-    assert_eq!((source.answer().status, storage.times("up").len()), (204, 2));
-    stopping.join().expect("it stops");
-}
-
-#[test]
-fn a_request_that_still_waits_at_the_end_of_the_shutdown_gets_503() {
-    let (_storage, _, proxy, mut source) = park("2s");
+fn a_request_that_still_waits_for_a_leader_at_the_end_of_the_shutdown_gets_503() {
+    let (endpoint, ports) = (Endpoint::storage(), cluster::ports(3));
+    let proxy = Proxy::with("epoll", endpoint.address, |cli| {
+        cluster::node(&ports, 0)(cli);
+        (cli.cluster_size, cli.shutdown_timeout) = (Some("3".into()), Some("2s".into()));
+    });
+    let mut source = proxy.connect();
+    source.send(&request("a", 1, "", &scrape(&["up"], now_ms())));
+    until("the request waits", || proxy.running.count(Counter::Parked) == 1);
     let stopping = begin_to_stop(proxy);
     let answer = source.answer();
     assert_eq!((answer.status, &answer.body[..]), (503, &b"highlander: shutting down\n"[..]));

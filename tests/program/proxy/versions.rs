@@ -8,7 +8,7 @@ use highlander::wire::remote_write::snappy;
 
 use crate::proxy::fan::before_all;
 use crate::proxy::handover::{await_hand_overs, now_ms, quick, write};
-use crate::proxy::refused::send_until_nothing_is_kept;
+use crate::proxy::refused::unread;
 use crate::proxy::storage::*;
 use crate::support::*;
 
@@ -65,20 +65,20 @@ fn of_two_endpoints_the_one_of_version_2_gets_the_request_as_it_came() {
 }
 
 #[test]
-fn held_requests_and_those_of_which_nothing_is_kept_are_written_in_version_1_too() {
+fn held_requests_and_those_forwarded_unread_are_written_in_version_1_too() {
     let ([storage, other], at) = (storages_of_version_1(), now_ms());
     let rig = Rig::start(&storage, Way::Direct);
     let (mut old, mut new) = (rig.proxy.connect(), rig.proxy.connect());
-    assert_eq!(old.ask(&write("old", 2, Protocol::V1, at - 2000, 1.0)).status, 204);
+    for at in [at - 4000, at - 2000] {
+        assert_eq!(old.ask(&write("old", 2, Protocol::V1, at, 1.0)).status, 204);
+    }
     assert_counted(&new.ask(&write("new", 1, Protocol::V2, at, 1.0)));
     drop(old);
     await_hand_overs(&rig.proxy, 1);
-    assert_eq!(storage.times("up")[3..], [at; 3]);
+    assert_eq!(storage.times("up")[6..], [at; 3]);
     rig.stop();
 
-    let rig = Rig::start(&other, Way::Direct);
-    let mut source = rig.proxy.connect();
-    send_until_nothing_is_kept(&rig, &mut source);
+    let (rig, mut source) = unread(&other);
     [at, at + 1]
         .iter()
         .for_each(|at| assert_counted(&source.ask(&write("a", 1, Protocol::V2, *at, 1.0))));

@@ -1,28 +1,26 @@
 //! Faults of a run, and their repair.
 
-use highlander::cluster::io::cluster_sync::ClusterMode;
-use highlander::handover::procedure::FilterVerdict;
-
-use crate::cluster::message::Message;
-use crate::cluster::node::{Node, Relayed, group_name};
-use crate::cluster::plan::{Fault, Promise, Wants};
+use crate::cluster::node::{Node, Relayed};
+use crate::cluster::plan::{Fault, LOST_PERCENT_HEAVY, Leased};
 use crate::cluster::requests::Conn;
+use crate::cluster::sender::Queue;
 use crate::cluster::world::{Happens, ToNode, World, is_traced, promoted_source};
-use crate::sender::Queue;
 
 impl World {
     pub fn fault(&mut self, fault: Fault) {
         if is_traced() {
             println!("{}: {fault:?}", self.now);
         }
-        if let Fault::Kill(place) | Fault::Vanish(place) | Fault::Stop(place, _) = fault {
-            self.expect_in_handover(place);
-        }
+        // If a second's datagrams are all lost by chance, that is a cut too.
+        let is_cut = matches!(fault, Fault::Cut(..) | Fault::Lose(LOST_PERCENT_HEAVY));
+        self.may_split |= is_cut && self.plan.leased == Leased::Not;
         match fault {
             Fault::Kill(place) => self.kill(place),
+            Fault::KillAll => (0..self.plan.nodes).for_each(|place| self.kill(place)),
             Fault::Vanish(place) => {
                 self.bury(place);
                 self.places[place].has_vanished = true;
+                self.places[place].folder = None;
             }
             Fault::Start(place) => self.start(place),
             Fault::Stop(place, until) => {
@@ -36,11 +34,9 @@ impl World {
             Fault::Crash(replica, queue) => self.crash(replica, queue),
             Fault::Restart(replica) => self.restart(replica),
             Fault::Freeze(replica) => {
-                self.leave(replica);
                 self.queues_of(replica).for_each(|queue| self.queues[queue].frozen = true);
             }
             Fault::Thaw(replica) => {
-                self.come_back(replica);
                 self.queues_of(replica).for_each(|queue| self.queues[queue].frozen = false);
                 self.send_all(replica);
             }
@@ -49,16 +45,14 @@ impl World {
                 self.send_all(replica);
             }
             Fault::Isolate(replica) => {
-                self.leave(replica);
                 self.queues_of(replica).for_each(|queue| self.queues[queue].cut());
             }
             Fault::Reach(replica) => {
-                self.come_back(replica);
                 self.queues_of(replica).for_each(|queue| self.queues[queue].cut = false);
                 self.send_all(replica);
             }
-            Fault::Endpoint(mood) => self.endpoint.mood = mood,
-            Fault::StopBefore(wants, length) => self.armed = Some((wants, length)),
+            Fault::Endpoint(mood) => self.mood = mood,
+            Fault::StopSender(length) => self.armed = Some(length),
             Fault::GiveAway => {
                 let leader = self.nodes().find(|node| node.leads()).map(|node| node.place);
                 let node = leader.and_then(|place| self.places[place].node.as_mut());
@@ -68,44 +62,9 @@ impl World {
                 let leader = self.nodes().find(|node| node.leads());
                 let both = leader.and_then(|node| Some((node.place, promoted_source(node)?)));
                 let Some((place, replica)) = both else { return };
-                self.victim = Some(replica);
-                if self.plan.mode == ClusterMode::Relay {
-                    self.thin = self.now as i64;
-                }
                 self.kill(place);
                 self.crash(replica, Queue::Lost);
             }
-        }
-    }
-
-    /// Allows for a leader that fails in a hand-over. If the endpoint or the network was slow just
-    /// before, a source may have been taken for lost. Held requests that such a leader has not sent
-    /// on yet are held by no other node, unless all nodes hold.
-    fn expect_in_handover(&mut self, place: usize) {
-        let is_under_way = self.places[place].node.as_ref().is_some_and(|node| {
-            let groups = node.groups.all();
-            node.leads()
-                && groups
-                    .get(&group_name())
-                    .is_some_and(|group| group.view().closed_plan().is_some())
-        });
-        if is_under_way && self.plan.mode == ClusterMode::Relay && self.plan.promise == Promise::All
-        {
-            self.plan.promise = Promise::Lead;
-        }
-    }
-
-    /// Stops a node before it carries out an effect that its coordinator has just sent.
-    pub fn stop_before(&mut self, place: usize, message: &Message) {
-        let is_wanted = |wants: Wants| match (wants, message) {
-            (Wants::SentOn, Message::Send(..)) => true,
-            (Wants::LetOut, Message::Tell(_, _, verdict)) => {
-                matches!(verdict, FilterVerdict::Unchanged | FilterVerdict::Changed(_))
-            }
-            _ => false,
-        };
-        if let Some((_, length)) = self.armed.take_if(|(wants, _)| is_wanted(*wants)) {
-            self.fault(Fault::Stop(place, self.now + length));
         }
     }
 
@@ -122,7 +81,7 @@ impl World {
             let awaited = self.queues[queue].shards.get(shard).and_then(|it| it.awaited);
             if let Some(ticket) = awaited {
                 let delay = self.plan.dice.between(1, late_max);
-                self.after(delay, Happens::Answer((queue, shard, ticket), 502, self.now));
+                self.after(delay, Happens::Answer((queue, shard, ticket), 502));
             }
         }
         let relayed = self.relaying.iter().filter(|it| *it.1 == place).map(|it| *it.0);
@@ -139,14 +98,14 @@ impl World {
 
     pub fn bury(&mut self, place: usize) {
         if let Some(node) = self.places[place].node.take() {
-            self.changes_before += node.changes_max;
-            self.changed = self.changed.max(node.changed);
-            self.received[place].clear();
+            self.record.on_death((place, node.generation), self.now);
+            self.places[place].folder = node.journal.folder;
         }
     }
 
     pub fn mend(&mut self) {
         self.cuts.clear();
+        self.armed = None;
         self.revive();
         for replica in 0..self.plan.sources.len() {
             if !self.queues[replica * self.per_replica].alive {
@@ -157,14 +116,11 @@ impl World {
 
     pub fn revive(&mut self) {
         for place in 0..self.plan.nodes {
-            if self.places[place].node.is_none() {
-                self.start(place);
-            }
+            self.start(place);
         }
     }
 
     pub fn crash(&mut self, replica: usize, queue: Queue) {
-        self.leave(replica);
         for number in self.queues_of(replica) {
             self.queues[number].crash(queue);
             let shards = self.queues[number].shards.len();
@@ -178,23 +134,9 @@ impl World {
     }
 
     pub fn restart(&mut self, replica: usize) {
-        self.come_back(replica);
         for queue in self.queues_of(replica) {
             self.queues[queue].alive = true;
         }
-        let generation = self.queues[replica * self.per_replica].generation;
-        let delay = self.plan.dice.between(0, self.plan.interval - 1);
-        self.scrape_all(replica, generation, self.now + delay);
         self.send_all(replica);
-    }
-
-    pub fn leave(&mut self, replica: usize) {
-        self.absent[replica].push((self.now, u64::MAX));
-    }
-
-    pub fn come_back(&mut self, replica: usize) {
-        if let Some((_, to)) = self.absent[replica].last_mut() {
-            *to = self.now;
-        }
     }
 }

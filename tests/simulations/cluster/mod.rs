@@ -1,25 +1,31 @@
 //! A cluster under one seed: production logic on each node, with simulated threads, network,
-//! senders and endpoint.
+//! senders and endpoint, before the [judge](crate::judge). The known limits are in [`verdict`].
 //!
 //! `CLUSTER_SEEDS=n` runs so many seeds, from `CLUSTER_FROM=n` on; `CLUSTER_SEED=n` runs one alone,
 //! and `CLUSTER_TRACE=1` prints its steps. A failure prints the seed and how to run it again.
 
-mod coordinator;
+mod endpoint;
 mod faults;
-mod message;
+mod journal;
 mod mutation;
 mod network;
 mod node;
 mod plan;
+mod record;
 mod relay;
 mod requests;
+mod sender;
+mod sending;
 mod sources;
+mod verdict;
 mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::seeds::Seeds;
 use mutation::Mutation;
 use plan::Plan;
-use world::Cost;
+use verdict::Limit;
 
 /// Seeds without `CLUSTER_SEEDS`: all must pass.
 const SEEDS: u64 = 1_000;
@@ -29,20 +35,22 @@ const SEEDS_OF_MUTATION: u64 = 400;
 const CLUSTER: Seeds = Seeds { prefix: "CLUSTER", module: "cluster" };
 
 /// Runs one seed; `Err` names the violated promise.
-fn run(seed: u64, mutation: Mutation) -> Result<Cost, String> {
+fn run(seed: u64, mutation: Mutation) -> Result<Vec<Limit>, String> {
     world::World::new(Plan::of(seed, mutation)).run()
 }
 
 #[test]
 fn no_seed_violates_a_promise() {
-    let costs = CLUSTER.assert_all_hold(SEEDS, |seed| run(seed, Mutation::None));
-    let sum = |of: fn(&Cost) -> usize| costs.iter().map(of).sum::<usize>();
-    let (doubled, disordered) = (sum(|cost| cost.doubled), sum(|cost| cost.disordered));
-    let (lossy, unknowable) = (sum(|cost| cost.lossy), sum(|cost| cost.unknowable));
-    println!("without leases: {doubled} samples were sent while two nodes led,");
-    println!("{disordered} requests came after newer ones of their series,");
-    println!("and {lossy} runs lost something acknowledged");
-    println!("{unknowable} came after what nobody can know if source and leader die at once");
+    let mut counts: BTreeMap<Limit, (usize, usize)> = BTreeMap::new();
+    for limits in CLUSTER.assert_all_hold(SEEDS, |seed| run(seed, Mutation::None)) {
+        limits.iter().for_each(|limit| counts.entry(*limit).or_default().0 += 1);
+        for limit in BTreeSet::from_iter(limits) {
+            counts.entry(limit).or_default().1 += 1;
+        }
+    }
+    for (limit, (findings, runs)) in counts {
+        println!("{limit:?}: {findings} findings in {runs} runs");
+    }
 }
 
 #[test]

@@ -12,8 +12,8 @@ pub enum Mutation {
     IgnoreUntil,
     /// A node that starts does not ask how the groups stand.
     ClaimUnsettled,
-    /// A node that takes the lead does not know which samples have been delivered.
-    SkipFloor,
+    /// A node ignores the time before which the leader has delivered everything.
+    IgnoreFloor,
     /// A node that takes the lead counts everything older than now as delivered.
     RaiseFloor,
     /// A follower drops held requests without a message from the leader.
@@ -24,16 +24,18 @@ pub enum Mutation {
     AnswerRelayed,
     /// A follower answers and holds nothing.
     AcknowledgeBeforeHolding,
-    /// A node that takes the lead does not know which source was promoted.
-    ForgetPromoted,
     /// A node that takes the lead does not know how far the data has come.
     ForgetProgress,
-    /// A hand-over goes on when the lead is lost, and its requests are sent.
-    KeepHandover,
-    /// Live requests filtered by a hand-over are sent although the lead has been lost meanwhile.
-    LetOutLate,
-    /// Held requests are sent on although the lead has been lost meanwhile.
-    SendOnLate,
+    /// A request that has waited for its copy is sent although the lead has been lost meanwhile.
+    SendLate,
+    /// The next leader acknowledges copies and drops them.
+    DropCopies,
+    /// No record of a held request reaches another process.
+    DropHeld,
+    /// No record says that the endpoint has answered.
+    DropAnswered,
+    /// A node that starts does not read its journal.
+    IgnoreJournal,
 }
 
 impl Mutation {
@@ -43,16 +45,17 @@ impl Mutation {
         Mutation::ReleasePromises,
         Mutation::IgnoreUntil,
         Mutation::ClaimUnsettled,
-        Mutation::SkipFloor,
+        Mutation::IgnoreFloor,
         Mutation::RaiseFloor,
         Mutation::ReleaseAlone,
         Mutation::RelayTwice,
         Mutation::AnswerRelayed,
         Mutation::AcknowledgeBeforeHolding,
-        Mutation::ForgetPromoted,
         Mutation::ForgetProgress,
-        Mutation::KeepHandover,
-        Mutation::LetOutLate,
-        Mutation::SendOnLate,
+        Mutation::SendLate,
+        Mutation::DropCopies,
+        Mutation::DropHeld,
+        Mutation::DropAnswered,
+        Mutation::IgnoreJournal,
     ];
 }

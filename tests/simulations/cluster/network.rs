@@ -2,18 +2,19 @@
 
 use std::net::SocketAddr;
 
-use highlander::base::limits::PARK_MAX;
-use highlander::cluster::io::cluster_sync::ClusterMode;
-use highlander::handover::kept_requests::DeliveryOutcome;
-use highlander::wire::remote_write::write_request::WriteRequest;
+use highlander::base::limits::{COPIES_DEADLINE, PARK_MAX};
+use highlander::ledger::group_ledger::Answer;
 use highlander::wire::seal::Stamp;
 
+use crate::cluster::endpoint::Mood;
+use crate::cluster::journal::CopyId;
 use crate::cluster::node::{NodeConn, place_of};
-use crate::cluster::plan::{LOST_PERCENT_HEAVY, Leased, Promise};
+use crate::cluster::plan::Fault;
 use crate::cluster::requests::{Conn, Origin};
+use crate::cluster::sender::Point;
 use crate::cluster::world::{At, Happens, ToNode, World, is_traced};
-use crate::endpoint::{Mood, read};
 
+pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
 const REMOTE_TIMEOUT: u64 = 3_000;
 /// The timeout for a node that has taken the connection, and for one that has not.
 const RELAY_TIMEOUT: u64 = 3 * REMOTE_TIMEOUT + PARK_MAX.0;
@@ -33,39 +34,52 @@ impl World {
         }
     }
 
-    /// Sends a request to the endpoint, and checks that no other node may lead.
-    pub fn job(&mut self, at: At, job: u64, leads: bool) {
-        if !leads {
-            let violation = format!("P1: node {} sends and may not lead", at.0);
-            self.violation.get_or_insert(violation);
-        }
-        let Some(push) = self.places[at.0].node.as_ref().and_then(|it| it.requests.push_of(job))
-        else {
-            return;
-        };
+    /// A node has chosen samples for the endpoint.
+    pub fn on_chosen(&mut self, at: At, job: u64, points: Vec<Point>) {
         if is_traced() {
-            let points: Vec<_> = read(&push).iter().map(|it| (it.series, it.at)).collect();
-            println!("{}: node {} sends job {job} {points:?}", self.now, at.0);
+            println!("{}: node {} chooses job {job} {points:?}", self.now, at.0);
         }
-        if let Some(other) = self.other_leader(at.0) {
-            if self.plan.leased == Leased::Not && self.lost_percent >= LOST_PERCENT_HEAVY {
-                // If a second's datagrams are all lost by chance, that is a cut for a cluster
-                // without leases.
-                self.plan.promise = Promise::None;
-            }
-            match self.plan.promise {
-                Promise::None => self.cost.doubled += read(&push).len(),
-                Promise::All | Promise::Pair | Promise::Lead => {
-                    let violation = format!("P1: node {} sends and {other} leads too", at.0);
-                    self.violation.get_or_insert(violation);
-                }
-            }
+        self.check_lead(at.0);
+        self.record.on_chosen((at, job), points, self.now);
+        if let Some(length) = self.armed.take() {
+            self.fault(Fault::Stop(at.0, self.now + length));
         }
-        // A request that has left a node may arrive late: the margin of a lease covers that.
+    }
+
+    /// Sends a request to the endpoint.
+    pub fn job(&mut self, at: At, job: u64, waited: u64) {
+        // After a short wait for its copy a request is under way: the margin of a lease covers that.
+        if waited * 2 >= COPIES_DEADLINE.0 {
+            self.check_lead(at.0);
+        }
         let conn = self.plan.dice.between(1, 30);
-        self.after(conn, Happens::Reach(at, job, push));
-        let late = ToNode::Returned(job, DeliveryOutcome::Doubtful);
-        self.after(REMOTE_TIMEOUT, Happens::ToNode(at, late));
+        self.after(conn, Happens::Reach(at, job));
+        self.after(REMOTE_TIMEOUT, Happens::ToNode(at, ToNode::Returned(job, UNANSWERED)));
+    }
+
+    /// Checks that a node that sends may lead, and no other.
+    fn check_lead(&mut self, place: usize) {
+        if !self.places[place].node.as_ref().is_some_and(|node| node.leads()) {
+            self.violation.get_or_insert(format!("node {place} sends and may not lead"));
+        }
+        if let Some(other) = self.other_leader(place).filter(|_| !self.may_split) {
+            self.violation.get_or_insert(format!("node {place} sends and {other} leads too"));
+        }
+    }
+
+    /// Sends a batch of copies to the node that would lead next.
+    pub fn copy(&mut self, at: At, id: CopyId, bytes: Vec<u8>) {
+        let (to, delay) = (place_of(id.to), self.delay());
+        let it = &self.places[to];
+        let failed = Happens::ToNode(at, ToNode::Copied(id, Err(())));
+        if !self.is_joined(at.0, to) || it.has_vanished {
+            self.after(COPIES_DEADLINE.0, failed);
+        } else if it.node.is_some() {
+            self.after(delay, Happens::ToNode((to, it.lives), ToNode::Copies(at, id, bytes)));
+            self.after(COPIES_DEADLINE.0, failed);
+        } else {
+            self.after(delay, failed);
+        }
     }
 
     pub fn other_leader(&mut self, place: usize) -> Option<usize> {
@@ -83,8 +97,10 @@ impl World {
 
     pub fn relay(&mut self, at: At, (serial, id): (u64, u64), to: SocketAddr, link: NodeConn) {
         let to = place_of(to);
-        let received =
-            self.places[at.0].node.as_ref().and_then(|node| node.requests.received(id).cloned());
+        let received = self.places[at.0]
+            .node
+            .as_ref()
+            .and_then(|node| node.requests.received.get(&id).cloned());
         let Some(received) = received else { return };
         let late = ToNode::RelayFailed(serial);
         let is_new = !self.links.contains(&link);
@@ -108,48 +124,17 @@ impl World {
         }
     }
 
-    pub fn reach(&mut self, at: At, job: u64, push: &WriteRequest) {
-        let mood = self.endpoint.mood;
-        let changes_max = self.changes_max();
-        if matches!(mood, Mood::Well | Mood::Mute | Mood::Slow)
-            && let Err(violation) = self.endpoint.store(push, self.now, changes_max, None)
-        {
-            self.on_disorder(at.0, push, violation);
+    pub fn reach(&mut self, at: At, job: u64) {
+        if !matches!(self.mood, Mood::Failing | Mood::Gone) {
+            self.record.on_stored((at, job));
         }
-        if mood == Mood::Rejecting {
-            self.endpoint.reject(push);
-        }
-        let (outcome, delay) = match mood {
-            Mood::Well => (DeliveryOutcome::Acknowledged, self.delay()),
-            Mood::Slow => (DeliveryOutcome::Acknowledged, self.plan.dice.between(300, 2500)),
-            Mood::Failing => (DeliveryOutcome::Doubtful, self.delay()),
-            Mood::Rejecting => (DeliveryOutcome::Rejected, self.delay()),
+        let (answer, delay) = match self.mood {
+            Mood::Well => (Answer::Stored, self.delay()),
+            Mood::Slow => (Answer::Stored, self.plan.dice.between(300, 2500)),
+            Mood::Failing => (UNANSWERED, self.delay()),
+            Mood::Rejecting => (Answer::Rejected, self.delay()),
             Mood::Mute | Mood::Gone => return,
         };
-        self.after(delay, Happens::ToNode(at, ToNode::Returned(job, outcome)));
-    }
-
-    /// Judges a sample that came after a newer one. If a source and the leader die at once, the
-    /// newer one may have reached only the dead leader: no other node can know of it. A node that
-    /// relays requests keeps nothing of them.
-    pub fn on_disorder(&mut self, place: usize, push: &WriteRequest, violation: String) {
-        let is_allowed = match self.plan.promise {
-            Promise::All => false,
-            Promise::None | Promise::Lead => true,
-            Promise::Pair => read(push).iter().all(|point| {
-                let stored = self.endpoint.series.get(&point.series);
-                let newer = stored.iter().flat_map(|series| &series.stored);
-                newer.filter(|stored| stored.at > point.at).all(|stored| {
-                    let is_known = self.received[place].contains(&(point.series, stored.at));
-                    Some(stored.replica()) == self.victim
-                        && (!is_known || self.plan.mode == ClusterMode::Relay)
-                })
-            }),
-        };
-        match (is_allowed, self.plan.promise) {
-            (true, Promise::Pair) => self.cost.unknowable += 1,
-            (true, _) => self.cost.disordered += 1,
-            (false, _) => drop(self.violation.get_or_insert(violation)),
-        }
+        self.after(delay, Happens::ToNode(at, ToNode::Returned(job, answer)));
     }
 }

@@ -1,17 +1,17 @@
 //! One node: the program's threads as steps in simulated time. Groups, sources, marks, and the code
 //! between cluster and groups are the program's own; only its I/O is modelled.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crossbeam::channel::{Receiver, unbounded};
 use highlander::base::limits::{
     GOSSIP_SLEEP_MAX, LEAD_TRANSFER_MAX, MARKS_EVERY, SETTLE_MAX, SOURCES_MAX, STANDSTILL,
 };
-use highlander::base::time::{Millis, Nanos, UnixMillis};
+use highlander::base::time::{Millis, UnixMillis};
 use highlander::cluster::group_status::GroupLeader as Led;
-use highlander::cluster::io::cluster_sync::ClusterSync;
+use highlander::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
 use highlander::cluster::member::{
     ClusterMember, LeaseKind, MemberEffect as Follows, MemberSettings,
 };
@@ -20,36 +20,43 @@ use highlander::cluster::node::Node as Identity;
 use highlander::cluster::swim::OutgoingDatagram;
 use highlander::election::expiry::Expiry;
 use highlander::election::group_state::{GroupRegistry, GroupState};
-use highlander::election::group_view::{Event, NodeRole, ReplayFrom};
+use highlander::election::group_view::NodeRole;
 use highlander::election::source::{GroupId, GroupName};
 use highlander::election::thread_settings::ThreadSettings;
-use highlander::handover::io::messages::CoreToCoordinator;
-use highlander::handover::low_mark::MemoryPressure;
-use highlander::handover::memory::HandoverMemory;
-use highlander::handover::sample_filter::BodyReader;
+use highlander::ledger::io::body_reader::BodyReader;
+use highlander::ledger::io::context::{LedgerContext, Moment};
+use highlander::ledger::io::memory::HoldMemory;
+use highlander::ledger::io::shared_ledger::Ledgers;
 use highlander::proxy::group_monitor::GroupMonitor;
+use highlander::proxy::ticker::Ticker;
 use highlander::runtime::clock::Clock;
 use highlander::runtime::log::{Format, Level, Log};
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::seal::Stamp;
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::message::Message;
+use crate::cluster::journal::{CopyId, Journal};
 use crate::cluster::mutation::Mutation;
 use crate::cluster::plan::{Leased, Plan};
+use crate::cluster::record::{News, Told};
 use crate::cluster::requests::Requests;
+use crate::cluster::sender::Point;
+use crate::cluster::world::{At, is_traced};
 
 pub const EXPIRY: Expiry = Expiry { expiry: Millis(5_000), expiry_max: Millis(12_000) };
+pub const HOLD_WINDOW: Millis = Millis(30_000);
 const TICK: u64 = 1000;
 
 /// Effects of a node on the world.
 #[derive(Debug)]
 pub enum Out {
     Datagram(SocketAddr, Stamp, Vec<u8>),
-    /// A message from one of its threads to another, on this channel.
-    Message(usize, Message),
-    /// A request for the endpoint; whether the node leads and may send.
-    Job(u64, bool),
+    /// The samples of a request for the endpoint, which may have to wait for its copy.
+    Chosen(u64, Vec<Point>),
+    /// The request leaves, after so many milliseconds.
+    Job(u64, u64),
+    Learned(News),
+    Copies(CopyId, Vec<u8>),
+    Copied(At, CopyId),
     Answer(Who, u16),
     /// The attempt of this number relays this request to the leader, at this address.
     Relay(u64, u64, SocketAddr, NodeConn),
@@ -87,7 +94,7 @@ pub fn place_of(address: SocketAddr) -> usize {
 }
 
 /// Only events that must never happen are printed.
-fn log() -> Log {
+pub fn log() -> Log {
     static LOG: OnceLock<Log> = OnceLock::new();
     LOG.get_or_init(|| Log::start(Level::Error, Format::Text).expect("a thread")).clone()
 }
@@ -100,41 +107,56 @@ pub struct Node {
     pub groups: Arc<GroupRegistry>,
     pub member: ClusterMember,
     pub requests: Requests,
-    pub coordinator: Coordinator,
+    pub ledgers: Arc<Ledgers>,
+    pub journal: Journal,
     pub body_reader: BodyReader,
     pub outs: Vec<Out>,
     pub inbox: Vec<(Stamp, Vec<u8>)>,
     /// The simulated time, the same for all nodes.
     pub world: u64,
-    /// The number of times that a series may have changed its replica.
-    pub changes_max: usize,
-    /// The last change of the promoted source.
-    pub changed: u64,
+    /// The state of the data as the node had been told it when it last took the lead.
+    pub told: Told,
     /// An operator wants another node to lead.
     is_to_give: bool,
     cluster_sync: ClusterSync,
-    view_changes: Receiver<CoreToCoordinator>,
-    monitors: BTreeMap<GroupId, GroupMonitor>,
+    ticker: Ticker,
+    monitors: HashMap<GroupId, GroupMonitor>,
+    /// The time of day for [`Clock::simulated`].
+    wall_nanos: &'static AtomicU64,
     born: u64,
     drift: i64,
     skew: i64,
-    window: Millis,
     sequence: u64,
     next_number: u64,
     next_look: Millis,
     next_release: Millis,
+    next_copies: Millis,
     next_tick: Millis,
     last_beat: Millis,
     distrust_until: Millis,
-    /// The last plan of each group that was counted.
-    counted: BTreeMap<GroupId, u64>,
 }
 
 impl Node {
     pub fn new(plan: &Plan, place: usize, generation: u64, born: u64, seed: u64) -> Node {
-        let (coordinator, view_changes) = unbounded();
         let groups = Arc::new(GroupRegistry::new(plan.cores, SOURCES_MAX).without_leader());
-        let window = Millis(plan.window);
+        let settings = ThreadSettings {
+            tick: Millis(TICK),
+            expiry: EXPIRY,
+            hold_window: HOLD_WINDOW,
+            is_mirror: plan.mode == ClusterMode::Mirror,
+            ..ThreadSettings::default()
+        };
+        let shared_settings = settings.shared();
+        let ledgers = Arc::new(Ledgers::new(LedgerContext {
+            groups: groups.clone(),
+            settings: shared_settings.clone(),
+            memory: Arc::new(HoldMemory::new(usize::MAX)),
+            history: Arc::default(),
+            hasher: SeriesHasher::new(seed),
+            log: log(),
+        }));
+        let wall_nanos: &AtomicU64 = Box::leak(Box::default());
+        let clock = Clock::simulated(wall_nanos);
         let now = Millis(1);
         let leases = match (plan.leased, plan.mutation) {
             (Leased::Not, _) | (_, Mutation::LeadWithoutLease) => LeaseKind::None,
@@ -154,48 +176,52 @@ impl Node {
             cores: plan.cores,
             member: ClusterMember::new(setting, &peers, now),
             requests: Requests::default(),
-            coordinator: Coordinator::new(window),
+            journal: Journal::new(plan),
             body_reader: BodyReader::new(SeriesHasher::new(seed), 1 << 20),
             outs: Vec::new(),
             inbox: Vec::new(),
             world: born,
-            changes_max: 0,
-            changed: born,
+            told: Told::default(),
             is_to_give: false,
             cluster_sync: ClusterSync {
                 groups: groups.clone(),
                 mode: plan.mode,
-                thread_settings: ThreadSettings {
-                    hold_window: window,
-                    ..ThreadSettings::default()
-                }
-                .shared(),
-                memory: Arc::new(HandoverMemory::new(usize::MAX)),
+                thread_settings: shared_settings.clone(),
+                ledgers: ledgers.clone(),
                 cores: Vec::new(),
-                coordinator,
-                // The program's clock starts here, so that no simulated time is before it.
-                clock: Clock::start(),
+                clock,
                 log: log(),
                 counters: Arc::default(),
                 known_groups: Default::default(),
                 unregistered: Vec::new(),
                 orphaned_groups: Vec::new(),
             },
+            ticker: Ticker {
+                cores: Vec::new(),
+                groups: groups.clone(),
+                clock,
+                log: log(),
+                counters: Arc::default(),
+                shared_settings,
+                settings: Arc::new(settings),
+                ledgers: ledgers.clone(),
+                state_file: None,
+            },
             groups,
-            view_changes,
-            monitors: BTreeMap::new(),
+            ledgers,
+            monitors: HashMap::new(),
+            wall_nanos,
             born,
             drift: plan.drifts[place],
             skew: plan.skews[place],
-            window,
             sequence: 0,
             next_number: 0,
             next_look: now,
             next_release: now,
+            next_copies: now,
             next_tick: Millis(TICK),
             last_beat: now,
             distrust_until: Millis(0),
-            counted: BTreeMap::new(),
         }
     }
 
@@ -209,15 +235,23 @@ impl Node {
         UnixMillis(self.world as i64 + self.skew)
     }
 
-    /// A number for the order of arrival.
-    pub fn nanos(&mut self) -> Nanos {
-        Nanos(self.now().0 * 1_000_000 + self.number() % 1_000_000)
+    pub fn moment(&self) -> Moment {
+        Moment { now: self.now(), unix_now: self.unix_now() }
     }
 
-    pub fn nanos_at(&self, at: UnixMillis) -> Nanos {
-        let ahead = i128::from(at.0) - i128::from(self.unix_now().0);
-        let nanos = (i128::from(self.now().0) + ahead) * 1_000_000;
-        Nanos(u64::try_from(nanos.max(0)).unwrap_or(u64::MAX))
+    /// Sets the clocks before a step.
+    pub fn enter(&mut self, world: u64) {
+        self.world = world;
+        self.wall_nanos.fetch_max(self.unix_now().0.max(0) as u64 * 1_000_000, Ordering::Relaxed);
+    }
+
+    /// Keeps the records of one millisecond in order.
+    pub fn pass_nanosecond(&self) {
+        self.wall_nanos.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn clock(&self) -> Clock {
+        self.ticker.clock
     }
 
     pub fn number(&mut self) -> u64 {
@@ -225,15 +259,14 @@ impl Node {
         self.next_number
     }
 
-    pub fn send(&mut self, channel: usize, message: Message) {
-        self.outs.push(Out::Message(channel, message));
+    /// Returns the first seat of the only group.
+    pub fn group(&self) -> Option<Arc<GroupState>> {
+        self.groups.all().values().find(|group| group.seat_of.is_none()).cloned()
     }
 
     /// The view says that the node leads, and the node acts on it.
     pub fn leads(&self) -> bool {
-        let groups = self.groups.all();
-        let group = groups.get(&group_name());
-        group.is_some_and(|group| group.may_send(|| self.now()))
+        self.group().is_some_and(|group| group.may_send(|| self.now()))
     }
 
     /// Moves the lead to another node, as an operator does, once no hand-over is under way.
@@ -272,28 +305,29 @@ impl Node {
         self.cluster_sync.update_lease_ends(&self.member);
         if now >= self.next_release {
             self.next_release = now.after(MARKS_EVERY);
-            // It raises the floor too.
-            if self.mutation != Mutation::SkipFloor {
+            if self.mutation != Mutation::IgnoreFloor {
                 self.cluster_sync.release_covered(&self.member);
             }
             self.release_alone();
         }
+        if self.journal.copies.is_some() && now >= self.next_copies {
+            self.next_copies = now.after(MARKS_EVERY);
+            self.member.ask_for_copies();
+            self.cluster_sync.update_next_leaders(&self.member);
+        }
         let changes = self.member.take_changes();
         if !changes.is_empty() {
             self.cluster_sync.on_members(now);
+            self.next_copies = now;
         }
         for change in changes {
-            if crate::cluster::world::is_traced() {
+            if is_traced() {
                 println!("{}: node {} {change:?}", self.world, self.place);
             }
         }
         for OutgoingDatagram { to, payload } in self.member.take_datagrams() {
-            // No tenants are simulated, and each datagram draws from the dice of all later faults.
-            if !matches!(ClusterMessage::decode(&payload), Ok(ClusterMessage::ReadsUrlTenants(_))) {
-                self.say(to, payload);
-            }
+            self.say(to, payload);
         }
-        self.forward_view_changes();
     }
 
     fn on_led(
@@ -303,17 +337,20 @@ impl Node {
         mut status: Option<Box<highlander::cluster::group_status::GroupStatus>>,
         now: Millis,
     ) {
-        if let Some(status) = &mut status {
-            match self.mutation {
-                Mutation::SkipFloor => status.low_mark = None,
-                Mutation::RaiseFloor => {
-                    status.low_mark = Some(self.unix_now().after(Millis(10_000)))
-                }
-                Mutation::ForgetPromoted => status.promoted = None,
-                _ => {}
-            }
+        if lead == Led::ThisNode {
+            let low_mark = status.as_ref().and_then(|status| status.low_mark);
+            let newest = self.member.leadership().progress(group).map(|it| it.newest.0);
+            self.told = Told { low_mark: low_mark.map(|it| it.0), newest };
         }
-        if crate::cluster::world::is_traced() {
+        if let Some(status) = status.as_mut().filter(|_| self.mutation == Mutation::IgnoreFloor) {
+            status.low_mark = None;
+        }
+        if let (Mutation::RaiseFloor, Led::ThisNode, Some(group)) =
+            (self.mutation, lead, self.group())
+        {
+            group.marks.inherited_floor.raise(self.unix_now());
+        }
+        if is_traced() {
             println!("{}: node {} {lead:?} {status:?}", self.world, self.place);
         }
         self.cluster_sync.on_leader_changed(&self.member, group, lead, status, now);
@@ -322,7 +359,6 @@ impl Node {
         {
             group.set_progress(None);
         }
-        self.forward_view_changes();
         self.wake();
     }
 
@@ -333,33 +369,10 @@ impl Node {
         self.outs.push(Out::Datagram(to, stamp, payload));
     }
 
-    /// Sends the changes of the groups to the coordinator.
-    pub fn forward_view_changes(&mut self) {
-        while let Ok(CoreToCoordinator::ViewChanged(group)) = self.view_changes.try_recv() {
-            self.on_changed(&group);
-        }
-    }
-
-    /// Tells the coordinator about a new view, as every publisher does.
-    pub fn on_changed(&mut self, group: &Arc<GroupState>) {
-        let view = **group.view();
-        if let Some(plan) = view.closed_plan()
-            && self.counted.insert(group.id, plan.epoch.0) != Some(plan.epoch.0)
-        {
-            self.changed = self.world;
-            // A chain of sources may each fill a hole; any other change counts once.
-            self.changes_max += match plan.replay_from {
-                ReplayFrom::Successor => 1,
-                ReplayFrom::All => group.sources().all.len().max(1),
-            };
-        }
-        if crate::cluster::world::is_traced() {
-            println!("{}: node {} {view:?}", self.world, self.place);
-        }
-        self.send(Message::CHANGES, Message::Changed(group.clone()));
-    }
-
     fn promise_otherwise(&mut self, payload: &[u8]) {
+        if !matches!(self.mutation, Mutation::PromiseTwice | Mutation::ReleasePromises) {
+            return;
+        }
         let (now, me) = (self.now(), self.member.me());
         let Ok(ClusterMessage::LeaseRequest(from, round, wanted)) = ClusterMessage::decode(payload)
         else {
@@ -392,7 +405,7 @@ impl Node {
                 .values()
                 .filter(|it| matches!(it.view().role, NodeRole::Mirror | NodeRole::LeaderGone))
             {
-                group.marks.raise_release(self.unix_now().before(Millis(1000)));
+                group.marks.inherited_floor.raise(self.unix_now().before(Millis(1000)));
             }
         }
     }
@@ -408,78 +421,19 @@ impl Node {
         if is_tick {
             self.next_tick = now.after(Millis(TICK));
         }
-        let groups: Vec<Arc<GroupState>> = self.groups.all().values().cloned().collect();
-        for group in &groups {
-            self.tick(group, now, is_tick);
+        let before = self.group().map(|group| group.view().epoch);
+        self.ticker.beat(&mut self.monitors, now, now >= self.distrust_until, is_tick);
+        if let Some(group) =
+            self.group().filter(|it| is_traced() && before != Some(it.view().epoch))
+        {
+            println!("{}: node {} {:?}", self.world, self.place, group.view());
         }
-        if is_tick {
-            self.monitors.retain(|id, _| groups.iter().any(|group| group.id == *id));
-            self.groups.forget_unused();
+        self.journal.on_beat();
+        let at = self.moment();
+        for shared in self.ledgers.all().values() {
+            shared.lock().on_tick(&mut self.body_reader, &self.ticker.counters, at);
+            self.send_due(shared);
         }
-        for group in &groups {
-            self.release_covered(group, now);
-        }
-        self.requests.forget(&groups);
-        self.poll_handovers();
         self.wake();
-    }
-
-    fn tick(&mut self, group: &Arc<GroupState>, now: Millis, is_tick: bool) {
-        let unix_now = self.unix_now();
-        let monitor = self.monitors.entry(group.id).or_default();
-        monitor.update(group, now, unix_now);
-        monitor.update_progress(group, &EXPIRY, now);
-        if is_tick {
-            monitor.publish_silence_limits(group, &EXPIRY);
-        }
-        if now >= self.distrust_until {
-            let beat = monitor
-                .snapshot(**group.view(), None, now, unix_now)
-                .check_replacement(&EXPIRY, None);
-            self.publish(group, beat);
-            if is_tick {
-                let monitor = self.monitors.entry(group.id).or_default();
-                let tick =
-                    monitor.snapshot(**group.view(), None, now, unix_now).check_silence(&EXPIRY);
-                self.publish(group, tick);
-            }
-        }
-        let monitor = self.monitors.entry(group.id).or_default();
-        let released = monitor.release(**group.view(), self.window, MemoryPressure::Low, unix_now);
-        if let Some((mark, _)) = released {
-            group.marks.raise_release(mark);
-        }
-        if is_tick {
-            let promoted = group.view().promoted.map(|promoted| promoted.source);
-            let candidates = monitor.candidates();
-            group.forget(|source| {
-                let candidate = candidates.iter().find(|it| it.heard.source == source.id);
-                Some(source.id) != promoted
-                    && candidate.is_none_or(|it| it.silence(now) >= EXPIRY.expiry_max)
-            });
-        }
-    }
-
-    pub fn publish(&mut self, group: &Arc<GroupState>, event: Option<(Event, Millis)>) {
-        let Some((event, silence)) = event else { return };
-        if group.on_event(event, silence).is_some() {
-            if crate::cluster::world::is_traced() {
-                println!("{}: node {} {event:?}", self.world, self.place);
-            }
-            self.on_changed(group);
-        }
-    }
-
-    /// Releases covered requests on the cores, and reports their low marks.
-    fn release_covered(&mut self, group: &Arc<GroupState>, now: Millis) {
-        let (promoted, span) = (group.view().promoted, group.marks.low_mark_span());
-        let mark = self.nanos_at(group.marks.release_before());
-        for core in 0..self.cores {
-            let kept = self.requests.kept(group, core);
-            if let Some(promoted) = promoted {
-                group.marks.set_core_low_mark(core, kept.low_mark(promoted.source, now, span));
-            }
-            kept.release(mark, drop);
-        }
     }
 }

@@ -2,24 +2,21 @@
 
 use std::net::SocketAddr;
 
-use highlander::election::group_view::RouteDecision;
 use highlander::wire::http::reply::MISDIRECTED;
 
 use crate::cluster::mutation::Mutation;
 use crate::cluster::node::{Node, NodeConn, Out};
-use crate::cluster::requests::{Conn, Origin};
+use crate::cluster::requests::Origin;
 
 /// A request that another node has, on this connection.
 pub struct Relaying {
     pub id: u64,
     pub to: SocketAddr,
     pub link: NodeConn,
-    /// The request was not checked here yet: that happens if the relay fails.
-    pub is_first: bool,
 }
 
 impl Node {
-    pub fn relay(&mut self, id: u64, to: SocketAddr, is_first: bool) {
+    pub fn relay(&mut self, id: u64, to: SocketAddr) {
         let number = self.number();
         let Some(received) = self.requests.received.get(&id) else { return };
         if matches!(received.origin, Origin::Relayed(_)) {
@@ -28,7 +25,7 @@ impl Node {
         let idle = self.requests.idle.entry((received.conn(), to)).or_default();
         let link = idle.pop().unwrap_or((self.place, self.generation, number));
         let serial = self.number();
-        self.requests.relays.insert(serial, Relaying { id, to, link, is_first });
+        self.requests.relays.insert(serial, Relaying { id, to, link });
         self.outs.push(Out::Relay(serial, id, to, link));
         if self.mutation == Mutation::AnswerRelayed {
             let received = self.requests.received.get(&id).cloned();
@@ -38,14 +35,14 @@ impl Node {
     }
 
     pub fn on_relay_answered(&mut self, serial: u64, status: u16) {
-        let Some(Relaying { id, to, link, is_first }) = self.requests.relays.remove(&serial) else {
+        let Some(Relaying { id, to, link }) = self.requests.relays.remove(&serial) else {
             return;
         };
         if let Some(received) = self.requests.received.get(&id) {
             self.requests.idle.entry((received.conn(), to)).or_default().push(link);
         }
         match status {
-            MISDIRECTED => self.relayed_in_vain(id, is_first),
+            MISDIRECTED => self.park(id),
             _ => self.answer(id, status),
         }
     }
@@ -53,18 +50,10 @@ impl Node {
     /// The other node did not answer, or leads no longer: the request may or may not have been
     /// handled.
     pub fn on_relay_failed(&mut self, serial: u64) {
-        let Some(Relaying { id, to, link, is_first }) = self.requests.relays.remove(&serial) else {
+        let Some(Relaying { id, to, link }) = self.requests.relays.remove(&serial) else {
             return;
         };
         self.outs.push(Out::Close(to, link));
-        self.relayed_in_vain(id, is_first);
-    }
-
-    fn relayed_in_vain(&mut self, id: u64, is_first: bool) {
-        let Some(received) = self.requests.received.get(&id) else { return };
-        if let (true, Origin::Direct((queue, shard, _))) = (is_first, received.origin) {
-            return self.pass(id, Conn::Direct(queue, shard), RouteDecision::Park);
-        }
         self.park(id);
     }
 }

@@ -2,11 +2,10 @@
 
 use highlander::cluster::io::cluster_sync::ClusterMode;
 
-use crate::check::Acknowledged;
 use crate::cluster::node::Who;
 use crate::cluster::requests::{Conn, Origin};
+use crate::cluster::sender::{Point, stamp};
 use crate::cluster::world::{Happens, Place, ToNode, World, is_traced};
-use crate::sender::{Point, stamp};
 
 const SENDER_TIMEOUT: u64 = 12_000;
 /// The time after which a balancer notices that a node stands still.
@@ -21,26 +20,23 @@ impl World {
         replica * self.per_replica..(replica + 1) * self.per_replica
     }
 
-    pub fn scrape_all(&mut self, replica: usize, generation: u64, first: u64) {
-        let count = self.plan.series.len() as u64;
-        for series in 0..self.plan.series.len() {
-            let late =
-                if series == 0 && generation > 0 { self.plan.sources[replica].late } else { 0 };
-            let offset = (series as u64 * self.plan.interval) / count + late;
-            self.at(first + offset, Happens::Scrape(replica, generation, series));
+    /// A target keeps its place in the interval when its Prometheus restarts.
+    pub fn scrape_all(&mut self, replica: usize, first: u64) {
+        for series in 0..self.plan.series {
+            let offset = (series as u64 * self.plan.interval) / self.plan.series as u64;
+            self.at(first + offset, Happens::Scrape(replica, series));
         }
     }
 
-    pub fn scrape(&mut self, replica: usize, generation: u64, series: usize) {
+    pub fn scrape(&mut self, replica: usize, series: usize) {
         let queues = self.queues_of(replica);
-        if self.queues[queues.start].generation != generation {
+        let generation = self.queues[queues.start].generation;
+        self.after(self.plan.interval, Happens::Scrape(replica, series));
+        let is_missed = self.plan.dice.chance(self.plan.sources[replica].missed_percent);
+        if is_missed || !self.queues[queues.start].is_running() {
             return;
         }
-        self.after(self.plan.interval, Happens::Scrape(replica, generation, series));
-        if !self.queues[queues.start].is_running() {
-            return;
-        }
-        let point = Point { series, at: stamp(self.now, replica), is_stale: false };
+        let point = Point { series, at: stamp(self.now, replica) };
         for queue in queues {
             let shard = self.queues[queue].scrape(point);
             let delay = self.plan.dice.between(0, self.plan.sources[replica].batch_wait);
@@ -61,10 +57,10 @@ impl World {
         source.shards[shard].awaited = Some(self.tickets);
         let ticket = self.tickets;
         let late = self.now + SENDER_TIMEOUT;
-        self.at(late, Happens::Answer((queue, shard, ticket), 504, late));
+        self.at(late, Happens::Answer((queue, shard, ticket), 504));
         let delay = self.delay();
         let Some(place) = self.connect(queue, shard) else {
-            return self.after(delay, Happens::Answer((queue, shard, ticket), 502, self.now));
+            return self.after(delay, Happens::Answer((queue, shard, ticket), 502));
         };
         let it = &self.places[place];
         let at = (place, it.lives);
@@ -75,7 +71,7 @@ impl World {
             let request = ToNode::Request(Conn::Direct(queue, shard), origin, source, push);
             self.after(delay, Happens::ToNode(at, request));
         } else if !it.has_vanished {
-            self.after(delay, Happens::Answer((queue, shard, ticket), 502, self.now));
+            self.after(delay, Happens::Answer((queue, shard, ticket), 502));
         }
     }
 
@@ -120,7 +116,7 @@ impl World {
         }
     }
 
-    pub fn answer(&mut self, who: Who, status: u16, decided: u64) {
+    pub fn answer(&mut self, who: Who, status: u16) {
         let (queue, shard, ticket) = who;
         let source = &mut self.queues[queue];
         let generation = source.generation;
@@ -130,14 +126,13 @@ impl World {
         }
         if source.frozen {
             // The answer lies in the socket until the source goes on.
-            return self.after(200, Happens::Answer(who, status, decided));
+            return self.after(200, Happens::Answer(who, status));
         }
         let (points, delay) = source.shards[shard].on_answer(status);
         if is_traced() && status >= 300 {
             println!("{}: queue {queue} shard {shard} is told {status}", self.now);
         }
-        let points = points.into_iter();
-        self.acknowledged.extend(points.map(|point| Acknowledged { point, decided }));
+        self.record.on_acknowledged(&points);
         self.after(delay, Happens::Send(queue, shard, generation));
         if matches!(status, 502 | 504) {
             // The shard opens a new connection.

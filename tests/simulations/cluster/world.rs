@@ -6,32 +6,35 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use highlander::cluster::group_status::GroupLeader;
 use highlander::cluster::io::cluster_sync::ClusterMode;
 use highlander::election::source::SourceName;
-use highlander::handover::kept_requests::DeliveryOutcome;
+use highlander::ledger::group_ledger::Answer;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::seal::Stamp;
 
-use crate::check::{self, Acknowledged};
-use crate::cluster::message::Message;
+use crate::cluster::endpoint::Mood;
+use crate::cluster::journal::{CopyId, Folder};
 use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, group_name, listen, place_of};
-use crate::cluster::plan::{Fault, Plan, Promise, Wants};
+use crate::cluster::plan::{Fault, Plan};
+use crate::cluster::record::Record;
 use crate::cluster::requests::{Conn, Origin};
-use crate::endpoint::{Endpoint, read};
-use crate::sender::Replica;
+use crate::cluster::sender::Replica;
+use crate::cluster::verdict::{Limit, verdict};
 
 /// A node's number and its generation, which a restart raises.
 pub type At = (usize, u64);
 
 #[derive(Clone, Debug)]
 pub enum Happens {
-    /// Replica, generation, series.
-    Scrape(usize, u64, usize),
+    /// Replica, series.
+    Scrape(usize, usize),
     /// Queue, shard, generation.
     Send(usize, usize, u64),
-    /// Attempt, status, and when it was decided.
-    Answer(Who, u16, u64),
+    /// Attempt, status.
+    Answer(Who, u16),
     ToNode(At, ToNode),
-    Reach(At, u64, WriteRequest),
+    Reach(At, u64),
     Fault(usize),
+    /// The run ends if the data has caught up.
+    Check,
 }
 
 #[derive(Clone, Debug)]
@@ -39,11 +42,12 @@ pub enum ToNode {
     Gossip,
     Beat,
     Datagram(Stamp, Vec<u8>),
-    Message(Message),
+    Copies(At, CopyId, Vec<u8>),
+    Copied(CopyId, Result<(), ()>),
     Request(Conn, Origin, (usize, u64), WriteRequest),
     Close(Conn),
     CloseAll(At),
-    Returned(u64, DeliveryOutcome),
+    Returned(u64, Answer),
     RelayAnswered(u64, u16),
     RelayFailed(u64),
 }
@@ -58,19 +62,8 @@ pub struct Place {
     pub next_gossip: u64,
     /// The machine itself is gone, so that connections to it are not even refused.
     pub has_vanished: bool,
-}
-
-/// Costs of a run.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Cost {
-    /// Samples that reached the endpoint while two nodes led.
-    pub doubled: usize,
-    /// Requests with samples older than the stored ones of their series, while two nodes led.
-    pub disordered: usize,
-    /// Runs in which two leaders lost something acknowledged.
-    pub lossy: usize,
-    /// Requests older than samples that only the dead leader knew, and its dead source.
-    pub unknowable: usize,
+    /// The journal that the last process has left.
+    pub folder: Option<Folder>,
 }
 
 pub struct World {
@@ -93,22 +86,13 @@ pub struct World {
     pub relaying: BTreeMap<Relayed, usize>,
     /// Connections between nodes that were accepted.
     pub links: BTreeSet<NodeConn>,
-    pub endpoint: Endpoint,
-    pub acknowledged: Vec<Acknowledged>,
-    pub absent: Vec<Vec<(u64, u64)>>,
-    pub changes_before: usize,
-    pub changed: u64,
-    pub channels: BTreeMap<(At, usize), u64>,
-    /// Samples of each series that each node received before it led.
-    pub received: Vec<BTreeSet<(usize, i64)>>,
-    /// The source that died together with its leader.
-    pub victim: Option<usize>,
-    /// Without a mirror, held samples from before this time have died with their leader.
-    pub thin: i64,
-    /// The kind of request that makes the next node stand still, and for how long.
-    pub armed: Option<(Wants, u64)>,
+    pub mood: Mood,
+    pub record: Record,
+    /// A cluster without leases has been cut, so two nodes may lead.
+    pub may_split: bool,
+    /// The time for which the next node stands still that is about to send a request.
+    pub armed: Option<u64>,
     pub violation: Option<String>,
-    pub cost: Cost,
 }
 
 const BEAT: u64 = 100;
@@ -116,6 +100,10 @@ const BEAT: u64 = 100;
 const GOSSIP_EVERY_MAX: u64 = 50;
 /// The cluster has one leader at the latest this long after the last fault.
 const AT_ONE: u64 = 10_000;
+/// A run goes on until each series is stored this far beyond the last fault.
+const STORED_BEYOND: u64 = AT_ONE + 3_000;
+/// The data has caught up at the latest this long after the last fault.
+const CAUGHT_UP: u64 = 120_000;
 
 pub fn is_traced() -> bool {
     static TRACED: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
@@ -131,6 +119,7 @@ impl World {
             stopped_at: 0,
             next_gossip: 0,
             has_vanished: false,
+            folder: None,
         };
         let per_replica = if plan.mode == ClusterMode::Mirror { plan.nodes } else { 1 };
         let of_one = |source| (0..per_replica).map(move |_| Replica::new(source));
@@ -149,37 +138,31 @@ impl World {
             conns: BTreeMap::new(),
             relaying: BTreeMap::new(),
             links: BTreeSet::new(),
-            endpoint: Endpoint::new(),
-            acknowledged: Vec::new(),
-            absent: vec![Vec::new(); plan.sources.len()],
-            changes_before: 0,
-            changed: 0,
-            channels: BTreeMap::new(),
-            received: vec![BTreeSet::new(); plan.nodes],
-            victim: None,
-            thin: i64::MIN,
+            mood: Mood::Well,
+            record: Record::default(),
+            may_split: false,
             armed: None,
             violation: None,
-            cost: Cost::default(),
             plan,
         }
     }
 
-    pub fn run(&mut self) -> Result<Cost, String> {
+    pub fn run(&mut self) -> Result<Vec<Limit>, String> {
+        if is_traced() {
+            println!("{:?}", self.plan);
+        }
         for place in 0..self.plan.nodes {
             let begins = self.plan.dice.between(0, 300);
             self.plan.faults.push((begins, Fault::Start(place)));
         }
         for replica in 0..self.plan.sources.len() {
-            self.scrape_all(replica, 0, 1000 + self.plan.sources[replica].phase);
+            self.scrape_all(replica, 1000 + self.plan.sources[replica].phase);
         }
         for (number, (at, _)) in self.plan.faults.clone().into_iter().enumerate() {
             self.at(at, Happens::Fault(number));
         }
+        self.at(self.plan.calm + STORED_BEYOND, Happens::Check);
         while let Some(Reverse((at, _, place))) = self.happens.pop() {
-            if at > self.plan.end {
-                break;
-            }
             self.now = at;
             self.free.push(place);
             if let Some(happens) = self.what[place].take() {
@@ -189,59 +172,24 @@ impl World {
                 return Err(format!("at {at} ms: {violation}"));
             }
         }
-        self.judge()
+        verdict(&self.plan, &self.record)
     }
 
-    fn judge(&self) -> Result<Cost, String> {
-        let leader = self.nodes().find(|node| node.leads());
-        let waits = self.plan.sources.iter().map(|source| source.batch_wait + source.lag);
-        let record = check::Record {
-            series: &self.plan.series,
-            interval: self.plan.interval,
-            end: self.plan.end,
-            slow_max: 0,
-            wait_max: waits.max().unwrap_or_default(),
-            backlog: 0,
-            hold_bytes_max: self.plan.hold_bytes_max,
-            endpoint: &self.endpoint,
-            acknowledged: &self.acknowledged,
-            absent: &self.absent,
-            changes_max: self.changes_max(),
-            promoted: leader.and_then(promoted_source),
-            changed: self.nodes().map(|node| node.changed).fold(self.changed, u64::max),
-            thin: self.thin,
-            behind: &[],
-            terms: &[],
-        };
-        if is_traced() {
-            println!("{:#?}", self.plan);
-            record.print();
+    fn check(&mut self) {
+        let until = (self.plan.calm + STORED_BEYOND) as i64;
+        let is_pushed = |queue: &Replica| queue.oldest_unsent().is_none_or(|oldest| oldest > until);
+        let is_stored = |series| self.record.newest_stored(series) > Some(until);
+        if self.queues.iter().all(is_pushed) && (0..self.plan.series).all(is_stored) {
+            self.happens.clear();
+        } else if self.now > self.plan.calm + CAUGHT_UP {
+            self.violation.get_or_insert("the data does not catch up".into());
+        } else {
+            self.after(1_000, Happens::Check);
         }
-        let mut cost = self.cost;
-        match self.plan.promise {
-            Promise::All => {
-                record.check_covered()?;
-                record.check_whole()?;
-            }
-            Promise::Pair => record.check_covered()?,
-            // Held requests of the node that gave way may be missing at the other one.
-            Promise::None => cost.lossy = usize::from(record.check_covered().is_err()),
-            Promise::Lead => {}
-        }
-        Ok(cost)
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.places.iter().filter_map(|place| place.node.as_ref())
-    }
-
-    pub fn changes_max(&self) -> usize {
-        match self.plan.promise {
-            Promise::None | Promise::Lead => usize::MAX,
-            Promise::All | Promise::Pair => {
-                self.changes_before + self.nodes().map(|node| node.changes_max).sum::<usize>()
-            }
-        }
     }
 
     pub fn at(&mut self, at: u64, happens: Happens) {
@@ -264,18 +212,20 @@ impl World {
 
     fn happen(&mut self, happens: Happens) {
         match happens {
-            Happens::Scrape(replica, generation, series) => {
-                self.scrape(replica, generation, series)
-            }
+            Happens::Scrape(replica, series) => self.scrape(replica, series),
             Happens::Send(queue, shard, generation) => self.send(queue, shard, generation),
-            Happens::Answer(who, status, decided) => self.answer(who, status, decided),
+            Happens::Answer(who, status) => self.answer(who, status),
             Happens::ToNode(at, what) => self.on_node(at, what),
-            Happens::Reach(at, job, push) => self.reach(at, job, &push),
+            Happens::Reach(at, job) => self.reach(at, job),
+            Happens::Check => self.check(),
             Happens::Fault(number) => self.fault(self.plan.faults[number].1),
         }
     }
 
     pub fn start(&mut self, place: usize) {
+        if self.places[place].node.is_some() {
+            return;
+        }
         let seed = self.plan.dice.next();
         if self.places[place].has_vanished {
             // The machine's kernel does not know the connections that its peers still hold, and
@@ -285,8 +235,14 @@ impl World {
         let it = &mut self.places[place];
         it.lives += 1;
         (it.has_vanished, it.stopped_until) = (false, 0);
-        it.node = Some(Node::new(&self.plan, place, it.lives, self.now, seed));
+        let mut node = Node::new(&self.plan, place, it.lives, self.now, seed);
+        node.enter(self.now);
+        if self.plan.has_hold_dir {
+            node.recover(it.folder.take().unwrap_or_else(|| Folder::new(seed)));
+        }
+        it.node = Some(node);
         let at = (place, it.lives);
+        self.follow_up(at);
         let phase = self.plan.dice.between(1, BEAT);
         self.schedule_gossip(at, self.now + 1);
         self.after(phase, Happens::ToNode(at, ToNode::Beat));
@@ -316,16 +272,10 @@ impl World {
         match &what {
             ToNode::Gossip if self.places[place].next_gossip != self.now => return,
             ToNode::Beat => self.after(BEAT, Happens::ToNode(at, ToNode::Beat)),
-            ToNode::Request(_, _, _, push)
-                if !self.places[place].node.as_ref().is_some_and(Node::has_lead) =>
-            {
-                self.received[place]
-                    .extend(read(push).iter().map(|point| (point.series, point.at)));
-            }
             _ => {}
         }
         let Some(node) = &mut self.places[place].node else { return };
-        node.world = self.now;
+        node.enter(self.now);
         let is_gossip = matches!(what, ToNode::Gossip);
         let mut next_gossip = None;
         match what {
@@ -339,7 +289,8 @@ impl World {
                 node.inbox.push((stamp, payload));
                 next_gossip = Some(self.now);
             }
-            ToNode::Message(message) => node.on_message(message),
+            ToNode::Copies(from, id, bytes) => node.on_copies(from, id, &bytes),
+            ToNode::Copied(id, result) => node.on_copied(id, result),
             ToNode::Request(conn, origin, source, push) => {
                 node.on_request(conn, origin, source, push);
             }
@@ -352,6 +303,8 @@ impl World {
             ToNode::RelayAnswered(serial, status) => node.on_relay_answered(serial, status),
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
+        let told = node.told;
+        self.record.on_step(at, node.leads().then_some(told), self.now);
         if let Some(due) =
             next_gossip.filter(|due| is_gossip || *due < self.places[place].next_gossip)
         {
@@ -389,19 +342,19 @@ impl World {
     fn carry_out(&mut self, at: At, out: Out) {
         match out {
             Out::Datagram(to, stamp, payload) => self.post(at.0, place_of(to), stamp, payload),
-            Out::Message(channel, message) => {
-                self.stop_before(at.0, &message);
-                // One channel keeps its order; two of them do not.
-                let due = self.now + self.plan.dice.between(0, 5);
-                let last = self.channels.entry((at, channel)).or_default();
-                *last = due.max(*last);
-                let due = *last;
-                self.at(due, Happens::ToNode(at, ToNode::Message(message)));
+            Out::Chosen(job, points) => self.on_chosen(at, job, points),
+            Out::Job(job, waited) => self.job(at, job, waited),
+            Out::Learned(news) => self.record.on_learned(at, news, self.now),
+            Out::Copies(id, bytes) => self.copy(at, id, bytes),
+            Out::Copied(to, id) => {
+                if self.is_joined(at.0, to.0) {
+                    let delay = self.delay();
+                    self.after(delay, Happens::ToNode(to, ToNode::Copied(id, Ok(()))));
+                }
             }
-            Out::Job(job, leads) => self.job(at, job, leads),
             Out::Answer(who, status) => {
                 let delay = self.delay();
-                self.after(delay, Happens::Answer(who, status, self.now));
+                self.after(delay, Happens::Answer(who, status));
             }
             Out::Relay(serial, id, to, link) => self.relay(at, (serial, id), to, link),
             Out::RelayAnswer((to, generation, serial), status) => {
@@ -443,13 +396,16 @@ impl World {
             let violation = format!("not at one: {leaders:?} lead, and they say {named:?}");
             self.violation.get_or_insert(violation);
         }
+        let has_next = |node: &Node| node.group().is_some_and(|it| it.next_leader().is_some());
+        if self.plan.has_copies && self.nodes().any(|node| node.leads() && !has_next(node)) {
+            self.violation.get_or_insert("the leader knows no node for its copies".into());
+        }
     }
 }
 
 /// The promoted source, as a node sees it.
 pub fn promoted_source(node: &Node) -> Option<usize> {
-    let groups = node.groups.all();
-    let group = groups.get(&group_name())?;
+    let group = node.group()?;
     match group.source_name(group.view().promoted?.source)? {
         SourceName::Named(name) => Some(usize::from(name[0] - b'a')),
         SourceName::Address(..) | SourceName::Connection(..) => None,

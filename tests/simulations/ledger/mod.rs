@@ -56,6 +56,30 @@ fn after_the_first_scrapes_each_request_of_a_healthy_promoted_source_goes_on_who
 }
 
 #[test]
+fn few_requests_are_split_when_targets_come_and_go() {
+    let counts = LEDGER.assert_all_hold(300, |seed| {
+        let mut plan = Plan::healthy(seed);
+        // One target of a seat's two to four lives for a part of the run.
+        plan.targets[0].life = 200_000..200_000 + plan.dice.between(20_000, 300_000);
+        let record = World::run(&plan, Mutation::None)?;
+        verdict(&plan, &record)?;
+        let is_warm = |at: &u64| *at >= 200_000;
+        let pushes = record.pushed.iter().enumerate().flat_map(|(replica, pushed)| {
+            let own = pushed.iter().map(|(at, _)| *at).filter(is_warm);
+            own.filter(|at| record.was_promoted(replica, *at)).collect::<Vec<_>>()
+        });
+        Ok((record.split.iter().filter(|at| is_warm(at)).count(), pushes.count()))
+    });
+    let (split, all) = counts.iter().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    println!(
+        "{split} of {all} requests of the promoted sources were split, in {} runs",
+        counts.len()
+    );
+    // A target's end is one scrape, which comes in up to three requests.
+    assert!((1..=4 * counts.len()).contains(&split), "{split}");
+}
+
+#[test]
 fn up_is_not_stored_as_0_in_a_round_in_which_another_replica_has_reached_the_target() {
     let run = |seed, mutation| {
         let plan = Plan { failed_percent: 20, ..Plan::healthy(seed) };

@@ -1,9 +1,9 @@
 //! Planted faults: each tells the ledger something wrong, and the judge must find what follows.
 
 use highlander::ledger::group_ledger::Answer;
-use highlander::ledger::series::Kind;
 use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
+use highlander::wire::remote_write::samples::Kind;
 
 use crate::ledger::plan::Plan;
 

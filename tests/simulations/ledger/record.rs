@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use highlander::ledger::group_ledger::Answer;
-use highlander::ledger::series::Kind;
 use highlander::ledger::sources::RankedSource;
+use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::Sample;
 use crate::ledger::plan::Plan;

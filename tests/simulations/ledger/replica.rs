@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use highlander::ledger::series::Kind;
+use highlander::wire::remote_write::samples::Kind;
 
 use crate::dice::Dice;
 use crate::ledger::plan::{Fault, JITTER, Plan, SCRAPE_MAX, Sender};

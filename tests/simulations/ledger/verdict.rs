@@ -1,7 +1,7 @@
 //! The judge's findings of a run, less those that the world recognises as a known limit.
 
-use highlander::ledger::series::Kind;
 use highlander::queue::settings::OutOfOrder;
+use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Sample};
 use crate::ledger::plan::{BATCH_WAIT_MAX, Fault, JITTER, Plan, SCRAPE_MAX, Target};

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::replica::SERIES_OF_TARGET;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
-use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Sample};
+use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
 use highlander::ledger::held::RequestId;
 use highlander::ledger::sources::RankedSource;
+use highlander::wire::remote_write::samples::{Role, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 
 use crate::agenda::Agenda;
@@ -109,6 +111,7 @@ impl World<'_> {
             }
         }
         self.elect();
+        self.ledger.set_present(UnixMillis(self.now as i64));
         self.ledger.on_tick(Millis(self.now));
         // By then every source is lost, and nothing has a reason to wait.
         if self.now < LAST_SCRAPE + 2 * self.plan.hold_window {
@@ -128,7 +131,7 @@ impl World<'_> {
                 || self.replicas[replica].is_waiting();
             match self.ranked.iter_mut().find(|it| it.id == id) {
                 Some(known) => known.is_live = is_live,
-                None => self.ranked.push(RankedSource { id, seat, is_live }),
+                None => self.ranked.push(RankedSource { id, seat, is_live, is_word_final: false }),
             }
         }
         let wanted = self.plan.promotions.iter().find(|(at, _)| at / STEP == self.now / STEP);
@@ -147,13 +150,19 @@ impl World<'_> {
         let sample = |point: &Point| Sample {
             series: SeriesId((point.series as u128 + 1).wrapping_mul(u128::MAX / 0x1_0001_0003)),
             time: UnixMillis(point.time),
+            target: TargetId((point.series / SERIES_OF_TARGET) as u64 + 1),
             kind: self.mutation.kind(point.kind),
+            role: if point.series.is_multiple_of(SERIES_OF_TARGET) {
+                Role::Up
+            } else {
+                Role::Plain
+            },
         };
         let samples: Vec<Sample> = points.iter().map(sample).collect();
         self.record.on_pushed(tried.replica, &points, self.now);
         match self.ledger.on_request(SourceId(tried.replica as u64), &samples, Millis(self.now)) {
             Admission::Behind => self.answer(tried, 503),
-            Admission::Taken { request, batch } => {
+            Admission::Taken { request, batch, .. } => {
                 let goes = batch.as_ref().map_or(0, |it| it.places.len());
                 self.record.on_taken(tried.replica, &points, goes, self.now);
                 self.bodies.insert(request, (tried.replica, points));

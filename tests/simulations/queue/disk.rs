@@ -71,15 +71,6 @@ impl SimDisk {
         SimDisk::new(seed, Mutation::None)
     }
 
-    /// Syncs everything, as the kernel does now and then.
-    pub fn write_back(&mut self) -> io::Result<()> {
-        for (name, _) in self.list()? {
-            let file = self.open(&name)?;
-            self.sync(&file)?;
-        }
-        self.sync_directory()
-    }
-
     pub fn new(seed: u64, mutation: Mutation) -> SimDisk {
         SimDisk(Rc::new(RefCell::new(State {
             inodes: BTreeMap::new(),

@@ -1,0 +1,483 @@
+//! Tells the value of a replica label that names a sender from a value that a series has of its
+//! own.
+//!
+//! # The problem
+//!
+//! With `--replica-labels replica`, a request has 450 series with `replica="a"` and 50 with
+//! `replica="db1"`. If `db1` is an exporter's label, it must stay, or the series of `db1` and `db2`
+//! become one. If an agent has gathered two replicas, both values must go, or each series is stored
+//! twice.
+//!
+//! # The way taken
+//!
+//! Two signs tell them apart. Prometheus writes `up` itself, so a value without `up` series is an
+//! exporter's. And a replica is in one place, so a value that several clients send at the same time
+//! was scraped by all of them, as federated series are. In doubt the label stays: a series that is
+//! stored twice can be mended, two series that were merged can't.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use crate::base::time::Millis;
+use crate::election::source::{GroupName, SourceName};
+use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue, Tally};
+
+/// Silence after which a value is forgotten: longer than two scrapes of the longest usual interval.
+const VALUE_EXPIRY: Millis = Millis(11 * 60_000);
+
+/// Pause between two searches for expired values.
+const SWEEP_INTERVAL: Millis = Millis(60_000);
+
+/// An origin that returns within this time has sent all along. It is the longest usual scrape
+/// interval.
+const CONCURRENT_SPAN: Millis = Millis(5 * 60_000);
+
+/// Origins that are remembered of a value, enough for replicas that take turns.
+const ORIGINS_MAX: usize = 4;
+
+/// Memory of all values, some 30 000 of them. At the bound, values without `up` are forgotten
+/// first.
+const BYTES_MAX: usize = 8 << 20;
+
+/// The values of replica labels that each group has lately sent.
+#[derive(Debug, Default)]
+pub struct ReplicaValues {
+    groups: HashMap<GroupName, GroupValues>,
+    bytes: usize,
+    swept_at: Millis,
+}
+
+/// All that is known of a request besides its series.
+#[derive(Clone, Copy, Debug)]
+pub struct SenderContext<'c> {
+    pub labels: &'c ReplicaLabels,
+    pub group: &'c GroupName,
+    /// The name that the request's head gives: an address, or `highlander_source`.
+    pub origin: &'c SourceName,
+    /// The origin is more than an address, so the request has one sender.
+    pub is_named: bool,
+    /// The sender of the connection's last request.
+    pub connection: Option<&'c ReplicaValue>,
+    pub now: Millis,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sender {
+    Labelled(ReplicaValue),
+    /// No label names the sender, so the head does.
+    ByHead,
+    /// No label names the sender, and labelled replicas share its address: it may be any of them.
+    ByConnection,
+}
+
+/// The senders of one request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Attribution {
+    /// Never empty. The first sender has all series that belong to no other.
+    pub senders: Vec<Sender>,
+    /// The connection was named after a value that has turned out to be a series' own.
+    pub was_misnamed: bool,
+}
+
+impl ReplicaValues {
+    /// Learns from the values in a request, and finds its senders.
+    pub fn on_request(&mut self, tallies: &[Tally], context: &SenderContext<'_>) -> Attribution {
+        let tallies: Vec<&Tally> = tallies.iter().filter(|it| !it.value.is_empty()).collect();
+        let origin = Origin::of(context.origin);
+        self.sweep(context.now);
+        let ReplicaValues { groups, bytes, .. } = self;
+        if !tallies.is_empty() && !groups.contains_key(context.group) {
+            *bytes += group_bytes(context.group);
+            groups.insert(context.group.clone(), GroupValues::default());
+        }
+        let Some(group) = groups.get_mut(context.group) else {
+            let sender = context.connection.cloned().map_or(Sender::ByHead, Sender::Labelled);
+            return Attribution { senders: vec![sender], was_misnamed: false };
+        };
+        *bytes -= group.bytes;
+        let attribution = group.on_request(&tallies, origin, context);
+        *bytes += group.bytes;
+        attribution
+    }
+
+    /// A sentence for `/status` if series have lately kept a replica label that may name a replica.
+    pub fn kept_label_note(&self, group: &GroupName, now: Millis) -> Option<String> {
+        let KeptLabel { name, value, at } = self.groups.get(group)?.kept.as_ref()?;
+        (now.since(*at) <= CONCURRENT_SPAN).then(|| {
+            format!(
+                "series with '{value}' in the label '{name}' keep that label, because the value does not \
+                 name their sender. That is right for federated series and for a target's own label. If an \
+                 agent gathers replicas, each is stored: take highlander_source out of the agent's URL"
+            )
+        })
+    }
+
+    fn sweep(&mut self, now: Millis) {
+        if self.bytes <= BYTES_MAX && now.since(self.swept_at) < SWEEP_INTERVAL {
+            return;
+        }
+        self.swept_at = now;
+        let is_full = self.bytes > BYTES_MAX;
+        self.retain(|known| now.since(known.heard_at) < VALUE_EXPIRY && (known.has_up || !is_full));
+        // Without room to spare, each request would sweep.
+        if is_full && self.bytes > BYTES_MAX / 2 {
+            self.retain(|_| false);
+        }
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&KnownValue) -> bool) {
+        self.groups.retain(|_, group| {
+            group.values.retain(|_, known| is_kept(known));
+            group.values.shrink_to_fit();
+            group.bytes = group.values.iter().map(|(value, known)| known.bytes(value)).sum();
+            !group.values.is_empty()
+        });
+        self.bytes = self.groups.iter().map(|(name, group)| group_bytes(name) + group.bytes).sum();
+    }
+}
+
+impl Sender {
+    pub fn value(&self) -> Option<&ReplicaValue> {
+        match self {
+            Sender::Labelled(value) => Some(value),
+            Sender::ByHead | Sender::ByConnection => None,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct GroupValues {
+    values: HashMap<ReplicaValue, KnownValue>,
+    /// Memory of the values. Between two sweeps it only grows.
+    bytes: usize,
+    kept: Option<KeptLabel>,
+}
+
+/// A label that stayed although its value has `up` series.
+#[derive(Debug)]
+struct KeptLabel {
+    name: String,
+    value: String,
+    at: Millis,
+}
+
+impl GroupValues {
+    /// `tallies` are those of series with replica labels.
+    fn on_request(
+        &mut self,
+        tallies: &[&Tally],
+        origin: Origin,
+        context: &SenderContext<'_>,
+    ) -> Attribution {
+        tallies.iter().for_each(|tally| self.learn(tally, origin, context.now));
+        for tally in tallies.iter().filter(|tally| tally.has_up) {
+            self.heal(&tally.value, context);
+        }
+        let connection = context.connection.filter(|value| !self.is_own(value));
+        let main = self.choose(tallies, connection).cloned();
+        let mut senders = vec![match &main {
+            Some(value) => Sender::Labelled(value.clone()),
+            None if self.has_sender_from(origin) => Sender::ByConnection,
+            None => Sender::ByHead,
+        }];
+        let main = main.unwrap_or_default();
+        for Tally { value, .. } in tallies.iter().filter(|tally| !tally.value.is_within(&main)) {
+            match self.is_further_sender(value, &main) && !context.is_named {
+                true => senders.push(Sender::Labelled(value.clone())),
+                false => self.keep(value, &main, context),
+            }
+        }
+        let was_misnamed = context.connection.is_some_and(|value| self.is_own(value));
+        Attribution { senders, was_misnamed }
+    }
+
+    fn learn(&mut self, tally: &Tally, origin: Origin, now: Millis) {
+        let known = self.values.entry(tally.value.clone()).or_default();
+        known.is_new = known.origins.is_empty();
+        if known.is_new {
+            self.bytes += known.bytes(&tally.value);
+        }
+        known.has_up |= tally.has_up;
+        known.on_origin(origin, now);
+    }
+
+    /// Makes a value with an `up` series a sender again, unless its former sender still has the
+    /// better claim.
+    fn heal(&mut self, value: &ReplicaValue, context: &SenderContext<'_>) {
+        let Some(sender) = self.values.get(value).and_then(|it| it.own_beside.as_ref()) else {
+            return;
+        };
+        let is_sure = |known: &KnownValue| known.has_up && !known.is_several && !known.is_own();
+        let stays = (context.is_named || value.agrees_with(sender))
+            && self.values.get(sender).is_some_and(is_sure);
+        if let Some(known) = self.values.get_mut(value).filter(|it| !stays && !it.is_several) {
+            known.own_beside = None;
+        }
+    }
+
+    /// Guesses the value that names a request's main sender. It decides which label is taken out,
+    /// and a label that stays loses no sample.
+    fn choose<'v>(
+        &'v self,
+        tallies: &[&'v Tally],
+        connection: Option<&'v ReplicaValue>,
+    ) -> Option<&'v ReplicaValue> {
+        let known =
+            tallies.iter().filter_map(|tally| Some((*tally, self.values.get(&tally.value)?)));
+        // Reversed, so that the first of equals wins.
+        let best = known.rev().max_by_key(|(tally, known)| {
+            let signs = (known.has_up, !known.is_several, !known.is_own(), !known.is_new);
+            (signs, connection == Some(&tally.value), tally.series)
+        });
+        let Some((Tally { value, .. }, known)) = best else { return connection };
+        if let Some(sender) = &known.own_beside {
+            return Some(sender).filter(|sender| value.agrees_with(sender)).or(connection);
+        }
+        if tallies.len() > 1 && known.is_new && !known.has_up && connection.is_some() {
+            return connection;
+        }
+        // A sender's labels are on all of its series, so a label that only some have is their own.
+        let others = tallies.iter().map(|tally| &tally.value).chain(connection);
+        Some(others.fold(value, |least, other| if other.is_within(least) { other } else { least }))
+    }
+
+    /// True if `value` names another replica, whose series an agent has gathered with those of
+    /// `main`.
+    fn is_further_sender(&self, value: &ReplicaValue, main: &ReplicaValue) -> bool {
+        let is_main_several = self.values.get(main).is_some_and(|main| main.is_several);
+        let is_replica =
+            |it: &KnownValue| it.has_up && !it.is_own() && (is_main_several || !it.is_several);
+        !value.agrees_with(main) && self.values.get(value).is_some_and(is_replica)
+    }
+
+    /// Notes that series keep their `value` in a request of `sender`, which is empty if it is
+    /// unknown.
+    fn keep(&mut self, value: &ReplicaValue, sender: &ReplicaValue, context: &SenderContext<'_>) {
+        let Some(known) = self.values.get_mut(value) else { return };
+        if !known.is_own() && !sender.is_empty() {
+            known.own_beside = Some(sender.clone());
+            self.bytes += sender.bytes();
+        }
+        let is_due = self.kept.as_ref().is_none_or(|it| context.now.since(it.at) >= SWEEP_INTERVAL);
+        if known.has_up && is_due {
+            let name = context.labels.kept_name(value, sender).unwrap_or_default();
+            self.kept =
+                Some(KeptLabel { name: shown(name), value: shown(&value.name()), at: context.now });
+        }
+    }
+
+    fn is_own(&self, value: &ReplicaValue) -> bool {
+        self.values.get(value).is_some_and(KnownValue::is_own)
+    }
+
+    fn has_sender_from(&self, origin: Origin) -> bool {
+        let mut senders = self.values.values().filter(|known| !known.is_own());
+        senders.any(|known| known.origins.iter().any(|(it, _)| *it == origin))
+    }
+}
+
+#[derive(Debug, Default)]
+struct KnownValue {
+    /// The value has come in one request only.
+    is_new: bool,
+    has_up: bool,
+    /// Several origins have sent the value at the same time. This outlasts them, or series would
+    /// change their labels when a replica dies.
+    is_several: bool,
+    /// The value is a series' own. It was found so in a request of this sender.
+    own_beside: Option<ReplicaValue>,
+    /// The latest origins and when each was heard, the last one at the end.
+    origins: Vec<(Origin, Millis)>,
+    heard_at: Millis,
+}
+
+impl KnownValue {
+    /// A replica that moves goes from one origin to the next. Only a return shows two at the same
+    /// time.
+    fn on_origin(&mut self, origin: Origin, now: Millis) {
+        if let Some(place) = self.origins.iter().position(|(it, _)| *it == origin) {
+            let (_, heard_at) = self.origins.remove(place);
+            self.is_several |= place < self.origins.len() && now.since(heard_at) <= CONCURRENT_SPAN;
+        } else if self.origins.len() == ORIGINS_MAX {
+            self.origins.remove(0);
+        }
+        self.origins.push((origin, now));
+        self.heard_at = now;
+    }
+
+    fn is_own(&self) -> bool {
+        self.own_beside.is_some()
+    }
+
+    fn bytes(&self, value: &ReplicaValue) -> usize {
+        // A hash table may be half empty.
+        let fixed = 2 * size_of::<(ReplicaValue, KnownValue)>()
+            + ORIGINS_MAX * size_of::<(Origin, Millis)>();
+        fixed + value.bytes() + self.own_beside.as_ref().map_or(0, ReplicaValue::bytes)
+    }
+}
+
+/// Hash of the name that a head gives. The connections of one client are one origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Origin(u64);
+
+impl Origin {
+    fn of(name: &SourceName) -> Origin {
+        let mut hasher = DefaultHasher::new();
+        match name {
+            SourceName::Connection(address, _) => address.ip().hash(&mut hasher),
+            SourceName::Named(_) | SourceName::Address(..) => name.hash(&mut hasher),
+        }
+        Origin(hasher.finish())
+    }
+}
+
+fn group_bytes(name: &GroupName) -> usize {
+    2 * size_of::<(GroupName, GroupValues)>() + name.tenant.len() + name.group.len()
+}
+
+/// Makes text from the network short and safe to print.
+fn shown(text: &[u8]) -> String {
+    const SHOWN_BYTES_MAX: usize = 128;
+    String::from_utf8_lossy(&text[..text.len().min(SHOWN_BYTES_MAX)]).escape_debug().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// A connection from one origin.
+    struct Client<'v> {
+        values: &'v RefCell<ReplicaValues>,
+        origin: SourceName,
+        is_named: bool,
+        last: Option<ReplicaValue>,
+        now: Millis,
+    }
+
+    impl<'v> Client<'v> {
+        fn new(values: &'v RefCell<ReplicaValues>, origin: &str) -> Client<'v> {
+            let origin = SourceName::Named(origin.as_bytes().into());
+            Client { values, origin, is_named: false, last: None, now: Millis(0) }
+        }
+
+        /// Each word is a value, with slashes between its labels. `-` has none, a final `+` has
+        /// `up`, and earlier words have more series. Returns the senders.
+        fn push(&mut self, request: &str) -> String {
+            let tally = |(place, word): (usize, &str)| {
+                let values = word.trim_matches(['+', '-']).split('/').map(str::as_bytes);
+                let value = ReplicaValue::new(&values.collect::<Vec<_>>());
+                Tally { value, series: 100 - place, has_up: word.ends_with('+') }
+            };
+            let context = SenderContext {
+                labels: &ReplicaLabels::new(&["replica".to_owned(), "other".to_owned()]),
+                group: &GroupName::default(),
+                origin: &self.origin,
+                is_named: self.is_named,
+                connection: self.last.as_ref(),
+                now: self.now,
+            };
+            let tallies: Vec<Tally> = request.split(' ').enumerate().map(tally).collect();
+            let senders = self.values.borrow_mut().on_request(&tallies, &context).senders;
+            self.last = senders[0].value().cloned();
+            let name = |it: &Sender| it.value().map_or(format!("{it:?}"), |it| shown(&it.name()));
+            senders.iter().map(name).collect::<Vec<_>>().join(" ")
+        }
+    }
+
+    fn note(values: &RefCell<ReplicaValues>, now: Millis) -> String {
+        values.borrow().kept_label_note(&GroupName::default(), now).unwrap_or_default()
+    }
+
+    #[test]
+    fn an_exporters_value_names_no_sender_even_in_a_request_of_its_own() {
+        let values = RefCell::default();
+        let (mut a, mut b) = (Client::new(&values, "host"), Client::new(&values, "host"));
+        assert_eq!([a.push("a db1 db2"), b.push("db1 db2 b")], ["a", "b"]);
+        assert_eq!([a.push("db1"), b.push("db2 db1"), a.push("db3 db4")], ["a", "b", "a"]);
+        assert_eq!(Client::new(&values, "host").push("db1"), "ByConnection");
+        assert_eq!(note(&values, Millis(0)), "");
+    }
+
+    #[test]
+    fn a_sender_that_was_taken_for_an_exporter_is_known_by_its_first_up() {
+        for is_named in [false, true] {
+            let values = RefCell::default();
+            let mut a = Client { is_named, ..Client::new(&values, "host") };
+            assert_eq!([a.push("db a"), a.push("db a+"), a.push("db")], ["db", "a", "a"]);
+        }
+    }
+
+    #[test]
+    fn replicas_that_an_agent_gathers_are_senders_once_they_have_had_up() {
+        let values = RefCell::default();
+        let mut agent = Client::new(&values, "agent");
+        assert_eq!(agent.push("a+ b"), "a");
+        assert_eq!(
+            [agent.push("a b+"), agent.push("b db a"), agent.push("b")],
+            ["a b", "a b", "b"]
+        );
+    }
+
+    #[test]
+    fn series_that_a_pair_federates_keep_their_label_and_status_says_so() {
+        for is_named in [false, true] {
+            let values = RefCell::default();
+            let [mut a, mut b] =
+                ["a", "b"].map(|it| Client { is_named, ..Client::new(&values, it) });
+            a.push("leaf+ a+");
+            b.push("leaf+ b+");
+            assert_eq!([a.push("leaf+ a+"), b.push("leaf+ b+"), a.push("leaf+")], ["a", "b", "a"]);
+            assert!(note(&values, Millis(0)).contains("label 'replica'"));
+            assert_eq!(note(&values, VALUE_EXPIRY), "");
+        }
+    }
+
+    #[test]
+    fn a_named_server_that_federates_keeps_its_own_value() {
+        let values = RefCell::default();
+        let mut a = Client { is_named: true, ..Client::new(&values, "a") };
+        assert_eq!([a.push("a+ leaf+"), a.push("leaf+ a"), a.push("leaf+")], ["a"; 3]);
+    }
+
+    #[test]
+    fn a_replica_that_moves_to_another_address_stays_a_sender() {
+        let values = RefCell::default();
+        Client::new(&values, "before").push("b+");
+        let mut agent = Client::new(&values, "after");
+        assert_eq!([agent.push("b+"), agent.push("a+ b+")], ["b", "b a"]);
+    }
+
+    #[test]
+    fn series_without_the_label_belong_to_their_request_or_their_connection() {
+        let values = RefCell::default();
+        let mut a = Client::new(&values, "host");
+        assert_eq!([a.push("-"), a.push("- a"), a.push("-+")], ["ByHead", "a", "a"]);
+        assert_eq!(Client::new(&values, "host").push("-"), "ByConnection");
+        assert_eq!(Client::new(&values, "other").push("-"), "ByHead");
+    }
+
+    #[test]
+    fn a_series_with_the_senders_value_in_one_label_is_the_senders() {
+        let values = RefCell::default();
+        assert_eq!(Client::new(&values, "host").push("a/db+ a/+"), "a");
+        assert_eq!(Client::new(&values, "host").push("a/db+"), "a");
+        assert!(note(&values, Millis(0)).contains("label 'other'"));
+    }
+
+    #[test]
+    fn values_expire_and_their_memory_is_bounded() {
+        let values = RefCell::default();
+        let mut a = Client::new(&values, "host");
+        a.push("a+ db");
+        a.now = VALUE_EXPIRY;
+        assert_eq!(a.push("db"), "db");
+        let long = "x".repeat(10_000);
+        for number in 0..2_000 {
+            assert_eq!(a.push(&format!("a+ {long}{number}")), "a");
+            assert!(values.borrow().bytes < BYTES_MAX + 2 * long.len());
+        }
+    }
+}

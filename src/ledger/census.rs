@@ -1,0 +1,73 @@
+//! Counts how many of a source's samples are of series that other sources send too.
+//!
+//! A census lasts one scrape round, and the next one follows at once. A series counts from its second
+//! sample on: by then a replica has had its turn. The result ranks sources and names things for
+//! operators. It decides about no sample.
+
+use crate::base::time::Millis;
+use crate::ledger::steps::Pace;
+
+/// Each shard of a sender has had its turn after this.
+const LASTS_MIN: Millis = Millis(6_000);
+/// A few slow series must not put off the result.
+const LASTS_MAX: Millis = Millis(60_000);
+
+/// Counts of one source. `S` names the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Census<S> {
+    began: Millis,
+    samples: u64,
+    common: Vec<(S, u64)>,
+    /// Samples that look as if two senders had scraped their series.
+    twice: u64,
+    /// The shortest and the longest step.
+    steps: [i64; 2],
+}
+
+impl<S: Copy + Eq> Census<S> {
+    pub fn new(began: Millis) -> Census<S> {
+        Census { began, samples: 0, common: Vec::new(), twice: 0, steps: [i64::MAX, 0] }
+    }
+
+    /// Counts a sample of a series that the `others` send too.
+    pub fn on_sample(&mut self, pace: Pace, others: impl Iterator<Item = S>) {
+        self.samples += 1;
+        self.steps = [self.steps[0].min(pace.step), self.steps[1].max(pace.step)];
+        for other in others {
+            match self.common.iter_mut().find(|(known, _)| *known == other) {
+                Some((_, count)) => *count += 1,
+                None => self.common.push((other, 1)),
+            }
+        }
+    }
+
+    pub fn on_sent_twice(&mut self) {
+        self.twice += 1;
+    }
+
+    pub fn is_over(&self, now: Millis) -> bool {
+        now.since(self.began) >= Millis(self.steps[1].unsigned_abs()).clamp(LASTS_MIN, LASTS_MAX)
+    }
+
+    /// Returns the percentage of the samples whose series the other source sends too.
+    pub fn percent_with(&self, other: S) -> usize {
+        let common = self.common.iter().find(|(known, _)| *known == other);
+        (common.map_or(0, |(_, count)| *count) * 100 / self.samples.max(1)) as usize
+    }
+
+    /// Returns whether two senders seem to share this source's name.
+    pub fn is_sent_twice(&self) -> bool {
+        self.twice * 2 > self.samples
+    }
+
+    pub fn shortest_step(&self) -> Millis {
+        Millis(self.steps[0].unsigned_abs())
+    }
+
+    /// Gives the other sources other names.
+    pub fn renamed<T>(&self, name: impl Fn(S) -> T) -> Census<T> {
+        let Census { began, samples, twice, steps, .. } = *self;
+        let common = self.common.iter().map(|(other, count)| (name(*other), *count)).collect();
+        Census { began, samples, common, twice, steps }
+    }
+}

@@ -1,0 +1,57 @@
+//! Takes in what another process has sent and stored: the leader, or the one before a restart.
+//!
+//! Its held requests come by [`Ledger::on_request`] like any others. Once this process leads, it sends
+//! whatever these inputs have not covered.
+
+use super::{Ledger, time_of};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
+use crate::ledger::held::{RequestId, State};
+use crate::ledger::link::Link;
+use crate::ledger::series::{Flight, Stamp};
+use crate::wire::remote_write::samples::Sample;
+
+impl Ledger {
+    /// The endpoints may have these samples. Unless that becomes known, they go again, and no others in their
+    /// place. The caller keeps the body until the request is released.
+    pub fn on_sent_elsewhere(
+        &mut self,
+        source: SourceId,
+        samples: &[Sample],
+        now: Millis,
+    ) -> RequestId {
+        let (request, _) = self.take_in(self.slot(source), samples, now);
+        for link in (0..samples.len() as u32).map(|place| Link { request, place }) {
+            if self.held[link].state == State::Waiting {
+                self.on_refused(link);
+                let series = &mut self.table[self.held[link].series];
+                if series.flight == Flight::Idle {
+                    series.flight = Flight::Refused;
+                }
+            }
+        }
+        let id = self.held[request].id;
+        self.held.unpin(request);
+        id
+    }
+
+    /// The endpoints have answered these samples for good.
+    pub fn on_stored_elsewhere(&mut self, source: SourceId, samples: &[Sample], now: Millis) {
+        let Some(source) = self.sources.slot_of(source) else { return };
+        for sample in samples {
+            let Some(index) = self.table.find(sample.series) else { continue };
+            let (series, time) = (&mut self.table[index], time_of(sample));
+            series.on_stored(Stamp::new(time, source, sample.kind));
+            series.is_mixed = true;
+            self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
+            self.drop_covered(index, now);
+        }
+    }
+
+    /// All older samples have ended at the other process, of the requests that it had by then.
+    pub fn on_settled_elsewhere(&mut self, before: UnixMillis, had: impl Fn(RequestId) -> bool) {
+        for link in self.waiting_before(before.0, had) {
+            self.end(link, |counts| counts.covered += 1);
+        }
+    }
+}

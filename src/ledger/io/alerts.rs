@@ -1,0 +1,94 @@
+//! Stale markers for the alerts that the promoted source no longer has.
+//!
+//! A Prometheus that has restarted, or has just been promoted, never marks an alert as stale that it does not
+//! know. The storage would show it as firing for five more minutes, beside the same alert as pending. So the
+//! labels of alerts are kept, and theirs alone.
+
+use std::collections::BTreeMap;
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
+use crate::ledger::group_ledger::{AlertState, Ledger};
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::series::SeriesId;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Series of alerts in one group. Further ones get no marker of ours.
+const ALERTS_MAX: usize = 100_000;
+/// Markers in one request: as many as a Prometheus sends.
+const MARKERS_MAX: usize = 2_000;
+/// Memory of an alert beside its labels.
+const ALERT_BYTES: usize = 96;
+
+#[derive(Debug, Default)]
+pub struct Alerts {
+    /// Each with the time at which a promoted source has sent it last.
+    all: BTreeMap<SeriesId, (LabelSet, Millis)>,
+    /// An empty request in 1.0 with the head of a promoted source's last one that had alerts.
+    pub template: Option<WriteRequest>,
+    bytes: usize,
+}
+
+/// A marker that a source owes.
+pub struct OwedMarker<'a> {
+    pub series: SeriesId,
+    pub labels: &'a LabelSet,
+    pub time: UnixMillis,
+}
+
+impl Alerts {
+    pub fn on_request(
+        &mut self,
+        request: &WriteRequest,
+        alerts: Vec<(SeriesId, LabelSet)>,
+        is_promoted: bool,
+        now: Millis,
+    ) {
+        if !alerts.is_empty() && (is_promoted || self.template.is_none()) {
+            let empty = request.with_message(&[]).ok();
+            self.template = empty.and_then(|empty| match empty.protocol() {
+                Protocol::V1 => Some(empty),
+                Protocol::V2 => empty.in_version_1(1).ok(),
+            });
+        }
+        for (series, labels) in alerts {
+            let has_room = self.all.len() < ALERTS_MAX;
+            match self.all.get_mut(&series) {
+                Some((_, sent)) if is_promoted => *sent = now,
+                None if has_room => {
+                    self.bytes += ALERT_BYTES + labels.bytes();
+                    self.all.insert(series, (labels, now));
+                }
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    /// Forgets the alerts that have ended, and returns the markers that one source owes.
+    pub fn poll_owed(
+        &mut self,
+        ledger: &Ledger,
+        now: Millis,
+    ) -> Option<(SourceId, Vec<OwedMarker<'_>>)> {
+        let mut abandoned = Vec::new();
+        self.all.retain(|series, (labels, sent)| {
+            let state = ledger.alert_state(*series, now.since(*sent));
+            match state {
+                AlertState::Ended => self.bytes -= ALERT_BYTES + labels.bytes(),
+                AlertState::Open => {}
+                AlertState::Abandoned(source, time) => abandoned.push((source, *series, time)),
+            }
+            state != AlertState::Ended
+        });
+        let source = abandoned.first()?.0;
+        let own = abandoned.into_iter().filter(|(of, ..)| *of == source).take(MARKERS_MAX);
+        let owed =
+            own.map(|(_, series, time)| OwedMarker { series, labels: &self.all[&series].0, time });
+        Some((source, owed.collect()))
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

@@ -1,0 +1,161 @@
+//! Changes of the promoted source, as operators see them: one log line with what each has bridged.
+//!
+//! For the ledger a failover is nothing special, and nothing here has a part in its decisions. A hand-over
+//! lasts until none of the requests that were held at its begin has anything left that may go.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::GroupState;
+use crate::election::group_view::{Epoch, Handover};
+use crate::election::source::{GroupId, GroupName, SourceId};
+use crate::ledger::group_ledger::{Answer, Ledger};
+use crate::ledger::held::RequestId;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::history::{HandoverCost, HandoverRecord};
+use crate::runtime::metrics::{Counter, Counters};
+
+/// A hand-over that has not ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HandoverUnderWay {
+    pub seat: GroupId,
+    /// Names of the source before and of the new one: both may be forgotten before the end.
+    pub from: String,
+    pub to: String,
+    pub began: Millis,
+}
+
+#[derive(Debug)]
+struct Watched {
+    under_way: HandoverUnderWay,
+    group: GroupName,
+    handover: Handover,
+    /// The newest request that was held at its begin.
+    last: RequestId,
+    stored_before: Option<UnixMillis>,
+    covered_before: u64,
+    cost: HandoverCost,
+}
+
+#[derive(Debug, Default)]
+pub struct Handovers {
+    seen: BTreeMap<GroupId, Epoch>,
+    watched: Vec<Watched>,
+}
+
+impl Handovers {
+    /// Begins to watch the hand-overs that the views of these seats name, if they are new.
+    pub fn on_seats(
+        &mut self,
+        seats: &[Arc<GroupState>],
+        ledger: &Ledger,
+        have_common_series: impl Fn(SourceId, SourceId) -> Option<bool>,
+        now: Millis,
+    ) {
+        self.seen.retain(|id, _| seats.iter().any(|seat| seat.id == *id));
+        for seat in seats {
+            let Some(handover @ Handover { epoch, from, to, .. }) = seat.view().handover else {
+                continue;
+            };
+            if self.seen.insert(seat.id, epoch) == Some(epoch) {
+                continue;
+            }
+            let name = |source: Option<SourceId>| {
+                let name = source.and_then(|source| seat.source_name(source));
+                name.map_or_else(|| "-".to_owned(), |name| name.to_string())
+            };
+            let has_common_series =
+                from.zip(to).and_then(|(from, to)| have_common_series(from, to));
+            // While an endpoint is down none ends, and one for each seat is enough.
+            self.watched.retain(|it| it.under_way.seat != seat.id || !ledger.is_failing());
+            self.watched.push(Watched {
+                under_way: HandoverUnderWay {
+                    seat: seat.id,
+                    from: name(from),
+                    to: name(to),
+                    began: now,
+                },
+                group: seat.name.clone(),
+                handover,
+                last: ledger.last_request(),
+                stored_before: ledger.newest_stored(),
+                covered_before: covered(ledger, to),
+                cost: HandoverCost { has_common_series, ..HandoverCost::default() },
+            });
+        }
+    }
+
+    /// The endpoints have answered so many samples of a held request. `None`: it can't be read.
+    pub fn on_answer(&mut self, request: Option<RequestId>, samples: u64, answer: Answer) {
+        let is_its = |it: &&mut Watched| request.is_none_or(|request| request <= it.last);
+        let Some(Watched { cost, .. }) = self.watched.iter_mut().find(is_its) else { return };
+        match answer {
+            Answer::Stored => cost.replayed += samples,
+            Answer::Rejected | Answer::Denied => cost.lost += samples,
+            Answer::Throttled { .. } | Answer::Failed { .. } => return,
+        }
+        cost.bodies += 1;
+        cost.unreadable += u64::from(request.is_none());
+    }
+
+    /// Logs and counts the hand-overs for whose last request `is_done` returns true.
+    pub fn on_tick(
+        &mut self,
+        is_done: impl Fn(RequestId) -> bool,
+        (ledger, bytes): (&Ledger, usize),
+        (context, counters): (&LedgerContext, &Counters),
+        at: Moment,
+    ) {
+        self.watched.iter_mut().for_each(|it| it.cost.peak_bytes = it.cost.peak_bytes.max(bytes));
+        for watched in self.watched.extract_if(.., |it| is_done(it.last)) {
+            let Watched { under_way, group, handover, mut cost, .. } = watched;
+            let ends = watched.stored_before.zip(ledger.newest_stored());
+            cost.bridged = Millis(ends.map_or(0, |(before, after)| after.0.abs_diff(before.0)));
+            cost.skipped = covered(ledger, handover.to).saturating_sub(watched.covered_before);
+            cost.duration = at.now.since(under_way.began);
+            let (HandoverUnderWay { from, to, .. }, cause) = (under_way, handover.cause);
+            record(
+                HandoverRecord { group, from, to, cause, at: at.unix_now, cost },
+                context,
+                counters,
+            );
+        }
+    }
+
+    /// Another node leads now, and begins its own.
+    pub fn on_lead_lost(&mut self) {
+        self.watched.clear();
+    }
+
+    pub fn under_way(&self) -> Vec<HandoverUnderWay> {
+        self.watched.iter().map(|it| it.under_way.clone()).collect()
+    }
+}
+
+fn covered(ledger: &Ledger, source: Option<SourceId>) -> u64 {
+    source.and_then(|source| ledger.counts(source)).map_or(0, |counts| counts.covered)
+}
+
+fn record(record: HandoverRecord, context: &LedgerContext, counters: &Counters) {
+    context.log.info(&record.to_string());
+    if let Some(mismatch) = record.mismatch() {
+        let group = String::from_utf8_lossy(&record.group.group);
+        context.log.warn(&format!("{mismatch} (group '{}')", group.escape_debug()));
+    }
+    let cost = record.cost;
+    if let bodies @ 1.. = cost.unreadable {
+        context.log.warn(&format!("{bodies} held bodies could not be read, and were sent as is"));
+    }
+    context.history.add(record);
+    for (counter, amount) in [
+        (Counter::SamplesReplayed, cost.replayed),
+        (Counter::SamplesSkipped, cost.skipped),
+        (Counter::SamplesLost, cost.lost),
+        (Counter::BridgedMillis, cost.bridged.0),
+        (Counter::HandOverMillis, cost.duration.0),
+        (Counter::HandOvers, 1),
+    ] {
+        counters.add(counter, amount);
+    }
+}

@@ -1,0 +1,114 @@
+//! The last hand-overs of this process, with their costs.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::base::limits::HANDOVERS_REMEMBERED_MAX;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_view::Cause;
+use crate::election::source::GroupName;
+
+/// One hand-over, after its end.
+#[derive(Clone, Debug)]
+pub struct HandoverRecord {
+    pub group: GroupName,
+    /// Name of the source before.
+    pub from: String,
+    /// Name of the new source.
+    pub to: String,
+    pub cause: Cause,
+    pub at: UnixMillis,
+    pub cost: HandoverCost,
+}
+
+impl HandoverRecord {
+    /// Says that the two sources are no replicas of each other, if the hand-over has shown it.
+    pub fn mismatch(&self) -> Option<String> {
+        let HandoverRecord { from, to, cost, .. } = self;
+        (cost.has_common_series == Some(false)).then(|| {
+            format!(
+                "sources '{from}' and '{to}' have no series in common: either their external labels \
+                 differ (name them in --replica-labels), or they scrape other targets (give \
+                 each a highlander_group of its own)"
+            )
+        })
+    }
+}
+
+/// The log line.
+impl fmt::Display for HandoverRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let HandoverRecord { group, from, to, cause, cost, .. } = self;
+        write!(f, "hand-over :")?;
+        for (name, value) in [("tenant", &group.tenant), ("group", &group.group)] {
+            if !value.is_empty() {
+                write!(f, " {name}={}", String::from_utf8_lossy(value).escape_debug())?;
+            }
+        }
+        write!(f, " from={from} to={to} reason={cause} {cost}")
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HandoverCost {
+    /// Time from the newest sample stored before it to the newest one stored at its end.
+    pub bridged: Millis,
+    /// Number of requests that were sent on.
+    pub bodies: u64,
+    /// Held samples and histograms that were sent on.
+    pub replayed: u64,
+    /// Samples and histograms of the new source that were covered meanwhile.
+    pub skipped: u64,
+    /// Held samples and histograms that the endpoint rejected.
+    pub lost: u64,
+    /// Requests that could not be read, and were sent as they were.
+    pub unreadable: u64,
+    /// Time from the promotion to the endpoint's last answer to a held request.
+    pub duration: Millis,
+    /// The highest memory use of the group, in bytes.
+    pub peak_bytes: usize,
+    /// False: the two sources have no series in common, so they are no replicas. `None`: not known.
+    pub has_common_series: Option<bool>,
+}
+
+impl fmt::Display for HandoverCost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let HandoverCost { bridged, bodies, replayed, skipped, lost, duration, peak_bytes, .. } =
+            self;
+        write!(
+            f,
+            "bridged={bridged} bodies={bodies} replayed={replayed} skipped={skipped} lost={lost} \
+             duration={duration} peak={peak_bytes}"
+        )?;
+        match self.unreadable {
+            0 => Ok(()),
+            unreadable => write!(f, " unreadable={unreadable}"),
+        }
+    }
+}
+
+/// The last [`HANDOVERS_REMEMBERED_MAX`].
+#[derive(Debug, Default)]
+pub struct HandoverHistory(Mutex<VecDeque<HandoverRecord>>);
+
+impl HandoverHistory {
+    /// The oldest record makes room.
+    pub fn add(&self, record: HandoverRecord) {
+        let mut records = self.lock();
+        if records.len() == HANDOVERS_REMEMBERED_MAX {
+            records.pop_front();
+        }
+        records.push_back(record);
+    }
+
+    /// The oldest first.
+    pub fn all(&self) -> Vec<HandoverRecord> {
+        self.lock().iter().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<HandoverRecord>> {
+        // A thread that panics ends the process, so the lock is never found poisoned.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,20 @@
+//! The ledger between bodies, the election and the cores.
+//!
+//! * [`shared_ledger`]: the ledger of each group behind its lock, and what others read without it.
+//! * [`request_ledger`]: keeps the bodies, and says which parts of which go out.
+//! * [`body_reader`]: reads a body into samples, and writes a part of one.
+//! * [`ranking`]: the election's sources as the ledger ranks them; [`placement`]: seats by its counts.
+//! * [`handovers`], [`history`]: a change of the promoted source as operators see it.
+//! * [`alerts`]: stale markers for alerts that the promoted source no longer has.
+//! * [`context`]: all that the ledgers of a process share, as their [`memory`].
+
+pub mod alerts;
+pub mod body_reader;
+pub mod context;
+pub mod handovers;
+pub mod history;
+pub mod memory;
+pub mod placement;
+pub mod ranking;
+pub mod request_ledger;
+pub mod shared_ledger;

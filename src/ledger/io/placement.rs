@@ -1,0 +1,177 @@
+//! Gives each source its seat by the ledger's [census](crate::ledger::census), and notes what is odd about it.
+//!
+//! A source that sends the series of a promoted one is a replica of it, and belongs to its seat. One that
+//! sends others gets a seat of its own. A wrong seat costs no sample: it makes some wait for longer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::limits::{JOINED_PERCENT_MIN, REPLICA_PERCENT_MIN};
+use crate::base::time::Millis;
+use crate::election::group_state::GroupState;
+use crate::election::group_view::{Event, NodeRole};
+use crate::election::io::publish::publish;
+use crate::election::replica_notes::ReplicaNote;
+use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
+use crate::ledger::census::Census;
+use crate::ledger::io::context::LedgerContext;
+use crate::ledger::io::ranking::Ranking;
+use crate::ledger::label_watch::LabelWatch;
+use crate::runtime::log::Log;
+use crate::wire::remote_write::samples::LabelSet;
+
+/// The part of a standby's series that the promoted source may lack without a note.
+const MISSING_PERCENT_MAX: usize = 20;
+/// Withheld series are named for so long after the last.
+const WITHHELD_SHOWN: Millis = Millis(60_000);
+/// A note is logged when its source has had none for so long.
+const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
+
+#[derive(Debug, Default)]
+pub struct Placement {
+    /// The last whole census of each source.
+    censuses: BTreeMap<SourceId, Census<SourceId>>,
+    /// A series of each standby that the promoted source lacks.
+    pub missing: BTreeMap<SourceId, LabelSet>,
+    /// A withheld series of each standby, and when it was seen.
+    pub withheld: BTreeMap<SourceId, (String, Millis)>,
+    /// The sources of which a note was logged, and when they had one last.
+    logged: BTreeMap<SourceId, Millis>,
+}
+
+impl Placement {
+    /// Takes a source's census, and moves the source if this node leads.
+    pub fn on_census(
+        &mut self,
+        id: SourceId,
+        census: Census<SourceId>,
+        (group, ranking): (&Arc<GroupState>, &Ranking),
+        context: &LedgerContext,
+    ) {
+        let Some((seat, source)) = ranking.find(id) else { return };
+        source.set_interval(census.shortest_step());
+        self.censuses.insert(id, census);
+        if group.view().role != NodeRole::Leader {
+            return;
+        }
+        let replicas = ranking.sources.iter().filter(|(it, _)| it.id == seat.id);
+        let coverage_min = context.settings.load().coverage_min;
+        let lacks = |other: SourceId| {
+            let (has, is_had) = (self.percent(other, id), self.percent(id, other));
+            has.is_some_and(|it| it < coverage_min) && is_had.is_some_and(|it| it >= coverage_min)
+        };
+        let mut others =
+            replicas.map(|(_, it)| it.id).filter(|it| *it != id && ranking.is_live(*it));
+        source.on_census(others.any(lacks));
+        // A promoted source that this process has not heard yet has no series in common with anybody.
+        let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
+        let can_compare = promoted.is_none_or(|(_, it)| it.newest_sample().is_some());
+        if can_compare && self.place(seat, source, group, context).is_some() {
+            source.on_placed();
+        }
+    }
+
+    /// Returns the percentage of a source's samples whose series the other one sends too.
+    fn percent(&self, source: SourceId, other: SourceId) -> Option<usize> {
+        Some(self.censuses.get(&source)?.percent_with(other))
+    }
+
+    /// Returns the part of the smaller source's series that is common.
+    pub fn likeness(&self, one: SourceId, other: SourceId) -> Option<usize> {
+        self.percent(one, other).max(self.percent(other, one))
+    }
+
+    /// `None`: there is no room for another seat, or that seat has just been forgotten.
+    fn place(
+        &self,
+        own: &Arc<GroupState>,
+        source: &Arc<SourceState>,
+        group: &Arc<GroupState>,
+        LedgerContext { groups, log, .. }: &LedgerContext,
+    ) -> Option<()> {
+        let is_promoted = own.view().is_promoted(source.id);
+        let alike = groups.seats_of(group).into_iter().filter_map(|seat| {
+            let promoted = seat.view().promoted.filter(|it| it.source != source.id)?;
+            let percent = self.likeness(source.id, promoted.source)?;
+            // When two seats become one, the earlier stays.
+            let is_alike = match is_promoted {
+                true => percent >= JOINED_PERCENT_MIN && seat.id < own.id,
+                false => percent >= REPLICA_PERCENT_MIN,
+            };
+            is_alike.then_some((percent, seat.id == own.id, seat))
+        });
+        let seat = match alike.max_by_key(|(percent, is_own, _)| (*percent, *is_own)) {
+            Some((.., seat)) => seat,
+            None if is_promoted || own.view().promoted.is_none() => own.clone(),
+            None => groups.open_seat(group, NodeRole::Leader).ok()?,
+        };
+        if seat.id != own.id {
+            groups.move_source(source, own, &seat).then_some(())?;
+            let [from, to] = [own, &seat].map(|it| String::from_utf8_lossy(&it.name.group));
+            log.info(&format!(
+                "source '{}' sends other series than the promoted one of group '{}': it has a seat in group '{}'",
+                source.name_without_port.escape_debug(),
+                from.escape_debug(),
+                to.escape_debug()
+            ));
+            publish(groups, log, own, Event::Left(source.id), Millis(0));
+            publish(groups, log, &seat, Event::Heard(source.heard()), Millis(0));
+        }
+        Some(())
+    }
+
+    /// Publishes what is odd about the sources of each seat, and forgets those that are gone.
+    pub fn publish_notes(
+        &mut self,
+        seats: &[Arc<GroupState>],
+        ranking: &Ranking,
+        labels: &LabelWatch,
+        log: &Log,
+        now: Millis,
+    ) {
+        self.censuses.retain(|id, _| ranking.find(*id).is_some());
+        self.missing.retain(|id, _| ranking.find(*id).is_some());
+        self.withheld.retain(|_, (_, seen)| now.since(*seen) < WITHHELD_SHOWN);
+        self.logged.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
+        for seat in seats {
+            let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
+            let own = ranking.sources.iter().filter(|(it, _)| it.id == seat.id);
+            let mut notes = Vec::new();
+            for (_, source) in own.filter(|(_, it)| ranking.is_live(it.id)) {
+                let (name, before) = (&source.name_without_port, notes.len());
+                let is_twice = self.censuses.get(&source.id).is_some_and(Census::is_sent_twice);
+                let twice = || is_twice.then(|| ReplicaNote::twice(name));
+                notes.extend(labels.oddity(source.id, name).or_else(twice));
+                let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
+                notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
+                if notes.len() > before && self.logged.insert(source.id, now).is_none() {
+                    notes[before..].iter().for_each(|note| log.warn(&note.to_string()));
+                }
+            }
+            seat.set_replica_notes(notes);
+        }
+    }
+
+    fn note_of_standby(
+        &self,
+        standby: &SourceState,
+        promoted: &SourceState,
+        labels: &LabelWatch,
+    ) -> Option<ReplicaNote> {
+        let (own, other) = (&standby.name_without_port, &promoted.name_without_port);
+        let differing = labels.differing_labels(standby.id, promoted.id);
+        if !differing.is_empty() {
+            return Some(ReplicaNote::labels(own, other, differing));
+        }
+        if let Some((example, _)) = self.withheld.get(&standby.id) {
+            return Some(ReplicaNote::withheld(own, other, example.clone()));
+        }
+        let missing = 100 - self.percent(standby.id, promoted.id)?;
+        // Agents that share out their targets each lack some of the others'.
+        let is_one_sided = self.percent(promoted.id, standby.id)? >= 100 - MISSING_PERCENT_MAX;
+        let example = self.missing.get(&standby.id).map(LabelSet::describe).unwrap_or_default();
+        (missing > MISSING_PERCENT_MAX && is_one_sided)
+            .then(|| ReplicaNote::missing(own, other, missing / 10, example))
+    }
+}

@@ -1,0 +1,101 @@
+//! Ranks the sources of all seats of a group for its ledger: the promoted ones, then by weight and seniority.
+//!
+//! After a time in which no source was heard, the first to come back may have a hole, and another one the
+//! samples of it. So as many sources as there were are awaited for a while, also ones that this process has
+//! never heard: a stand-in takes their place in the ranking.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::base::limits::SENDER_RETURN_MAX;
+use crate::base::time::Millis;
+use crate::election::group_state::GroupState;
+use crate::election::group_view::{NodeRole, PinState};
+use crate::election::source::{Payload, SourceId};
+use crate::election::source_state::SourceState;
+use crate::ledger::sources::RankedSource;
+
+const STAND_IN: SourceId = SourceId(u64::MAX);
+
+#[derive(Debug, Default)]
+pub struct Ranking {
+    /// The best first.
+    pub ranked: Vec<RankedSource>,
+    /// Seat and state of each ranked source, but for the stand-in.
+    pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
+    /// The number of sources that are expected back, and until when.
+    expected: Option<(usize, Millis)>,
+    was_led: bool,
+}
+
+impl Ranking {
+    /// Reads the election again, and returns whether the ranks have changed. `seats` begins with the group.
+    /// `pushing` may have left its seat just now.
+    pub fn update(
+        &mut self,
+        seats: &[Arc<GroupState>],
+        pushing: Option<&Arc<SourceState>>,
+        is_word_final: impl Fn(SourceId) -> bool,
+        now: Millis,
+    ) -> bool {
+        let group = &seats[0];
+        self.sources.clear();
+        for seat in seats {
+            let sources = seat.sources();
+            let own = sources.all.iter().filter(|it| it.is_in(seat.id));
+            let own = own.filter(|it| it.heard().payload == Payload::RemoteWrite);
+            self.sources.extend(own.map(|source| (seat.clone(), source.clone())));
+        }
+        if let Some(source) = pushing.filter(|it| self.find(it.id).is_none()) {
+            self.sources.push((group.clone(), source.clone()));
+        }
+        self.sources.sort_by_cached_key(|(seat, source)| {
+            let view = seat.view();
+            let is_promoted = view.is_promoted(source.id);
+            let is_pinned = is_promoted && view.pin == PinState::Pinned;
+            (!is_promoted, !is_pinned, Reverse(source.heard().weight), source.id)
+        });
+        let rank = |(seat, source): &(Arc<GroupState>, Arc<SourceState>)| RankedSource {
+            id: source.id,
+            seat: seat.id.0 as u32,
+            is_live: seat.view().is_promoted(source.id)
+                || source.is_live()
+                || pushing.is_some_and(|it| it.id == source.id),
+            is_word_final: is_word_final(source.id),
+        };
+        let mut ranked: Vec<RankedSource> = self.sources.iter().map(rank).collect();
+        let live = ranked.iter().filter(|it| it.is_live).count();
+        let is_led = live > 0 && group.view().role == NodeRole::Leader;
+        if is_led && !self.was_led {
+            self.expected = group.progress().map(|it| (it.sources, now.after(SENDER_RETURN_MAX)));
+        }
+        self.was_led = is_led;
+        self.expected.take_if(|(count, until)| !is_led || live >= *count || now >= *until);
+        if self.expected.is_some() {
+            let seat = group.id.0 as u32;
+            ranked.push(RankedSource { id: STAND_IN, seat, is_live: true, is_word_final: false });
+        }
+        std::mem::replace(&mut self.ranked, ranked) != self.ranked
+    }
+
+    pub fn find(&self, source: SourceId) -> Option<&(Arc<GroupState>, Arc<SourceState>)> {
+        self.sources.iter().find(|(_, it)| it.id == source)
+    }
+
+    pub fn is_live(&self, source: SourceId) -> bool {
+        self.ranked.iter().any(|it| it.id == source && it.is_live)
+    }
+
+    /// Returns whether no live source of its seat is better.
+    pub fn is_best(&self, source: SourceId) -> bool {
+        let Some(own) = self.ranked.iter().find(|it| it.id == source) else { return false };
+        let mut live = self.ranked.iter().filter(|it| it.seat == own.seat && it.is_live);
+        live.next().is_none_or(|best| best.id == source || best.id == STAND_IN)
+    }
+
+    /// Returns the number of live sources, with those that are expected back.
+    pub fn live(&self) -> usize {
+        let live = || self.ranked.iter().filter(|it| it.is_live).count();
+        self.expected.map_or_else(live, |(count, _)| count)
+    }
+}

@@ -1,0 +1,434 @@
+//! The ledger of one group with the bodies of its requests: says which part of which request goes out.
+//!
+//! Points that are no samples follow their source. Those of a promoted one go with its request. Of a standby,
+//! metadata is dropped, exemplars go once a sample of their series is stored from it, and a body that can't be
+//! read is kept for a failover.
+
+pub mod inherited;
+mod upkeep;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use arc_swap::ArcSwap;
+
+use crate::base::limits::{HOLD_WINDOW, OWN_REQUESTS_IN_FLIGHT_MAX};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::GroupState;
+use crate::election::group_view::Epoch;
+use crate::election::source::{GroupId, SourceId};
+use crate::election::source_state::SourceState;
+use crate::ledger::clocks::Clocks;
+use crate::ledger::counts::SampleCounts;
+use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use crate::ledger::held::RequestId;
+use crate::ledger::io::alerts::Alerts;
+use crate::ledger::io::body_reader::Part;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
+use crate::ledger::io::placement::Placement;
+use crate::ledger::io::ranking::Ranking;
+use crate::ledger::label_watch::{LabelWatch, WatchContext};
+use crate::ledger::rule::Duty;
+use crate::queue::settings::OutOfOrder;
+use crate::wire::remote_write::samples::{Alias, Reading, Sample};
+use crate::wire::remote_write::series::SeriesId;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Pause before a body that can't be read is tried again.
+const UNREAD_RETRY: Millis = Millis(1_000);
+
+/// Rejected requests that are remembered: a sender repeats one for each of its shards.
+const REJECTED_MAX: usize = 256;
+
+/// The state of a ledger that other threads read without its lock.
+#[derive(Debug, Default)]
+pub struct Published {
+    pub is_unread: AtomicBool,
+    pub aliases: ArcSwap<Vec<Alias>>,
+    pub status: ArcSwap<LedgerStatus>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LedgerStatus {
+    pub series: usize,
+    /// Memory for knowing what is stored.
+    pub table_bytes: usize,
+    pub held_bytes: usize,
+    /// Arrival of the oldest held request.
+    pub held_since: Option<Millis>,
+    /// Begin of the time that the table knows. `None`: requests are forwarded unread.
+    pub reads_since: Option<Millis>,
+    pub counts: BTreeMap<SourceId, SampleCounts>,
+    pub handovers: Vec<HandoverUnderWay>,
+    /// The endpoints' last answer was a refusal.
+    pub is_failing: bool,
+}
+
+/// The fate of a request that has come.
+#[derive(Debug)]
+pub enum Intake {
+    /// The source gets the answer to `outgoing`, or 204 if there is none. The request has to be written to the
+    /// journal before, if it is held.
+    Taken { outgoing: Option<Outgoing>, is_held: bool },
+    /// The request would wait behind samples that the endpoints have refused.
+    Behind,
+    /// There is no room for a standby's request.
+    Full,
+}
+
+/// A request, or a part of one, that goes to the endpoints. It must come back to [`RequestLedger::on_answer`].
+#[derive(Debug)]
+#[must_use]
+pub struct Outgoing {
+    pub source: Arc<SourceState>,
+    pub request: WriteRequest,
+    /// `None`: all of it.
+    pub part: Option<Part>,
+    /// No live source of its seat is better.
+    pub is_promoted: bool,
+    ticket: Ticket,
+}
+
+#[derive(Debug)]
+enum Ticket {
+    /// Its source waits for the answer.
+    Forwarded(Option<Batch>),
+    Held(Batch),
+    /// A standby's exemplars are tried once.
+    Exemplars,
+    /// The first of the bodies that can't be read.
+    Unread,
+}
+
+#[derive(Clone, Debug)]
+struct HeldBody {
+    source: Arc<SourceState>,
+    request: WriteRequest,
+    arrived: Millis,
+    /// Its arrival on the wall clock, at this process or an earlier one.
+    recorded: UnixMillis,
+    /// The number of its samples, if it has nothing else.
+    only_samples: Option<usize>,
+}
+
+pub struct RequestLedger {
+    /// The first seat.
+    group: Arc<GroupState>,
+    context: Arc<LedgerContext>,
+    published: Arc<Published>,
+    ledger: Ledger,
+    ranking: Ranking,
+    /// The views that the ranking was made from.
+    epochs: Vec<(GroupId, Epoch)>,
+    clocks: Clocks,
+    labels: LabelWatch,
+    placement: Placement,
+    handovers: Handovers,
+    alerts: Alerts,
+    bodies: BTreeMap<RequestId, HeldBody>,
+    /// Requests of standbys with exemplars whose samples have not ended, by their index and series.
+    exemplars: VecDeque<(HeldBody, Vec<(u32, SeriesId)>)>,
+    due_exemplars: VecDeque<(HeldBody, Vec<u32>)>,
+    unread: VecDeque<HeldBody>,
+    /// The time of the next try of the first of them; the greatest while it is under way.
+    unread_due: Millis,
+    /// Requests that another process has sent, by their digests, until it tells their answer.
+    sent_elsewhere: BTreeMap<u64, (SourceId, Vec<Sample>, Millis)>,
+    /// Digests of forwarded requests that an endpoint has rejected, and when.
+    rejected: VecDeque<(u128, Millis)>,
+    /// The requests of the held batches that are under way.
+    in_flight: Vec<RequestId>,
+    /// Memory of all bodies and lists above, and the last sum that was reported.
+    body_bytes: usize,
+    reported_bytes: usize,
+    reads_since: Option<Millis>,
+    alone_since: Option<Millis>,
+    /// The next time for the work that is done once a second.
+    next_second: Millis,
+    /// A request has come since the ranking has changed.
+    is_ranking_confirmed: bool,
+    is_stopping: bool,
+}
+
+impl RequestLedger {
+    pub fn new(
+        group: Arc<GroupState>,
+        context: Arc<LedgerContext>,
+        published: Arc<Published>,
+    ) -> RequestLedger {
+        let settings =
+            LedgerSettings { hold_window: HOLD_WINDOW, out_of_order: OutOfOrder::Refused };
+        let mut ledger = Ledger::new(settings);
+        // Records of an earlier process come before the first look at the election.
+        ledger.set_duty(Duty::Follows, Millis(0));
+        RequestLedger {
+            group,
+            context,
+            published,
+            ledger,
+            ranking: Ranking::default(),
+            epochs: Vec::new(),
+            clocks: Clocks::default(),
+            labels: LabelWatch::default(),
+            placement: Placement::default(),
+            handovers: Handovers::default(),
+            alerts: Alerts::default(),
+            bodies: BTreeMap::new(),
+            exemplars: VecDeque::new(),
+            due_exemplars: VecDeque::new(),
+            unread: VecDeque::new(),
+            unread_due: Millis(0),
+            sent_elsewhere: BTreeMap::new(),
+            rejected: VecDeque::new(),
+            in_flight: Vec::new(),
+            body_bytes: 0,
+            reported_bytes: 0,
+            reads_since: None,
+            alone_since: None,
+            next_second: Millis(0),
+            is_ranking_confirmed: false,
+            is_stopping: false,
+        }
+    }
+
+    /// Takes a request of a source in this seat. `reading` is `None` if its body can't be read.
+    pub fn on_request(
+        &mut self,
+        (seat, source): (&GroupState, &Arc<SourceState>),
+        request: &WriteRequest,
+        reading: Option<Reading>,
+        at: Moment,
+    ) -> Intake {
+        if !self.epochs.contains(&(seat.id, seat.view().epoch)) || !self.ranking.is_live(source.id)
+        {
+            self.follow_election(Some(source), at);
+        }
+        self.follow_lead(at);
+        self.is_ranking_confirmed = true;
+        let is_promoted = self.ledger.duty() != Duty::Follows && self.ranking.is_best(source.id);
+        if !is_promoted && self.context.memory.is_full() {
+            return Intake::Full;
+        }
+        // Its rounds count as stored. But a sender that tries again after a 4xx has its reasons, and one of
+        // several endpoints may still lack them.
+        let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
+        let intake = self.take_in(source, request, reading, is_promoted, at);
+        self.release();
+        intake
+    }
+
+    fn take_rejected(&mut self, request: &WriteRequest) -> bool {
+        let digest = (!self.rejected.is_empty()).then(|| request.digest());
+        let place = self.rejected.iter().position(|(rejected, _)| Some(*rejected) == digest);
+        place.and_then(|place| self.rejected.remove(place)).is_some()
+    }
+
+    fn take_in(
+        &mut self,
+        source: &Arc<SourceState>,
+        request: &WriteRequest,
+        reading: Option<Reading>,
+        is_promoted: bool,
+        at: Moment,
+    ) -> Intake {
+        let mut body = HeldBody::of(source, request, at);
+        let forwarded = |body: &HeldBody, part, batch| {
+            body.outgoing(part, is_promoted, Ticket::Forwarded(batch))
+        };
+        let Some(mut reading) = reading else {
+            let outgoing = is_promoted.then(|| forwarded(&body, None, None));
+            if !is_promoted {
+                self.body_bytes += body.bytes();
+                self.unread.push_back(body);
+            }
+            return Intake::Taken { outgoing, is_held: !is_promoted };
+        };
+        self.correct_clock(source, &mut reading.samples);
+        let Admission::Taken { request: id, batch, is_held } =
+            self.ledger.on_request(source.id, &reading.samples, at.now)
+        else {
+            return if self.context.memory.is_full() && !self.ledger.is_failing() {
+                Intake::Full
+            } else {
+                Intake::Behind
+            };
+        };
+        self.watch_labels(source.id, &reading, at.now);
+        self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);
+        let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
+        body.only_samples = (!has_extras).then_some(reading.samples.len());
+        let samples = batch.as_ref().map_or(&[][..], |batch| &batch.places);
+        let is_whole = samples.len() == reading.samples.len() && (is_promoted || !has_extras);
+        let part = (!is_whole).then(|| Part {
+            samples: samples.to_vec(),
+            exemplar_series: (0..reading.exemplar_series.len() as u32)
+                .filter(|_| is_promoted)
+                .collect(),
+            has_metadata: reading.has_metadata && is_promoted,
+        });
+        let goes = batch.is_some() || is_promoted && (is_whole || has_extras);
+        let outgoing = goes.then(|| forwarded(&body, part, batch));
+        let mut exemplars: Vec<_> =
+            (0..).zip(reading.exemplar_series).filter(|_| !is_promoted).collect();
+        exemplars
+            .retain(|(_, series)| self.ledger.is_stored_from(source.id, *series) != Some(false));
+        if !exemplars.is_empty() {
+            self.body_bytes += body.bytes();
+            self.exemplars.push_back((body.clone(), exemplars));
+        }
+        self.keep(id, body);
+        Intake::Taken { outgoing, is_held }
+    }
+
+    fn keep(&mut self, id: RequestId, body: HeldBody) {
+        self.body_bytes += body.bytes();
+        self.bodies.insert(id, body);
+    }
+
+    fn correct_clock(&mut self, source: &SourceState, samples: &mut [Sample]) {
+        if let ahead_ms @ 1.. = self.clocks.on_offset(source.id, source.clock_offset_ms()) {
+            samples
+                .iter_mut()
+                .for_each(|it| it.time = UnixMillis(it.time.0.saturating_sub(ahead_ms)));
+        }
+    }
+
+    fn watch_labels(&mut self, source: SourceId, reading: &Reading, now: Millis) {
+        let sends = |source, series| self.ledger.sends(source, series);
+        let has_replica_labels = self.context.settings.load().has_replica_labels;
+        let context =
+            WatchContext { hasher: &self.context.hasher, sends: &sends, has_replica_labels, now };
+        self.labels.on_request(source, reading, &context);
+        if self.labels.aliases() != &self.published.aliases.load()[..] {
+            self.published.aliases.store(Arc::new(self.labels.aliases().to_vec()));
+            self.epochs.clear();
+        }
+        let promoted = self.ranking.find(source).and_then(|(seat, _)| seat.view().promoted);
+        let is_lacked = |place: u32| {
+            let series = reading.samples.get(place as usize).map(|it| it.series);
+            promoted.zip(series).is_some_and(|(promoted, series)| !sends(promoted.source, series))
+        };
+        if let Some((_, labels)) = reading.examples.iter().find(|(place, _)| is_lacked(*place)) {
+            self.placement.missing.insert(source, labels.clone());
+        }
+    }
+
+    /// Returns whether samples are to be sent that wait for no source any more.
+    pub fn has_unsent(&self) -> bool {
+        self.ledger.duty() != Duty::Follows && self.ledger.first_ready().is_some()
+    }
+
+    /// Returns the next request of this program's own. Only the group's home core asks.
+    pub fn poll_outgoing(&mut self, at: Moment) -> Option<Outgoing> {
+        if self.in_flight.len() >= OWN_REQUESTS_IN_FLIGHT_MAX || !self.group.may_send(|| at.now) {
+            return None;
+        }
+        let outgoing = self.poll_held(at.now).or_else(|| self.poll_others(at.now));
+        self.release();
+        outgoing
+    }
+
+    fn poll_held(&mut self, now: Millis) -> Option<Outgoing> {
+        let batch = self.ledger.poll_batch(now)?;
+        self.in_flight.push(batch.request);
+        let body = &self.bodies[&batch.request];
+        let part = (body.only_samples != Some(batch.places.len()))
+            .then(|| Part { samples: batch.places.clone(), ..Part::default() });
+        Some(body.outgoing(part, self.ranking.is_best(body.source.id), Ticket::Held(batch)))
+    }
+
+    fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
+        if let Some((body, exemplar_series)) = self.due_exemplars.pop_front() {
+            let part = Part { exemplar_series, ..Part::default() };
+            return Some(body.outgoing(Some(part), false, Ticket::Exemplars));
+        }
+        let first = self.first_unread().filter(|_| now >= self.unread_due)?;
+        let body = self.unread.remove(first)?;
+        let outgoing = body.outgoing(None, true, Ticket::Unread);
+        self.unread.push_front(body);
+        self.unread_due = Millis(u64::MAX);
+        Some(outgoing)
+    }
+
+    /// Returns the first body that can't be read whose source is promoted now.
+    fn first_unread(&self) -> Option<usize> {
+        let leads = self.ledger.duty() != Duty::Follows;
+        self.unread.iter().position(|body| leads && self.ranking.is_best(body.source.id))
+    }
+
+    pub fn on_answer(&mut self, outgoing: Outgoing, answer: Answer, at: Moment) {
+        if answer == Answer::Rejected
+            && matches!(outgoing.ticket, Ticket::Forwarded(_))
+            && outgoing.part.is_none()
+        {
+            self.rejected.truncate(REJECTED_MAX - 1);
+            self.rejected.push_front((outgoing.request.digest(), at.now));
+        }
+        match outgoing.ticket {
+            Ticket::Forwarded(None) | Ticket::Exemplars => {}
+            Ticket::Forwarded(Some(batch)) => self.ledger.on_answer(batch, answer, at.now),
+            Ticket::Held(batch) => {
+                let place = self.in_flight.iter().position(|it| *it == batch.request);
+                place.into_iter().for_each(|place| _ = self.in_flight.swap_remove(place));
+                self.handovers.on_answer(Some(batch.request), batch.places.len() as u64, answer);
+                self.ledger.on_answer(batch, answer, at.now);
+            }
+            Ticket::Unread => {
+                self.handovers.on_answer(None, 0, answer);
+                self.unread_due = match answer {
+                    Answer::Throttled { retry_after } | Answer::Failed { retry_after } => {
+                        at.now.after(retry_after.unwrap_or(UNREAD_RETRY))
+                    }
+                    Answer::Stored | Answer::Rejected | Answer::Denied => {
+                        self.body_bytes -= self.unread.pop_front().map_or(0, |body| body.bytes());
+                        at.now
+                    }
+                };
+            }
+        }
+        self.release();
+    }
+
+    /// Frees the bodies whose samples have all ended, and reports the memory.
+    fn release(&mut self) {
+        self.name_withheld();
+        while let Some(request) = self.ledger.poll_released() {
+            self.body_bytes -= self.bodies.remove(&request).map_or(0, |body| body.bytes());
+        }
+        let bytes = self.bytes();
+        self.context.memory.change(std::mem::replace(&mut self.reported_bytes, bytes), bytes);
+    }
+
+    fn bytes(&self) -> usize {
+        self.ledger.bytes() + self.alerts.bytes() + self.body_bytes
+    }
+}
+
+impl Drop for RequestLedger {
+    fn drop(&mut self) {
+        self.context.memory.change(self.reported_bytes, 0);
+    }
+}
+
+impl HeldBody {
+    fn of(source: &Arc<SourceState>, request: &WriteRequest, at: Moment) -> HeldBody {
+        let (source, request) = (source.clone(), request.clone());
+        HeldBody { source, request, arrived: at.now, recorded: at.unix_now, only_samples: None }
+    }
+
+    fn outgoing(&self, part: Option<Part>, is_promoted: bool, ticket: Ticket) -> Outgoing {
+        Outgoing {
+            source: self.source.clone(),
+            request: self.request.clone(),
+            part,
+            is_promoted,
+            ticket,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.request.bytes_allocated() + size_of::<HeldBody>()
+    }
+}

@@ -1,0 +1,95 @@
+//! Takes in the records of another process: the leader's copies, or the journal before a restart.
+
+use std::sync::Arc;
+
+use super::{HeldBody, RequestLedger};
+use crate::base::limits::COPIES_DEADLINE;
+use crate::election::source_state::SourceState;
+use crate::ledger::io::context::Moment;
+use crate::ledger::rule::Duty;
+use crate::wire::remote_write::samples::{Reading, Sample};
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// One thing that another process has done with a request.
+#[derive(Clone, Debug)]
+pub enum Inherited {
+    Held(WriteRequest),
+    Sent(WriteRequest),
+    /// The endpoints have answered the request with this [`WriteRequest::received_digest`] for good.
+    Answered(u64),
+}
+
+impl Inherited {
+    pub fn request(&self) -> Option<&WriteRequest> {
+        match self {
+            Inherited::Held(request) | Inherited::Sent(request) => Some(request),
+            Inherited::Answered(_) => None,
+        }
+    }
+}
+
+impl RequestLedger {
+    /// `reading` is that of the record's request, if it has one that can be read. The last records of a leader
+    /// may come after its lead has. Later ones are of a leader that was cut off, whose sources have come here.
+    /// For a record of an earlier process, the wall clock of `at` is the record's time.
+    pub fn on_inherited(
+        &mut self,
+        source: &Arc<SourceState>,
+        inherited: &Inherited,
+        reading: Option<Reading>,
+        at: Moment,
+    ) {
+        if self.ledger.duty() != Duty::Follows {
+            self.follow_lead(at);
+        }
+        let leads = self.ledger.duty() != Duty::Follows;
+        if leads && self.reads_since.is_none_or(|since| at.now.since(since) > COPIES_DEADLINE) {
+            return;
+        }
+        if self.ranking.find(source.id).is_none() {
+            self.follow_election(Some(source), at);
+        }
+        match (inherited, reading) {
+            (Inherited::Held(request), Some(mut reading)) if leads => {
+                self.correct_clock(source, &mut reading.samples);
+                let id = self.ledger.on_own_request(source.id, &reading.samples, at.now);
+                self.keep(id, HeldBody::of(source, request, at));
+            }
+            (Inherited::Held(_) | Inherited::Answered(_), _) if leads => {}
+            (Inherited::Held(request), reading) => {
+                // A follower sends nothing.
+                let _ = self.take_in(source, request, reading, false, at);
+            }
+            (Inherited::Sent(request), Some(reading)) => self.on_sent(source, request, reading, at),
+            (Inherited::Sent(_), None) => {}
+            (Inherited::Answered(digest), _) => {
+                if let Some((source, samples, _)) = self.sent_elsewhere.remove(digest) {
+                    self.body_bytes -= size_of_val::<[Sample]>(&samples);
+                    self.ledger.on_stored_elsewhere(source, &samples, at.now);
+                }
+            }
+        }
+        self.release();
+    }
+
+    fn on_sent(
+        &mut self,
+        source: &Arc<SourceState>,
+        request: &WriteRequest,
+        mut reading: Reading,
+        at: Moment,
+    ) {
+        self.correct_clock(source, &mut reading.samples);
+        let id = self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now);
+        let only_samples = Some(reading.samples.len());
+        self.keep(id, HeldBody { only_samples, ..HeldBody::of(source, request, at) });
+        self.watch_labels(source.id, &reading, at.now);
+        self.alerts.on_request(request, reading.alerts, true, at.now);
+        self.body_bytes += size_of_val::<[Sample]>(&reading.samples);
+        let sent = (source.id, reading.samples, at.now);
+        // There is no end to the tries of a request while an endpoint is down.
+        if let Some((_, before, _)) = self.sent_elsewhere.insert(request.received_digest(), sent) {
+            self.body_bytes -= size_of_val::<[Sample]>(&before);
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! The ticks of a ledger: it follows the election and the lead, lets go of what is old, and publishes its state.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{HeldBody, LedgerStatus, RequestLedger};
+use crate::base::limits::{LOW_MARK_SPAN, SAMPLE_EVERY, SENDER_BATCH_WAIT_MAX, SENDER_RETURN_MAX};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_view::NodeRole;
+use crate::election::progress::GroupProgress;
+use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
+use crate::election::thread_settings::MergeMode;
+use crate::ledger::group_ledger::LedgerSettings;
+use crate::ledger::io::body_reader::{BodyReader, Part};
+use crate::ledger::io::context::Moment;
+use crate::ledger::rule::{Duty, Floor};
+use crate::queue::settings::OutOfOrder;
+use crate::runtime::metrics::{Counter, Counters};
+use crate::wire::remote_write::encoding::Decoder;
+use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
+use crate::wire::remote_write::selection::{Selection, select, stale_markers};
+use crate::wire::remote_write::series_labels::{describe, each_series};
+
+/// A withheld series is looked up in its body at most so often for each source.
+const WITHHELD_NAMED_EVERY: Millis = Millis(30_000);
+/// Bodies that are made smaller in one tick. Each takes a quarter of a millisecond.
+const SHRUNK_AT_ONCE_MAX: usize = 16;
+
+impl RequestLedger {
+    /// To be called at every beat, by the group's home core.
+    pub fn on_tick(&mut self, reader: &mut BodyReader, counters: &Counters, at: Moment) {
+        self.follow_election(None, at);
+        self.follow_lead(at);
+        self.ledger.on_tick(at.now);
+        while let Some((source, census)) = self.ledger.poll_census(at.now) {
+            self.placement.on_census(source, census, (&self.group, &self.ranking), &self.context);
+            self.follow_election(None, at);
+        }
+        self.shrink_sparse(reader, counters, at.now);
+        if at.now >= self.next_second {
+            self.next_second = at.now.after(Millis(1_000));
+            self.once_a_second(at);
+        }
+        self.release();
+        let unsent = self.in_flight.iter().copied().chain(self.ledger.first_ready()).min();
+        let has_unread = self.first_unread().is_some();
+        let is_done = |last| !has_unread && unsent.is_none_or(|first| first > last);
+        let bytes = self.bytes();
+        self.handovers.on_tick(is_done, (&self.ledger, bytes), (&self.context, counters), at);
+        self.publish(at);
+    }
+
+    /// The process ends: from now on the promoted sources' samples wait for nobody.
+    pub fn on_stopping(&mut self) {
+        self.is_stopping = true;
+    }
+
+    pub(super) fn follow_election(&mut self, pushing: Option<&Arc<SourceState>>, at: Moment) {
+        let seats = self.context.groups.seats_of(&self.group);
+        self.epochs = seats.iter().map(|seat| (seat.id, seat.view().epoch)).collect();
+        let merges_sources = self.context.settings.load().merge == MergeMode::Source;
+        let is_word_final = |source| merges_sources || self.labels.has_unnamed_label(source);
+        if self.ranking.update(&seats, pushing, is_word_final, at.now) {
+            self.ledger.on_election(&self.ranking.ranked);
+            self.is_ranking_confirmed = false;
+        }
+        let have_common_series = |from: SourceId, to: SourceId| {
+            let so_far = |one, other| Some(self.ledger.census(one)?.percent_with(other));
+            let percent =
+                self.placement.likeness(from, to).max(so_far(to, from)).max(so_far(from, to));
+            Some(percent? > 0 || self.labels.has_unnamed_label(to))
+        };
+        self.handovers.on_seats(&seats, &self.ledger, have_common_series, at.now);
+        if self.ranking.sources.len() > 1 && self.published.is_unread.swap(false, Ordering::Relaxed)
+        {
+            self.begin_reading(at);
+        }
+    }
+
+    pub(super) fn follow_lead(&mut self, at: Moment) {
+        let settings = self.context.settings.load();
+        let out_of_order = match settings.takes_late_samples {
+            true => OutOfOrder::Allowed,
+            false => OutOfOrder::Refused,
+        };
+        self.ledger.settings = LedgerSettings { hold_window: settings.hold_window, out_of_order };
+        self.ledger.set_present(at.unix_now);
+        let has_ended = self.is_stopping || settings.merge == MergeMode::Off;
+        let duty = match self.group.view().role {
+            NodeRole::Leader if has_ended || self.context.memory.is_full() => Duty::Hurries,
+            NodeRole::Leader => Duty::Leads,
+            _ => Duty::Follows,
+        };
+        match (self.ledger.duty() == Duty::Follows, duty == Duty::Follows) {
+            (true, false) => {
+                self.follow_floor();
+                self.begin_reading(at);
+            }
+            (false, true) => {
+                self.handovers.on_lead_lost();
+                self.published.is_unread.store(false, Ordering::Relaxed);
+            }
+            (true, true) | (false, false) => {}
+        }
+        self.ledger.set_duty(duty, at.now);
+    }
+
+    /// Drops what the leader has ended. Its mark says nothing of old samples that have come since.
+    fn follow_floor(&mut self) {
+        let floor = self.group.marks.inherited_floor.time();
+        let had = |request| self.bodies.get(&request).is_none_or(|body| body.recorded < floor);
+        self.ledger.on_settled_elsewhere(floor, had);
+    }
+
+    /// Sets the floor: the storage may have anything up to the group's progress, or else up to now.
+    fn begin_reading(&mut self, at: Moment) {
+        let floor = match self.group.progress() {
+            Some(GroupProgress { newest, step_max, .. }) => {
+                Floor { time: newest.0, whole_until: newest.after(step_max).0.max(newest.0) }
+            }
+            None => Floor { time: at.unix_now.0, ..Floor::NONE },
+        };
+        self.ledger.set_floor(floor);
+        (self.reads_since, self.alone_since) = (Some(at.now), None);
+    }
+
+    fn once_a_second(&mut self, at: Moment) {
+        let seats = self.context.groups.seats_of(&self.group);
+        self.placement.publish_notes(
+            &seats,
+            &self.ranking,
+            &self.labels,
+            &self.context.log,
+            at.now,
+        );
+        self.clocks.retain(|source| self.ranking.find(source).is_some());
+        self.labels.retain(|source| self.ranking.find(source).is_some());
+        for (_, source) in self.ranking.sources.iter().filter(|(_, it)| it.interval().is_none()) {
+            self.ledger
+                .census(source.id)
+                .iter()
+                .for_each(|it| source.set_interval(it.shortest_step()));
+        }
+        self.sort_exemplars(at.now);
+        self.forget_old(at.now);
+        if self.ledger.duty() == Duty::Follows {
+            return self.follow_floor();
+        }
+        // A reload has turned merging off, and the promoted sources' samples have gone.
+        if self.context.settings.load().merge == MergeMode::Off
+            && self.ledger.first_ready().is_none()
+        {
+            return self.ledger.on_settled_elsewhere(UnixMillis::MAX, |_| true);
+        }
+        if self.reads_since.is_some() {
+            self.mark_abandoned_alerts(at);
+        }
+        self.stop_reading_if_alone(at.now);
+    }
+
+    fn sort_exemplars(&mut self, now: Millis) {
+        let leads = self.ledger.duty() != Duty::Follows;
+        self.exemplars.retain_mut(|(body, waiting)| {
+            let mut due = Vec::new();
+            waiting.retain(|(index, series)| {
+                let is_stored = self.ledger.is_stored_from(body.source.id, *series);
+                due.extend((leads && is_stored == Some(true)).then_some(*index));
+                is_stored.is_none()
+            });
+            self.due_exemplars.extend((!due.is_empty()).then(|| (body.clone(), due)));
+            let stays =
+                !waiting.is_empty() && now.since(body.arrived) < self.ledger.settings.hold_window;
+            self.body_bytes -= if stays { 0 } else { body.bytes() };
+            stays
+        });
+    }
+
+    fn forget_old(&mut self, now: Millis) {
+        let settings = self.context.settings.load();
+        // By then a promoted source that had not sent the same would be lost.
+        let window =
+            settings.hold_window.max(settings.expiry.expiry_max.after(settings.tick.times(2)));
+        if self.first_unread().is_none() && self.unread_due != Millis(u64::MAX) {
+            let old = self.unread.iter().take_while(|it| now.since(it.arrived) > window).count();
+            self.body_bytes -= self.unread.drain(..old).map(|body| body.bytes()).sum::<usize>();
+        }
+        self.rejected.retain(|(_, since)| now.since(*since) < SENDER_RETURN_MAX.times(2));
+        self.sent_elsewhere.retain(|_, (_, samples, since)| {
+            let stays = now.since(*since) < SENDER_RETURN_MAX.times(2);
+            self.body_bytes -= if stays { 0 } else { size_of_val::<[Sample]>(samples) };
+            stays
+        });
+    }
+
+    fn mark_abandoned_alerts(&mut self, at: Moment) -> Option<()> {
+        let template = self.alerts.template.clone()?;
+        let (source, owed) = self.alerts.poll_owed(&self.ledger, at.now)?;
+        let (_, source) = self.ranking.find(source)?.clone();
+        let ahead = Millis(self.clocks.ahead_ms(source.id).unsigned_abs());
+        let message = stale_markers(owed.iter().map(|it| (it.labels, it.time.after(ahead))));
+        let (target, kind, role) = (TargetId::NONE, Kind::StaleMarker, Role::Alert);
+        let samples =
+            owed.iter().map(|it| Sample { series: it.series, time: it.time, target, kind, role });
+        let samples: Vec<Sample> = samples.collect();
+        let body = HeldBody::of(&source, &template.with_message(&message).ok()?, at);
+        let id = self.ledger.on_own_request(source.id, &samples, at.now);
+        self.keep(id, HeldBody { only_samples: Some(samples.len()), ..body });
+        Some(())
+    }
+
+    fn stop_reading_if_alone(&mut self, now: Millis) {
+        // The other mirrors hold its requests, and have to hear which are stored.
+        let is_alone = self.ranking.ranked.len() == 1 && !self.context.settings.load().is_mirror;
+        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
+        let is_due = |since: Millis| now.since(since) >= self.ledger.settings.hold_window;
+        if self.alone_since.is_some_and(is_due) && self.reads_since.is_some() {
+            let is_idle = self.ledger.holds_nothing() && self.unread.is_empty();
+            self.published.is_unread.store(is_idle, Ordering::Relaxed);
+        }
+        // Under load a request is always in flight, so the table goes a moment later.
+        if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
+            (self.alerts, self.reads_since) = Default::default();
+            if self.ledger.series() > 0 {
+                self.ledger.forget_series();
+            }
+        }
+    }
+
+    /// Writes the few samples that are left of a request into a body of their own.
+    fn shrink_sparse(
+        &mut self,
+        reader: &mut BodyReader,
+        counters: &Counters,
+        now: Millis,
+    ) -> Option<()> {
+        for _ in 0..SHRUNK_AT_ONCE_MAX {
+            let (id, samples) = self.ledger.sparse_request(now)?;
+            let (body, part) = (self.bodies.get_mut(&id)?, Part { samples, ..Part::default() });
+            let request = reader.write(&body.request, Some(&part)).ok()?;
+            self.body_bytes -= body.bytes();
+            (body.request, body.only_samples) = (request, Some(part.samples.len()));
+            self.body_bytes += body.bytes();
+            self.ledger.on_shrunk(id, &part.samples);
+            counters.add(Counter::DeliveredFolded, 1);
+        }
+        Some(())
+    }
+
+    /// Notes the labels of a sample that has just been withheld, while its body is still there.
+    pub(super) fn name_withheld(&mut self) -> Option<()> {
+        let (request, place) = self.ledger.take_withheld()?;
+        let (HeldBody { source, request, .. }, now) =
+            (self.bodies.get(&request)?, self.next_second);
+        let named = self.placement.withheld.get(&source.id);
+        named.is_none_or(|(_, seen)| now.since(*seen) >= WITHHELD_NAMED_EVERY).then_some(())?;
+        let mut decoder = Decoder::default();
+        let message =
+            request.message(&mut decoder, self.context.settings.load().decoded_bytes_max).ok()?;
+        let selection = Selection { samples: &[place], exemplar_series: &[], has_metadata: false };
+        let series = select(request.protocol(), &message, selection).ok()?;
+        let name = |labels: &[_], _| {
+            _ = self.placement.withheld.insert(source.id, (describe(labels), now))
+        };
+        each_series(request.protocol(), &series, name).ok()
+    }
+
+    fn publish(&mut self, at: Moment) {
+        let arrivals = self.bodies.values().take(1).chain(self.unread.iter().take(2));
+        let held_since = arrivals.map(|body| body.arrived).min();
+        let (marks, since) = (&self.group.marks, at.unix_at(held_since.unwrap_or(at.now)));
+        marks.held_since.set(since);
+        marks.recorded_since.set(since.min(at.unix_now.before(self.ledger.settings.hold_window)));
+        let leads = self.ledger.duty() != Duty::Follows;
+        let under_way = self.handovers.under_way();
+        self.group.set_holds_requests(leads && (held_since.is_some() || !under_way.is_empty()));
+        let (low, newest) = match self.reads_since {
+            _ if !leads => (None, None),
+            Some(_) => (self.ledger.low_mark(), self.ledger.newest_stored()),
+            None => {
+                let newest = self.ranking.sources.first().and_then(|(_, it)| it.newest_sample());
+                (newest.map(|it| it.before(LOW_MARK_SPAN)), newest.map(|it| it.after(SAMPLE_EVERY)))
+            }
+        };
+        marks.low_mark.set(low.map_or(UnixMillis::MIN, |low| low.min(since)));
+        newest.into_iter().for_each(|newest| self.publish_progress(newest));
+        let counts =
+            self.ranking.ranked.iter().filter_map(|it| Some((it.id, self.ledger.counts(it.id)?)));
+        let status = LedgerStatus {
+            series: self.ledger.series(),
+            table_bytes: self.ledger.table_bytes() + self.alerts.bytes(),
+            held_bytes: self.bytes() - self.ledger.table_bytes() - self.alerts.bytes(),
+            held_since,
+            reads_since: self.reads_since,
+            counts: counts.collect(),
+            handovers: under_way,
+            is_failing: self.ledger.is_failing(),
+        };
+        if **self.published.status.load() != status {
+            self.published.status.store(Arc::new(status));
+        }
+    }
+
+    fn publish_progress(&self, newest: UnixMillis) {
+        let before = self.group.progress();
+        let interval = self.ranking.sources.first().and_then(|(_, promoted)| promoted.interval());
+        let step_max = interval.map(|it| it.times(2).after(SENDER_BATCH_WAIT_MAX));
+        let step_max = step_max.or(before.map(|it| it.step_max)).unwrap_or(Millis(u64::MAX));
+        // Sources that fall silent together are lost one by one, and all are expected back.
+        let sources =
+            match before.filter(|_| !self.is_ranking_confirmed && self.reads_since.is_some()) {
+                Some(before) => before.sources.max(self.ranking.live()),
+                None => self.ranking.live(),
+            };
+        self.group.set_progress(Some(GroupProgress { newest, step_max, sources }));
+    }
+}

@@ -1,0 +1,612 @@
+//! Finds labels that tell senders apart although nobody has named them in `--replica-labels`.
+//!
+//! Two replicas with `replica="a"` and `replica="b"` have no series in common, so the ledger would
+//! take them for shards. The watch keeps a few example series of each source, puts the other
+//! source's value in, and asks the ledger whether that source sends the result. If so, an [`Alias`]
+//! gives both series one identity.
+//!
+//! The first request must be enough to find a pair, and four examples can mislead: two shards may
+//! both scrape themselves. So a pair is checked again as long as both sources push, and dissolved
+//! if it no longer holds.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use crate::base::time::Millis;
+use crate::election::replica_notes::ReplicaNote;
+use crate::election::source::SourceId;
+use crate::wire::remote_write::samples::{Alias, Kind, LabelSet, Reading};
+use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
+
+/// Requests of a source whose examples are kept: 64 series, enough to tell nine tenths from a half.
+const REQUESTS_MAX: usize = 16;
+
+/// Requests that tell whether several senders share a source: three scrapes of two.
+const REQUESTS_MIN: usize = 6;
+
+/// After its first requests, a source gives examples from so many requests in each [`WINDOW`].
+const WINDOW_REQUESTS_MAX: usize = 4;
+
+/// No scrape interval is a small multiple of this, so the same sender does not always come first.
+const WINDOW: Millis = Millis(1_700);
+
+/// Pause between two studies of a source after its first requests. A study hashes some hundred
+/// series.
+const STUDY_INTERVAL: Millis = Millis(10_000);
+
+/// A pair is checked only while both sources push: the ledger forgets the series of a silent one.
+const SILENCE_MAX: Millis = Millis(60_000);
+
+/// Sources that one study compares with, which bounds its time in a group of many shards.
+const COMPARED_MAX: usize = 64;
+
+/// Labels in which two replicas may differ. More than a few tell targets apart.
+const DIFFERENCES_MAX: usize = 8;
+
+/// Larger examples are not kept, which bounds the memory of a source.
+const EXAMPLE_BYTES_MAX: usize = 4096;
+
+/// Values of a label under which a source sends the same series, if it is several replicas: more
+/// tell hosts apart.
+const REPLICAS_MAX: usize = 3;
+
+/// Labels that tell targets apart, and never replicas: a source may have only one target.
+const TARGET_LABELS: [&[u8]; 3] = [b"__name__", b"instance", b"job"];
+
+/// External labels of servers that are one of several pairs: Mimir asks for the first one, and the
+/// prometheus-operator sets the second one to namespace and name of its `Prometheus` object.
+const PAIR_LABELS: [&str; 2] = ["cluster", "prometheus"];
+
+type Text = Box<[u8]>;
+
+/// The label findings of one group.
+#[derive(Debug, Default)]
+pub struct LabelWatch {
+    sources: BTreeMap<SourceId, WatchedSource>,
+    /// Number of sources that were ever heard.
+    heard: u64,
+    pairs: Vec<Pair>,
+    aliases: Vec<Alias>,
+}
+
+pub struct WatchContext<'c> {
+    pub hasher: &'c SeriesHasher,
+    /// True if the ledger knows that a source sends a series. It has taken in the current request
+    /// already.
+    pub sends: &'c dyn Fn(SourceId, SeriesId) -> bool,
+    /// The operator has named the replica labels, so all other labels count.
+    pub has_replica_labels: bool,
+    pub now: Millis,
+}
+
+/// Two sources that send the same series but for some labels.
+#[derive(Clone, Debug)]
+struct Pair {
+    /// The source that was heard first, and the other.
+    sources: [SourceId; 2],
+    differences: Vec<Difference>,
+}
+
+/// A label and its value in each source of a pair. The value is empty in a source without the
+/// label.
+#[derive(Clone, Debug)]
+struct Difference {
+    name: Text,
+    values: [Text; 2],
+}
+
+impl LabelWatch {
+    pub fn on_request(&mut self, source: SourceId, reading: &Reading, context: &WatchContext<'_>) {
+        if context.has_replica_labels {
+            self.pairs.clear();
+            self.aliases.clear();
+        }
+        let watched = self.sources.entry(source).or_insert_with(|| {
+            self.heard += 1;
+            WatchedSource { seniority: self.heard, ..WatchedSource::default() }
+        });
+        if !watched.on_request(reading, context.now) {
+            return;
+        }
+        watched.study(|example, change| {
+            (context.sends)(source, identity(example, &[change], &self.aliases, context.hasher))
+        });
+        if !context.has_replica_labels {
+            self.dissolve_pairs(source, context);
+            self.find_pairs(source, context);
+        }
+    }
+
+    /// Forgets sources. An alias stays while a source has its value, so that source keeps its
+    /// identities.
+    pub fn retain(&mut self, is_known: impl Fn(SourceId) -> bool) {
+        self.sources.retain(|source, _| is_known(*source));
+        self.pairs.retain(|pair| pair.sources.into_iter().all(&is_known));
+        let is_used =
+            |it: &Alias| self.sources.values().any(|source| source.has(&it.name, &it.from));
+        self.aliases.retain(is_used);
+    }
+
+    /// The aliases with which all requests of the group are to be read.
+    pub fn aliases(&self) -> &[Alias] {
+        &self.aliases
+    }
+
+    /// Names of the labels without which two sources send the same series.
+    pub fn differing_labels(&self, one: SourceId, other: SourceId) -> Vec<String> {
+        let differences = self.pair(one, other).into_iter().flat_map(|pair| &pair.differences);
+        differences.map(|it| String::from_utf8_lossy(&it.name).into_owned()).collect()
+    }
+
+    /// True if the source is one of two that differ in a label that nobody has named.
+    pub fn has_unnamed_label(&self, source: SourceId) -> bool {
+        self.pairs.iter().any(|pair| pair.sources.contains(&source))
+    }
+
+    /// A note if the labels show that several senders are behind the source, which is called
+    /// `name`.
+    pub fn oddity(&self, source: SourceId, name: &str) -> Option<ReplicaNote> {
+        let watched = self.sources.get(&source)?;
+        let shared = || Some(ReplicaNote::shared(name, watched.repeating_label.clone()?));
+        watched.pair_label.map(|label| ReplicaNote::pairs(name, label)).or_else(shared)
+    }
+
+    fn pair(&self, one: SourceId, other: SourceId) -> Option<&Pair> {
+        self.pairs.iter().find(|pair| pair.sources == [one, other] || pair.sources == [other, one])
+    }
+
+    fn find_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
+        let others = self.sources.keys().filter(|other| **other != source).take(COMPARED_MAX);
+        for other in others.copied().collect::<Vec<_>>() {
+            if self.pair(source, other).is_some() {
+                continue;
+            }
+            let mut sources = [source, other];
+            sources.sort_by_key(|source| self.sources[source].seniority);
+            let all = differences(sources.map(|source| &self.sources[&source]));
+            // In few examples a target's label looks constant too, so each label is tried alone
+            // first.
+            let together = Some(&all[..]).filter(|all| all.len() > 1);
+            let mut tried = all.chunks(1).chain(together);
+            if let Some(found) = tried.find(|it| self.is_pair(sources, it, context)) {
+                found.iter().for_each(|difference| self.add_alias(difference));
+                self.pairs.push(Pair { sources, differences: found.to_vec() });
+            }
+        }
+    }
+
+    /// True if half of one source's last examples, with the other's values put in, are the other's
+    /// series.
+    fn is_pair(
+        &self,
+        sources: [SourceId; 2],
+        differences: &[Difference],
+        context: &WatchContext<'_>,
+    ) -> bool {
+        [(0, 1), (1, 0)].into_iter().any(|(own, other)| {
+            let changes: Vec<_> =
+                differences.iter().map(|it| (&*it.name, &*it.values[other])).collect();
+            let is_twin = |example: &LabelSet| {
+                let [real, twin] = [&[][..], &changes]
+                    .map(|it| identity(example, it, &self.aliases, context.hasher));
+                let sends = |side: usize, series| (context.sends)(sources[side], series);
+                // A source that sends both series shows that the label tells series apart.
+                let is_apart = real != twin && (sends(own, twin) || sends(other, real));
+                sends(other, twin) && !is_apart
+            };
+            percent(self.sources[&sources[own]].requests.back().into_iter().flatten(), is_twin)
+                >= 50
+        })
+    }
+
+    /// Maps the later source's value to the earlier one's, whose series keep their identities. A
+    /// label that only the earlier source has is left out instead.
+    fn add_alias(&mut self, Difference { name, values }: &Difference) {
+        let [earlier, later] =
+            values.each_ref().map(|it| Text::from(aliased(name, it, &self.aliases)));
+        let (from, to) = if later.is_empty() { (earlier, later) } else { (later, earlier) };
+        if from == to {
+            return;
+        }
+        // The reader applies one alias to a label, never a chain.
+        for alias in self.aliases.iter_mut().filter(|it| it.name == *name && it.to == from) {
+            alias.to = to.clone();
+        }
+        self.aliases.push(Alias { name: name.clone(), from, to });
+    }
+
+    fn dissolve_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
+        let is_wrong = |pair: &Pair| pair.sources.contains(&source) && !self.holds(pair, context);
+        let (wrong, pairs): (Vec<Pair>, Vec<Pair>) = self.pairs.iter().cloned().partition(is_wrong);
+        let is_of = |pairs: &[Pair], alias: &Alias| {
+            let mut differences = pairs.iter().flat_map(|pair| &pair.differences);
+            differences.any(|it| it.name == alias.name && it.values.contains(&alias.from))
+        };
+        self.aliases.retain(|alias| !is_of(&wrong, alias) || is_of(&pairs, alias));
+        self.pairs = pairs;
+    }
+
+    /// True while each source keeps to its own values, and a quarter of one's series are common, as
+    /// in a seat.
+    fn holds(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
+        let watched = pair.sources.map(|source| &self.sources[&source]);
+        let keeps_values = |(own, other): (usize, usize)| {
+            pair.differences.iter().all(|Difference { name, values }| {
+                let has_own = |example: &LabelSet| value_of(example, name) == &*values[own];
+                percent(watched[own].examples(), has_own) >= 50
+                    && (values[other].is_empty() || !watched[own].has(name, &values[other]))
+            })
+        };
+        let has_common = |(own, other): (usize, usize)| {
+            let series = |example: &LabelSet| identity(example, &[], &self.aliases, context.hasher);
+            percent(watched[own].examples(), |it| (context.sends)(pair.sources[other], series(it)))
+                >= 25
+        };
+        // The first requests of a source were read without the alias.
+        let can_tell = watched.iter().all(|it| {
+            it.requests.len() >= REQUESTS_MIN && context.now.since(it.heard_at) <= SILENCE_MAX
+        });
+        let sides = [(0, 1), (1, 0)];
+        sides.into_iter().all(keeps_values) && (!can_tell || sides.into_iter().any(has_common))
+    }
+}
+
+#[derive(Debug, Default)]
+struct WatchedSource {
+    /// Lower for a source that was heard earlier.
+    seniority: u64,
+    /// The examples of the last requests that were looked at, the newest at the end.
+    requests: VecDeque<Vec<LabelSet>>,
+    heard_at: Millis,
+    studied_at: Millis,
+    /// The beginning of the current [`WINDOW`], and the requests that were looked at in it.
+    window: (Millis, usize),
+    /// Labels with one value in three quarters of the examples. A scraped series may have another
+    /// value.
+    constants: Vec<(Text, Text)>,
+    /// For each of the [`PAIR_LABELS`]: a request has had several values, so targets or exporters
+    /// set it.
+    was_mixed: [bool; PAIR_LABELS.len()],
+    /// Whole requests differ in this one of the [`PAIR_LABELS`].
+    pair_label: Option<&'static str>,
+    /// The source sends each series under several values of this label.
+    repeating_label: Option<String>,
+}
+
+impl WatchedSource {
+    /// Keeps the examples of some requests. True if a study is due.
+    fn on_request(&mut self, reading: &Reading, now: Millis) -> bool {
+        self.heard_at = now;
+        if now.since(self.window.0) >= WINDOW {
+            self.window = (now, 0);
+        }
+        let is_young = self.requests.len() < REQUESTS_MAX;
+        if !is_young && self.window.1 >= WINDOW_REQUESTS_MAX {
+            return false;
+        }
+        let is_usable = |(place, labels): &&(u32, LabelSet)| {
+            let has_ended =
+                reading.samples.get(*place as usize).is_some_and(|it| it.kind == Kind::StaleMarker);
+            !has_ended && labels.bytes() <= EXAMPLE_BYTES_MAX
+        };
+        let examples: Vec<LabelSet> =
+            reading.examples.iter().filter(is_usable).map(|it| it.1.clone()).collect();
+        if examples.is_empty() {
+            return false;
+        }
+        for (label, was_mixed) in PAIR_LABELS.iter().zip(&mut self.was_mixed) {
+            *was_mixed |= only_value(&examples, label.as_bytes()).is_none();
+        }
+        if !is_young {
+            self.requests.pop_front();
+        }
+        self.requests.push_back(examples);
+        self.window.1 += 1;
+        let is_due = is_young || now.since(self.studied_at) >= STUDY_INTERVAL;
+        if is_due {
+            self.studied_at = now;
+        }
+        is_due
+    }
+
+    /// `sends_with` tells whether this source sends an example with one label changed.
+    fn study(&mut self, sends_with: impl Fn(&LabelSet, (&[u8], &[u8])) -> bool) {
+        let mut counts: BTreeMap<(&[u8], &[u8]), usize> = BTreeMap::new();
+        // A series that comes again says nothing new about its labels.
+        let series: HashSet<&LabelSet> = self.examples().collect();
+        for label in series.iter().copied().flat_map(LabelSet::iter) {
+            *counts.entry(label).or_default() += 1;
+        }
+        counts.retain(|(name, _), _| !TARGET_LABELS.contains(name));
+        let examples = self.examples().count();
+        let constants = counts.iter().filter(|(_, count)| **count * 4 >= series.len() * 3);
+        let constants =
+            constants.map(|((name, value), _)| ((*name).into(), (*value).into())).collect();
+        let mut names: Vec<&[u8]> = counts.keys().map(|(name, _)| *name).collect();
+        names.dedup();
+        let repeating = names.into_iter().find(|name| self.repeats_in(name, &sends_with));
+        self.repeating_label = repeating.map(|name| String::from_utf8_lossy(name).into_owned());
+        self.constants = constants;
+        // A request with one example can't be seen to be mixed.
+        let can_tell = examples >= 2 * self.requests.len();
+        let mut labels =
+            PAIR_LABELS.into_iter().zip(self.was_mixed).filter(|(_, it)| can_tell && !it);
+        self.pair_label =
+            labels.find_map(|(label, _)| self.alternating(label.as_bytes()).map(|_| label));
+    }
+
+    /// True if nearly all series come under 2 or 3 values of a label: probably a replica label.
+    fn repeats_in(
+        &self,
+        name: &[u8],
+        sends_with: impl Fn(&LabelSet, (&[u8], &[u8])) -> bool,
+    ) -> bool {
+        let Some(values) = self.alternating(name).filter(|it| it.len() <= REPLICAS_MAX) else {
+            return false;
+        };
+        let comes_again = |example: &LabelSet| {
+            let mut others = values.iter().filter(|value| **value != value_of(example, name));
+            // Without `instance`, the label may be all that tells two targets apart.
+            !value_of(example, b"instance").is_empty()
+                && others.any(|it| sends_with(example, (name, it)))
+        };
+        percent(self.examples(), comes_again) >= 90
+    }
+
+    /// The values of a label, if whole requests have one each and the values take turns. One server
+    /// mixes its series in a request, and a reload changes a value only once.
+    fn alternating(&self, name: &[u8]) -> Option<Vec<&[u8]>> {
+        let values = self.requests.iter().map(|examples| only_value(examples, name));
+        let mut values: Vec<&[u8]> = values.collect::<Option<_>>()?;
+        values.retain(|value| !value.is_empty());
+        let is_in_most =
+            values.len() >= REQUESTS_MIN && values.len() * 10 >= self.requests.len() * 9;
+        values.dedup();
+        let turns = values.len();
+        values.sort_unstable();
+        values.dedup();
+        (is_in_most && turns > values.len()).then_some(values)
+    }
+
+    fn examples(&self) -> impl Iterator<Item = &LabelSet> {
+        self.requests.iter().flatten()
+    }
+
+    fn has(&self, name: &[u8], value: &[u8]) -> bool {
+        self.examples().any(|example| value_of(example, name) == value)
+    }
+
+    /// The constant value of a label, which is empty if no example has the label.
+    fn constant(&self, name: &[u8]) -> Option<&[u8]> {
+        let constant = self.constants.iter().find(|it| *it.0 == *name).map(|it| &*it.1);
+        constant.or_else(|| self.examples().all(|it| value_of(it, name).is_empty()).then_some(&[]))
+    }
+}
+
+/// Labels that are constant in both sources, with a value that the other source never shows.
+fn differences(sources: [&WatchedSource; 2]) -> Vec<Difference> {
+    // In one series each label is constant, also the one that tells it from its neighbour.
+    if sources.iter().all(|it| it.examples().all(|example| Some(example) == it.examples().next())) {
+        return Vec::new();
+    }
+    let mut names: Vec<&Text> =
+        sources.iter().flat_map(|it| &it.constants).map(|it| &it.0).collect();
+    names.sort_unstable();
+    names.dedup();
+    let difference = |name: &Text| {
+        let values = [sources[0].constant(name)?, sources[1].constant(name)?];
+        let is_shown =
+            |side: usize| !values[side].is_empty() && sources[1 - side].has(name, values[side]);
+        (!is_shown(0) && !is_shown(1))
+            .then(|| Difference { name: name.clone(), values: values.map(Text::from) })
+    };
+    let mut all: Vec<Difference> = names.into_iter().filter_map(difference).collect();
+    // A label that both have is the likelier one.
+    all.sort_by_key(|it| it.values.iter().any(|value| value.is_empty()));
+    all.truncate(DIFFERENCES_MAX);
+    all
+}
+
+/// The identity that the reader would give an example after these `changes`. An empty value removes
+/// a label.
+fn identity(
+    example: &LabelSet,
+    changes: &[(&[u8], &[u8])],
+    aliases: &[Alias],
+    hasher: &SeriesHasher,
+) -> SeriesId {
+    let unchanged = example.iter().filter(|(name, _)| changes.iter().all(|it| it.0 != *name));
+    let labels = unchanged.chain(changes.iter().copied());
+    let labels = labels.map(|(name, value)| (name, aliased(name, value, aliases)));
+    hasher.of(&mut labels.filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>())
+}
+
+fn aliased<'v>(name: &[u8], value: &'v [u8], aliases: &'v [Alias]) -> &'v [u8] {
+    aliases.iter().find(|it| *it.name == *name && *it.from == *value).map_or(value, |it| &it.to)
+}
+
+/// The value of a label, which is empty if the example has no such label.
+fn value_of<'e>(example: &'e LabelSet, name: &[u8]) -> &'e [u8] {
+    example.iter().find(|label| label.0 == name).map_or(&[], |label| label.1)
+}
+
+/// The value that all `examples` have in a label.
+fn only_value<'e>(examples: &'e [LabelSet], name: &[u8]) -> Option<&'e [u8]> {
+    let first = value_of(examples.first()?, name);
+    examples.iter().all(|example| value_of(example, name) == first).then_some(first)
+}
+
+fn percent<'e>(
+    examples: impl Iterator<Item = &'e LabelSet>,
+    is_so: impl Fn(&LabelSet) -> bool,
+) -> usize {
+    let (all, so) = examples.fold((0, 0), |(all, so), it| (all + 1, so + usize::from(is_so(it))));
+    so * 100 / usize::max(all, 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+    use crate::wire::remote_write::protocol::Protocol;
+    use crate::wire::remote_write::samples::SampleReader;
+    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    const A: SourceId = SourceId(7);
+    const B: SourceId = SourceId(2);
+    const C: SourceId = SourceId(3);
+
+    type Labels<'l> = &'l [(&'l str, &'l str)];
+
+    struct Group {
+        watch: LabelWatch,
+        reader: SampleReader,
+        sent: HashSet<(SourceId, SeriesId)>,
+        has_replica_labels: bool,
+        now: Millis,
+    }
+
+    impl Group {
+        fn new() -> Group {
+            Group {
+                watch: LabelWatch::default(),
+                reader: SampleReader::new(SeriesHasher::new(7)),
+                sent: HashSet::new(),
+                has_replica_labels: false,
+                now: Millis(0),
+            }
+        }
+
+        /// Sends one request a second later: each of the `targets` under each of the label sets.
+        fn push(
+            &mut self,
+            source: SourceId,
+            sets: &[Labels<'_>],
+            targets: Range<u32>,
+        ) -> Vec<SeriesId> {
+            let mut message = WriteRequestBuilder::new();
+            for (set, target) in
+                sets.iter().flat_map(|set| targets.clone().map(move |it| (set, it)))
+            {
+                let instance = target.to_string();
+                let labels = [&[("__name__", "up"), ("instance", &*instance)], *set].concat();
+                message.push(&labels, &[Sample { value: 1.0, timestamp_ms: 1 }]);
+            }
+            let reading =
+                self.reader.read(Protocol::V1, &message.finish(), self.watch.aliases(), 1 << 20);
+            let reading = reading.expect("it can be read");
+            self.sent.extend(reading.samples.iter().map(|sample| (source, sample.series)));
+            self.now = self.now.after(Millis(1_000));
+            let context = WatchContext {
+                hasher: &SeriesHasher::new(7),
+                sends: &|source, series| self.sent.contains(&(source, series)),
+                has_replica_labels: self.has_replica_labels,
+                now: self.now,
+            };
+            self.watch.on_request(source, &reading, &context);
+            reading.samples.iter().map(|sample| sample.series).collect()
+        }
+    }
+
+    #[test]
+    fn a_label_that_differs_is_found_in_one_request_and_the_earlier_identities_stay() {
+        let mut group = Group::new();
+        let mut push =
+            |source, replica| group.push(source, &[&[("cluster", "eu"), ("r", replica)]], 0..50);
+        let series = push(A, "a");
+        assert_ne!(push(B, "b"), series);
+        assert_ne!(push(C, "c"), series);
+        for _ in 0..40 {
+            assert!([(A, "a"), (B, "b"), (C, "c")].iter().all(|it| push(it.0, it.1) == series));
+        }
+        assert_eq!(group.watch.differing_labels(C, B), ["r"]);
+        assert!(group.watch.has_unnamed_label(A) && group.watch.has_unnamed_label(B));
+        group.watch.retain(|source| source == B);
+        assert_eq!(group.push(B, &[&[("cluster", "eu"), ("r", "b")]], 0..50), series);
+        assert_eq!((group.watch.aliases().len(), group.watch.has_unnamed_label(B)), (1, false));
+        group.watch.retain(|_| false);
+        assert_eq!(group.watch.aliases(), []);
+    }
+
+    #[test]
+    fn two_labels_and_a_label_that_one_source_lacks_are_found_too() {
+        let cases: [(Labels<'_>, Labels<'_>, &[&str]); 3] = [
+            (&[("r", "a"), ("zone", "1")], &[("r", "b"), ("zone", "2")], &["r", "zone"]),
+            (&[], &[("r", "b")], &["r"]),
+            (&[("r", "a")], &[], &["r"]),
+        ];
+        for (a, b, names) in cases {
+            let mut group = Group::new();
+            let mut round = || group.push(A, &[a], 0..50) == group.push(B, &[b], 0..50);
+            assert!(!round() && (0..30).all(|_| round()));
+            assert_eq!(group.watch.differing_labels(A, B), names);
+        }
+    }
+
+    #[test]
+    fn shards_jobs_and_groups_with_named_labels_get_no_alias() {
+        for (name, targets, has_replica_labels) in
+            [("r", 50..99, false), ("job", 0..50, false), ("r", 0..50, true)]
+        {
+            let mut group = Group { has_replica_labels, ..Group::new() };
+            group.push(A, &[&[(name, "a")]], 0..50);
+            group.push(B, &[&[(name, "b")]], targets);
+            assert_eq!(group.watch.aliases(), []);
+        }
+    }
+
+    #[test]
+    fn two_series_of_one_target_that_come_first_make_no_pair() {
+        let mut group = Group::new();
+        group.push(A, &[&[("code", "200")]], 0..1);
+        group.push(B, &[&[("code", "500")]], 0..1);
+        assert_eq!(group.watch.aliases(), []);
+    }
+
+    #[test]
+    fn a_pair_that_its_first_requests_feigned_is_dissolved() {
+        let (a, b): (Labels<'_>, Labels<'_>) = (&[("r", "a")], &[("r", "b")]);
+        // Shards with one common target, and replicas whose label tells series apart.
+        for (of_a, of_b, targets) in [(&[a][..], &[b][..], 50..99), (&[a, b], &[a, b], 1..50)] {
+            let mut group = Group::new();
+            group.push(A, &[a], 0..2);
+            group.push(B, &[b], 0..2);
+            assert!(group.watch.has_unnamed_label(B));
+            for _ in 0..8 {
+                group.push(A, of_a, 1..50);
+                group.push(B, of_b, targets.clone());
+            }
+            assert_eq!((group.watch.aliases(), group.watch.has_unnamed_label(B)), (&[][..], false));
+        }
+    }
+
+    #[test]
+    fn several_senders_behind_one_source_are_told_from_one_server() {
+        // Each word is a request, and each of its letters a value.
+        let oddity = |name: &str, requests: &str, has_same_targets: bool| {
+            let mut group = Group::new();
+            for request in requests.split(' ') {
+                let sets: Vec<_> =
+                    (0..request.len()).map(|at| [(name, &request[at..=at])]).collect();
+                let first =
+                    if has_same_targets { 0 } else { u32::from(request.as_bytes()[0]) * 50 };
+                group.push(
+                    A,
+                    &sets.iter().map(|set| &set[..]).collect::<Vec<_>>(),
+                    first..first + 50,
+                );
+            }
+            group.watch.oddity(A, "s")
+        };
+        assert_eq!(oddity("r", "a b a b a b", true), Some(ReplicaNote::shared("s", "r".into())));
+        assert_eq!(oddity("r", "a b a b a b", false), None, "targets");
+        assert_eq!(oddity("r", "ab ab ab ab ab ab", true), None, "probes from two regions");
+        assert_eq!(oddity("r", "a b c d a b c d", true), None, "hosts");
+        assert_eq!(oddity("r", "a a a b b b", true), None, "a reload");
+        assert_eq!(
+            oddity("prometheus", "a b a b a b", false),
+            Some(ReplicaNote::pairs("s", "prometheus"))
+        );
+        assert_eq!(oddity("prometheus", "a b ab a b a b", false), None, "an exporter's own");
+    }
+}

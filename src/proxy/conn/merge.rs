@@ -1,0 +1,156 @@
+//! The way of a remote write request through its group's ledger.
+//!
+//! The body is decoded once. If all of its samples go, it goes on byte for byte, and its source gets the
+//! endpoint's answer. If a part goes, that is written anew, and a 2xx of the endpoint becomes one of our own
+//! with the counts of the whole.
+
+use std::borrow::Cow;
+
+use crate::base::limits::SAMPLE_EVERY;
+use crate::base::time::UnixMillis;
+use crate::cluster::io::cluster_sync::ClusterMode;
+use crate::journal::io::summaries::has_lone_source;
+use crate::ledger::group_ledger::Answer;
+use crate::ledger::io::body_reader::{BodyReader, write_decoded};
+use crate::ledger::io::request_ledger::{Intake, Outgoing};
+use crate::proxy::conn::write_request::WriteRequestHandler;
+use crate::proxy::conn::{RequestError, SourceConn};
+use crate::proxy::fan_out::{self, FanOutResult, SourceAnswer};
+use crate::proxy::journaling;
+use crate::runtime::metrics::{Counter, RequestOutcome};
+use crate::upstream::exchange;
+use crate::wire::http::head::Persistence;
+use crate::wire::http::reply::Refusal;
+use crate::wire::remote_write::points::{Counts, first_timestamp};
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// A request that the ledger has taken.
+struct Taken {
+    /// The samples that go now, and the request that has them.
+    goes: Option<(Outgoing, WriteRequest)>,
+    is_held: bool,
+    counts: Option<Counts>,
+}
+
+impl WriteRequestHandler<'_> {
+    pub(super) async fn merge(&mut self) -> Result<Persistence, RequestError> {
+        let Taken { goes, is_held, counts } = self.ask_ledger()?;
+        let (core, in_flight) = (self.conn.core.clone(), self.conn.resolver.in_flight());
+        let (seat, source) = (self.conn.resolver.group(), self.conn.resolver.source());
+        let recorded = match is_held && core.journal.is_on() {
+            true => journaling::on_held(&core, seat, source, &self.request),
+            false => Ok(None),
+        };
+        let answer = match goes {
+            Some((outgoing, request)) => Some(self.send(outgoing, &request, is_held).await?),
+            None => None,
+        };
+        match recorded {
+            Ok(Some(copy)) => copy.received().await,
+            // The data of the promoted source goes on whatever a disk does.
+            Err(refusal) if !self.conn.resolver.is_promoted() => return Err(refusal.into()),
+            Ok(None) | Err(_) => {}
+        }
+        drop(in_flight);
+        if let Some(answer) = answer {
+            return self.answer(answer, counts).await;
+        }
+        self.conn.count(Counter::Held, Counter::HeldBytes, self.request.body().len());
+        core.handle.counters.add(Counter::Covered, u64::from(!is_held));
+        self.accept(counts, if is_held { RequestOutcome::Held } else { RequestOutcome::Covered })
+            .await
+    }
+
+    fn ask_ledger(&mut self) -> Result<Taken, Refusal> {
+        let SourceConn { core, resolver, .. } = &*self.conn;
+        let (ledger, source, at) = (resolver.ledger(), resolver.source(), core.moment());
+        let (request, limit) = (&self.request, core.config().decoded_bytes_max);
+        let mut scratch = core.body_scratch.borrow_mut();
+        let BodyReader { decoder, encoder, reader, .. } = &mut *scratch;
+        let message = match self.message.take() {
+            Some(message) => Some(Cow::Owned(message)),
+            None => request.message(decoder, limit).ok(),
+        };
+        let read =
+            |message| reader.read(request.protocol(), message, &ledger.aliases(), limit).ok();
+        let reading = message.as_deref().and_then(read);
+        let counts = reading.as_ref().map(|reading| reading.counts);
+        match &reading {
+            // One target with times of its own must not speak for the source's clock.
+            Some(reading) => (reading.samples.get(reading.samples.len() / 2).iter())
+                .for_each(|middle| source.on_sample(core.handle.index, middle.time, at.unix_now)),
+            None => core.handle.counters.add(Counter::Unreadable, 1),
+        }
+        let intake = ledger.lock().on_request((resolver.group(), source), request, reading, at);
+        let (outgoing, is_held) = match intake {
+            Intake::Taken { outgoing, is_held } => (outgoing, is_held),
+            Intake::Behind => return Err(Refusal::Behind),
+            Intake::Full => {
+                core.handle.counters.add(Counter::HoldRefused, 1);
+                return Err(Refusal::HoldFull);
+            }
+        };
+        let goes = outgoing.map(|outgoing| {
+            let write =
+                |message| write_decoded(request, message, outgoing.part.as_ref(), encoder).ok();
+            // A message that was read can be written. One that can't be read goes as it is.
+            let written = message.as_deref().and_then(write).unwrap_or_else(|| request.clone());
+            (outgoing, written)
+        });
+        Ok(Taken { goes, is_held, counts })
+    }
+
+    /// Sends the samples that go now, and tells the ledger what has become of them.
+    async fn send(
+        &self,
+        outgoing: Outgoing,
+        request: &WriteRequest,
+        is_held: bool,
+    ) -> SourceAnswer {
+        let SourceConn { core, resolver, slot, .. } = &*self.conn;
+        let (seat, is_part) = (resolver.group(), outgoing.part.is_some());
+        core.handle.counters.add(Counter::Filtered, u64::from(is_part));
+        // A lone source sends again whatever is not answered, and nobody holds what its requests cover.
+        let is_recorded = core.journal.is_on()
+            && (is_held
+                || core.journal.copies == Some(ClusterMode::Mirror)
+                || !has_lone_source(seat));
+        let recorded_for = is_recorded.then(|| resolver.source());
+        let FanOutResult { answer, outcome } =
+            fan_out::send(core, slot, seat, recorded_for, request).await;
+        resolver.ledger().lock().on_answer(outgoing, outcome, core.moment());
+        match answer {
+            // A 2xx to a part is no answer to the whole.
+            Ok(Some((upstream, head))) if is_part && outcome == Answer::Stored => {
+                exchange::discard(&core.send_context(&core.config()), upstream, &head);
+                Ok(None)
+            }
+            answer => answer,
+        }
+    }
+}
+
+impl SourceConn {
+    /// Returns whether a request that is forwarded unread is to be asked for its first timestamp.
+    pub(super) fn is_sampling_due(&mut self) -> bool {
+        let now = self.core.just_now();
+        let is_due = now >= self.next_sampling;
+        if is_due {
+            self.next_sampling = now.after(SAMPLE_EVERY);
+        }
+        is_due
+    }
+
+    /// Notes how far a source has come whose requests are not read: for the status, and for the ledger's floor.
+    pub(super) fn sample_unread(&self, protocol: Protocol, body: &[u8]) {
+        let (core, limit) = (&self.core, self.core.config().decoded_bytes_max);
+        if let Some(first) = first_timestamp(protocol, body, limit, &mut Vec::new()) {
+            self.resolver.source().on_sample(
+                core.handle.index,
+                UnixMillis(first),
+                core.clock.unix_now(),
+            );
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Requests that wait for their group to have a leader.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
+
+use crate::base::time::Millis;
+use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+
+/// Tasks that wait for their core to be woken, each once, in the order in which they came.
+#[derive(Default)]
+pub struct ParkedTasks {
+    wakers: RefCell<Vec<Waker>>,
+    /// Addresses of the same tasks.
+    tasks: RefCell<HashSet<usize>>,
+}
+
+impl ParkedTasks {
+    /// Waits until the core has been woken: the view may have changed.
+    pub async fn wait_for_change(&self, slot: &DeadlineSlot, due: Millis) -> Result<(), Elapsed> {
+        let mut is_back = false;
+        let turned = poll_fn(|context| {
+            if std::mem::replace(&mut is_back, true) {
+                return Poll::Ready(());
+            }
+            self.add(context.waker());
+            Poll::Pending
+        });
+        slot.within(due, WaitKind::Busy, turned).await
+    }
+
+    /// Wakes a task together with the parked ones. For a poll that other things wake too.
+    pub fn add(&self, waker: &Waker) {
+        if self.tasks.borrow_mut().insert(waker.data().addr()) {
+            self.wakers.borrow_mut().push(waker.clone());
+        }
+    }
+
+    /// Lets the parked requests read the view again.
+    pub fn wake_all(&self) {
+        self.tasks.borrow_mut().clear();
+        self.wakers.take().into_iter().for_each(Waker::wake);
+    }
+}

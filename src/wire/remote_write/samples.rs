@@ -1,0 +1,462 @@
+//! Reads a decoded request into the list of samples that the ledger decides about.
+//!
+//! Every request passes through here, so the list holds only hashes and times. Labels are copied
+//! for alerts, which may need a stale marker later, and for a few examples. A sample is known by
+//! its *place* in the list, by which [`select`](super::selection::select) finds it in the body.
+
+use super::error::BodyError;
+pub use super::identity::{Alias, Role, TargetId};
+use super::identity::{Identifier, Identity, LeadingLabels, Scratch};
+pub use super::label_set::LabelSet;
+use super::labels::{SERIES_LABELS, text_bytes};
+use super::points::{Counts, time_and_value, timestamp_ms};
+use super::protobuf::Fields;
+use super::protocol::{Point, Protocol};
+use super::series::{SeriesHasher, SeriesId};
+use super::v1::STALE_MARKER;
+use crate::base::time::UnixMillis;
+
+/// Size of a reading, as a multiple of the bound on a decoded body. A sample with a value and a
+/// time takes 18 bytes in a body and 48 in a reading; an empty one takes 2.
+const READING_SIZE_FACTOR: usize = 3;
+
+/// Examples per request: enough to name a series within seconds, too few to cost time.
+const EXAMPLES_MAX: usize = 4;
+
+/// Most bytes of an example's labels. Longer ones are no use in a log, and are skipped.
+const EXAMPLE_BYTES_MAX: usize = 16 << 10;
+
+/// The golden ratio in 32 bits. Its multiples spread evenly, whichever requests are looked at.
+const EXAMPLE_PHASE_STEP: u32 = 0x9e37_79b9;
+
+/// Bytes per sample that are assumed of the first request: a series of version 1 with ten labels.
+const FIRST_BYTES_PER_SAMPLE: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Value,
+    /// A sample of `up` with the value 0.
+    Down,
+    /// The end of a series. A native histogram has the marker as its sum.
+    StaleMarker,
+}
+
+/// A float sample or a native histogram.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    pub series: SeriesId,
+    pub time: UnixMillis,
+    pub target: TargetId,
+    pub kind: Kind,
+    pub role: Role,
+}
+
+/// The contents of one request.
+#[derive(Clone, Debug, Default)]
+pub struct Reading {
+    /// All samples and histograms in the order of the body. A sample's index is its place.
+    pub samples: Vec<Sample>,
+    pub counts: Counts,
+    /// Series entries with exemplars but no sample or histogram, in the order of the body.
+    pub exemplar_series: Vec<SeriesId>,
+    /// The request has metadata entries of version 1, or series entries without any point.
+    pub has_metadata: bool,
+    /// Identity and real labels of each series entry that has samples of [`Role::Alert`].
+    pub alerts: Vec<(SeriesId, LabelSet)>,
+    /// First place and real labels of up to four series, at other positions in each request.
+    pub examples: Vec<(u32, LabelSet)>,
+}
+
+/// Reads one request after another with the same scratch memory.
+#[derive(Debug)]
+pub struct SampleReader {
+    hasher: SeriesHasher,
+    scratch: Scratch,
+    /// Density of the last request, to allocate the next list at once.
+    bytes_per_sample: usize,
+    example_phase: u32,
+}
+
+impl SampleReader {
+    pub fn new(hasher: SeriesHasher) -> SampleReader {
+        SampleReader {
+            hasher,
+            scratch: Scratch::default(),
+            bytes_per_sample: FIRST_BYTES_PER_SAMPLE,
+            example_phase: 0,
+        }
+    }
+
+    /// Reads a decoded request. A reading that would take more than three times `decoded_bytes_max`
+    /// is refused with [`BodyError::TooManySamples`].
+    pub fn read(
+        &mut self,
+        protocol: Protocol,
+        message: &[u8],
+        aliases: &[Alias],
+        decoded_bytes_max: usize,
+    ) -> Result<Reading, BodyError> {
+        // Places and counts have 32 bits, and a point takes at least two bytes.
+        if u32::try_from(message.len()).is_err() {
+            return Err(BodyError::TooManySamples);
+        }
+        self.example_phase = self.example_phase.wrapping_add(EXAMPLE_PHASE_STEP);
+        let bytes_left = decoded_bytes_max.saturating_mul(READING_SIZE_FACTOR);
+        let expected = message.len() / self.bytes_per_sample;
+        let capacity = (expected + expected / 8 + 1).min(bytes_left / size_of::<Sample>());
+        let (keys, scratch) = ((&self.hasher, aliases), &mut self.scratch);
+        let walk = Walk {
+            protocol,
+            identifier: Identifier::open(protocol, message, keys, scratch, decoded_bytes_max)?,
+            reading: Reading { samples: Vec::with_capacity(capacity), ..Reading::default() },
+            bytes_left,
+        };
+        let mut reading = walk.read(message, self.example_phase)?;
+        let count = reading.samples.len();
+        if let Some(bytes_per_sample) = message.len().checked_div(count) {
+            self.bytes_per_sample = bytes_per_sample;
+        }
+        // A reading may be held for minutes, so a bad estimate must not stay allocated.
+        reading.samples.shrink_to(count + count / 4 + 1);
+        Ok(reading)
+    }
+}
+
+/// The walk over one request.
+struct Walk<'r, 'b> {
+    protocol: Protocol,
+    identifier: Identifier<'r, 'b>,
+    reading: Reading,
+    /// Memory that the reading may still take.
+    bytes_left: usize,
+}
+
+impl<'b> Walk<'_, 'b> {
+    fn read(mut self, message: &'b [u8], example_phase: u32) -> Result<Reading, BodyError> {
+        let mut fields = Fields::of(message);
+        let mut examples = None;
+        while let Some(field) = fields.next() {
+            let (number, value) = field?;
+            if number != self.protocol.series_field() {
+                self.reading.has_metadata |= self.protocol.is_metadata(number);
+                continue;
+            }
+            let (series, place) = (value.bytes()?, self.reading.samples.len());
+            self.read_series(series)?;
+            if self.reading.samples.len() > place {
+                let behind = fields.rest().len();
+                let examples = examples.get_or_insert_with(|| {
+                    ExampleSpacing::of(series.len() + behind, example_phase)
+                });
+                if examples.poll(behind) {
+                    self.add_example(series, place as u32);
+                }
+            }
+        }
+        Ok(self.reading)
+    }
+
+    #[inline]
+    fn read_series(&mut self, series: &'b [u8]) -> Result<(), BodyError> {
+        let (place, exemplars) = (self.reading.samples.len(), self.reading.counts.exemplars);
+        let mut front = self.identifier.split(series);
+        self.read_points(&mut front)?;
+        let has_samples = self.reading.samples.len() > place;
+        if !has_samples && self.reading.counts.exemplars == exemplars {
+            self.reading.has_metadata = true;
+            return Ok(());
+        }
+        let Identity { series: id, target, role } = self.identifier.identify(series, front)?;
+        if !has_samples {
+            self.spend(size_of::<SeriesId>())?;
+            self.reading.exemplar_series.push(id);
+            return Ok(());
+        }
+        for sample in &mut self.reading.samples[place..] {
+            let is_plain_zero = (sample.kind == Kind::Down) & (role != Role::Up);
+            let kind = if is_plain_zero { Kind::Value } else { sample.kind };
+            *sample = Sample { series: id, time: sample.time, target, kind, role };
+        }
+        if role == Role::Alert {
+            self.add_alert(series, id)?;
+        }
+        Ok(())
+    }
+
+    /// Appends the samples of a series without their identity, because more labels may follow them.
+    /// Every zero counts as [`Kind::Down`] until the role is known.
+    #[inline]
+    fn read_points(&mut self, front: &mut LeadingLabels<'b>) -> Result<(), BodyError> {
+        for field in Fields::of(front.rest) {
+            let (number, value) = field?;
+            let Some(point) = self.protocol.point(number) else {
+                if number == SERIES_LABELS {
+                    front.on_more_labels();
+                }
+                continue;
+            };
+            self.reading.counts.add_some(point, 1);
+            if point == Point::Exemplar {
+                timestamp_ms(value.bytes()?, point)?;
+                continue;
+            }
+            let (time, bits) = time_and_value(value.bytes()?, point)?;
+            let kind = match bits {
+                STALE_MARKER => Kind::StaleMarker,
+                _ if point == Point::Sample && f64::from_bits(bits) == 0.0 => Kind::Down,
+                _ => Kind::Value,
+            };
+            self.spend(size_of::<Sample>())?;
+            let (series, target, role) = (SeriesId(0), TargetId::NONE, Role::Plain);
+            self.reading.samples.push(Sample {
+                series,
+                time: UnixMillis(time),
+                target,
+                kind,
+                role,
+            });
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn add_alert(&mut self, series: &'b [u8], id: SeriesId) -> Result<(), BodyError> {
+        let labels = self.identifier.labels(series)?;
+        self.spend(size_of::<(SeriesId, LabelSet)>() + text_bytes(&labels))?;
+        self.reading.alerts.push((id, LabelSet::of(labels)));
+        Ok(())
+    }
+
+    /// Never fails: a request's fate must not depend on where the examples happen to fall.
+    #[cold]
+    fn add_example(&mut self, series: &'b [u8], place: u32) {
+        if let Ok(labels) = self.identifier.labels(series)
+            && text_bytes(&labels) <= EXAMPLE_BYTES_MAX
+        {
+            self.reading.examples.push((place, LabelSet::of(labels)));
+        }
+    }
+
+    #[inline]
+    fn spend(&mut self, bytes: usize) -> Result<(), BodyError> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(BodyError::TooManySamples)?;
+        Ok(())
+    }
+}
+
+/// Evenly spaced positions in a body, counted from its end. The series at each is an example.
+struct ExampleSpacing {
+    next: usize,
+    stride: usize,
+}
+
+impl ExampleSpacing {
+    /// Spreads the positions over the last `bytes` of a body. `phase` shifts them all.
+    fn of(bytes: usize, phase: u32) -> ExampleSpacing {
+        let stride = bytes.div_ceil(EXAMPLES_MAX).max(1);
+        let shift = (stride as u64 * u64::from(phase)) >> u32::BITS;
+        ExampleSpacing { next: bytes - shift as usize, stride }
+    }
+
+    /// Returns true if the walk, with `behind` bytes to go, has passed another position.
+    #[inline]
+    fn poll(&mut self, behind: usize) -> bool {
+        let is_due = behind < self.next;
+        while behind < self.next {
+            self.next = self.next.saturating_sub(self.stride);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::protobuf::{put_bytes, put_varint};
+    use super::super::reference::check;
+    use super::super::v1::{self, WriteRequestBuilder};
+    use super::super::v2::RequestBuilder;
+    use super::*;
+
+    const LIMIT: usize = 1 << 20;
+
+    type Labels<'l> = &'l [(&'l str, &'l str)];
+
+    fn read(protocol: Protocol, message: &[u8]) -> Result<Reading, BodyError> {
+        SampleReader::new(SeriesHasher::new(1)).read(protocol, message, &[], LIMIT)
+    }
+
+    /// Writes each series with one sample, in both versions.
+    fn messages(all: &[(Labels<'_>, f64)]) -> [(Protocol, Vec<u8>); 2] {
+        let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
+        for (labels, value) in all {
+            let samples = [v1::Sample { value: *value, timestamp_ms: 7 }];
+            one.push(labels, &samples);
+            two.push(labels, &samples);
+        }
+        [(Protocol::V1, one.finish()), (Protocol::V2, two.finish())]
+    }
+
+    fn alias(name: &str, from: &str, to: &str) -> Alias {
+        let [name, from, to] = [name, from, to].map(|text| text.as_bytes().into());
+        Alias { name, from, to }
+    }
+
+    /// Appends a version 2 series with these references and one sample.
+    fn put_series(body: &mut Vec<u8>, references: &[u64]) {
+        let (mut packed, mut series) = (Vec::new(), Vec::new());
+        references.iter().for_each(|number| put_varint(&mut packed, *number));
+        put_bytes(&mut series, SERIES_LABELS, &packed);
+        put_bytes(&mut series, 2, &[]);
+        put_bytes(body, Protocol::V2.series_field(), &series);
+    }
+
+    #[test]
+    fn kind_and_role_follow_from_the_value_and_the_name() {
+        let marker = f64::from_bits(STALE_MARKER);
+        let cases = [
+            ("up", 1.0, Kind::Value, Role::Up),
+            ("up", 0.0, Kind::Down, Role::Up),
+            ("up", marker, Kind::StaleMarker, Role::Up),
+            ("upper", 0.0, Kind::Value, Role::Plain),
+            ("other", f64::NAN, Kind::Value, Role::Plain),
+            ("ALERTS", 1.0, Kind::Value, Role::Alert),
+            ("ALERTS_FOR_STATE", marker, Kind::StaleMarker, Role::Alert),
+        ];
+        let labels = cases.map(|case| [("__name__", case.0), ("job", "j")]);
+        let all: Vec<_> = labels.iter().zip(cases).map(|(it, case)| (&it[..], case.1)).collect();
+        for (protocol, message) in messages(&all) {
+            let Reading { samples, alerts, .. } = read(protocol, &message).expect("well-formed");
+            let found: Vec<_> = samples.iter().map(|it| (it.kind, it.role)).collect();
+            assert_eq!(found, cases.map(|case| (case.2, case.3)));
+            assert_eq!(alerts, [5, 6].map(|at| (samples[at].series, LabelSet::of(labels[at]))));
+        }
+    }
+
+    #[test]
+    fn a_series_reads_alike_whatever_the_last_one_has_in_common_with_it() {
+        let long = "n".repeat(200);
+        let all: [Labels<'_>; 14] = [
+            &[("__name__", "up"), ("instance", "x"), ("job", "j")],
+            &[("__name__", "b"), ("instance", "x"), ("job", "j")],
+            &[("__name__", &long), ("instance", "x"), ("job", "j")],
+            &[("__name__", ""), ("instance", "x"), ("job", "j")],
+            &[("__name__", "b"), ("instance", "x"), ("job", "j"), ("le", "1")],
+            &[("__name__", "b"), ("instance", "y"), ("job", "j")],
+            &[("__name__", "b"), ("instance", &long), ("job", "j")],
+            &[("__name__", "b"), ("instance", ""), ("job", "j")],
+            &[("__name__", "b"), ("instance", "x")],
+            &[("instance", "x"), ("job", "j")],
+            &[("__name__", "b")],
+            &[("a", "b"), ("instance", "x"), ("job", "j")],
+            &[("A", "b"), ("__name__", "up"), ("instance", "x"), ("job", "j")],
+            &[("__name__", "instance"), ("job", "j")],
+        ];
+        let aliases = [
+            vec![],
+            vec![alias("instance", "x", "y"), alias("instance", "y", "x"), alias("le", "1", "")],
+            vec![alias("A", "b", ""), alias("job", "j", &long)],
+            vec![alias("__name__", "b", "up")],
+        ];
+        for (one, other) in all.iter().flat_map(|one| all.map(|other| (*one, other))) {
+            for (protocol, message) in messages(&[(one, 0.0), (other, 0.0), (other, 1.0)]) {
+                for aliases in &aliases {
+                    check(protocol, &message, aliases, || true).expect("well-formed");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_alias_joins_two_replicas_and_leaves_their_labels() {
+        let of = |replica| [("__name__", "ALERTS"), ("replica", replica), ("zone", "z")];
+        let (a, b, bare) = (of("a"), of("b"), [("__name__", "ALERTS"), ("zone", "z")]);
+        for (protocol, message) in messages(&[(&a, 1.0), (&b, 1.0), (&bare, 1.0)]) {
+            let plain = read(protocol, &message).expect("well-formed").samples;
+            for (to, like) in [("a", 0), ("", 2)] {
+                let mut reader = SampleReader::new(SeriesHasher::new(1));
+                let reading = reader.read(protocol, &message, &[alias("replica", "b", to)], LIMIT);
+                let reading = reading.expect("well-formed");
+                assert_eq!(reading.samples, [plain[0], plain[like], plain[2]]);
+                assert_eq!(reading.alerts[1], (plain[like].series, LabelSet::of(b)));
+            }
+        }
+    }
+
+    #[test]
+    fn examples_are_spread_over_a_request_and_reach_every_series_in_time() {
+        let names: Vec<String> = (100..200).map(|number| format!("metric_{number}")).collect();
+        let labels: Vec<_> = names.iter().map(|name| [("__name__", name.as_str())]).collect();
+        let all: Vec<_> = labels.iter().map(|it| (&it[..], 1.0)).collect();
+        for (protocol, message) in messages(&all) {
+            let mut reader = SampleReader::new(SeriesHasher::new(1));
+            let mut seen = BTreeSet::new();
+            for _ in 0..60 {
+                let reading = reader.read(protocol, &message, &[], LIMIT).expect("well-formed");
+                let places: Vec<u32> = reading.examples.iter().map(|it| it.0).collect();
+                assert!(places.len() >= 3 && places.is_sorted_by(|a, b| a + 20 < *b), "{places:?}");
+                assert!(reading.samples.capacity() <= 126);
+                seen.extend(places);
+            }
+            assert_eq!(seen.len(), 100);
+        }
+    }
+
+    #[test]
+    fn a_body_of_tiny_samples_is_refused_at_the_bound() {
+        let series = [1 << 3 | 2, 2, 2 << 3 | 2, 0];
+        let fitting = READING_SIZE_FACTOR * LIMIT / size_of::<Sample>();
+        let count = |body: &[u8]| read(Protocol::V1, body).map(|it| it.samples.len());
+        assert_eq!(count(&series.repeat(fitting)), Ok(fitting));
+        assert_eq!(count(&series.repeat(fitting + 1)), Err(BodyError::TooManySamples));
+        let mut one_series = Vec::new();
+        put_bytes(&mut one_series, 1, &[2 << 3 | 2, 0].repeat(fitting + 1));
+        assert_eq!(count(&one_series), Err(BodyError::TooManySamples));
+        let exemplars = [1 << 3 | 2, 2, 3 << 3 | 2, 0].repeat(LIMIT / 4);
+        assert_eq!(count(&exemplars), Err(BodyError::TooManySamples));
+        assert_eq!(count(&[1 << 3 | 2, 0].repeat(LIMIT / 2)), Ok(0));
+    }
+
+    #[test]
+    fn a_long_symbol_cannot_be_written_out_again_and_again() {
+        let mut symbols = Vec::new();
+        for symbol in ["", "__name__", "ALERTS", "a", &"v".repeat(LIMIT / 8)] {
+            put_bytes(&mut symbols, 4, symbol.as_bytes());
+        }
+        let cases: [(&[u64], _); 5] = [
+            (&[3, 4], BodyError::LabelsTooLong),
+            (&[3, 4, 1, 3], BodyError::LabelsTooLong),
+            // The cache spares the identity, but each alert would get a copy of its labels.
+            (&[1, 2, 3, 4], BodyError::TooManySamples),
+            (&[1, 2, 3], BodyError::OddReferences),
+            (&[1, 5], BodyError::NoSuchSymbol),
+        ];
+        for (references, expected) in cases {
+            let mut body = symbols.clone();
+            (0..30).for_each(|_| put_series(&mut body, references));
+            assert_eq!(read(Protocol::V2, &body).err(), Some(expected), "{references:?}");
+        }
+    }
+
+    #[test]
+    fn too_many_symbols_or_unsorted_labels_are_refused() {
+        let symbols = [4 << 3 | 2, 0].repeat(LIMIT / 4);
+        assert_eq!(read(Protocol::V2, &symbols).err(), Some(BodyError::TooManySymbols));
+        let mut body = vec![4 << 3 | 2, 0];
+        put_series(&mut body, &[0; 10_000]);
+        assert_eq!(read(Protocol::V2, &body).err(), Some(BodyError::TooManyLabels));
+    }
+
+    #[test]
+    fn a_series_that_ends_within_its_name_is_no_panic() {
+        let whole =
+            b"\x0a\x1b\x0a\x0d\x0a\x08__name__\x12\x01a\x0a\x06\x0a\x01j\x12\x01b\x12\x02\x10\x01";
+        for cut in [
+            b"\x0a\x0e\x0a\x0d\x0a\x08__name__\x12\x01".as_slice(),
+            b"\x0a\x0c\x0a\x0d\x0a\x08__name_",
+        ] {
+            assert!(read(Protocol::V1, &[whole.as_slice(), cut].concat()).is_err());
+        }
+    }
+}

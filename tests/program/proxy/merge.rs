@@ -1,0 +1,254 @@
+//! Two live replicas that differ, seen from outside: the samples, exemplars and markers that are stored in
+//! each mode of `--merge`. `a` is promoted, and both scrape once a second.
+
+use std::time::Duration;
+
+use highlander::runtime::metrics::Counter;
+use highlander::wire::remote_write::encoding;
+use highlander::wire::remote_write::points::Counts;
+use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
+use highlander::wire::remote_write::protocol::Protocol;
+use highlander::wire::remote_write::snappy;
+use highlander::wire::remote_write::v1::{self, STALE_MARKER, Sample, WriteRequestBuilder};
+use highlander::wire::remote_write::v2::RequestBuilder;
+
+use crate::proxy::admin::{admin, get, text, value, with_admin_and};
+use crate::proxy::handover::{await_hand_overs, now_ms};
+use crate::support::*;
+
+const STALE: f64 = f64::from_bits(STALE_MARKER);
+/// The standby scrapes so much later.
+const LATER_MS: i64 = 300;
+
+struct Pair {
+    endpoint: Endpoint,
+    proxy: Proxy,
+    clients: [Client; 2],
+    start: i64,
+}
+
+impl Pair {
+    fn start(merge: &str) -> Pair {
+        let endpoint = Endpoint::storage();
+        let proxy = with_admin_and(&endpoint, |cli| {
+            // A busy machine must not lose a source.
+            (cli.health_tick, cli.health_expiry) = (Some("200ms".into()), Some("4s".into()));
+            cli.merge = Some(merge.into());
+        });
+        let clients = [proxy.connect(), proxy.connect()];
+        Pair { endpoint, proxy, clients, start: now_ms() - 100_000 }
+    }
+
+    fn time(&self, replica: usize, round: i64) -> i64 {
+        self.start + 1000 * round + LATER_MS * replica as i64
+    }
+
+    /// Returns a message with these series of one target.
+    fn scrape(&self, replica: usize, round: i64, series: &[(&str, f64)]) -> Vec<u8> {
+        let mut message = WriteRequestBuilder::new();
+        for (name, value) in series {
+            let sample = Sample { value: *value, timestamp_ms: self.time(replica, round) };
+            message.push(&[("__name__", name), ("job", "j"), ("instance", "i")], &[sample]);
+        }
+        message.finish()
+    }
+
+    fn send(&mut self, replica: usize, format: &str, message: &[u8]) -> Answer {
+        let (body, (name, weight)) =
+            (snappy::encode(message).expect("it is small"), [("a", 5), ("b", 1)][replica]);
+        let answer = self.clients[replica].ask(&remote_write(name, weight, format, &body));
+        assert_eq!(answer.status, 204, "{answer:?}");
+        answer
+    }
+
+    fn push(&mut self, replica: usize, round: i64, series: &[(&str, f64)]) {
+        self.send(replica, "prometheus.WriteRequest", &self.scrape(replica, round, series));
+    }
+
+    /// Returns round, replica and value of each stored sample of a series. A stale marker is -1.
+    fn stored(&self, name: &str) -> Vec<(i64, usize, f64)> {
+        let mut all = Vec::new();
+        for message in self.messages() {
+            let _ = v1::walk(&message, &mut |series| {
+                let is_its = series.labels().any(|it| it == (b"__name__", name.as_bytes()));
+                all.extend(series.samples().filter(|_| is_its).map(|it| {
+                    let since = it.timestamp_ms - self.start;
+                    let value = if it.value.is_nan() { -1.0 } else { it.value };
+                    (since / 1000, usize::from(since % 1000 == LATER_MS), value)
+                }));
+            });
+        }
+        all
+    }
+
+    fn messages(&self) -> Vec<Vec<u8>> {
+        let decode = |got: &Got| encoding::decode(&got.body, 1 << 20).expect("it can be read");
+        self.endpoint.got().iter().map(decode).collect()
+    }
+
+    fn page(&self, path: &str) -> String {
+        text(&get(&mut admin(&self.proxy), path))
+    }
+
+    /// Plays rounds from `first` on, until `is_over` says so, and returns the next one. It takes 10 s until a
+    /// source counts as past a round, however fast it pushes.
+    fn play(&mut self, first: i64, mut is_over: impl FnMut(&mut Pair, i64) -> bool) -> i64 {
+        let last = (first..first + 80).find(|round| {
+            std::thread::sleep(Duration::from_secs(1));
+            is_over(self, *round)
+        });
+        last.expect("it comes about") + 1
+    }
+
+    /// The scrapes 5 and 6 of `a` fail.
+    fn fail_twice(merge: &str) -> Pair {
+        let mut pair = Pair::start(merge);
+        for round in 0..30 {
+            match round {
+                5 => pair.push(0, round, &[("work", STALE), ("up", 0.0)]),
+                6 => pair.push(0, round, &[("up", 0.0)]),
+                _ => pair.push(0, round, &[("work", 1.0), ("up", 1.0)]),
+            }
+            pair.push(1, round, &[("work", 1.0), ("up", 1.0)]);
+        }
+        until("all is stored", || {
+            ["work", "up"].iter().all(|it| pair.stored(it).last() == Some(&(29, 0, 1.0)))
+        });
+        pair
+    }
+}
+
+#[test]
+fn the_standby_fills_in_for_failed_scrapes_and_that_is_counted() {
+    let pair = Pair::fail_twice("series");
+    let due: Vec<_> =
+        (0..30).map(|round| (round, usize::from((5..7).contains(&round)), 1.0)).collect();
+    assert_eq!([pair.stored("work"), pair.stored("up")], [due.clone(), due]);
+    let count = |what: &str, source: &str| {
+        let labels = format!("{{tenant=\"\",group=\"\",source=\"{source}\"}}");
+        value(&pair.page("/metrics"), &format!("highlander_source_samples_{what}_total{labels}"))
+    };
+    let counts = || [count("stored", "a"), count("filled", "b"), count("covered", "b")];
+    until("it is counted", || counts() == [56.0, 4.0, 56.0].map(Some));
+}
+
+#[test]
+fn with_merge_source_or_off_the_failed_scrapes_of_the_promoted_source_are_stored_as_such() {
+    for merge in ["source", "off"] {
+        let pair = Pair::fail_twice(merge);
+        let up = (0..30).map(|round| (round, 0, f64::from(!(5..7).contains(&round))));
+        assert_eq!(pair.stored("up"), up.collect::<Vec<_>>(), "{merge}");
+        let work =
+            (0..30).filter(|round| *round != 6).map(|it| (it, 0, if it == 5 { -1.0 } else { 1.0 }));
+        assert_eq!(pair.stored("work"), work.collect::<Vec<_>>(), "{merge}");
+    }
+}
+
+#[test]
+fn with_merge_source_the_time_in_which_the_promoted_source_was_away_is_filled() {
+    let mut pair = Pair::start("source");
+    for round in 0..12 {
+        if !(4..8).contains(&round) {
+            pair.push(0, round, &[("work", 1.0)]);
+        }
+        pair.push(1, round, &[("work", 1.0)]);
+    }
+    let due: Vec<_> =
+        (0..12).map(|round| (round, usize::from((4..8).contains(&round)), 1.0)).collect();
+    until("the gap is filled", || pair.stored("work") == due);
+}
+
+#[test]
+fn a_series_that_only_the_standby_has_of_a_healthy_target_is_withheld_and_named() {
+    let mut pair = Pair::start("series");
+    // Rounds from before the ledger began would wait for the present.
+    pair.start = now_ms();
+    let round = pair.play(0, |pair, round| {
+        pair.push(0, round, &[("old", 1.0), ("up", 1.0)]);
+        pair.push(1, round, &[("renamed", 1.0), ("up", 1.0)]);
+        pair.page("/status").contains("renamed")
+    });
+    assert_eq!((pair.stored("old").len(), pair.stored("renamed")), (round as usize, vec![]));
+}
+
+#[test]
+fn an_alert_that_the_next_promoted_source_does_not_have_gets_a_stale_marker() {
+    let mut pair = Pair::start("series");
+    for round in 0..20 {
+        if round < 5 {
+            pair.push(0, round, &[("ALERTS", 1.0), ("up", 1.0)]);
+        }
+        pair.push(1, round, &[("up", 1.0)]);
+    }
+    pair.clients[0] = pair.proxy.connect();
+    await_hand_overs(&pair.proxy, 1);
+    pair.play(20, |pair, round| {
+        pair.push(1, round, &[("up", 1.0)]);
+        pair.stored("ALERTS").len() > 5
+    });
+    assert_eq!(pair.stored("ALERTS")[4..], [(4, 0, 1.0), (4, 0, -1.0)]);
+}
+
+#[test]
+fn a_source_of_version_2_of_which_a_part_goes_is_told_the_counts_of_the_whole() {
+    let mut pair = Pair::start("series");
+    for round in 0..3 {
+        (0..2).for_each(|replica| pair.push(replica, round, &[("work", 1.0), ("up", 1.0)]));
+    }
+    let mut message = RequestBuilder::new();
+    for (name, value) in [("other", 1.0), ("work", STALE), ("up", 0.0)] {
+        let sample = Sample { value, timestamp_ms: pair.time(0, 3) };
+        message.push(&[("__name__", name), ("job", "j"), ("instance", "i")], &[sample]);
+    }
+    let answer = pair.send(0, "io.prometheus.write.v2.Request", &message.finish());
+    assert!(answer.head.contains("Samples-Written: 3\r\n"), "{answer:?}");
+    let part = Counts::of(Protocol::V2, &pair.messages()[3]).expect("it can be read");
+    assert_eq!((part.samples, pair.proxy.running.count(Counter::Filtered)), (1, 1));
+}
+
+#[test]
+fn exemplars_in_a_request_of_their_own_go_with_the_samples_of_their_source() {
+    let mut pair = Pair::start("series");
+    let exemplar = |replica: usize, time: i64| {
+        let (mut series, mut point, mut message) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, value) in [("__name__", "work"), ("instance", "i"), ("job", "j")] {
+            let mut label = Vec::new();
+            put_bytes(&mut label, 1, name.as_bytes());
+            put_bytes(&mut label, 2, value.as_bytes());
+            put_bytes(&mut series, 1, &label);
+        }
+        put_double(&mut point, 2, replica as f64);
+        put_int64(&mut point, 3, time);
+        put_bytes(&mut series, 3, &point);
+        put_bytes(&mut message, 1, &series);
+        message
+    };
+    let mut due = Vec::new();
+    (0..2).for_each(|replica| pair.push(replica, 0, &[("work", 1.0)]));
+    for round in 1..4 {
+        // The last round is the standby's alone.
+        for replica in usize::from(round == 3)..2 {
+            pair.push(replica, round, &[("work", 1.0)]);
+            let message = exemplar(replica, pair.time(replica, round));
+            pair.send(replica, "prometheus.WriteRequest", &message);
+            due.extend((replica == 0 || round == 3).then_some(message));
+        }
+    }
+    pair.clients[0] = pair.proxy.connect();
+    let has_exemplars =
+        |it: &Vec<u8>| Counts::of(Protocol::V1, it).is_ok_and(|it| it.exemplars > 0);
+    let exemplars = || pair.messages().into_iter().filter(has_exemplars).collect::<Vec<_>>();
+    until("the standby's exemplar is sent", || exemplars().last() == due.last());
+    assert_eq!(exemplars(), due);
+}
+
+#[test]
+fn two_senders_that_nothing_tells_apart_are_named() {
+    let mut pair = Pair::start("series");
+    pair.play(0, |pair, round| {
+        for replica in 0..2 {
+            pair.send(0, "prometheus.WriteRequest", &pair.scrape(replica, round, &[("work", 1.0)]));
+        }
+        pair.page("/status").contains("sends each series twice")
+    });
+}

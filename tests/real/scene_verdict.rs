@@ -1,0 +1,327 @@
+//! The judge's findings in a run of scenes, less those that the world recognises as a known limit.
+//!
+//! Besides single series it checks what a query would show: `up`, counters, buckets and sums.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+use crate::judge::{Case, Finding, Interval, Sample};
+use crate::recorder::{Labels, Record, Recorded};
+use crate::scenes::{BUCKET, BUCKET_BOUNDS, COUNTER, Job, Scene};
+
+/// Prometheus aligns punctual scrapes, and the proxy knows an interval to 16 ms.
+const JITTER_MIN_MS: i64 = 20;
+
+/// A series with a late scrape counts as uneven for at most so many rounds.
+const UNEVEN_ROUNDS: i64 = 12;
+/// The longest wait of a sample in a default batch.
+const BATCH_WAIT_MS: i64 = 5_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Limit {
+    /// The series begins one round after its first sample, or with a sample that has overtaken it in an
+    /// earlier batch.
+    AtBegin,
+    /// A restarted replica scraped the sample while it was still lost.
+    Late,
+    /// The busy machine has delayed a scrape by more than a tenth of the interval.
+    Uneven,
+    /// A replica had delivered only some buckets of a scrape: for good, or as it began or resumed the series.
+    PartOfScrape,
+}
+
+/// The records and events of a run.
+pub struct World<'w> {
+    pub jobs: &'w [Job],
+    /// Samples between the replicas and the proxy.
+    pub pushed: Record,
+    /// Samples between the proxy and the storage.
+    pub delivered: Record,
+    /// Replica and time of each restart.
+    pub restarts: &'w [(usize, i64)],
+    /// Samples of this time are judged.
+    pub period: Range<i64>,
+}
+
+#[derive(Debug, Default)]
+pub struct SceneVerdict {
+    /// Stored samples by job and replica.
+    pub stored: BTreeMap<&'static str, [usize; 2]>,
+    pub faults: Vec<String>,
+    limits: BTreeMap<Limit, usize>,
+}
+
+/// One series, as the replicas had it and as the storage has it.
+struct Witness<'w> {
+    labels: &'w Labels,
+    job: &'w Job,
+    acknowledged: Vec<Recorded>,
+    /// In the order of arrival, each with the replica that has pushed it.
+    stored: Vec<Recorded>,
+    /// Time and deviation of each scrape that was not a whole number of intervals after the last.
+    deviations: Vec<(i64, i64)>,
+}
+
+impl SceneVerdict {
+    pub fn of(world: &World) -> SceneVerdict {
+        let mut verdict = SceneVerdict::default();
+        for (labels, delivered) in &world.delivered {
+            let pushed = world.pushed.get(labels).map_or(&[][..], Vec::as_slice);
+            // A sample may be delivered before its push is answered and recorded.
+            let judged = delivered.iter().filter(|it| it.time < world.period.end);
+            let is_wrong = |it: &&Recorded| {
+                it.replica.is_some() || it.status == 400 || origin(it, pushed).is_none()
+            };
+            let wrong = judged.filter(is_wrong);
+            let wrong =
+                wrong.map(|it| format!("{labels:?}: rejected, labelled or foreign: {it:?}"));
+            verdict.faults.extend(wrong);
+        }
+        let all: Vec<Witness> = world.pushed.keys().map(|it| Witness::of(world, it)).collect();
+        let lost = world.lost_spans();
+        for series in &all {
+            let counts = verdict.stored.entry(series.job.name).or_default();
+            let judged = series.stored.iter().filter(|it| world.period.contains(&it.time));
+            judged.for_each(|it| counts[for_judge(it).replica] += 1);
+            // A relabelled series ends while a replica goes on with it: its sum is judged instead.
+            if !series.is_relabelled() {
+                verdict.judge_series(series, &world.period, &lost);
+            }
+        }
+        for counter in all.iter().filter(|it| it.name() == COUNTER) {
+            let of_target = |name| all.iter().filter(move |it| it.is_beside(counter, name));
+            match (counter.is_relabelled(), counter.labels.contains_key("team")) {
+                (false, _) => verdict.judge_buckets(of_target(BUCKET).collect(), &world.period),
+                (true, false) => verdict.judge_sum(of_target(COUNTER).collect(), &world.period),
+                (true, true) => {}
+            }
+        }
+        verdict
+    }
+
+    /// Asserts that there is no fault, and that the limits have not excused much of the run.
+    pub fn assert_whole(&self) {
+        let first = &self.faults[..self.faults.len().min(12)];
+        assert!(first.is_empty(), "{self}; the first faults:\n{}", first.join("\n"));
+        let stored: usize = self.stored.values().flatten().sum();
+        assert!(self.limits.values().sum::<usize>() <= stored / 20, "{self}");
+    }
+
+    fn note(&mut self, series: &Witness, limit: Option<Limit>, what: &dyn fmt::Debug) {
+        match limit {
+            Some(limit) => *self.limits.entry(limit).or_default() += 1,
+            None => self.faults.push(format!("{:?}: {what:?}", series.labels)),
+        }
+    }
+
+    fn judge_series(&mut self, series: &Witness, period: &Range<i64>, lost: &[LostSpan]) {
+        let acknowledged: Vec<Sample> = series.acknowledged.iter().map(for_judge).collect();
+        let stored: Vec<Sample> = series.stored.iter().map(for_judge).collect();
+        let interval = |time| Interval::even(series.interval_ms(), series.jitter_at(time));
+        let case = Case { acknowledged: &acknowledged, stored: &stored, interval: &interval };
+        for finding in case.findings() {
+            let (sample, limit) = match finding {
+                Finding::Missing { sample, before: None, after: Some(after) }
+                    if after.time - sample.time <= interval(sample.time).gap
+                        || series.is_overtaken(sample, after) =>
+                {
+                    (sample, Some(Limit::AtBegin))
+                }
+                Finding::Missing { sample, .. } | Finding::FalseMarker { goes_on: sample, .. } => {
+                    (sample, series.limit_of(sample, lost))
+                }
+                Finding::Doubled(_, sample) => (sample, series.limit_of(sample, &[])),
+                Finding::OutOfOrder { sample, .. } | Finding::MissingMarker(sample) => {
+                    (sample, None)
+                }
+            };
+            if period.contains(&sample.time) {
+                self.note(series, limit, &finding);
+            }
+        }
+        let values = series.stored.iter().filter(|it| period.contains(&it.time) && !it.is_marker());
+        let values: Vec<&Recorded> = values.collect();
+        if [COUNTER, BUCKET].contains(&series.name()) {
+            for two in values.windows(2).filter(|two| two[1].value() < two[0].value()) {
+                self.note(series, None, &("the counter falls", two));
+            }
+        }
+        for down in values.iter().filter(|it| series.name() == "up" && it.value() == 0.0) {
+            let reach = series.interval_ms() / 2 - series.jitter_at(down.time);
+            let is_up = |it: &&Recorded| it.value() == 1.0 && (it.time - down.time).abs() < reach;
+            if let Some(up) = series.acknowledged.iter().find(is_up) {
+                let limit = series.limit_of(for_judge(up), lost);
+                self.note(series, limit, &("down, though a replica reached it", down, up));
+            }
+        }
+    }
+
+    fn judge_buckets(&mut self, mut buckets: Vec<&Witness>, period: &Range<i64>) {
+        buckets.sort_by_key(|it| BUCKET_BOUNDS.iter().position(|bound| *bound == it.labels["le"]));
+        for time in stored_times(&buckets, period) {
+            let values: Vec<f64> = buckets.iter().filter_map(|it| it.value_at(time)).collect();
+            if !values.is_sorted() {
+                let is_part =
+                    buckets.iter().any(|it| it.scrapes_near(time) != buckets[0].scrapes_near(time));
+                let limit = is_part.then_some(Limit::PartOfScrape);
+                self.note(buckets[0], limit, &("buckets out of order", time, values));
+            }
+        }
+    }
+
+    /// A sum over the counter before and after its relabelling must see one of the two.
+    ///
+    /// Even a lone Prometheus ends the old series a moment after the new one begins, or a round before.
+    fn judge_sum(&mut self, versions: Vec<&Witness>, period: &Range<i64>) {
+        let times = [stored_times(&versions, period), vec![period.end]].concat();
+        let time_with = |count: usize| -> i64 {
+            let live = |time| versions.iter().filter_map(|it| it.value_at(time)).count();
+            times.windows(2).filter(|two| live(two[0]) == count).map(|two| two[1] - two[0]).sum()
+        };
+        let (empty_ms, doubled_ms) = (time_with(0), time_with(2));
+        let longest_ms = times.windows(2).map(|two| two[1] - two[0]).max().unwrap_or(i64::MAX);
+        let interval = versions[0].interval_ms();
+        if versions.len() != 2
+            || doubled_ms > interval / 2
+            || empty_ms > interval * 3 / 2
+            || longest_ms > interval * 5 / 2
+        {
+            let what = format!(
+                "the sum of {} series is doubled for {doubled_ms} ms, empty for {empty_ms} ms, \
+                 and has a pause of {longest_ms} ms",
+                versions.len()
+            );
+            self.note(versions[0], None, &what);
+        }
+    }
+}
+
+impl fmt::Display for SceneVerdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SceneVerdict { stored, faults, limits } = self;
+        write!(f, "faults {}, limits {limits:?}, stored of each replica {stored:?}", faults.len())
+    }
+}
+
+/// A replica, and the time from its restart to its first push.
+type LostSpan = (usize, Range<i64>);
+
+impl World<'_> {
+    fn lost_spans(&self) -> Vec<LostSpan> {
+        let span = |&(replica, start_ms): &(usize, i64)| {
+            let own = self.pushed.values().flatten().filter(|it| it.replica == Some(replica));
+            let answers = own.filter(|it| it.time > start_ms).map(|it| it.answered_ms);
+            (replica, start_ms..answers.min().unwrap_or(start_ms))
+        };
+        self.restarts.iter().map(span).collect()
+    }
+}
+
+impl<'w> Witness<'w> {
+    fn of(world: &'w World, labels: &'w Labels) -> Witness<'w> {
+        let job = world.jobs.iter().find(|job| job.name == labels["job"]).expect("a known job");
+        let mut pushed = world.pushed[labels].clone();
+        pushed.sort_by_key(|it| (it.time, it.replica));
+        let delivered = world.delivered.get(labels).into_iter().flatten();
+        let stored = delivered.filter(|it| it.is_acknowledged());
+        let stored = stored.filter_map(|it| origin(it, &pushed)).collect();
+        let (interval, mut last) = (job.scrape_seconds * 1000, BTreeMap::new());
+        let deviations = pushed.iter().filter_map(|it| {
+            let rest = (it.time - last.insert(it.replica, it.time)?) % interval;
+            Some((it.time, rest.min(interval - rest)))
+        });
+        let deviations = deviations.collect();
+        pushed.retain(Recorded::is_acknowledged);
+        pushed.dedup_by_key(|it| (it.time, it.replica));
+        Witness { labels, job, acknowledged: pushed, stored, deviations }
+    }
+
+    fn name(&self) -> &str {
+        &self.labels["__name__"]
+    }
+
+    fn interval_ms(&self) -> i64 {
+        self.job.scrape_seconds * 1000
+    }
+
+    fn is_relabelled(&self) -> bool {
+        matches!(self.job.scene, Scene::Relabelled(_)) && [COUNTER, BUCKET].contains(&self.name())
+    }
+
+    /// Returns whether this series has this name, and the target of `other`.
+    fn is_beside(&self, other: &Witness, name: &str) -> bool {
+        self.name() == name
+            && ["job", "instance"].iter().all(|it| self.labels[*it] == other.labels[*it])
+    }
+
+    fn deviation_at(&self, time: i64) -> i64 {
+        let recent = time - UNEVEN_ROUNDS * self.interval_ms()..=time + 2 * self.interval_ms();
+        let near = self.deviations.iter().filter(|(at, _)| recent.contains(at));
+        near.map(|(_, deviation)| *deviation).max().unwrap_or(0)
+    }
+
+    fn jitter_at(&self, time: i64) -> i64 {
+        JITTER_MIN_MS + self.deviation_at(time).min(self.interval_ms() / 10)
+    }
+
+    /// Returns whether a sample was still in its replica's batch when a later one was stored.
+    fn is_overtaken(&self, sample: Sample, by: Sample) -> bool {
+        let own = self.acknowledged.iter().find(|it| for_judge(it) == sample);
+        by.time - sample.time <= BATCH_WAIT_MS && own.is_some_and(|it| it.answered_ms >= by.time)
+    }
+
+    /// Returns the acknowledged samples of the rounds about this time. Where a replica has just resumed the
+    /// series, they differ from another series' also by the time of their requests.
+    fn scrapes_near(&self, time: i64) -> Vec<(Sample, Option<i64>)> {
+        let is_resumed = self.is_resumed_near(time);
+        let near =
+            self.acknowledged.iter().filter(|it| (it.time - time).abs() <= 2 * self.interval_ms());
+        near.map(|it| (for_judge(it), is_resumed.then_some(it.answered_ms))).collect()
+    }
+
+    /// Returns whether a replica's first value after a pause could still be in its batch at this time.
+    fn is_resumed_near(&self, time: i64) -> bool {
+        let (values, interval) =
+            (self.acknowledged.iter().filter(|it| !it.is_marker()), self.interval_ms());
+        let recent = time - BATCH_WAIT_MS - 2 * interval..=time + interval;
+        values.clone().filter(|it| recent.contains(&it.time)).any(|value| {
+            let round_before = value.time - interval * 3 / 2..value.time;
+            !values.clone().any(|it| it.replica == value.replica && round_before.contains(&it.time))
+        })
+    }
+
+    fn limit_of(&self, sample: Sample, lost: &[LostSpan]) -> Option<Limit> {
+        // The round of the first push may have been decided before it.
+        let is_late = |(replica, span): &LostSpan| {
+            *replica == sample.replica
+                && (span.start..span.end + self.interval_ms()).contains(&sample.time)
+        };
+        let is_uneven = self.deviation_at(sample.time) > self.interval_ms() / 10;
+        lost.iter().any(is_late).then_some(Limit::Late).or(is_uneven.then_some(Limit::Uneven))
+    }
+
+    /// Returns the value that a query for this time sees.
+    fn value_at(&self, time: i64) -> Option<f64> {
+        let newest = self.stored.iter().filter(|it| it.time <= time).max_by_key(|it| it.time)?;
+        (!newest.is_marker()).then(|| newest.value())
+    }
+}
+
+/// Finds the push of a delivered sample.
+fn origin(delivered: &Recorded, pushed: &[Recorded]) -> Option<Recorded> {
+    pushed.iter().find(|it| (it.time, it.bits) == (delivered.time, delivered.bits)).copied()
+}
+
+fn for_judge(pushed: &Recorded) -> Sample {
+    let replica = pushed.replica.expect("a replica labels all its samples");
+    Sample { time: pushed.time, replica, is_marker: pushed.is_marker() }
+}
+
+fn stored_times(series: &[&Witness], period: &Range<i64>) -> Vec<i64> {
+    let times = series.iter().flat_map(|it| &it.stored).map(|it| it.time);
+    let mut times: Vec<i64> = times.filter(|time| period.contains(time)).collect();
+    times.sort_unstable();
+    times.dedup();
+    times
+}

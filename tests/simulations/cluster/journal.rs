@@ -1,0 +1,225 @@
+//! The journal of a node, as `proxy::journaling` writes it: records for its next process, and copies for
+//! the next leader. The files are the program's own, on a simulated disk.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use highlander::base::time::UnixMillis;
+use highlander::cluster::io::cluster_sync::ClusterMode;
+use highlander::election::group_state::GroupState;
+use highlander::election::source_state::SourceState;
+use highlander::journal::io::hold_dir::HoldDir;
+use highlander::journal::io::recovery::{self, HoldDirSettings};
+use highlander::journal::io::summaries::{inherited_of, record_of, take_in};
+use highlander::journal::outbox::{CopyBatch, Outbox};
+use highlander::journal::record::{COPY_SALT, Record, RecordContent, RecordKind, Records};
+use highlander::ledger::io::context::Moment;
+use highlander::ledger::io::request_ledger::inherited::Inherited;
+use highlander::proxy::journaling::inherit;
+use highlander::wire::remote_write::write_request::WriteRequest;
+
+use crate::cluster::endpoint::read;
+use crate::cluster::mutation::Mutation;
+use crate::cluster::node::{Node, Out};
+use crate::cluster::plan::Plan;
+use crate::cluster::record::News;
+use crate::cluster::world::At;
+use crate::queue::disk::SimDisk;
+
+/// Small enough that a run begins several files, and deletes some.
+const HOLD_DIR_BYTES: u64 = 2 << 20;
+
+type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
+
+/// A batch of copies: the core that sends it, its receiver, and its number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CopyId {
+    core: usize,
+    pub to: SocketAddr,
+    number: u64,
+}
+
+/// The work that goes on when a record has been copied.
+#[derive(Clone, Copy, Debug)]
+pub enum Waiter {
+    Request(u64),
+    Job(u64),
+}
+
+/// The `--hold-dir` of a machine, and all that the world has seen written there.
+pub struct Folder {
+    disk: SimDisk,
+    written: Vec<News>,
+}
+
+pub struct Journal {
+    pub folder: Option<Folder>,
+    /// One for each core.
+    dirs: Vec<HoldDir<SimDisk>>,
+    pub copies: Option<ClusterMode>,
+    outboxes: BTreeMap<(usize, SocketAddr), Outbox>,
+    /// The numbers of the records in each batch that is under way.
+    batches: BTreeMap<CopyId, Vec<u64>>,
+    waiters: BTreeMap<u64, Waiter>,
+}
+
+impl Folder {
+    pub fn new(seed: u64) -> Folder {
+        Folder { disk: SimDisk::sound(seed), written: Vec::new() }
+    }
+}
+
+impl Journal {
+    pub fn new(plan: &Plan) -> Journal {
+        let (dirs, outboxes, batches, waiters) = Default::default();
+        let copies = plan.has_copies.then_some(plan.mode);
+        Journal { folder: None, dirs, copies, outboxes, batches, waiters }
+    }
+
+    pub fn on_beat(&mut self) {
+        self.dirs.iter_mut().for_each(|dir| dir.on_beat().expect("the disk works"));
+    }
+}
+
+impl Node {
+    /// Returns whether the request has to wait for its copy.
+    pub fn record_held(
+        &mut self,
+        id: u64,
+        core: usize,
+        seated: Seated<'_>,
+        push: &WriteRequest,
+    ) -> bool {
+        self.record(core, seated, RecordContent::held(push, push.head()), Some(Waiter::Request(id)))
+    }
+
+    /// Returns whether the waiter has to wait for a copy.
+    pub fn record(
+        &mut self,
+        core: usize,
+        (seat, source): Seated<'_>,
+        content: RecordContent<'_>,
+        waiter: Option<Waiter>,
+    ) -> bool {
+        let mut record = record_of(seat, source, content, self.unix_now());
+        self.append(core, &mut record, seat);
+        // In mirror mode each node gets a held request from its source.
+        let is_copied =
+            |mode: &ClusterMode| *mode == ClusterMode::Relay || content.kind != RecordKind::Held;
+        let Some(to) = self.journal.copies.filter(is_copied).and_then(|_| seat.next_leader())
+        else {
+            return false;
+        };
+        let (number, now) = (self.number(), self.now());
+        let outbox = self.journal.outboxes.entry((core, to)).or_default();
+        if !outbox.push(&record, number, now) {
+            return false;
+        }
+        let waiter = waiter.filter(|_| outbox.is_awaited());
+        if outbox.begin_sending() {
+            self.send_copies(core, to);
+        }
+        self.journal.waiters.extend(waiter.map(|waiter| (number, waiter)));
+        waiter.is_some()
+    }
+
+    fn send_copies(&mut self, core: usize, to: SocketAddr) {
+        let next = self.journal.outboxes.entry((core, to)).or_default().next_batch();
+        if let Some(CopyBatch { bytes, numbers }) = next {
+            let id = CopyId { core, to, number: self.number() };
+            self.journal.batches.insert(id, numbers);
+            self.outs.push(Out::Copies(id, bytes));
+        }
+    }
+
+    /// The other node has taken a batch, or has failed to.
+    pub fn on_copied(&mut self, id: CopyId, result: Result<(), ()>) {
+        let Some(mut numbers) = self.journal.batches.remove(&id) else { return };
+        let now = self.now();
+        let outbox = self.journal.outboxes.entry((id.core, id.to)).or_default();
+        match result {
+            Ok(()) => outbox.on_taken(),
+            Err(()) => numbers.extend(outbox.on_failed(now)),
+        }
+        self.send_copies(id.core, id.to);
+        for number in numbers {
+            match self.journal.waiters.remove(&number) {
+                Some(Waiter::Job(job)) => self.on_job_copied(job),
+                Some(Waiter::Request(id)) => {
+                    self.requests.received.entry(id).and_modify(|it| it.awaits_copy = false);
+                    self.answer_if_done(id);
+                }
+                None => {}
+            }
+        }
+    }
+
+    pub fn on_copies(&mut self, from: At, id: CopyId, bytes: &[u8]) {
+        let at = self.moment();
+        for record in Records::of(bytes, COPY_SALT) {
+            self.outs.push(Out::Learned(news_of(&record.content)));
+            if self.mutation != Mutation::DropCopies {
+                let known = take_in(&self.groups, &record.source, at.unix_now, at.now);
+                let (seat, source) = known.expect("there is room");
+                self.inherit(
+                    (&seat, &source),
+                    inherited_of(&record.content, &Arc::default()),
+                    self.moment().unix_now,
+                );
+                self.append(id.core, &mut Record { time: at.unix_now, ..record }, &seat);
+            }
+        }
+        self.outs.push(Out::Copied(from, id));
+    }
+
+    /// Takes in the journal of the earlier processes on this machine.
+    pub fn recover(&mut self, folder: Folder) {
+        let settings = HoldDirSettings {
+            bytes_max: HOLD_DIR_BYTES,
+            memory_bytes_max: usize::MAX,
+            cores: self.cores,
+            replica_labels: Arc::default(),
+        };
+        let clock = self.clock();
+        let opened = recovery::open(folder.disk.clone(), &settings, &self.groups, clock);
+        let opened = opened.expect("the disk works");
+        assert!(opened.warnings.is_empty(), "{:?}", opened.warnings);
+        self.outs.extend(folder.written.iter().cloned().map(Out::Learned));
+        (self.journal.folder, self.journal.dirs) = (Some(folder), opened.dirs);
+        if self.mutation != Mutation::IgnoreJournal {
+            for (seat, source, inherited, time) in opened.records {
+                self.inherit((&seat, &source), inherited, time);
+            }
+        }
+    }
+
+    fn inherit(&mut self, seated: Seated<'_>, inherited: Inherited, time: UnixMillis) {
+        match (self.mutation, &inherited) {
+            (Mutation::DropHeld, Inherited::Held(_))
+            | (Mutation::DropAnswered, Inherited::Answered(_)) => {}
+            _ => {
+                let at = Moment { unix_now: time, ..self.moment() };
+                inherit(&self.ledgers, &mut self.body_reader, seated, inherited, at);
+            }
+        }
+    }
+
+    fn append(&mut self, core: usize, record: &mut Record<'_>, seat: &Arc<GroupState>) {
+        self.pass_nanosecond();
+        let Some(folder) = &mut self.journal.folder else { return };
+        folder.written.push(news_of(&record.content));
+        self.journal.dirs[core]
+            .append(record, &self.groups.first_seat(seat))
+            .expect("there is room");
+    }
+}
+
+fn news_of(content: &RecordContent<'_>) -> News {
+    let RecordContent { kind, protocol, id, body, .. } = *content;
+    match kind {
+        RecordKind::Held | RecordKind::HeldWithLabels => News::Held(read(protocol, body)),
+        RecordKind::Sent => News::Sent(id, read(protocol, body)),
+        RecordKind::Answered => News::Answered(id),
+    }
+}

@@ -1,0 +1,169 @@
+//! Everything that the world has seen of a run: at the sources, at the endpoint, and at the door of each process.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::node::EXPIRY;
+use crate::cluster::sender::Point;
+use crate::cluster::world::{At, is_traced};
+
+/// A request to the endpoint: its process, and its number there.
+pub type JobId = (At, u64);
+
+/// Something that has reached a process.
+#[derive(Clone, Debug)]
+pub enum News {
+    /// A source's request, which the process has taken.
+    Pushed(Vec<Point>),
+    /// A source's request, which the process has answered with 503.
+    Refused(Vec<Point>),
+    /// The endpoint's final answer to the job of this number.
+    Returned(u64),
+    /// Records of another process. A sent request and its answer have one digest.
+    Held(Vec<Point>),
+    Sent(u64, Vec<Point>),
+    Answered(u64),
+}
+
+/// The first time at which a process has learned each thing about a sample.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Known {
+    pub pushed: Option<u64>,
+    /// The last time that another try of its source has come.
+    pub pushed_again: Option<u64>,
+    /// A record had the sample.
+    pub inherited: Option<u64>,
+    /// The process has chosen it for the endpoint, or has heard that another one has.
+    pub sent: Option<u64>,
+    pub stored: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct Process {
+    pub samples: BTreeMap<Point, Known>,
+    /// Arrival and replica of each request of a source.
+    pub heard: Vec<(u64, usize)>,
+    pub died: Option<u64>,
+    /// The end of each silence in which the process may have forgotten the group, and its ledger.
+    pub silences: Vec<u64>,
+    last_news: Option<u64>,
+    sent: BTreeMap<u64, Vec<Point>>,
+}
+
+/// A time in which a process led.
+#[derive(Clone, Copy, Debug)]
+pub struct Term {
+    pub leader: At,
+    pub from: u64,
+    pub to: u64,
+    pub told: Told,
+}
+
+/// The last numbers that a leader has told the other nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Told {
+    /// All older samples are delivered.
+    pub low_mark: Option<i64>,
+    pub newest: Option<i64>,
+}
+
+#[derive(Debug, Default)]
+pub struct Record {
+    pub acknowledged: BTreeSet<Point>,
+    /// The samples of each series at the endpoint, in the order of their arrival.
+    pub stored: BTreeMap<usize, Vec<(Point, JobId)>>,
+    /// The samples of each job, and the time at which they were chosen.
+    pub jobs: BTreeMap<JobId, (Vec<Point>, u64)>,
+    pub processes: BTreeMap<At, Process>,
+    pub terms: Vec<Term>,
+    /// The place in `terms` of each process that leads.
+    leading: BTreeMap<At, usize>,
+}
+
+impl Record {
+    pub fn on_acknowledged(&mut self, points: &[Point]) {
+        self.acknowledged.extend(points);
+    }
+
+    pub fn on_chosen(&mut self, job: JobId, points: Vec<Point>, now: u64) {
+        self.processes.entry(job.0).or_default().note(&points, now, |it| &mut it.sent);
+        self.jobs.insert(job, (points, now));
+    }
+
+    pub fn on_stored(&mut self, job: JobId) {
+        for point in &self.jobs[&job].0 {
+            self.stored.entry(point.series).or_default().push((*point, job));
+        }
+    }
+
+    pub fn newest_stored(&self, series: usize) -> Option<i64> {
+        self.stored.get(&series)?.iter().map(|(point, _)| point.at).max()
+    }
+
+    pub fn on_learned(&mut self, at: At, news: News, now: u64) {
+        if is_traced() {
+            println!("{now}: node {} learns {news:?}", at.0);
+        }
+        let process = self.processes.entry(at).or_default();
+        if !matches!(news, News::Returned(_))
+            && process.last_news.replace(now).is_some_and(|last| now - last >= EXPIRY.expiry_max.0)
+        {
+            process.silences.push(now);
+        }
+        match news {
+            News::Pushed(points) => {
+                process.heard.push((now, points[0].replica()));
+                for point in points {
+                    let known = process.samples.entry(point).or_default();
+                    known.pushed_again = known.pushed.map(|_| now);
+                    known.pushed.get_or_insert(now);
+                }
+            }
+            News::Refused(points) => process.heard.push((now, points[0].replica())),
+            News::Returned(job) => process.note(&self.jobs[&(at, job)].0, now, |it| &mut it.stored),
+            News::Held(points) => process.note(&points, now, |it| &mut it.inherited),
+            News::Sent(digest, points) => {
+                process.note(&points, now, |it| &mut it.inherited);
+                process.note(&points, now, |it| &mut it.sent);
+                process.sent.insert(digest, points);
+            }
+            // By then the new leader has the request in its own hands.
+            News::Answered(_) if self.leading.contains_key(&at) => {}
+            News::Answered(digest) => {
+                let points = process.sent.remove(&digest).unwrap_or_default();
+                process.note(&points, now, |it| &mut it.stored);
+            }
+        }
+    }
+
+    /// A process has taken a step. `lead` is `None` unless it leads.
+    pub fn on_step(&mut self, leader: At, lead: Option<Told>, now: u64) {
+        let Some(told) = lead else {
+            self.leading.remove(&leader);
+            return;
+        };
+        let place = *self.leading.entry(leader).or_insert_with(|| {
+            self.terms.push(Term { leader, from: now, to: now, told });
+            self.terms.len() - 1
+        });
+        self.terms[place].to = now;
+    }
+
+    pub fn on_death(&mut self, at: At, now: u64) {
+        self.processes.entry(at).or_default().died = Some(now);
+    }
+}
+
+impl Process {
+    fn note(&mut self, points: &[Point], now: u64, field: fn(&mut Known) -> &mut Option<u64>) {
+        for point in points {
+            field(self.samples.entry(*point).or_default()).get_or_insert(now);
+        }
+    }
+}
+
+impl Known {
+    /// Returns the time since which the process has had the sample.
+    pub fn since(self) -> Option<u64> {
+        self.pushed.into_iter().chain(self.inherited).min()
+    }
+}

@@ -1,0 +1,353 @@
+//! The judge's findings of a run, less those that the world recognises as a known limit.
+//!
+//! Each finding goes back to one choice: a process has picked a sample for the endpoint. A limit is something
+//! that had not reached this process by then. A process that had all it needed has no excuse.
+
+use std::collections::BTreeSet;
+
+use highlander::base::limits::{LOW_MARK_SLACK, PROGRESS_LATE, SENDER_BATCH_WAIT_MAX};
+use highlander::cluster::io::cluster_sync::ClusterMode;
+
+use crate::cluster::node::{EXPIRY, HOLD_WINDOW};
+use crate::cluster::plan::{Leased, Plan};
+use crate::cluster::record::{JobId, Known, Record, Term};
+use crate::cluster::sender::{Point, REPLICAS_MAX};
+use crate::cluster::world::At;
+use crate::judge::{Case, Finding, Interval, Sample};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Limit {
+    /// The series has begun one round after its first sample.
+    AtBegin,
+    /// No replica had brought the leader two scrapes in a row, so it could not know the interval.
+    StepUnknown,
+    /// A leader with an empty ledger took the sample for stored: it is older than the newest that was told.
+    BelowFloor,
+    /// A leader with an empty ledger began a series behind a hole that it could not tell from a usual pause.
+    UnseenHole,
+    /// The sample came when its series had gone on, and the leader had heard nothing of its source yet.
+    LateOfUnknownSource,
+    /// The sample came when its series had gone on, and its source was lost then.
+    LateOfLostSource,
+    /// It came when its series had gone on after waiting for the whole hold window.
+    LateBeyondWindow,
+    /// It came when its series had gone on, and after newer samples of its own source.
+    LateBehindFront,
+    /// It was held by a process that has died or lost the lead, and no living one had a copy.
+    HeldWithoutCopy,
+    /// Its copy was on another node than the one that came to lead.
+    CopyElsewhere,
+    /// A sample was sent again, because the endpoint's answer had not reached the leader.
+    RepeatInFlight,
+    /// An old request came after newer ones of its source. The storage decides about a source's own backfill.
+    Backfill,
+    /// A sample was sent again by a leader that had no copy of it. It is newer than what was told last.
+    RepeatUntold,
+    /// Another replica's sample was sent for the round of such a sample, or for an earlier one.
+    OverlapUntold,
+    /// All sources were silent for so long that the group was forgotten, and with it the last stored sample.
+    Forgotten,
+    /// Two nodes of a cluster without leases led at once.
+    TwoLeaders,
+}
+
+/// A process has picked a sample for the endpoint.
+#[derive(Clone, Copy, Debug)]
+struct Choice {
+    by: At,
+    when: u64,
+}
+
+struct Witness<'w> {
+    plan: &'w Plan,
+    record: &'w Record,
+    series: usize,
+}
+
+/// Returns the limits that were met, or the first finding that is none.
+pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
+    let is_taken =
+        |point: &Point| record.processes.values().any(|it| it.samples.contains_key(point));
+    if let Some(point) = record.acknowledged.iter().find(|point| !is_taken(point)) {
+        return Err(format!("{point:?} was acknowledged, and no ledger has taken it"));
+    }
+    let mut limits = Vec::new();
+    let interval = |_| Interval::even(plan.interval as i64, REPLICAS_MAX as i64);
+    for (&series, arrivals) in &record.stored {
+        let witness = Witness { plan, record, series };
+        let (mut stored, mut seen) = (Vec::new(), BTreeSet::new());
+        for &(point, job) in arrivals {
+            match seen.insert(point) {
+                true => stored.push(sample_of(point)),
+                false => limits.push(witness.repeat(point, job).ok_or_else(|| {
+                    format!("{point:?} is sent again by {job:?}{}", witness.describe(&[point]))
+                })?),
+            }
+        }
+        // The run has ended in the midst of the later rounds.
+        let end = record.newest_stored(series);
+        let own = record.acknowledged.iter().filter(|it| it.series == series && Some(it.at) <= end);
+        let acknowledged: Vec<Sample> = own.copied().map(sample_of).collect();
+        for finding in
+            (Case { acknowledged: &acknowledged, stored: &stored, interval: &interval }).findings()
+        {
+            limits.push(witness.limit_of(finding).ok_or_else(|| {
+                format!(
+                    "series {series}: {finding:?}{}",
+                    witness.describe(&witness.points_of(finding))
+                )
+            })?);
+        }
+    }
+    Ok(limits)
+}
+
+fn sample_of(point: Point) -> Sample {
+    Sample { time: point.at, replica: point.replica(), is_marker: false }
+}
+
+impl Witness<'_> {
+    fn point(&self, sample: Sample) -> Point {
+        Point { series: self.series, at: sample.time }
+    }
+
+    fn points_of(&self, finding: Finding) -> Vec<Point> {
+        let samples = match finding {
+            Finding::Missing { sample, before, after } => [Some(sample), before, after],
+            Finding::Doubled(one, other) | Finding::OutOfOrder { sample: one, behind: other } => {
+                [Some(one), Some(other), None]
+            }
+            Finding::FalseMarker { .. } | Finding::MissingMarker(_) => [None; 3],
+        };
+        samples.into_iter().flatten().map(|sample| self.point(sample)).collect()
+    }
+
+    fn limit_of(&self, finding: Finding) -> Option<Limit> {
+        let points = self.points_of(finding);
+        let limit = match finding {
+            Finding::Missing { sample, before, after } => self.missing(sample, before, after?),
+            Finding::Doubled(..) | Finding::OutOfOrder { .. } => self.overlap(points[0], points[1]),
+            Finding::FalseMarker { .. } | Finding::MissingMarker(_) => None,
+        };
+        self.two_leaders(&points).or(limit)
+    }
+
+    fn missing(&self, sample: Sample, before: Option<Sample>, after: Sample) -> Option<Limit> {
+        if before.is_none() && after.time - sample.time <= (self.plan.interval * 3 / 2) as i64 {
+            return Some(Limit::AtBegin);
+        }
+        let (point, after) = (self.point(sample), self.point(after));
+        let choice = self.first_choice(after)?;
+        let limit = match self.had(choice, point) {
+            true => None,
+            false => (self.held_elsewhere(point, choice))
+                .or_else(|| self.late(point, after, choice))
+                .or_else(|| self.unseen_hole(after, choice)),
+        };
+        // The sample may have been dropped before the request came that showed the interval.
+        let just_before = Choice { when: choice.when - 1, ..choice };
+        limit.or_else(|| self.step_unknown(just_before)).or_else(|| self.below_floor(point, choice))
+    }
+
+    fn held_elsewhere(&self, point: Point, choice: Choice) -> Option<Limit> {
+        // A mirror gets each sample from its source, whatever other nodes have.
+        let is_on_its_way = |by: &At| self.plan.mode == ClusterMode::Relay || by.0 == choice.by.0;
+        let holders = || {
+            self.record.processes.keys().filter(|by| self.had(Choice { by: **by, ..choice }, point))
+        };
+        holders().find(|by| is_on_its_way(by))?;
+        let has_copy = |by: &At| {
+            self.known(*by, point).inherited.is_some()
+                && self.record.processes[by].died.is_none_or(|died| died > choice.when)
+        };
+        Some(if holders().any(has_copy) { Limit::CopyElsewhere } else { Limit::HeldWithoutCopy })
+    }
+
+    fn late(&self, point: Point, after: Point, choice: Choice) -> Option<Limit> {
+        let passed = point.at + (SENDER_BATCH_WAIT_MAX.0 + self.plan.interval) as i64;
+        let is_front = |it: Point| {
+            it.replica() == point.replica()
+                && it.at > if it.series == point.series { point.at } else { passed }
+        };
+        let waited = choice.when - self.known(choice.by, after).since()?;
+        if self.is_lost(point.replica(), choice) {
+            Some(Limit::LateOfLostSource)
+        } else if self.term_of(choice)?.told.newest.is_none()
+            && self.all_had(choice).all(|it| it.replica() != point.replica())
+        {
+            Some(Limit::LateOfUnknownSource)
+        } else if self.all_had(choice).any(is_front) {
+            Some(Limit::LateBehindFront)
+        } else {
+            (self.by_fastest_clock(waited) >= HOLD_WINDOW.0).then_some(Limit::LateBeyondWindow)
+        }
+    }
+
+    /// Returns whether a replica has been silent for the expiry while a node listened, and ever since.
+    fn is_lost(&self, replica: usize, choice: Choice) -> bool {
+        let is_mirror = self.plan.mode == ClusterMode::Mirror;
+        let listeners =
+            self.record.processes.iter().filter(|(by, _)| !is_mirror || **by == choice.by);
+        let heard = listeners.flat_map(|(_, process)| &process.heard);
+        let own = heard.filter(|(when, from)| *from == replica && *when <= choice.when);
+        let last = own.map(|(when, _)| *when).max().unwrap_or_default();
+        let listened = |term: &Term| term.to.min(choice.when).saturating_sub(term.from.max(last));
+        let silence = match is_mirror {
+            true => choice.when - last,
+            false => self.record.terms.iter().map(listened).max().unwrap_or_default(),
+        };
+        self.by_fastest_clock(silence) >= EXPIRY.expiry.0
+    }
+
+    fn by_fastest_clock(&self, span: u64) -> u64 {
+        span.saturating_add_signed(span as i64 * self.plan.drifts.iter().max().unwrap_or(&0) / 1000)
+    }
+
+    fn step_unknown(&self, choice: Choice) -> Option<Limit> {
+        let is_kept = |it: &Point| !self.is_forgotten(self.known(choice.by, *it).since(), choice);
+        let own = self.all_had(choice).filter(|it| it.series == self.series).filter(is_kept);
+        let own: BTreeSet<i64> = own.map(|it| it.at).collect();
+        let is_known = own.iter().any(|time| own.contains(&(time + self.plan.interval as i64)));
+        (!is_known).then_some(Limit::StepUnknown)
+    }
+
+    fn repeat(&self, point: Point, job: JobId) -> Option<Limit> {
+        let choice = Choice { by: job.0, when: self.record.jobs[&job].1 };
+        let Known { sent, stored, pushed_again, inherited, .. } = self.known(choice.by, point);
+        let is_unanswered = |by: &At| {
+            let known = self.known(*by, point);
+            known.sent.is_some() && known.stored.is_none_or(|stored| stored > choice.when)
+        };
+        let others = || self.record.processes.keys().filter(|by| **by != choice.by);
+        let limit = if stored.is_some_and(|stored| stored < choice.when) {
+            let forgotten = self.is_forgotten(stored, choice).then_some(Limit::Forgotten);
+            // The last leader's record of its own try was under way when the lead changed.
+            let in_flight = (inherited > stored).then_some(Limit::RepeatInFlight);
+            forgotten.or(in_flight).or((pushed_again > stored).then_some(Limit::Backfill))
+        } else if sent < Some(choice.when) || others().any(is_unanswered) {
+            Some(Limit::RepeatInFlight)
+        } else {
+            self.is_after_told(point, choice).then_some(Limit::RepeatUntold)
+        };
+        self.two_leaders(&[point]).or(limit)
+    }
+
+    fn overlap(&self, one: Point, other: Point) -> Option<Limit> {
+        let mut both = [(one, self.first_choice(one)?), (other, self.first_choice(other)?)];
+        both.sort_by_key(|(_, choice)| choice.when);
+        let [(earlier, first), (later, choice)] = both;
+        let Known { pushed, pushed_again, .. } = self.known(choice.by, later);
+        if earlier.replica() == later.replica() && pushed.max(pushed_again) > Some(first.when) {
+            return Some(Limit::Backfill);
+        }
+        if self.is_forgotten(self.known(choice.by, earlier).sent, choice) {
+            return Some(Limit::Forgotten);
+        }
+        let is_untold = self.known(choice.by, earlier).sent.is_none_or(|sent| sent > choice.when);
+        let limit = (is_untold
+            && [earlier, later].iter().any(|it| self.is_after_told(*it, choice)))
+        .then_some(Limit::OverlapUntold);
+        limit.or_else(|| self.step_unknown(choice))
+    }
+
+    /// Returns whether the leader had not been told that this sample is delivered. A low mark says nothing of
+    /// old samples that come after its time.
+    fn is_after_told(&self, point: Point, choice: Choice) -> bool {
+        let machine = self.record.processes.keys().filter(|by| by.0 == choice.by.0);
+        let arrived = machine.filter_map(|by| self.known(*by, point).since()).min();
+        let time = arrived.map(|it| it as i64 + self.plan.skews[choice.by.0]).max(Some(point.at));
+        let low_mark = self.term_of(choice).and_then(|term| term.told.low_mark);
+        low_mark.is_none_or(|told| time >= Some(told - LOW_MARK_SLACK.0 as i64))
+    }
+
+    fn is_forgotten(&self, learned: Option<u64>, choice: Choice) -> bool {
+        let silences = &self.record.processes[&choice.by].silences;
+        learned
+            .is_some_and(|learned| silences.iter().any(|end| learned < *end && *end <= choice.when))
+    }
+
+    fn term_of(&self, choice: Choice) -> Option<&Term> {
+        self.record.terms.iter().rfind(|it| it.leader == choice.by && it.from <= choice.when)
+    }
+
+    /// Recognises a sample from before a ledger that began without any knowledge of its series.
+    fn below_floor(&self, point: Point, choice: Choice) -> Option<Limit> {
+        let term = self.term_of(choice)?;
+        let mut heard = self.record.processes[&choice.by].heard.iter().map(|(when, _)| *when);
+        let began = heard.find(|when| *when >= term.from).unwrap_or(term.from);
+        let floor = term.told.newest.unwrap_or(began as i64 + self.plan.skews[choice.by.0]);
+        let is_below = point.at <= floor + self.plan.interval as i64 / 2;
+        (is_below && self.knows_nothing_stored(choice)).then_some(Limit::BelowFloor)
+    }
+
+    fn unseen_hole(&self, after: Point, choice: Choice) -> Option<Limit> {
+        let pause = 2 * self.plan.interval + SENDER_BATCH_WAIT_MAX.0 + PROGRESS_LATE.0;
+        let is_usual =
+            self.term_of(choice)?.told.newest.is_none_or(|it| after.at <= it + pause as i64);
+        (is_usual && self.knows_nothing_stored(choice)).then_some(Limit::UnseenHole)
+    }
+
+    fn knows_nothing_stored(&self, choice: Choice) -> bool {
+        let all = self.record.processes[&choice.by].samples.iter();
+        all.filter(|(point, _)| point.series == self.series).all(|(_, Known { stored, .. })| {
+            stored.is_none_or(|stored| stored > choice.when) || self.is_forgotten(*stored, choice)
+        })
+    }
+
+    /// Recognises samples of which one was taken or chosen by a leader while another node led too.
+    fn two_leaders(&self, points: &[Point]) -> Option<Limit> {
+        let leaders = |when: u64| {
+            self.record.terms.iter().filter(move |it| (it.from..=it.to).contains(&when))
+        };
+        let is_split =
+            |by: &At, when| leaders(when).count() > 1 && leaders(when).any(|it| it.leader == *by);
+        let is_touched = |by: &At| {
+            let known = points.iter().map(|point| self.known(*by, *point));
+            known.flat_map(|it| [it.pushed, it.sent]).flatten().any(|when| is_split(by, when))
+        };
+        let is_met =
+            self.plan.leased == Leased::Not && self.record.processes.keys().any(is_touched);
+        is_met.then_some(Limit::TwoLeaders)
+    }
+
+    fn first_choice(&self, point: Point) -> Option<Choice> {
+        let jobs = self.record.jobs.iter().filter(|(_, (points, _))| points.contains(&point));
+        jobs.map(|((by, _), (_, when))| Choice { by: *by, when: *when }).min_by_key(|it| it.when)
+    }
+
+    fn known(&self, by: At, point: Point) -> Known {
+        self.record.processes[&by].samples.get(&point).copied().unwrap_or_default()
+    }
+
+    fn had(&self, choice: Choice, point: Point) -> bool {
+        self.known(choice.by, point).since().is_some_and(|since| since <= choice.when)
+    }
+
+    fn all_had(&self, choice: Choice) -> impl Iterator<Item = Point> {
+        let all = self.record.processes[&choice.by].samples.keys().copied();
+        all.filter(move |point| self.had(choice, *point))
+    }
+
+    fn describe(&self, points: &[Point]) -> String {
+        let Plan { mode, leased, has_copies, has_hold_dir, interval, faults, .. } = self.plan;
+        let mut text = format!(
+            "\n  {mode:?}, leased {leased:?}, copies {has_copies}, hold dir {has_hold_dir}, every {interval} ms\n  {:?}",
+            &faults[..faults.len() - self.plan.nodes]
+        );
+        for Term { leader, from, to, told } in &self.record.terms {
+            text += &format!("\n  {leader:?} leads {from}..{to}, {told:?}");
+        }
+        for point in points {
+            text += &format!("\n  {} of replica {}:", point.at, point.replica());
+            for (by, process) in &self.record.processes {
+                let Some(known) = process.samples.get(point) else { continue };
+                let times = [known.pushed, known.inherited, known.sent, known.stored];
+                text += &format!(" {by:?}");
+                for (name, time) in ["pushed", "inherited", "sent", "stored"].iter().zip(times) {
+                    text.extend(time.map(|time| format!(" {name} {time}")));
+                }
+            }
+        }
+        text
+    }
+}
