@@ -113,6 +113,8 @@ pub struct CoreJournal {
     pub copies: Option<ClusterMode>,
     pub outboxes: RefCell<HashMap<SocketAddr, Outbox>>,
     pub copied: PendingReplies<()>,
+    /// Begin of the last batch of copies that got no answer at all.
+    pub unanswered_since: Cell<Option<Millis>>,
     pub token: LastRelayToken,
 }
 

@@ -92,6 +92,7 @@ pub async fn record_sending(
     let source = recorded_for.filter(|_| core.journal.is_on());
     let recorded = source.and_then(|source| journaling::on_sent(core, group, source, request));
     let Some((due_answer, copy)) = recorded else { return Ok(None) };
+    let has_copy = copy.is_some();
     if let Some(copy) = copy {
         let began = core.now();
         copy.received().await;
@@ -100,6 +101,9 @@ pub async fn record_sending(
         if has_waited_long && !group.may_send(|| core.now()) {
             return Err(Refusal::NoLeader);
         }
+    }
+    if !journaling::may_go_untold(core, group, has_copy) {
+        return Err(Refusal::NoLeader);
     }
     Ok(Some(due_answer))
 }

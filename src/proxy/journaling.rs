@@ -1,13 +1,13 @@
 //! Writes the [journal](crate::journal) on the way of a request, and takes in the copies of other nodes.
 //!
 //! A standby whose request can't be written to `--hold-dir` is refused, and keeps it. Nothing else is: the data
-//! of the promoted source goes on whatever a disk or another node does.
+//! of the promoted source goes on whatever a disk or another node does, unless this node may be cut off.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::limits::COPIES_DEADLINE;
+use crate::base::limits::{COPIES_DEADLINE, LEASE};
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
@@ -80,6 +80,16 @@ pub fn on_sent<'c>(
     let content = RecordContent::sent(request, &head);
     let pending = write(core, &seat, source, content);
     Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, pending))
+}
+
+/// Returns whether a request may go although the next leader may not know of it.
+///
+/// A leader that is cut off from all nodes has some seconds of its lease left. The next one would store
+/// another replica's samples beside those of that time. A renewal of the lease shows that this is no such cut.
+pub fn may_go_untold(core: &Core, group: &GroupState, has_copy: bool) -> bool {
+    let unanswered = core.journal.unanswered_since.get().zip(group.lease_ends());
+    let is_renewed = unanswered.is_none_or(|(since, end)| end >= since.after(LEASE));
+    is_renewed && (has_copy || core.journal.copies.is_none() || group.is_lead_certain(core.now()))
 }
 
 /// Nobody waits for this copy: without it the request is sent again, with the same values.
@@ -188,8 +198,12 @@ async fn send_copies(core: Rc<Core>, to: SocketAddr) {
     let next_batch =
         || core.journal.outboxes.borrow_mut().get_mut(&to).and_then(Outbox::next_batch);
     while let Some(CopyBatch { bytes, mut numbers }) = next_batch() {
-        let due = core.now().after(COPIES_DEADLINE);
+        let began = core.now();
+        let due = began.after(COPIES_DEADLINE);
         let sent = whole.within(due, WaitKind::Busy, send_batch(&core, &slot, to, bytes)).await;
+        if sent.is_err() {
+            core.journal.unanswered_since.set(Some(began));
+        }
         match sent.unwrap_or_else(|_| Err("it does not answer in time".to_owned())) {
             Ok(()) => {
                 core.journal.outboxes.borrow_mut().entry(to).or_default().on_taken();
