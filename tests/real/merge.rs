@@ -58,7 +58,7 @@ struct Run {
     exporter: Exporter,
     /// Each running replica with its current configuration.
     replicas: [Option<(Prometheus, String)>; 2],
-    restarts: Vec<(usize, i64)>,
+    absences: Vec<(usize, i64)>,
     before_proxy: Recorder,
     _balancer: Option<Balancer>,
     /// Each node with its admin port.
@@ -97,7 +97,7 @@ impl Run {
             exporter: Exporter::start(&jobs),
             jobs,
             replicas: [None, None],
-            restarts: Vec::new(),
+            absences: Vec::new(),
             before_proxy: Recorder::start(
                 balancer.as_ref().map_or(addresses[0], Balancer::address),
             ),
@@ -149,7 +149,7 @@ impl Run {
     /// Ends a replica by `end`, and starts it again with its old data.
     fn restart(&mut self, replica: usize, end: fn(Prometheus)) {
         end(self.replicas[replica].take().expect("it runs").0);
-        self.restarts.push((replica, now_ms()));
+        self.absences.push((replica, now_ms()));
         self.start_replica(replica);
     }
 
@@ -177,7 +177,7 @@ impl Run {
                 jobs: &self.jobs,
                 delivered: self.before_storage.record(),
                 pushed: self.before_proxy.record(),
-                restarts: &self.restarts,
+                absences: &self.absences,
                 period: period.clone(),
             })
         };
@@ -253,6 +253,7 @@ fn a_rolling_restart_and_a_kill_among_failing_scrapes_cost_no_round_on_two_nodes
 fn the_backlog_of_a_standby_that_was_away_for_longer_than_the_window_is_not_stored_again() {
     let mut run = Run::start("merge-backlog", CALM.to_vec(), 1, &["--hold-window", "10s"]);
     run.before_proxy.set_gate(Gate::ClosedTo(1));
+    run.absences.push((1, run.exporter.begin()));
     run.play_until(32);
     run.before_proxy.set_gate(Gate::Open);
     run.finish();

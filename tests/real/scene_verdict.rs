@@ -23,7 +23,7 @@ enum Limit {
     /// The series begins one round after its first sample, or with a sample that has overtaken it in an
     /// earlier batch.
     AtBegin,
-    /// A restarted replica scraped the sample while it was still lost.
+    /// A replica scraped the sample while it was lost: after its restart, or cut off.
     Late,
     /// The busy machine has delayed a scrape by more than a tenth of the interval.
     Uneven,
@@ -38,8 +38,8 @@ pub struct World<'w> {
     pub pushed: Record,
     /// Samples between the proxy and the storage.
     pub delivered: Record,
-    /// Replica and time of each restart.
-    pub restarts: &'w [(usize, i64)],
+    /// Replica and time of each restart, and of each cut between it and the proxy.
+    pub absences: &'w [(usize, i64)],
     /// Samples of this time are judged.
     pub period: Range<i64>,
 }
@@ -204,17 +204,19 @@ impl fmt::Display for SceneVerdict {
     }
 }
 
-/// A replica, and the time from its restart to its first push.
+/// A replica, and the time from its restart or cut to its next push.
 type LostSpan = (usize, Range<i64>);
 
 impl World<'_> {
     fn lost_spans(&self) -> Vec<LostSpan> {
         let span = |&(replica, start_ms): &(usize, i64)| {
             let own = self.pushed.values().flatten().filter(|it| it.replica == Some(replica));
-            let answers = own.filter(|it| it.time > start_ms).map(|it| it.answered_ms);
+            let answers = own
+                .filter(|it| it.time > start_ms && it.is_acknowledged())
+                .map(|it| it.answered_ms);
             (replica, start_ms..answers.min().unwrap_or(start_ms))
         };
-        self.restarts.iter().map(span).collect()
+        self.absences.iter().map(span).collect()
     }
 }
 
