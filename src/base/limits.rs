@@ -521,8 +521,6 @@ pub const OPERATOR_REQUEST_MAX: Millis = Millis(150_000);
 /// A group that an operator moves to another node is led on here if no node has taken it by then.
 /// Asking once takes some milliseconds; with leases it takes the rest of one.
 pub const LEAD_TRANSFER_MAX: Millis = Millis(10_000);
-/// Requests that wait for their series to be listed. More are passed over.
-pub const LISTED_REQUESTS_MAX: usize = 256;
 /// A source is a replica of another if at least this part of the series is common. Shards have none
 /// in common but those of what each of them scrapes itself.
 pub const REPLICA_PERCENT_MIN: usize = 25;
