@@ -103,7 +103,9 @@ impl Rule<'_> {
         };
         if self.stored.is_past(sample) {
             // The storage decides about a source's own older samples, as it would without this program.
-            let is_own = newest.source() == sample.source();
+            // Those that were held for another leader have come in order, and that leader has passed them.
+            let is_own = newest.source() == sample.source()
+                && self.held[link.request].arrived >= self.leads_since;
             let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
             let is_backfill = self.held[link].is_backfill || self.is_before_first(link);
             let is_needed = may_fill && self.is_late(link) || is_own && is_backfill;
@@ -113,7 +115,9 @@ impl Rule<'_> {
             return true;
         }
         let is_own = newest.source() == sample.source() && !newest.is_marker();
-        if is_own || sample.is_marker() && self.word().for_marker(link, None) == Word::Final {
+        if is_own
+            || sample.is_marker() && self.word().for_marker(link, self.pace(link)) != Word::None
+        {
             return false;
         }
         let round_end =

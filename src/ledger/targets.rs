@@ -7,10 +7,11 @@ use std::collections::HashMap;
 
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::Slot;
+use crate::ledger::steps::Pace;
 use crate::wire::remote_write::samples::{Kind, TargetId};
 
 /// Memory of a target with two sources, in both collections.
-const TARGET_BYTES: usize = 160;
+const TARGET_BYTES: usize = 176;
 
 /// Says when the promoted source's word about a sample's series is final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +23,18 @@ impl Scope {
     pub const ALWAYS: Scope = Scope(u32::MAX - 1);
 }
 
-/// A source's latest scrapes of a target that have all succeeded, in a row.
+/// A source's latest scrapes of a target, of which no two in a row are missing or have failed.
+///
+/// One may be: the reload that brings a relabelling can cost a scrape.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
     source: Slot,
     pub since: i64,
+    /// Each scrape from this one to the newest has succeeded.
+    pub whole_since: i64,
     pub newest: i64,
-    /// No later scrape is known to have failed.
-    pub is_unbroken: bool,
+    /// A later scrape has failed.
+    pub is_failing: bool,
 }
 
 #[derive(Debug, Default)]
@@ -66,18 +71,26 @@ impl Targets {
         scope
     }
 
-    /// A source has sent `up`. A longer distance than `gap` to its last one ends a run.
-    pub fn on_up(&mut self, scope: Scope, sample: Stamp, kind: Kind, gap: Option<i64>) {
+    /// A source has sent `up`, a series of this pace.
+    pub fn on_up(&mut self, scope: Scope, sample: Stamp, kind: Kind, pace: Option<Pace>) {
         let Some(Target { runs, .. }) = self.all.get_mut(scope.0 as usize) else { return };
         let (source, time) = (sample.source(), sample.time());
-        let begun = Run { source, since: time, newest: time, is_unbroken: true };
+        let begun = Run { source, since: time, whole_since: time, newest: time, is_failing: false };
         match (runs.iter_mut().find(|run| run.source == source), kind) {
             (Some(run), _) if time <= run.newest => {}
             (Some(run), Kind::Value) => {
-                let goes_on = run.is_unbroken && gap.is_none_or(|gap| time - run.newest <= gap);
-                *run = if goes_on { Run { newest: time, ..*run } } else { begun };
+                let distance = time - run.newest;
+                *run = match pace {
+                    _ if !run.is_failing && pace.is_none_or(|it| distance <= it.gap) => {
+                        Run { newest: time, ..*run }
+                    }
+                    Some(pace) if distance <= pace.gap + pace.step => {
+                        Run { since: run.since, ..begun }
+                    }
+                    Some(_) | None => begun,
+                };
             }
-            (Some(run), Kind::Down | Kind::StaleMarker) => run.is_unbroken = false,
+            (Some(run), Kind::Down | Kind::StaleMarker) => run.is_failing = true,
             (None, Kind::Value) => runs.push(begun),
             (None, Kind::Down | Kind::StaleMarker) => {}
         }

@@ -13,7 +13,7 @@ use crate::ledger::link::Link;
 use crate::ledger::series::{Series, Stamp, Stored};
 use crate::ledger::sources::{Slot, Sources, horizon};
 use crate::ledger::steps::Pace;
-use crate::ledger::targets::{Scope, Targets};
+use crate::ledger::targets::{Run, Scope, Targets};
 
 /// The part that the promoted source's word has in the fate of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,36 +58,50 @@ impl WordRule<'_> {
         if speaker == own || self.sources[speaker].is_denied {
             return Word::None;
         }
-        let said = self.series.newest_of(speaker);
-        let has_broken_off = said.is_some_and(|it| !it.is_marker() && it.time() < time);
-        let in_doubt = if has_broken_off { self.doubt.refused } else { self.doubt.given_up };
         let run = match self.targets.run(scope, speaker) {
             _ if self.is_always_final(link) => None,
-            _ if Some(time) <= in_doubt => return Word::None,
+            _ if Some(time) <= self.doubt.given_up => return Word::None,
             Some(run) if run.since <= time + pace.half() => Some(run),
             Some(_) | None => return Word::None,
         };
+        let said = self.series.newest_of(speaker);
+        let has_spoken =
+            said.is_some_and(|it| it.time() + if it.is_marker() { 0 } else { pace.half() } > time);
+        if has_spoken && !self.begins_later(link, speaker, run) {
+            return Word::None;
+        }
+        let has_broken_off = !has_spoken && said.is_some_and(|it| !it.is_marker());
+        let is_in_doubt = run.is_some() && has_broken_off && Some(time) <= self.doubt.refused;
         // A later scrape too: the samples of one alone may have died with their process.
         let is_bound = run.is_none_or(|run| run.newest >= time + pace.half());
-        if said.is_some_and(|it| it.time() + if it.is_marker() { 0 } else { pace.half() } > time) {
-            let mut later = self.held.chain(link).map(|it| self.held.stamp(it));
-            // The marker of a failed scrape says nothing about the series.
-            let has_ended = |it: Stamp| {
-                it.is_marker()
-                    && it.source() == speaker
-                    && run.is_none_or(|run| run.since <= it.time())
-            };
-            let begins_later = self.stored.newest.is_none_or(has_ended)
-                && later.find(|it| it.source() == speaker).is_some_and(|it| !it.is_marker());
-            return if is_bound && begins_later { Word::Final } else { Word::None };
+        // A failed scrape is filled at once. But a series that begins for one round would never be marked stale.
+        let is_open = self.stored.newest.is_some_and(|it| !it.is_marker());
+        let has_passed = |time: i64| self.sources[speaker].has_passed(horizon(time, pace.step));
+        // The shard with the target's `up` may be far behind the others.
+        let may_bind = run.is_some_and(|it| {
+            !(it.is_failing && is_open || has_passed(it.newest + pace.gap + pace.step))
+        });
+        let known_at = time + 2 * pace.step;
+        if is_bound && (has_spoken || has_passed(known_at) && !is_in_doubt) {
+            Word::Final
+        } else if !has_passed(known_at) && (is_bound || may_bind) {
+            Word::Open(speaker, horizon(known_at, pace.step))
+        } else {
+            Word::None
         }
-        let may_bind = run.is_some_and(|it| it.is_unbroken && it.newest + 2 * pace.gap >= time);
-        let horizon = horizon(time + 2 * pace.step, pace.step);
-        match self.sources[speaker].has_passed(horizon) {
-            true if is_bound => Word::Final,
-            false if is_bound || may_bind => Word::Open(speaker, horizon),
-            true | false => Word::None,
-        }
+    }
+
+    /// Returns whether the speaker's next sample begins the series, or begins it again after an end that was meant.
+    fn begins_later(&self, link: Link, speaker: Slot, run: Option<Run>) -> bool {
+        // The marker of a failed scrape says nothing about the series.
+        let has_ended = |it: Stamp| {
+            it.is_marker()
+                && it.source() == speaker
+                && run.is_none_or(|run| run.whole_since <= it.time())
+        };
+        let mut later = self.held.chain(link).map(|it| self.held.stamp(it));
+        (self.stored.value_time.is_none() || self.stored.newest.is_some_and(has_ended))
+            && later.find(|it| it.source() == speaker).is_some_and(|it| !it.is_marker())
     }
 
     /// [`Word::Final`]: the stale marker is stored although another source goes on.
@@ -97,19 +111,27 @@ impl WordRule<'_> {
         if self.sources.speaker(own, time) != own || !self.sources[own].is_live {
             return Word::None;
         }
-        let horizon = horizon(time, 0);
-        match self.targets.run(scope, own).filter(|run| run.since <= time) {
-            _ if self.is_always_final(link) => Word::Final,
-            Some(run) if run.newest >= time => Word::Final,
-            // The `up` of this scrape may come in another shard's request.
-            Some(run)
-                if run.is_unbroken
-                    && pace.is_some_and(|pace| run.newest + pace.gap >= time)
-                    && !self.sources[own].has_passed(horizon) =>
-            {
-                Word::Open(own, horizon)
-            }
-            Some(_) | None => Word::None,
+        if self.is_always_final(link) {
+            return Word::Final;
+        }
+        let Some(run) = self.targets.run(scope, own).filter(|run| run.since <= time) else {
+            return Word::None;
+        };
+        if (run.whole_since..=run.newest).contains(&time) {
+            return Word::Final;
+        }
+        // The scrape may have been left out, or its `up` may come in another shard's request. If it has failed,
+        // the series comes back with the next one.
+        let is_back = self.series.newest_of(own).is_some_and(|it| it.time() > time);
+        let is_bound = run.newest >= time;
+        let Some(pace) = pace.filter(|_| !is_back && (is_bound || !run.is_failing)) else {
+            return Word::None;
+        };
+        let horizon = horizon(time + pace.gap, pace.step);
+        match self.sources[own].has_passed(horizon) {
+            false => Word::Open(own, horizon),
+            true if is_bound => Word::Final,
+            true => Word::None,
         }
     }
 }

@@ -155,8 +155,8 @@ impl Ledger {
         };
         let time = time_of(sample);
         if sample.role == Role::Up && series != SeriesIndex::NONE {
-            let gap = self.table[series].steps.pace().unpack().map(|pace| pace.gap);
-            self.targets.on_up(scope, Stamp::new(time, source, sample.kind), sample.kind, gap);
+            let pace = self.table[series].steps.pace().unpack();
+            self.targets.on_up(scope, Stamp::new(time, source, sample.kind), sample.kind, pace);
         }
         let kind = match sample.kind {
             Kind::Down if self.sources[source].is_word_final => Kind::Value,

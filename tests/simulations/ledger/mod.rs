@@ -93,6 +93,21 @@ fn up_is_not_stored_as_0_in_a_round_in_which_another_replica_has_reached_the_tar
 }
 
 #[test]
+fn a_relabelling_that_one_replica_gets_first_doubles_no_sum() {
+    let judged = LEDGER.assert_all_hold(SEEDS, |seed| {
+        let plan = Plan::relabelling(seed);
+        let record = World::run(&plan, Mutation::None)?;
+        match verdict::judge_relabelling(&plan, &record) {
+            // The two forms of the series change with the promoted source.
+            Err(_) if record.has_failed_over(&plan) => Ok(false),
+            result => result.map(|()| true),
+        }
+    });
+    let excused = judged.iter().filter(|it| !**it).count();
+    assert!(excused <= judged.len() / 500, "{excused} runs");
+}
+
+#[test]
 fn every_mutation_is_caught() {
     LEDGER.assert_all_caught(SEEDS, Mutation::ALL, run);
 }

@@ -58,6 +58,9 @@ pub struct Target {
     pub unevenness: u64,
     /// Only the replicas of this seat scrape it.
     pub seat: u32,
+    /// The time from which each replica has the target's last series in place of the one before. Empty: all
+    /// have both.
+    pub relabelled: Vec<u64>,
 }
 
 impl Target {
@@ -128,6 +131,7 @@ impl Plan {
                 life: 0..u64::MAX,
                 unevenness: if dice.chance(15) { interval / 2 } else { 0 },
                 seat: number % seats,
+                relabelled: Vec::new(),
             }
         });
         Plan {
@@ -185,6 +189,26 @@ impl Plan {
         for _ in 0..dice.one_of(&[0, 0, 1, 3]) {
             plan.promotions.push((dice.between(0, CALM), dice.between(0, last[0]) as usize));
         }
+        plan
+    }
+
+    /// A relabelling reaches the replicas one by one, while the storage is in trouble and single scrapes fail.
+    pub fn relabelling(seed: u64) -> Plan {
+        let mut plan = Plan::healthy(seed);
+        let (dice, target) = (&mut plan.dice, &mut plan.targets[0]);
+        target.unevenness = 0;
+        target.relabelled = plan.senders.iter().map(|_| dice.between(CALM / 2, CALM)).collect();
+        let interval = target.intervals[0];
+        // No replica fails twice in a row: the promoted source would be away, and have no word.
+        for replica in 0..plan.senders.len() {
+            let begin = dice.between(CALM / 2, CALM);
+            if begin.abs_diff(target.relabelled[replica]) > 3 * interval {
+                plan.faults.push((begin..begin + interval, Fault::Blind(replica, 0)));
+            }
+        }
+        let (begin, percent) = (dice.between(CALM / 2, CALM), dice.one_of(&[50, 100]));
+        let fault = dice.one_of(&[Fault::Failing, Fault::Mute, Fault::Throttling(percent)]);
+        plan.faults.push((begin..begin + dice.between(1_000, 40_000), fault));
         plan
     }
 

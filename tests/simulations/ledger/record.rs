@@ -130,6 +130,14 @@ impl Record {
             .map(|(_, ranked)| &ranked[..])
     }
 
+    /// Returns whether the first seat's promoted source has changed since the first relabelling.
+    pub fn has_failed_over(&self, plan: &Plan) -> bool {
+        let since = plan.targets[0].relabelled.iter().min().copied().unwrap_or_default();
+        let first = self.elections.partition_point(|(at, _)| *at < since).saturating_sub(1);
+        let promoted = |ranked: &[RankedSource]| Some(ranked.iter().find(|it| it.seat == 0)?.id);
+        self.elections[first..].windows(2).any(|two| promoted(&two[0].1) != promoted(&two[1].1))
+    }
+
     pub fn was_live(&self, replica: usize, now: u64) -> bool {
         self.rankings(now)
             .all(|ranked| ranked.iter().any(|it| it.id.0 == replica as u64 && it.is_live))

@@ -9,6 +9,9 @@ use crate::ledger::plan::{Fault, JITTER, Plan, SCRAPE_MAX, Sender};
 
 /// The first series of a target is its `up`.
 pub const SERIES_OF_TARGET: usize = 3;
+/// The places of a target's series before and after a relabelling.
+pub const OLD: usize = 1;
+pub const NEW: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
@@ -39,7 +42,8 @@ struct ScrapeLoop {
     next: u64,
     /// The series that the last scrape had, which get a stale marker if the next lacks them.
     had: [bool; SERIES_OF_TARGET],
-    running: Option<Scrape>,
+    running: Vec<Scrape>,
+    is_relabelled: bool,
 }
 
 pub struct Replica {
@@ -68,7 +72,8 @@ impl Replica {
         let loops = plan.targets.iter().map(|target| ScrapeLoop {
             next: phase(target.intervals[0]),
             had: Default::default(),
-            running: None,
+            running: Vec::new(),
+            is_relabelled: false,
         });
         let sender = plan.senders[number].clone();
         let shards = (0..sender.shards).map(|_| Shard::default()).collect();
@@ -86,9 +91,7 @@ impl Replica {
             if is_dead {
                 (it.had, it.running) = Default::default();
             }
-            for point in
-                it.running.take_if(|it| it.ends <= now).into_iter().flat_map(|it| it.points)
-            {
+            for point in it.running.extract_if(.., |it| it.ends <= now).flat_map(|it| it.points) {
                 self.shards[point.series % self.sender.shards].queue.push_back((now, point));
             }
             let due = it.next;
@@ -109,9 +112,22 @@ impl Replica {
             plan.has(Fault::Down(number), due) || plan.has(Fault::Blind(self.number, number), due);
         let is_up = is_loaded && !is_away && !dice.chance(plan.failed_percent);
         let time = due + dice.between(0, JITTER);
+        let relabelled = target.relabelled.get(self.number).map(|from| due >= *from);
+        if relabelled == Some(true) && !std::mem::replace(&mut it.is_relabelled, true) {
+            // A reload replaces the loop. The old one writes its markers more than a round later, and the new
+            // one may begin too late for this round.
+            let series = number * SERIES_OF_TARGET + OLD;
+            let marker = Point { series, time: time as i64, kind: Kind::StaleMarker };
+            let points = Vec::from_iter(std::mem::take(&mut it.had[OLD]).then_some(marker));
+            it.running.push(Scrape { ends: time + (it.next - due) * 11 / 10, points });
+            if dice.chance(50) {
+                return;
+            }
+        }
         let mut points = Vec::new();
         for (place, had) in it.had.iter_mut().enumerate() {
-            let has = if place == 0 { is_loaded } else { is_up };
+            let is_named = relabelled.is_none_or(|is_new| is_new == (place == NEW));
+            let has = if place == 0 { is_loaded } else { is_up && is_named };
             let (kind, early) = match (has, std::mem::replace(had, has)) {
                 (false, false) => continue,
                 // Prometheus marks no series as stale that has times of its own.
@@ -129,7 +145,7 @@ impl Replica {
         // A scrape and the age of an exporter's own times together stay within the scrape's timeout.
         let timeout = (it.next - due).min(SCRAPE_MAX).saturating_sub(target.unevenness + 200);
         let lasts = if dice.chance(plan.slow_percent) { dice.between(0, timeout) } else { 0 };
-        it.running = Some(Scrape { ends: time + lasts, points });
+        it.running.push(Scrape { ends: time + lasts, points });
     }
 
     /// Returns a request that a shard sends now.

@@ -6,7 +6,7 @@ use highlander::wire::remote_write::samples::Kind;
 use crate::judge::{Case, Finding, Sample};
 use crate::ledger::plan::{BATCH_WAIT_MAX, Fault, JITTER, Plan, SCRAPE_MAX, Target};
 use crate::ledger::record::{Record, SeriesRecord};
-use crate::ledger::replica::SERIES_OF_TARGET;
+use crate::ledger::replica::{NEW, OLD, SERIES_OF_TARGET};
 
 /// The longest pause between two tries of a request, and between two 429 that belong to one throttling.
 const RETRY_PAUSE_MAX: u64 = 20_000;
@@ -82,6 +82,26 @@ pub fn needless_downs(plan: &Plan, record: &Record) -> usize {
         series.stored.windows(2).skip(2).filter(is_needless).count()
     };
     ups.map(of_series).sum()
+}
+
+/// Checks that the first target's series ends under its old name before it begins under the new one, and that
+/// the change costs no more rounds than the reload of a lone Prometheus.
+pub fn judge_relabelling(plan: &Plan, record: &Record) -> Result<(), String> {
+    let [old, new] = [OLD, NEW].map(|place| &record.series[place]);
+    let last_value = old.stored.iter().filter(|it| !it.is_marker).max();
+    let first_value = new.stored.iter().filter(|it| !it.is_marker).min();
+    let all = last_value.zip(old.stored.iter().max()).zip(first_value);
+    let ((last_value, end), begin) = all.ok_or("a series is not stored")?;
+    let (interval, jitter) = (plan.targets[0].intervals[0] as i64, JITTER as i64);
+    let is_doubled = !end.is_marker || end.time > begin.time + jitter;
+    if !is_doubled && begin.time - last_value.time <= 3 * interval + jitter {
+        return Ok(());
+    }
+    let [old, new] = [old, new].map(|series| {
+        let witness = Witness { plan, record, series, target: &plan.targets[0], is_up: false };
+        witness.describe(Finding::MissingMarker(*begin.min(end)))
+    });
+    Err(format!("the old series ends with {end:?}, the new one begins with {begin:?}\n{old}{new}"))
 }
 
 struct Witness<'w> {
