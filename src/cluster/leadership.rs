@@ -437,6 +437,10 @@ impl Leadership {
             {
                 return self.offer_lead(key, now);
             }
+            // Only a new term withdraws an offer, which the other node may still take.
+            Some((leader, _)) if leader == self.me && has_lease && group.offered_to.is_some() => {
+                return self.claim(key, now);
+            }
             Some((leader, _)) if leader == self.me && has_lease => GroupLeader::ThisNode,
             Some((leader, _)) if leader == self.me => {
                 return self.decide_unleased(key, now);

@@ -482,3 +482,19 @@ fn groups_are_bounded_and_forgotten_when_nobody_tells_of_them() {
     one.on_time(NOW.after(GROUP_STATUS_EXPIRY));
     assert_eq!(one.statuses(None).count(), 0);
 }
+
+#[test]
+fn an_offer_that_nobody_took_in_time_is_withdrawn_by_a_new_term() {
+    let (name, until) = (group_of(1), NOW.after(Millis(100)));
+    let mut leader = one(1, 2, LeaseRequirement::NotRequired);
+    leader.on_group_added(&name, NOW);
+    leader.transfer_lead(&name, until, NOW);
+    let mut slow = one(2, 2, LeaseRequirement::NotRequired);
+    slow.unsettle(NOW);
+    slow.on_lead_offer(status(&name, 1, 1), NOW);
+    leader.on_time(until);
+    assert_eq!(leader.leader(&name), GroupLeader::ThisNode);
+    slow.on_status(leader.status(&name).expect("it leads").clone(), until);
+    slow.settle(until);
+    assert_eq!(slow.leader(&name), GroupLeader::OtherNode(listen(1)));
+}
