@@ -23,7 +23,7 @@ pub struct Ranking {
     pub ranked: Vec<RankedSource>,
     /// Seat and state of each ranked source, but for the stand-in.
     pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
-    /// The number of sources that are expected back, and until when.
+    /// The number of sources that are expected back, and since when.
     expected: Option<(usize, Millis)>,
     was_led: bool,
 }
@@ -67,10 +67,17 @@ impl Ranking {
         let live = ranked.iter().filter(|it| it.is_live).count();
         let is_led = live > 0 && group.view().role == NodeRole::Leader;
         if is_led && !self.was_led {
-            self.expected = group.progress().map(|it| (it.sources, now.after(SENDER_RETURN_MAX)));
+            self.expected = group.progress().map(|it| (it.sources, now));
         }
         self.was_led = is_led;
-        self.expected.take_if(|(count, until)| !is_led || live >= *count || now >= *until);
+        self.expected.take_if(|(count, since)| {
+            // A source that this node knows from an earlier lead counts as live for a moment, and is not back.
+            let is_back = |(seat, source): &&(Arc<GroupState>, Arc<SourceState>)| {
+                seat.view().is_promoted(source.id) || source.presence().last_heard >= *since
+            };
+            let back = self.sources.iter().filter(is_back).count();
+            !is_led || back >= *count || now.since(*since) >= SENDER_RETURN_MAX
+        });
         if self.expected.is_some() {
             let seat = group.id.0 as u32;
             ranked.push(RankedSource { id: STAND_IN, seat, is_live: true, is_word_final: false });
