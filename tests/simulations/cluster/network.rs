@@ -42,6 +42,7 @@ impl World {
         self.check_lead(at.0);
         self.record.on_chosen((at, job), points, self.now);
         if let Some(length) = self.armed.take() {
+            self.plan.calm = self.plan.calm.max(self.now + length);
             self.fault(Fault::Stop(at.0, self.now + length));
         }
     }

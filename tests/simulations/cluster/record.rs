@@ -35,13 +35,16 @@ pub struct Known {
     /// The process has chosen it for the endpoint, or has heard that another one has.
     pub sent: Option<u64>,
     pub stored: Option<u64>,
+    /// The [turns](Record::turn) at which the process first had it, and first knew it stored.
+    pub had_turn: Option<u64>,
+    pub stored_turn: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 pub struct Process {
     pub samples: BTreeMap<Point, Known>,
-    /// Arrival and replica of each request of a source.
-    pub heard: Vec<(u64, usize)>,
+    /// Arrival, turn and replica of each request of a source.
+    pub heard: Vec<(u64, u64, usize)>,
     pub died: Option<u64>,
     /// The end of each silence in which the process may have forgotten the group, and its ledger.
     pub silences: Vec<u64>,
@@ -71,12 +74,14 @@ pub struct Record {
     pub acknowledged: BTreeSet<Point>,
     /// The samples of each series at the endpoint, in the order of their arrival.
     pub stored: BTreeMap<usize, Vec<(Point, JobId)>>,
-    /// The samples of each job, and the time at which they were chosen.
-    pub jobs: BTreeMap<JobId, (Vec<Point>, u64)>,
+    /// The samples of each job, and the time and the turn at which they were chosen.
+    pub jobs: BTreeMap<JobId, (Vec<Point>, u64, u64)>,
     pub processes: BTreeMap<At, Process>,
     pub terms: Vec<Term>,
     /// The place in `terms` of each process that leads.
     leading: BTreeMap<At, usize>,
+    /// Counts news and choices, to tell their order within one millisecond.
+    turn: u64,
 }
 
 impl Record {
@@ -85,8 +90,9 @@ impl Record {
     }
 
     pub fn on_chosen(&mut self, job: JobId, points: Vec<Point>, now: u64) {
+        self.turn += 1;
         self.processes.entry(job.0).or_default().note(&points, now, |it| &mut it.sent);
-        self.jobs.insert(job, (points, now));
+        self.jobs.insert(job, (points, now, self.turn));
     }
 
     pub fn on_stored(&mut self, job: JobId) {
@@ -103,7 +109,11 @@ impl Record {
         if is_traced() {
             println!("{now}: node {} learns {news:?}", at.0);
         }
-        let process = self.processes.entry(at).or_default();
+        self.turn += 1;
+        let (process, turn) = (self.processes.entry(at).or_default(), self.turn);
+        if let News::Pushed(points) | News::Held(points) | News::Sent(_, points) = &news {
+            process.note(points, turn, |it| &mut it.had_turn);
+        }
         if !matches!(news, News::Returned(_))
             && process.last_news.replace(now).is_some_and(|last| now - last >= EXPIRY.expiry_max.0)
         {
@@ -111,15 +121,15 @@ impl Record {
         }
         match news {
             News::Pushed(points) => {
-                process.heard.push((now, points[0].replica()));
+                process.heard.push((now, turn, points[0].replica()));
                 for point in points {
                     let known = process.samples.entry(point).or_default();
                     known.pushed_again = known.pushed.map(|_| now);
                     known.pushed.get_or_insert(now);
                 }
             }
-            News::Refused(points) => process.heard.push((now, points[0].replica())),
-            News::Returned(job) => process.note(&self.jobs[&(at, job)].0, now, |it| &mut it.stored),
+            News::Refused(points) => process.heard.push((now, turn, points[0].replica())),
+            News::Returned(job) => process.note_stored(&self.jobs[&(at, job)].0, now, turn),
             News::Held(points) => process.note(&points, now, |it| &mut it.inherited),
             News::Sent(digest, points) => {
                 process.note(&points, now, |it| &mut it.inherited);
@@ -130,7 +140,7 @@ impl Record {
             News::Answered(_) if self.leading.contains_key(&at) => {}
             News::Answered(digest) => {
                 let points = process.sent.remove(&digest).unwrap_or_default();
-                process.note(&points, now, |it| &mut it.stored);
+                process.note_stored(&points, now, turn);
             }
         }
     }
@@ -154,6 +164,11 @@ impl Record {
 }
 
 impl Process {
+    fn note_stored(&mut self, points: &[Point], now: u64, turn: u64) {
+        self.note(points, now, |it| &mut it.stored);
+        self.note(points, turn, |it| &mut it.stored_turn);
+    }
+
     fn note(&mut self, points: &[Point], now: u64, field: fn(&mut Known) -> &mut Option<u64>) {
         for point in points {
             field(self.samples.entry(*point).or_default()).get_or_insert(now);

@@ -19,13 +19,16 @@ use crate::judge::{Case, Finding, Interval, Sample};
 pub enum Limit {
     /// The series has begun one round after its first sample.
     AtBegin,
-    /// No replica had brought the leader two scrapes in a row, so it could not know the interval.
+    /// None of the last four distances that the leader had seen was of two scrapes in a row, so it could not
+    /// know the interval.
     StepUnknown,
-    /// A leader with an empty ledger took the sample for stored: it is older than the newest that was told.
+    /// A leader with an empty ledger took the sample for stored: it is older than the newest that was told,
+    /// by gossip or by records.
     BelowFloor,
     /// A leader with an empty ledger began a series behind a hole that it could not tell from a usual pause.
     UnseenHole,
-    /// The sample came when its series had gone on, and the leader had heard nothing of its source yet.
+    /// The sample came when its series had gone on, and the leader had heard nothing of its source yet, or
+    /// nothing that shows it to be a replica.
     LateOfUnknownSource,
     /// The sample came when its series had gone on, and its source was lost then.
     LateOfLostSource,
@@ -56,6 +59,7 @@ pub enum Limit {
 struct Choice {
     by: At,
     when: u64,
+    turn: u64,
 }
 
 struct Witness<'w> {
@@ -144,9 +148,13 @@ impl Witness<'_> {
                 .or_else(|| self.late(point, after, choice))
                 .or_else(|| self.unseen_hole(after, choice)),
         };
-        // The sample may have been dropped before the request came that showed the interval.
-        let just_before = Choice { when: choice.when - 1, ..choice };
-        limit.or_else(|| self.step_unknown(just_before)).or_else(|| self.below_floor(point, choice))
+        // A sample is dropped as soon as the one before it is stored, which may be before the interval shows.
+        let covered = before.and_then(|it| self.known(choice.by, self.point(it)).stored_turn);
+        let dropped = self.known(choice.by, point).had_turn.zip(covered).map(|(a, b)| a.max(b) + 1);
+        let dropped = Choice { turn: dropped.unwrap_or(u64::MAX).min(choice.turn), ..choice };
+        (limit.or_else(|| self.step_unknown(choice)))
+            .or_else(|| self.step_unknown(dropped))
+            .or_else(|| self.below_floor(point, choice))
     }
 
     fn held_elsewhere(&self, point: Point, choice: Choice) -> Option<Limit> {
@@ -170,11 +178,17 @@ impl Witness<'_> {
                 && it.at > if it.series == point.series { point.at } else { passed }
         };
         let waited = choice.when - self.known(choice.by, after).since()?;
+        let series_of = |replica: usize| -> BTreeSet<usize> {
+            self.all_had(choice).filter(|it| it.replica() == replica).map(|it| it.series).collect()
+        };
+        let own = series_of(point.replica());
+        let is_unknown = match own.is_empty() {
+            true => self.term_of(choice)?.told.newest.is_none(),
+            false => own.is_disjoint(&series_of(after.replica())),
+        };
         if self.is_lost(point.replica(), choice) {
             Some(Limit::LateOfLostSource)
-        } else if self.term_of(choice)?.told.newest.is_none()
-            && self.all_had(choice).all(|it| it.replica() != point.replica())
-        {
+        } else if is_unknown {
             Some(Limit::LateOfUnknownSource)
         } else if self.all_had(choice).any(is_front) {
             Some(Limit::LateBehindFront)
@@ -189,8 +203,8 @@ impl Witness<'_> {
         let listeners =
             self.record.processes.iter().filter(|(by, _)| !is_mirror || **by == choice.by);
         let heard = listeners.flat_map(|(_, process)| &process.heard);
-        let own = heard.filter(|(when, from)| *from == replica && *when <= choice.when);
-        let last = own.map(|(when, _)| *when).max().unwrap_or_default();
+        let own = heard.filter(|(_, turn, from)| *from == replica && *turn < choice.turn);
+        let last = own.map(|(when, ..)| *when).max().unwrap_or_default();
         let listened = |term: &Term| term.to.min(choice.when).saturating_sub(term.from.max(last));
         let silence = match is_mirror {
             true => choice.when - last,
@@ -206,13 +220,23 @@ impl Witness<'_> {
     fn step_unknown(&self, choice: Choice) -> Option<Limit> {
         let is_kept = |it: &Point| !self.is_forgotten(self.known(choice.by, *it).since(), choice);
         let own = self.all_had(choice).filter(|it| it.series == self.series).filter(is_kept);
-        let own: BTreeSet<i64> = own.map(|it| it.at).collect();
-        let is_known = own.iter().any(|time| own.contains(&(time + self.plan.interval as i64)));
+        let mut own: Vec<Point> = own.collect();
+        own.sort_by_key(|it| self.known(choice.by, *it).had_turn);
+        let mut newest = [None; REPLICAS_MAX];
+        let distances: Vec<i64> = (own.iter())
+            .filter_map(|it| {
+                let before = newest[it.replica()];
+                newest[it.replica()] = before.max(Some(it.at));
+                Some(it.at - before?).filter(|distance| *distance > 0)
+            })
+            .collect();
+        let is_known = distances.iter().rev().take(4).any(|it| *it == self.plan.interval as i64);
         (!is_known).then_some(Limit::StepUnknown)
     }
 
     fn repeat(&self, point: Point, job: JobId) -> Option<Limit> {
-        let choice = Choice { by: job.0, when: self.record.jobs[&job].1 };
+        let (_, when, turn) = self.record.jobs[&job];
+        let choice = Choice { by: job.0, when, turn };
         let Known { sent, stored, pushed_again, inherited, .. } = self.known(choice.by, point);
         let is_unanswered = |by: &At| {
             let known = self.known(*by, point);
@@ -273,11 +297,19 @@ impl Witness<'_> {
     /// Recognises a sample from before a ledger that began without any knowledge of its series.
     fn below_floor(&self, point: Point, choice: Choice) -> Option<Limit> {
         let term = self.term_of(choice)?;
-        let mut heard = self.record.processes[&choice.by].heard.iter().map(|(when, _)| *when);
+        let mut heard = self.record.processes[&choice.by].heard.iter().map(|(when, ..)| *when);
         let began = heard.find(|when| *when >= term.from).unwrap_or(term.from);
         let floor = term.told.newest.unwrap_or(began as i64 + self.plan.skews[choice.by.0]);
+        let floor = self.newest_recorded(term).map_or(floor, |newest| newest.max(floor));
         let is_below = point.at <= floor + self.plan.interval as i64 / 2;
         (is_below && self.knows_nothing_stored(choice)).then_some(Limit::BelowFloor)
+    }
+
+    /// Returns the newest sample that an earlier leader has sent, if records may have told its time.
+    fn newest_recorded(&self, term: &Term) -> Option<i64> {
+        let earlier = self.record.jobs.values().filter(|(_, when, _)| *when < term.from);
+        let newest = earlier.flat_map(|(points, ..)| points).map(|it| it.at).max();
+        newest.filter(|_| self.plan.has_copies || self.plan.has_hold_dir)
     }
 
     fn unseen_hole(&self, after: Point, choice: Choice) -> Option<Limit> {
@@ -294,7 +326,7 @@ impl Witness<'_> {
         })
     }
 
-    /// Recognises samples of which one was taken or chosen by a leader while another node led too.
+    /// Recognises samples of which one was taken, chosen or stored by a leader while another node led too.
     fn two_leaders(&self, points: &[Point]) -> Option<Limit> {
         let leaders = |when: u64| {
             self.record.terms.iter().filter(move |it| (it.from..=it.to).contains(&when))
@@ -303,7 +335,10 @@ impl Witness<'_> {
             |by: &At, when| leaders(when).count() > 1 && leaders(when).any(|it| it.leader == *by);
         let is_touched = |by: &At| {
             let known = points.iter().map(|point| self.known(*by, *point));
-            known.flat_map(|it| [it.pushed, it.sent]).flatten().any(|when| is_split(by, when))
+            known
+                .flat_map(|it| [it.pushed, it.sent, it.stored])
+                .flatten()
+                .any(|when| is_split(by, when))
         };
         let is_met =
             self.plan.leased == Leased::Not && self.record.processes.keys().any(is_touched);
@@ -311,8 +346,8 @@ impl Witness<'_> {
     }
 
     fn first_choice(&self, point: Point) -> Option<Choice> {
-        let jobs = self.record.jobs.iter().filter(|(_, (points, _))| points.contains(&point));
-        jobs.map(|((by, _), (_, when))| Choice { by: *by, when: *when }).min_by_key(|it| it.when)
+        let jobs = self.record.jobs.iter().filter(|(_, (points, ..))| points.contains(&point));
+        jobs.map(|(&(by, _), &(_, when, turn))| Choice { by, when, turn }).min_by_key(|it| it.turn)
     }
 
     fn known(&self, by: At, point: Point) -> Known {
@@ -320,7 +355,7 @@ impl Witness<'_> {
     }
 
     fn had(&self, choice: Choice, point: Point) -> bool {
-        self.known(choice.by, point).since().is_some_and(|since| since <= choice.when)
+        self.known(choice.by, point).had_turn.is_some_and(|turn| turn < choice.turn)
     }
 
     fn all_had(&self, choice: Choice) -> impl Iterator<Item = Point> {
