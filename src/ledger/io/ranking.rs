@@ -67,7 +67,9 @@ impl Ranking {
         let live = ranked.iter().filter(|it| it.is_live).count();
         let is_led = live > 0 && group.view().role == NodeRole::Leader;
         if is_led && !self.was_led {
-            self.expected = group.progress().map(|it| (it.sources, now));
+            // The last leader may have told nothing.
+            let count = group.progress().map_or(self.sources.len(), |it| it.sources);
+            self.expected = Some((count, now));
         }
         self.was_led = is_led;
         self.expected.take_if(|(count, since)| {

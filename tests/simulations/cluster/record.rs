@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highlander::base::limits::COPIES_DEADLINE;
+
 use crate::cluster::node::EXPIRY;
 use crate::cluster::sender::Point;
 use crate::cluster::world::{At, is_traced};
@@ -108,6 +110,13 @@ impl Record {
     pub fn on_learned(&mut self, at: At, news: News, now: u64) {
         if is_traced() {
             println!("{now}: node {} learns {news:?}", at.0);
+        }
+        // A leader's records that come so long after the next lead has begun count as lost on their way.
+        let leads_since = self.leading.get(&at).map(|term| self.terms[*term].from);
+        if matches!(news, News::Held(_) | News::Sent(..))
+            && leads_since.is_some_and(|since| now - since > COPIES_DEADLINE.0)
+        {
+            return;
         }
         self.turn += 1;
         let (process, turn) = (self.processes.entry(at).or_default(), self.turn);

@@ -208,7 +208,12 @@ impl Witness<'_> {
         let listened = |term: &Term| term.to.min(choice.when).saturating_sub(term.from.max(last));
         let silence = match is_mirror {
             true => choice.when - last,
-            false => self.record.terms.iter().map(listened).max().unwrap_or_default(),
+            false => (self.record.processes.keys())
+                .map(|by| {
+                    self.record.terms.iter().filter(|it| it.leader == *by).map(listened).sum()
+                })
+                .max()
+                .unwrap_or_default(),
         };
         self.by_fastest_clock(silence) >= EXPIRY.expiry.0
     }
@@ -301,7 +306,8 @@ impl Witness<'_> {
         let began = heard.find(|when| *when >= term.from).unwrap_or(term.from);
         let floor = term.told.newest.unwrap_or(began as i64 + self.plan.skews[choice.by.0]);
         let floor = self.newest_recorded(term).map_or(floor, |newest| newest.max(floor));
-        let is_below = point.at <= floor + self.plan.interval as i64 / 2;
+        // The ledger knows an interval to 16 ms.
+        let is_below = point.at <= floor + self.plan.interval.next_multiple_of(16) as i64 / 2;
         (is_below && self.knows_nothing_stored(choice)).then_some(Limit::BelowFloor)
     }
 
