@@ -1,14 +1,13 @@
-//! Costs of a request's way through the ledger: decoding, reading, deciding, and selecting a part.
+//! Costs of a healthy pair with 1.5 million series: decoding, reading and deciding, beside `snap` alone.
 //!
-//! Throughput is in samples received. Requests of 2000 samples come in turn, so that each series is
-//! met after a million others and no entry of the ledger is still in a cache.
+//! Throughput is in samples received. The requests of both replicas come in their real order, round after round.
 
 mod bodies;
 
-use std::hint::black_box;
-
-use bodies::{DECODED_BYTES_MAX, PROTOCOLS, SAMPLES, blocks};
+use bodies::fleet::{Fleet, Replica, SAMPLES};
+use bodies::{DECODED_BYTES_MAX, INTERVAL_MS, PROTOCOLS, TIME_MS, round};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use highlander::base::limits::BEAT;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{Admission, Answer, Ledger, LedgerSettings};
@@ -16,159 +15,125 @@ use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::encoding::Decoder;
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::samples::{Alias, Reading, SampleReader};
-use highlander::wire::remote_write::selection::{Selection, select};
+use highlander::wire::remote_write::samples::SampleReader;
 use highlander::wire::remote_write::series::SeriesHasher;
-use highlander::wire::remote_write::snappy::BlockEncoder;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Unoptimised builds only check that the benchmarks run.
-const SERIES: usize = if cfg!(debug_assertions) { 10_000 } else { 1_000_000 };
-const TIME_MS: i64 = 1_700_000_000_000;
-const SCRAPE_INTERVAL_MS: u64 = 15_000;
-
-/// The standby scrapes this much later than the promoted source.
-const STANDBY_LAG_MS: u64 = 4000;
+const SERIES: usize = if cfg!(debug_assertions) { 8_000 } else { 1_500_000 };
 
 /// Rounds before the measurement, in which the ledger grows and learns the interval.
-const WARM_UP_ROUNDS: usize = 5;
+const WARM_UP_ROUNDS: usize = 3;
 
-const PROMOTED: SourceId = SourceId(1);
-const STANDBY: SourceId = SourceId(2);
-
-fn way_of_a_request(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("ledger");
-    let [name, from, to] =
-        ["prometheus", "monitoring/main", "other"].map(|it| it.as_bytes().into());
-    let aliases = [Alias { name, from, to }];
+fn pair(criterion: &mut Criterion) {
+    let fleet = Fleet::new(SERIES);
     for (version, protocol) in PROTOCOLS {
-        let mut requests = Requests::new(protocol);
+        let mut group = criterion.benchmark_group(format!("pair, {version}"));
         group.throughput(Throughput::Elements(SAMPLES as u64));
-        group.bench_function(format!("decode, {version}"), |bencher| {
-            bencher.iter(|| black_box(requests.decode_next().len()));
-        });
-        for (label, aliases) in [("read", &[][..]), ("read with an alias", &aliases)] {
-            group.bench_function(format!("decode and {label}, {version}"), |bencher| {
-                bencher.iter(|| requests.read(requests.next, aliases));
+        // A standby with another number of shards has its series in another order.
+        for (name, shards) in [("read and decide", 4), ("read and decide, other shards", 7)] {
+            let mut pair = None;
+            group.bench_function(name, |bencher| {
+                let pair = pair.get_or_insert_with(|| Pair::warmed_up(protocol, &fleet, shards));
+                bencher.iter(|| pair.push_next());
             });
         }
-        let half: Vec<u32> = (0..SAMPLES as u32).step_by(2).collect();
-        let selection = Selection { samples: &half, exemplar_series: &[], has_metadata: false };
-        let mut encoder = BlockEncoder::default();
-        group.bench_function(format!("decode and select half, {version}"), |bencher| {
-            bencher
-                .iter(|| select(protocol, requests.decode_next(), selection).expect("well-formed"));
-        });
-        group.bench_function(format!("decode, select half and encode, {version}"), |bencher| {
+        let (mut requests, mut room, mut next) = (None, vec![0; 1 << 20], 0);
+        group.bench_function("snap", |bencher| {
+            let requests = requests.get_or_insert_with(|| requests_of(protocol, &fleet, 4));
             bencher.iter(|| {
-                let part =
-                    select(protocol, requests.decode_next(), selection).expect("well-formed");
-                black_box(encoder.encode(&part).expect("a small message").len())
+                next = (next + 1) % requests.len();
+                snap::raw::Decoder::new()
+                    .decompress(&requests[next].body, &mut room)
+                    .expect("well-formed")
             });
         });
-        let mut pair = None;
-        group.throughput(Throughput::Elements(2 * SAMPLES as u64));
-        group.bench_function(format!("decode, read and decide for a pair, {version}"), |bencher| {
-            let pair = pair.get_or_insert_with(|| Pair::warmed_up(&mut requests));
-            bencher.iter(|| pair.push_both(&mut requests));
-        });
+        group.finish();
     }
-    group.finish();
 }
 
-/// One round of compressed requests, which is repeated for ever.
-struct Requests {
-    protocol: Protocol,
-    blocks: Vec<Vec<u8>>,
-    next: usize,
-    decoder: Decoder,
-    reader: SampleReader,
+struct Request {
+    source: SourceId,
+    /// Its time within a round.
+    due_ms: i64,
+    body: Vec<u8>,
 }
 
-impl Requests {
-    fn new(protocol: Protocol) -> Requests {
-        Requests {
-            protocol,
-            blocks: blocks(protocol, SERIES, |_| TIME_MS),
-            next: 0,
-            decoder: Decoder::default(),
-            reader: SampleReader::new(SeriesHasher::new(42)),
-        }
+fn requests_of(protocol: Protocol, fleet: &Fleet, standby_shards: usize) -> Vec<Request> {
+    let mut all = Vec::new();
+    for (number, shards) in [(0, 4), (1, standby_shards)] {
+        let bodies = round(protocol, fleet, Replica { number, shards, is_labelled: false });
+        all.extend(bodies.into_iter().map(|(batch, body)| Request {
+            source: SourceId(number),
+            due_ms: (batch.due() * INTERVAL_MS as f64) as i64,
+            body,
+        }));
     }
-
-    fn decode_next(&mut self) -> &[u8] {
-        let block = &self.blocks[self.next % self.blocks.len()];
-        self.next += 1;
-        self.decoder.decode(block, DECODED_BYTES_MAX).expect("well-formed")
-    }
-
-    fn read(&mut self, number: usize, aliases: &[Alias]) -> Reading {
-        let block = &self.blocks[number % self.blocks.len()];
-        self.next = number + 1;
-        let message = self.decoder.decode(block, DECODED_BYTES_MAX).expect("well-formed");
-        self.reader.read(self.protocol, message, aliases, DECODED_BYTES_MAX).expect("well-formed")
-    }
+    all.sort_by_key(|request| request.due_ms);
+    all
 }
 
 /// Two healthy replicas, and an endpoint that stores each batch at once.
 struct Pair {
-    ledger: Ledger,
-    /// Requests that each replica has pushed.
+    protocol: Protocol,
+    requests: Vec<Request>,
     pushed: usize,
+    next_tick: Millis,
+    decoder: Decoder,
+    reader: SampleReader,
+    ledger: Ledger,
 }
 
 impl Pair {
-    fn warmed_up(requests: &mut Requests) -> Pair {
+    fn warmed_up(protocol: Protocol, fleet: &Fleet, standby_shards: usize) -> Pair {
         let settings =
             LedgerSettings { hold_window: Millis(60_000), out_of_order: OutOfOrder::Refused };
-        let mut pair = Pair { ledger: Ledger::new(settings), pushed: 0 };
-        let ranked = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
-        pair.ledger.on_election(&[PROMOTED, STANDBY].map(ranked));
-        for _ in 0..WARM_UP_ROUNDS * requests.blocks.len() {
-            pair.push_both(requests);
-        }
-        assert_eq!(pair.push_both(requests), [SAMPLES, 0], "the pair is not healthy");
+        let mut pair = Pair {
+            protocol,
+            requests: requests_of(protocol, fleet, standby_shards),
+            pushed: 0,
+            next_tick: Millis(0),
+            decoder: Decoder::default(),
+            reader: SampleReader::new(SeriesHasher::new(42)),
+            ledger: Ledger::new(settings),
+        };
+        let ranked =
+            |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_word_final: false };
+        pair.ledger.on_election(&[0, 1].map(ranked));
+        let sent: usize = (0..WARM_UP_ROUNDS * pair.requests.len()).map(|_| pair.push_next()).sum();
+        assert_eq!(sent, WARM_UP_ROUNDS * SERIES, "the pair is not healthy");
         pair
     }
 
-    /// Pushes the next request of each replica, and returns how many samples of each went at once.
-    fn push_both(&mut self, requests: &mut Requests) -> [usize; 2] {
-        let round = requests.blocks.len();
-        let now =
-            Millis(self.pushed as u64 * SCRAPE_INTERVAL_MS / round as u64 + SCRAPE_INTERVAL_MS);
-        // The standby's requests trail, so that it does not find the ledger's entries in a cache.
-        let trailing =
-            self.pushed + round - round * STANDBY_LAG_MS as usize / SCRAPE_INTERVAL_MS as usize;
-        let sent =
-            [(PROMOTED, self.pushed + round), (STANDBY, trailing)].map(|(source, number)| {
-                let mut reading = requests.read(number, &[]);
-                let time = UnixMillis(TIME_MS + now.0 as i64);
-                reading.samples.iter_mut().for_each(|sample| sample.time = time);
-                self.push(source, &reading, now)
-            });
+    /// Pushes the next request, and returns how many of its samples went at once.
+    fn push_next(&mut self) -> usize {
+        let Request { source, due_ms, body } = &self.requests[self.pushed % self.requests.len()];
+        let round_ms = (self.pushed / self.requests.len()) as i64 * INTERVAL_MS;
+        let (now, ledger) = (Millis((round_ms + due_ms) as u64), &mut self.ledger);
         self.pushed += 1;
-        sent
-    }
-
-    fn push(&mut self, source: SourceId, reading: &Reading, now: Millis) -> usize {
-        let Admission::Taken { batch, .. } = self.ledger.on_request(source, &reading.samples, now)
-        else {
+        let message = self.decoder.decode(body, DECODED_BYTES_MAX).expect("well-formed");
+        let reading = self.reader.read(self.protocol, message, &[], DECODED_BYTES_MAX);
+        let mut samples = reading.expect("well-formed").samples;
+        samples.iter_mut().for_each(|sample| sample.time.0 += round_ms);
+        ledger.set_present(UnixMillis(TIME_MS + now.0 as i64));
+        let Admission::Taken { batch, .. } = ledger.on_request(*source, &samples, now) else {
             panic!("nothing was refused");
         };
         let sent = batch.as_ref().map_or(0, |batch| batch.places.len());
-        if let Some(batch) = batch {
-            self.ledger.on_answer(batch, Answer::Stored, now);
+        batch.into_iter().for_each(|batch| ledger.on_answer(batch, Answer::Stored, now));
+        if now >= self.next_tick {
+            self.next_tick = now.after(BEAT);
+            ledger.on_tick(now);
         }
-        self.ledger.on_tick(now);
-        while let Some(batch) = self.ledger.poll_batch(now) {
-            self.ledger.on_answer(batch, Answer::Stored, now);
+        while let Some(batch) = ledger.poll_batch(now) {
+            ledger.on_answer(batch, Answer::Stored, now);
         }
-        while self.ledger.poll_released().is_some() {}
+        while ledger.poll_released().is_some() {}
         sent
     }
 }
 
-criterion_group!(benches, way_of_a_request);
+criterion_group!(benches, pair);
 criterion_main!(benches);

@@ -1,57 +1,84 @@
-//! Costs of looking into a body that the ledger does not read: counting its points, and dating it.
+//! Costs of one body: decoding and reading it, and writing it without a label or without some series.
 //!
-//! Throughput is in samples, except for the first timestamp, which is read once a request.
+//! Each figure includes the decoding. Throughput is in samples, but for the first timestamp, which is read once
+//! a request.
 
 mod bodies;
 
-use std::hint::black_box;
-
-use bodies::{DECODED_BYTES_MAX, PROTOCOLS, SAMPLES, blocks};
+use bodies::fleet::{Batch, Fleet, Replica, SAMPLES};
+use bodies::{DECODED_BYTES_MAX, PROTOCOLS, round};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use highlander::wire::remote_write::encoding::Decoder;
+use highlander::ledger::io::body_reader::{BodyReader, Part};
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
+use highlander::wire::remote_write::replica_labels::ReplicaLabels;
+use highlander::wire::remote_write::series::SeriesHasher;
+use highlander::wire::remote_write::write_request::WriteRequest;
 
-/// Requests are read in turn, and are so many that no body is in the fastest caches any more.
-const SERIES: usize = 100_000;
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The most bytes decoded in search of the first sample.
-const FIRST_BYTES_MAX: usize = 64 << 10;
+/// Requests are read in turn, and are so many that no body is in the fastest caches any more. Unoptimised
+/// builds only check that the benchmarks run.
+const SERIES: usize = if cfg!(debug_assertions) { 8_000 } else { 200_000 };
 
-fn look_into(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("remote write");
-    group.throughput(Throughput::Elements(SAMPLES as u64));
+const HEAD: &[u8] = b"POST / HTTP/1.1\r\nContent-Length: 0\r\n\r\n";
+
+fn one_body(criterion: &mut Criterion) {
+    let labels = std::sync::Arc::new(ReplicaLabels::new(&["prometheus_replica".to_owned()]));
+    let half = Part { samples: (0..SAMPLES as u32).step_by(2).collect(), ..Part::default() };
     for (version, protocol) in PROTOCOLS {
-        let blocks = blocks(protocol, SERIES, |_| 1_700_000_000_000);
-        let mut decoder = Decoder::default();
-        let mut next = blocks.iter().cycle();
-        let mut next = || next.next().expect("a cycle has no end");
-        group.bench_function(format!("count, {version}"), |bencher| {
-            bencher.iter(|| {
-                let counts = Counts::of_block(protocol, next(), DECODED_BYTES_MAX, &mut decoder);
-                black_box(counts.expect("well-formed"))
+        let replica = Replica { number: 0, shards: 4, is_labelled: true };
+        let request = |(batch, body): (Batch, Vec<u8>)| {
+            assert!(batch.series.len() == SAMPLES && batch.due() < 1.0);
+            let plain = WriteRequest::new([HEAD, &body].concat(), HEAD.len(), protocol);
+            [plain.clone(), plain.with_replica_labels(labels.clone())]
+        };
+        let requests =
+            Vec::from_iter(round(protocol, &Fleet::new(SERIES), replica).into_iter().map(request));
+        let mut group = criterion.benchmark_group(version);
+        group.throughput(Throughput::Elements(SAMPLES as u64));
+        let mut reader = BodyReader::new(SeriesHasher::new(42), DECODED_BYTES_MAX);
+        let mut time = |name: &str,
+                        work: &mut dyn FnMut(
+            &mut BodyReader,
+            &[WriteRequest; 2],
+        ) -> Option<usize>| {
+            let mut all = requests.iter().cycle();
+            group.bench_function(name, |bencher| {
+                bencher.iter(|| work(&mut reader, all.next()?).or_else(|| panic!("{name} fails")));
             });
+        };
+        let (mut room, mut front) = (vec![0; 1 << 20], Vec::new());
+        time("snap", &mut |_, [plain, _]| {
+            snap::raw::Decoder::new().decompress(plain.body(), &mut room).ok()
         });
+        time("decode", &mut |reader, [plain, _]| {
+            reader.decoder.decode(plain.body(), DECODED_BYTES_MAX).map(<[u8]>::len).ok()
+        });
+        time("count", &mut |reader, [plain, _]| {
+            let counts =
+                Counts::of_block(protocol, plain.body(), DECODED_BYTES_MAX, &mut reader.decoder);
+            Some(counts.ok()?.samples as usize)
+        });
+        for (name, place) in [("read", 0), ("read without a label", 1)] {
+            time(name, &mut |reader, both| {
+                Some(reader.read(&both[place], None, &[]).ok()?.reading?.samples.len())
+            });
+        }
+        for (name, place, part) in
+            [("write without a label", 1, None), ("write half", 0, Some(&half))]
+        {
+            time(name, &mut |reader, both| {
+                let opened = reader.read(&both[place], None, &[]).ok()?;
+                Some(reader.write(&both[place], Some(&opened.message), part).ok()?.body().len())
+            });
+        }
+        time("first timestamp", &mut |_, [plain, _]| {
+            first_timestamp(protocol, plain.body(), 64 << 10, &mut front).map(|it| it as usize)
+        });
+        group.finish();
     }
-    group.finish();
 }
 
-fn first(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("first timestamp");
-    group.throughput(Throughput::Elements(1));
-    for (version, protocol) in PROTOCOLS {
-        let blocks = blocks(protocol, SERIES, |_| 1_700_000_000_000);
-        let mut next = blocks.iter().cycle();
-        let mut memory = Vec::new();
-        group.bench_function(version, |bencher| {
-            bencher.iter(|| {
-                let block = next.next().expect("a cycle has no end");
-                let found = first_timestamp(protocol, block, FIRST_BYTES_MAX, &mut memory);
-                black_box(found.expect("there is one"))
-            });
-        });
-    }
-    group.finish();
-}
-
-criterion_group!(benches, look_into, first);
+criterion_group!(benches, one_body);
 criterion_main!(benches);

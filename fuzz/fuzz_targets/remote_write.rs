@@ -5,8 +5,8 @@
 //!   refers to. It refuses for a bound only a body beyond it.
 //! * Reading and selecting agree with the slow reference, and so do counts, the first time, and
 //!   refusals. A reader that was used before finds the same.
-//! * Taking a replica label out changes nothing else of a series, and parting a request among its
-//!   senders loses no point.
+//! * Taking a replica label out changes nothing else of a series, and reading without it finds the same.
+//!   Parting a request among its senders loses no point.
 //! * The parser made from the schemas reads it alike. Only groups, references to nothing, and
 //!   faults in labels of series without a point divide the two.
 //! * A made request has the series that it was made of, the same in both versions.
@@ -20,7 +20,7 @@ use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::reference::{self, Labels};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
-use highlander::wire::remote_write::samples::{Reading, Sample, SampleReader};
+use highlander::wire::remote_write::samples::{Reading, SYMBOL_BYTES, Sample, SampleReader};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
 use highlander::wire::remote_write::snappy;
 use highlander_fuzz::choices::Choices;
@@ -53,12 +53,12 @@ const DECODED_BYTES_MAX: usize = 1 << 20;
 /// Low enough to be reached often.
 const LOW_BYTES_MAX: usize = 1 << 14;
 
-/// The reader's own bounds, and the memory of a label, a symbol and an alert beyond their text.
+/// The reader's own bounds, and the memory of a label and an alert beyond their text.
 const LABELS_MAX: usize = 4096;
 const READING_SIZE_FACTOR: usize = 3;
 const EXAMPLES_BYTES_MAX: usize = 4 * (16 << 10);
 const LABEL_OVERHEAD_BYTES: usize = 18;
-const SYMBOL_BYTES: usize = 8;
+const COMMON_BYTES_MAX: usize = 24 << 10;
 const ALERT_BYTES: usize = 32;
 
 /// A label of made requests that is taken for the replica label.
@@ -73,8 +73,8 @@ fn read(protocol: Protocol, body: &[u8], limit: usize) -> Result<Reading, BodyEr
 }
 
 fn is_bound(read: &Result<Reading, BodyError>) -> bool {
-    use BodyError::{LabelsTooLong, TooManyLabels, TooManySamples, TooManySymbols};
-    matches!(read, Err(TooManySymbols | TooManyLabels | LabelsTooLong | TooManySamples))
+    use BodyError::{TooManyLabels, TooManySamples, TooManySymbols};
+    matches!(read, Err(TooManySymbols | TooManyLabels | TooManySamples))
 }
 
 /// Returns the parts of a reading that depend on nothing but the body.
@@ -90,7 +90,7 @@ fn check_body(protocol: Protocol, body: &[u8], variant: usize) -> Option<Reading
     check_bounds(protocol, DECODED_BYTES_MAX, request.as_ref(), &reading);
     check_low_limit(protocol, body, request.as_ref(), &reading);
     check_anything(protocol, body);
-    // The slow parsers write all labels out, also where the reader's cache spares it that.
+    // The slow parsers write all labels out, which the reader never does.
     let text_bytes = |it: &Request| it.series.iter().map(|series| it.text_bytes(series)).sum();
     if is_bound(&reading) || request.as_ref().map_or(0, text_bytes) > DECODED_BYTES_MAX {
         return None;
@@ -126,8 +126,6 @@ fn check_bounds(
     match reading {
         Ok(_) => assert!(!has_many_symbols && sample_bytes <= READING_SIZE_FACTOR * limit),
         Err(BodyError::TooManySymbols) => assert!(is_v2 && has_many_symbols),
-        // A series that turns out to be unsorted, or to have a long name, is partly written twice.
-        Err(BodyError::LabelsTooLong) => assert!(is_v2 && 2 * label_bytes > limit, "{label_bytes}"),
         Err(BodyError::TooManyLabels) => assert!(series().any(|it| it.pairs() > LABELS_MAX)),
         Err(BodyError::TooManySamples) => {
             let bytes = sample_bytes + label_bytes + series().count() * ALERT_BYTES;
@@ -144,12 +142,9 @@ fn check_low_limit(
     reading: &Result<Reading, BodyError>,
 ) {
     let (low, peak) = MEMORY.peak_of(|| read(protocol, body, LOW_BYTES_MAX));
-    // Symbols, text, a label, the target and the text of labels out of order; and two lists of those
-    // labels, of which each takes two bytes in the body. A vector that grows counts three times.
-    let texts = match protocol {
-        Protocol::V1 => 6 * body.len(),
-        Protocol::V2 => 12 * LOW_BYTES_MAX,
-    };
+    // Symbols, the labels that series have in common, and a list of the labels of one series, of which each
+    // takes two bytes in the body. A vector that grows counts three times.
+    let texts = 3 * (LOW_BYTES_MAX + COMMON_BYTES_MAX);
     let labels = 4 * size_of::<(&[u8], &[u8])>() * LABELS_MAX.min(body.len() / 2);
     let lists = 3 * (READING_SIZE_FACTOR * LOW_BYTES_MAX + EXAMPLES_BYTES_MAX);
     assert!(peak <= texts + labels + lists, "{peak} bytes taken");
@@ -184,6 +179,7 @@ fn plain_series(protocol: Protocol, body: &[u8]) -> Option<Vec<(Labels, Vec<Vec<
 
 fn check_replica_labels(protocol: Protocol, body: &[u8]) {
     let labels = ReplicaLabels::new(&[REPLICA_LABEL.to_owned()]);
+    reference::check_without(protocol, body, &labels, &[]);
     // Unlike the reference, stripping also refuses faulty labels in a series without points.
     let (Ok(stripped), Some(mut expected)) =
         (labels.strip(protocol, body), plain_series(protocol, body))

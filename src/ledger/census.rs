@@ -29,20 +29,20 @@ impl<S: Copy + Eq> Census<S> {
         Census { began, samples: 0, common: Vec::new(), twice: 0, steps: [i64::MAX, 0] }
     }
 
-    /// Counts a sample of a series that the `others` send too.
-    pub fn on_sample(&mut self, pace: Pace, others: impl Iterator<Item = S>) {
-        self.samples += 1;
+    /// Counts a sample of a series that the `others` send too, as `weight` samples.
+    pub fn on_sample(&mut self, pace: Pace, others: impl Iterator<Item = S>, weight: u64) {
+        self.samples += weight;
         self.steps = [self.steps[0].min(pace.step), self.steps[1].max(pace.step)];
         for other in others {
             match self.common.iter_mut().find(|(known, _)| *known == other) {
-                Some((_, count)) => *count += 1,
-                None => self.common.push((other, 1)),
+                Some((_, count)) => *count += weight,
+                None => self.common.push((other, weight)),
             }
         }
     }
 
-    pub fn on_sent_twice(&mut self) {
-        self.twice += 1;
+    pub fn on_sent_twice(&mut self, weight: u64) {
+        self.twice += weight;
     }
 
     pub fn is_over(&self, now: Millis) -> bool {

@@ -10,6 +10,7 @@
 mod dispatch;
 mod following;
 mod intake;
+mod steady;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -124,6 +125,8 @@ pub struct Ledger {
     refused: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
+    /// See [`steady`].
+    takes_shortcuts: bool,
 }
 
 impl Ledger {
@@ -147,7 +150,13 @@ impl Ledger {
             last_withheld: None,
             refused: 0,
             swept: 0,
+            takes_shortcuts: true,
         }
+    }
+
+    /// Makes a ledger that applies the whole rule to each sample, as the oracle of the other.
+    pub fn without_shortcuts(settings: LedgerSettings) -> Ledger {
+        Ledger { takes_shortcuts: false, ..Ledger::new(settings) }
     }
 
     /// Takes all sources that the election knows, the best first. To be called at each change, and before a

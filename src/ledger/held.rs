@@ -137,15 +137,25 @@ impl HeldRequests {
     }
 
     /// Ends a sample that is not linked any more. The last one releases its request.
+    #[inline(always)]
     pub fn settle(&mut self, link: Link) {
         debug_assert!(self[link].state != State::Settled, "a sample ends once");
         self[link].state = State::Settled;
         self.unpin(link.request);
     }
 
+    #[inline(always)]
     pub fn unpin(&mut self, index: RequestIndex) {
-        self[index].unsettled -= 1;
-        if let Some(request) = self.all[index.0 as usize].take_if(|it| it.unsettled == 0) {
+        let request = &mut self[index];
+        request.unsettled -= 1;
+        if request.unsettled == 0 {
+            self.release(index);
+        }
+    }
+
+    #[cold]
+    fn release(&mut self, index: RequestIndex) {
+        if let Some(request) = self.all[index.0 as usize].take() {
             self.bytes -=
                 size_of::<HeldRequest>() + request.samples.len() * size_of::<HeldSample>();
             self.ready.remove(&request.id);
@@ -157,6 +167,10 @@ impl HeldRequests {
     /// Adds a sample that is not held, so that the places of the later ones are right.
     pub fn push_settled(&mut self, request: RequestIndex, sample: HeldSample) {
         self[request].samples.push(HeldSample { state: State::Settled, ..sample });
+    }
+
+    pub fn has_long_chains(&self) -> bool {
+        !self.ends.is_empty()
     }
 
     /// Returns the samples of a series from `first` on.

@@ -417,7 +417,7 @@ fn identity(
     let unchanged = example.iter().filter(|(name, _)| changes.iter().all(|it| it.0 != *name));
     let labels = unchanged.chain(changes.iter().copied());
     let labels = labels.map(|(name, value)| (name, aliased(name, value, aliases)));
-    hasher.of(&mut labels.filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>())
+    hasher.of(&labels.filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>())
 }
 
 fn aliased<'v>(name: &[u8], value: &'v [u8], aliases: &'v [Alias]) -> &'v [u8] {

@@ -242,8 +242,7 @@ impl Rule<'_> {
         let is_other = |it: Stamp| it.source() != own && (may_tell(own) || may_tell(it.source()));
         let awaits_step = pace.is_none() && self.stored.newest.is_some_and(is_other);
         let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
-        let HeldRequest { arrived, trouble_before, .. } = self.held[link.request];
-        let waits_since = arrived.after(self.trouble.since(trouble_before)).max(self.leads_since);
+        let waits_since = waits_since(&self.held[link.request], self.trouble, self.leads_since);
         let due = waits_since.after(step.max(self.hold_window));
         let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
         let is_patient = self.duty != Duty::Hurries || !self.held.chain(link).any(is_promoted);
@@ -350,4 +349,9 @@ impl Rule<'_> {
         let horizon = horizon(time, step);
         (!self.sources[source].has_passed(horizon)).then_some((source, horizon))
     }
+}
+
+/// Returns the time from which the wait of a request's samples counts.
+pub fn waits_since(request: &HeldRequest, trouble: Millis, leads_since: Millis) -> Millis {
+    request.arrived.after(trouble.since(request.trouble_before)).max(leads_since)
 }

@@ -5,7 +5,7 @@
 
 use crate::ledger::link::Link;
 use crate::ledger::sources::Slot;
-use crate::ledger::steps::{Span, Steps};
+use crate::ledger::steps::{Pace, Span, Steps};
 use crate::wire::remote_write::samples::Kind;
 
 /// Time and source of a sample, and whether it is a stale marker, in 64 bits.
@@ -33,6 +33,11 @@ impl Stamp {
 
     pub fn is_marker(self) -> bool {
         self.0 & 1 == 1
+    }
+
+    #[inline(always)]
+    fn is_value_of(self, source: Slot) -> bool {
+        self.0 as u16 == source.0 << 1
     }
 
     fn some(self) -> Option<Stamp> {
@@ -124,7 +129,14 @@ impl Series {
         Stored { newest: self.stored.some(), value_time, filled: None }
     }
 
+    /// Returns the time of the newest stored sample, if that is a value of this source.
+    #[inline(always)]
+    pub fn stored_value_of(&self, source: Slot) -> Option<i64> {
+        self.stored.some().filter(|it| it.is_value_of(source)).map(Stamp::time)
+    }
+
     /// The endpoints have acknowledged a sample. A late one leaves the newest as it is.
+    #[inline(always)]
     pub fn on_stored(&mut self, sample: Stamp) {
         let (before, after) = (self.stored(), self.stored().with(sample));
         if let Some(newest) = before.newest.filter(|_| !before.is_past(sample)) {
@@ -156,8 +168,28 @@ impl Series {
         self.newest.into_iter().filter_map(Stamp::some)
     }
 
+    /// Returns whether a sample is the newest of its source.
+    #[inline(always)]
+    pub fn is_newest(&self, sample: Stamp) -> bool {
+        self.newest.iter().any(|it| *it == sample)
+    }
+
     pub fn newest_of(&self, source: Slot) -> Option<Stamp> {
         self.newest().find(|newest| newest.source() == source)
+    }
+
+    /// Does the work of [`Series::on_sample`] for a value that comes one step after its source's last, and is
+    /// the newest of all. Returns false for any other.
+    #[inline(always)]
+    pub fn on_punctual(&mut self, sample: Stamp, pace: Pace) -> bool {
+        let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
+        let Some(place) = self.newest.iter().position(is_own) else { return false };
+        let is_punctual = self.newest.iter().all(|it| it.time() <= sample.time())
+            && self.steps.on_usual_distance(sample.time() - self.newest[place].time(), pace.step);
+        if is_punctual {
+            self.newest[place] = sample;
+        }
+        is_punctual
     }
 
     /// A source has sent a sample. `rank` orders the sources, the best first.

@@ -30,7 +30,8 @@ impl Span {
     }
 
     fn min_known(self, other: Span) -> Span {
-        if self.0 == 0 || other.0 == 0 { self.max(other) } else { self.min(other) }
+        // Zero wraps to the greatest.
+        Span(self.0.wrapping_sub(1).min(other.0.wrapping_sub(1)).wrapping_add(1))
     }
 
     pub fn ms(self) -> Option<i64> {
@@ -96,6 +97,7 @@ impl Steps {
         self.distances = [Span::of(ms), last, second, third];
     }
 
+    #[inline(always)]
     fn step(&self) -> Span {
         { self.distances }.into_iter().fold(Span::default(), Span::min_known)
     }
@@ -112,6 +114,26 @@ impl Steps {
         };
         let is_same = |one: i64, other: i64| (one - other).abs() <= (a + b) / (5 * JITTER_PARTS);
         is_same(a, c) && is_same(b, d) && ![a, 2 * a, a / 2].iter().any(|it| is_same(*it, b))
+    }
+
+    /// Returns the pace if it is known, and the series is even.
+    #[inline(always)]
+    pub fn even_pace(&self) -> Option<PackedPace> {
+        let step = self.step();
+        let gap = Span(step.0.saturating_add(step.0 / 2));
+        (self.unevenness == 0 && step.0 > 0).then_some(PackedPace { step, gap })
+    }
+
+    /// Takes a distance of an even series that leaves its step as it is. Returns false for any other.
+    #[inline(always)]
+    pub fn on_usual_distance(&mut self, ms: i64, step: i64) -> bool {
+        let ([last, second, third, _], span) = (self.distances, Span::of(ms));
+        let is_usual = span.min_known(last).min_known(second.min_known(third)).ms() == Some(step)
+            && (ms - step).abs() * JITTER_PARTS <= ms.min(step);
+        if is_usual {
+            self.distances = [span, last, second, third];
+        }
+        is_usual
     }
 
     /// Unknown until a source has sent two samples.

@@ -13,6 +13,8 @@ use crate::ledger::series::Series;
 use crate::wire::remote_write::series::SeriesId;
 
 pub const PARTS: usize = 256;
+/// Look-ups whose cache misses overlap.
+pub const PREFETCHED_MAX: usize = 32;
 /// Entries that are allocated together: 256 KiB.
 const CHUNK_ENTRIES: usize = 4096;
 
@@ -69,18 +71,26 @@ impl SeriesTable {
     /// this spares most look-ups their cache miss. The 64 bits of the key are enough for one candidate.
     pub fn find_behind(&self, SeriesIndex(last): SeriesIndex, id: SeriesId) -> Option<SeriesIndex> {
         let next = last.checked_add(1)? as usize;
-        let entry = self.chunks.get(next / CHUNK_ENTRIES)?.get(next % CHUNK_ENTRIES)?;
-        (entry.key == split(id).2).then_some(SeriesIndex(next as u32))
+        (self.entry(next)?.key == split(id).2).then_some(SeriesIndex(next as u32))
     }
 
-    /// Brings the index places of these series into the cache. Without a branch between them, their misses
-    /// overlap.
+    /// Brings the places of these series in the index into the cache, and then their entries. Without a branch
+    /// between them, their misses overlap.
     pub fn prefetch(&self, ids: impl Iterator<Item = SeriesId>) {
-        let tags = ids.map(split).map(|(part, tag, _)| {
+        let mut entries = [SeriesIndex::NONE; PREFETCHED_MAX];
+        for (entry, (part, tag, _)) in entries.iter_mut().zip(ids.map(split)) {
             let part = &self.parts[part];
-            part.places.get(part.home(tag)).map_or(0, |place| place.tag)
-        });
-        std::hint::black_box(tags.fold(0, |all, tag| all ^ tag));
+            let [home, next] =
+                [0, 1].map(|it| *part.places.get(part.home(tag) + it).unwrap_or(&EMPTY));
+            *entry = std::hint::select_unpredictable(home.tag == tag, home.entry, next.entry);
+        }
+        let keys = entries.iter().filter_map(|it| Some(self.entry(it.0 as usize)?.key));
+        std::hint::black_box(keys.fold(0, |all, key| all ^ key));
+    }
+
+    #[inline(always)]
+    fn entry(&self, number: usize) -> Option<&Series> {
+        self.chunks.get(number / CHUNK_ENTRIES)?.get(number % CHUNK_ENTRIES)
     }
 
     pub fn find_or_add(&mut self, id: SeriesId) -> SeriesIndex {

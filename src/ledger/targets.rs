@@ -50,24 +50,27 @@ pub struct Targets {
     all: Vec<Target>,
     free: Vec<Scope>,
     /// The samples of a target come in a row.
-    last: Option<(TargetId, Scope)>,
+    last: Option<((TargetId, u8), Scope)>,
 }
 
 impl Targets {
+    #[inline(always)]
     pub fn scope_of(&mut self, id: TargetId, minute: u8) -> Scope {
-        if id == TargetId::NONE {
-            return Scope::NEVER;
+        match self.last {
+            Some((last, scope)) if last == (id, minute) => scope,
+            _ if id == TargetId::NONE => Scope::NEVER,
+            _ => self.look_up(id, minute),
         }
-        let scope = match self.last {
-            Some((last, scope)) if last == id => scope,
-            _ => *self.scopes.entry(id).or_insert_with(|| {
-                self.free.pop().unwrap_or_else(|| {
-                    self.all.push(Target::default());
-                    Scope(self.all.len() as u32 - 1)
-                })
-            }),
-        };
-        (self.last, self.all[scope.0 as usize].minute) = (Some((id, scope)), minute);
+    }
+
+    fn look_up(&mut self, id: TargetId, minute: u8) -> Scope {
+        let scope = *self.scopes.entry(id).or_insert_with(|| {
+            self.free.pop().unwrap_or_else(|| {
+                self.all.push(Target::default());
+                Scope(self.all.len() as u32 - 1)
+            })
+        });
+        (self.last, self.all[scope.0 as usize].minute) = (Some(((id, minute), scope)), minute);
         scope
     }
 

@@ -28,6 +28,7 @@ use crate::base::time::{Millis, Nanos};
 use crate::election::group_view::RouteDecision;
 use crate::election::source::Payload;
 use crate::election::thread_settings::MergeMode;
+use crate::ledger::io::body_reader::Opened;
 use crate::proxy::authenticator::{Authenticator, LoginStep};
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling;
@@ -140,8 +141,8 @@ struct ReceivedBody {
     ///
     /// [`WriteRequest::received_digest`]: crate::wire::remote_write::write_request::WriteRequest::received_digest
     digest: Option<u64>,
-    /// The decoded message without its sender's replica labels, if that is known already.
-    message: Option<Vec<u8>>,
+    /// The body without its sender's replica labels, if it has been decoded already.
+    opened: Option<Opened>,
 }
 
 impl ReceivedBody {
@@ -153,7 +154,7 @@ impl ReceivedBody {
             share: None,
             replica_labels: None,
             digest: None,
-            message: None,
+            opened: None,
         }
     }
 }
@@ -494,7 +495,7 @@ impl SourceConn {
                     share,
                     replica_labels: None,
                     digest: None,
-                    message: None,
+                    opened: None,
                 })
             }
             (Framing::Length(length), BodyUse::Keep, None) => {
@@ -522,7 +523,7 @@ impl SourceConn {
                     share: chunked.share,
                     replica_labels: None,
                     digest: None,
-                    message: None,
+                    opened: None,
                 })
             }
         };

@@ -143,7 +143,8 @@ pub fn inherit(
         Inherited::Answered(digest) => Inherited::Answered(digest),
     };
     let ledger = ledgers.of(seat);
-    let reading = inherited.request().and_then(|it| reader.read(it, &ledger.aliases()).ok());
+    let reading =
+        inherited.request().and_then(|it| reader.read(it, None, &ledger.aliases()).ok()?.reading);
     ledger.lock().on_inherited(source, &inherited, reading, at);
 }
 

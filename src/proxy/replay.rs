@@ -72,7 +72,8 @@ fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
 async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
     // The configuration of now: the request may have been held for long.
     let config = core.config();
-    let written = core.body_scratch.borrow_mut().write(&outgoing.request, outgoing.part.as_ref());
+    let written =
+        core.body_scratch.borrow_mut().write(&outgoing.request, None, outgoing.part.as_ref());
     // It was read when it came, and no head of ours is unreadable.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
         return Answer::Rejected;

@@ -60,10 +60,15 @@ impl Ledger {
         }
         let request = &mut self.held[index];
         (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
-        for place in 0..request.samples.len() as u32 {
-            let HeldSample { state, series, .. } = self.held[Link { request: index, place }];
+        let (count, calm) = (request.samples.len(), self.calm(index));
+        for link in (0..count as u32).map(|place| Link { request: index, place }) {
+            let HeldSample { state, series, .. } = self.held[link];
             // A covered sample may be the one that another source's has waited for.
-            if state != State::InFlight && series != SeriesIndex::NONE {
+            if state != State::InFlight
+                && series != SeriesIndex::NONE
+                && self.table[series].held != Link::NONE
+                && !calm.is_some_and(|calm| self.advance_steady(calm, link, &mut places, now))
+            {
                 self.advance(series, Some((index, &mut places)), now);
             }
         }
@@ -153,9 +158,21 @@ impl Ledger {
         if self.backoff.is_failing() {
             self.doubt.refused = Some(self.present);
         }
-        let links = places.into_iter().map(|place| Link { request, place });
-        let mut links: Vec<Link> =
-            links.filter(|link| self.held[*link].state == State::InFlight).collect();
+        let calm = self.calm(request).filter(|calm| answer == Answer::Stored && calm.is_of_best());
+        let (mut links, mut steady, minute) = (Vec::new(), 0, minute_of(now));
+        for link in places.into_iter().map(|place| Link { request, place }) {
+            let HeldSample { state, time, .. } = self.held[link];
+            if state == State::InFlight
+                && calm.is_some_and(|calm| self.store_steady(calm, link, minute))
+            {
+                self.newest_stored =
+                    self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
+                steady += 1;
+            } else if state == State::InFlight {
+                links.push(link);
+            }
+        }
+        self.sources[self.held[request].source].counts.stored += steady;
         // A sender may have the samples of a series in any order.
         if links.iter().any(|link| self.table[self.held[*link].series].held != *link) {
             links.sort_by_key(|link| self.held[*link].time);
@@ -175,7 +192,7 @@ impl Ledger {
         }
         for index in links.into_iter().map(|link| self.held[link].series).collect::<Vec<_>>() {
             let series = &mut self.table[index];
-            series.minute = minute_of(now);
+            series.minute = minute;
             series.flight = if self.refused > 0 { Flight::Refused } else { Flight::Idle };
             self.drop_covered(index, now);
             if self.duty != Duty::Follows {

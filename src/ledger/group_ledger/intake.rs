@@ -12,7 +12,7 @@ use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
 use crate::ledger::steps::PackedPace;
-use crate::ledger::table::SeriesIndex;
+use crate::ledger::table::{PREFETCHED_MAX, SeriesIndex};
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
@@ -20,14 +20,17 @@ use crate::wire::remote_write::samples::{Kind, Role, Sample};
 /// others, if they are of one series.
 const UNSORTED_SAMPLES_MAX: usize = 8192;
 
-/// Look-ups whose cache misses overlap.
-const PREFETCHED_SERIES: usize = 32;
+/// Of a request with so many samples or more, the census counts one in [`CENSUS_EVERY`], a power of two.
+const CENSUS_WHOLE_MAX: usize = 500;
+const CENSUS_EVERY: u32 = 16;
 
 impl Ledger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
-        let oldest = samples.iter().map(time_of).min();
-        if let Some((oldest, newest)) = oldest.zip(samples.iter().map(time_of).max()) {
+        let times = samples.iter().map(|it| (time_of(it), time_of(it)));
+        let span = times.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        let oldest = span.map(|(oldest, _)| oldest);
+        if let Some((oldest, newest)) = span {
             let known = &mut self.sources[source];
             known.on_push(oldest, now);
             (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
@@ -70,7 +73,7 @@ impl Ledger {
     /// or behind its own when memory is full. It is better kept by its source then. A retry takes their place.
     fn is_behind(&mut self, source: Slot, samples: &[Sample]) -> bool {
         let (mut ahead, mut repeated, mut seen) = (0, BTreeSet::new(), BTreeSet::new());
-        for sample in order_of(samples).into_iter().map(|place| &samples[place as usize]) {
+        for sample in order_of(samples).map(|place| &samples[place as usize]) {
             let Some(series) = self.table.find(sample.series) else { continue };
             let first = self.table[series].held;
             let stamp = Stamp::new(time_of(sample), source, sample.kind);
@@ -105,14 +108,15 @@ impl Ledger {
         self.held[request].trouble_before = self.backoff.trouble_until(now);
         self.sources[source].held_requests += 1;
         let may_grow = self.duty != Duty::Hurries || !self.sources.is_promoted(source);
-        let (mut untracked, mut is_retry) = (Vec::new(), false);
-        let (mut last, mut prefetched) = (SeriesIndex::NONE, 0);
+        let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
+        let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
         for (place, sample) in (0..).zip(samples) {
-            let series = self.table.find_behind(last, sample.series).or_else(|| {
-                if place as usize >= prefetched {
-                    let next = samples[place as usize..].iter().take(PREFETCHED_SERIES);
-                    self.table.prefetch(next.map(|it| it.series));
-                    prefetched = place as usize + PREFETCHED_SERIES;
+            let found = self.table.find_behind(last, sample.series);
+            let series = found.or_else(|| {
+                // One miss is the next target. Two in a row are new series, or a sender with other shards.
+                if std::mem::replace(&mut missed, place + 1) == place && place >= prefetched {
+                    self.table.prefetch(samples[place as usize..].iter().map(|it| it.series));
+                    prefetched = place + PREFETCHED_MAX as u32;
                 }
                 match may_grow {
                     true => Some(self.table.find_or_add(sample.series)),
@@ -120,12 +124,13 @@ impl Ledger {
                 }
             });
             last = series.unwrap_or(last);
-            let held = self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), now);
+            let held =
+                self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), minute);
             match series {
                 Some(series) => {
                     // A shard sends nothing else until it has an answer, so a retry has its newest samples.
-                    let stamp = Stamp::new(held.time, source, held.kind);
-                    is_retry |= self.table[series].newest_of(source) == Some(stamp);
+                    is_retry |=
+                        self.table[series].is_newest(Stamp::new(held.time, source, held.kind));
                     self.held.push(request, held);
                 }
                 None => {
@@ -134,24 +139,43 @@ impl Ledger {
                 }
             }
         }
-        for link in order_of(samples).into_iter().map(|place| Link { request, place }) {
-            if self.held[link].state != State::Settled {
-                self.link_sample(link, is_retry, now);
+        let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
+        let census_every = if samples.len() < CENSUS_WHOLE_MAX { 1 } else { CENSUS_EVERY };
+        for link in order_of(samples).map(|place| Link { request, place }) {
+            let (series, stamp) = (self.held[link].series, self.held.stamp(link));
+            if series == SeriesIndex::NONE {
+                continue;
+            }
+            let mut is_older = false;
+            if !calm.is_some_and(|calm| self.link_steady(calm, link, minute, &mut early)) {
+                is_older = self.link_sample(link, is_retry, minute);
+                unusual.push(series);
+            }
+            if link.place & (census_every - 1) == 0 {
+                self.count_in_census(series, stamp, (is_older && !is_retry, census_every), now);
             }
         }
+        // Only now: a later sample of the request may have shown a shorter step.
+        for link in early {
+            if !calm.is_some_and(|calm| self.drop_steady(calm, link)) {
+                unusual.push(self.held[link].series);
+            }
+        }
+        unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         (request, untracked)
     }
 
+    #[inline(always)]
     fn held_sample(
         &mut self,
         source: Slot,
         sample: &Sample,
         series: SeriesIndex,
-        now: Millis,
+        minute: u8,
     ) -> HeldSample {
         let scope = match sample.role {
             Role::Alert => Scope::ALWAYS,
-            Role::Plain | Role::Up => self.targets.scope_of(sample.target, minute_of(now)),
+            Role::Plain | Role::Up => self.targets.scope_of(sample.target, minute),
         };
         let time = time_of(sample);
         if sample.role == Role::Up && series != SeriesIndex::NONE {
@@ -175,10 +199,11 @@ impl Ledger {
         }
     }
 
-    fn link_sample(&mut self, link: Link, is_retry: bool, now: Millis) {
+    /// Returns whether its source has sent a newer sample of the series before.
+    fn link_sample(&mut self, link: Link, is_retry: bool, minute: u8) -> bool {
         let (index, stamp) = (self.held[link].series, self.held.stamp(link));
         let series = &mut self.table[index];
-        series.minute = minute_of(now);
+        series.minute = minute;
         let is_older = series.newest_of(stamp.source()).is_some_and(|it| it.time() > stamp.time());
         // The distance that ends a gap must not make that gap look usual.
         let before = series.steps.pace();
@@ -198,11 +223,16 @@ impl Ledger {
                 self.held.settle(twin);
             }
         }
-        self.count_in_census(index, stamp, is_older && !is_retry, now);
-        self.drop_covered(index, now);
+        is_older
     }
 
-    fn count_in_census(&mut self, index: SeriesIndex, sample: Stamp, is_older: bool, now: Millis) {
+    fn count_in_census(
+        &mut self,
+        index: SeriesIndex,
+        sample: Stamp,
+        (is_older, weight): (bool, u32),
+        now: Millis,
+    ) {
         let (series, own) = (&self.table[index], sample.source());
         let Some(pace) = series.steps.pace().unpack().filter(|_| !sample.is_marker()) else {
             return;
@@ -215,20 +245,21 @@ impl Ledger {
                 && !it.is_marker()
                 && horizon(it.time() + 2 * pace.gap, pace.step) >= sample.time().min(front)
         };
-        census.on_sample(pace, series.newest().filter(sends).map(Stamp::source));
+        census.on_sample(pace, series.newest().filter(sends).map(Stamp::source), weight.into());
         let is_alone = series.newest().nth(1).is_none();
         if is_alone && series.steps.is_alternating() || is_older && !series.is_mixed {
-            census.on_sent_twice();
+            census.on_sent_twice(weight.into());
         }
         self.sources[own].census = Some(census);
     }
 }
 
 /// Returns the places of a request's samples, in the order in which they are taken in.
-fn order_of(samples: &[Sample]) -> Vec<u32> {
-    let mut places: Vec<u32> = (0..samples.len() as u32).collect();
+fn order_of(samples: &[Sample]) -> impl Iterator<Item = u32> + use<> {
+    let mut sorted = Vec::new();
     if samples.len() > UNSORTED_SAMPLES_MAX && !samples.is_sorted_by_key(time_of) {
-        places.sort_by_key(|place| samples[*place as usize].time);
+        sorted.extend(0..samples.len() as u32);
+        sorted.sort_by_key(|place| samples[*place as usize].time);
     }
-    places
+    (0..samples.len() as u32).map(move |place| sorted.get(place as usize).copied().unwrap_or(place))
 }

@@ -4,14 +4,12 @@
 //! endpoint's answer. If a part goes, that is written anew, and a 2xx of the endpoint becomes one of our own
 //! with the counts of the whole.
 
-use std::borrow::Cow;
-
 use crate::base::limits::SAMPLE_EVERY;
 use crate::base::time::UnixMillis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::journal::io::summaries::has_lone_source;
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::body_reader::{BodyReader, write_decoded};
+use crate::ledger::io::body_reader::Opened;
 use crate::ledger::io::request_ledger::{Intake, Outgoing};
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{RequestError, SourceConn};
@@ -65,16 +63,12 @@ impl WriteRequestHandler<'_> {
     fn ask_ledger(&mut self) -> Result<Taken, Refusal> {
         let SourceConn { core, resolver, .. } = &*self.conn;
         let (ledger, source, at) = (resolver.ledger(), resolver.source(), core.moment());
-        let (request, limit) = (&self.request, core.config().decoded_bytes_max);
-        let mut scratch = core.body_scratch.borrow_mut();
-        let BodyReader { decoder, encoder, reader, .. } = &mut *scratch;
-        let message = match self.message.take() {
-            Some(message) => Some(Cow::Owned(message)),
-            None => request.message(decoder, limit).ok(),
+        let (request, mut reader) = (&self.request, core.body_scratch.borrow_mut());
+        reader.decoded_bytes_max = core.config().decoded_bytes_max;
+        let (message, reading) = match reader.read(request, self.opened.take(), &ledger.aliases()) {
+            Ok(Opened { message, reading }) => (Some(message), reading),
+            Err(_) => (None, None),
         };
-        let read =
-            |message| reader.read(request.protocol(), message, &ledger.aliases(), limit).ok();
-        let reading = message.as_deref().and_then(read);
         let counts = reading.as_ref().map(|reading| reading.counts);
         match &reading {
             // One target with times of its own must not speak for the source's clock.
@@ -92,10 +86,9 @@ impl WriteRequestHandler<'_> {
             }
         };
         let goes = outgoing.map(|outgoing| {
-            let write =
-                |message| write_decoded(request, message, outgoing.part.as_ref(), encoder).ok();
             // A message that was read can be written. One that can't be read goes as it is.
-            let written = message.as_deref().and_then(write).unwrap_or_else(|| request.clone());
+            let written = reader.write(request, message.as_ref(), outgoing.part.as_ref());
+            let written = written.unwrap_or_else(|_| request.clone());
             (outgoing, written)
         });
         Ok(Taken { goes, is_held, counts })

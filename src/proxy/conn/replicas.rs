@@ -1,15 +1,15 @@
 //! Requests whose series have replica labels: parted by sender, each without its sender's labels.
 //!
 //! A body is decoded once. Nearly all requests have one sender and no other value: such a body
-//! stays as it came, beside its message without the labels, so that only samples that go out are
-//! ever encoded.
+//! stays as it came, beside its samples and the edits that take the labels out, so that only samples
+//! that go out are ever copied and encoded.
 //!
 //! The answer to several parts is written when each of them has its place. Only a standby's part
 //! may do without, while there is no room for it.
 
 use crate::base::limits::ANSWERS_CAPTURED_BYTES_MAX;
 use crate::election::replica_values::Sender;
-use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::body_reader::{BodyReader, Message, Opened};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::runtime::metrics::RequestOutcome;
 use crate::wire::http::head::{Framing, Persistence};
@@ -17,13 +17,13 @@ use crate::wire::http::reply::{self, Refusal};
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
-use crate::wire::remote_write::replica_labels::{ReplicaValue, Stripped};
+use crate::wire::remote_write::replica_labels::ReplicaValue;
 use crate::wire::remote_write::write_request::{digest_of, head_for_block};
 
 /// A request, read for its senders.
 enum Parted {
     /// All replica labels are the sender's. A request without series has no sender.
-    Whole { sender: Option<Sender>, message: Vec<u8>, has_labels: bool },
+    Whole { sender: Option<Sender>, opened: Opened, has_labels: bool },
     /// A label stays, or there are several senders. Counts are those of the whole request.
     Anew(Vec<ReplicaBody>, Counts),
 }
@@ -51,7 +51,7 @@ impl SourceConn {
         }
         let (mut parts, counts) = match self.part_by_sender(request, &body, protocol) {
             Ok(Parted::Anew(parts, counts)) => (parts, counts),
-            Ok(Parted::Whole { sender, message, has_labels }) => {
+            Ok(Parted::Whole { sender, opened, has_labels }) => {
                 if !self.resolver.on_replica(sender) {
                     // Metadata comes again every minute, then most likely after samples.
                     let counts = (protocol == Protocol::V2).then(Counts::default);
@@ -59,7 +59,7 @@ impl SourceConn {
                 }
                 let labels = &request.config.identity_config.replica_labels;
                 body.replica_labels = has_labels.then(|| labels.clone());
-                body.message = Some(message);
+                body.opened = Some(opened);
                 return self.follow_route(request, body).await;
             }
             // Like any unreadable request, it goes on as it is.
@@ -129,16 +129,20 @@ impl SourceConn {
         let (core, config) = (self.core.clone(), &request.config);
         let labels = &config.identity_config.replica_labels;
         let mut scratch = core.body_scratch.borrow_mut();
+        scratch.decoded_bytes_max = config.decoded_bytes_max;
+        let (opened, tallies) = scratch.open((protocol, self.content(body)), labels, &[])?;
         let BodyReader { decoder, encoder, .. } = &mut *scratch;
-        let decoded = decoder.decode(self.content(body), config.decoded_bytes_max)?;
-        let Stripped { message, tallies } = labels.strip(protocol, decoded)?;
+        let decoded = decoder.again(decoder.last()).expect("it is the last");
         let mut senders = self.resolver.find_senders(&tallies);
         let values: Vec<ReplicaValue> =
             senders.iter().map(|sender| sender.value().cloned().unwrap_or_default()).collect();
         let main = values.first().cloned().unwrap_or_default();
         if tallies.iter().all(|tally| tally.value.is_within(&main)) {
-            let has_labels = message.len() != decoded.len();
-            return Ok(Parted::Whole { sender: senders.pop(), message, has_labels });
+            let has_labels = match &opened.message {
+                Message::InDecoder(_, edits) => !edits.is_empty(),
+                Message::Whole(message) => message.len() != decoded.len(),
+            };
+            return Ok(Parted::Whole { sender: senders.pop(), opened, has_labels });
         }
         let counts = match (senders.len(), protocol) {
             (2.., Protocol::V2) => Counts::of(protocol, decoded)?,
@@ -170,7 +174,7 @@ impl SourceConn {
             share: None,
             replica_labels: None,
             digest: Some(digest),
-            message: Some(message),
+            opened: Some(Opened { message: Message::Whole(message), reading: None }),
         };
         self.follow_route(request, body).await
     }

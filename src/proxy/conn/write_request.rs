@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::base::limits::{BEAT, PARK_MAX};
 use crate::base::time::Millis;
 use crate::election::group_view::RouteDecision;
-use crate::ledger::io::body_reader::write_decoded;
+use crate::ledger::io::body_reader::Opened;
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::fan_out::{self, EndpointResult};
@@ -37,7 +37,7 @@ impl SourceConn {
         route: RouteDecision,
     ) -> Result<Persistence, RequestError> {
         let (share, replica_labels) = (body.share.take(), body.replica_labels.take());
-        let (digest, message) = (body.digest, body.message.take());
+        let (digest, opened) = (body.digest, body.opened.take());
         if request.framing == Framing::Chunked {
             finish_head(body.bytes, &mut self.endpoint_head);
         }
@@ -55,7 +55,7 @@ impl SourceConn {
             write = write.with_received_digest(digest);
         }
         let handler = WriteRequestHandler::new(self, request, write.with_form(request.form));
-        WriteRequestHandler { message, ..handler }.run(route).await
+        WriteRequestHandler { opened, ..handler }.run(route).await
     }
 
     /// Puts the endpoint's head right before the body, in the buffer that the body was read into if
@@ -83,8 +83,8 @@ pub(super) struct WriteRequestHandler<'c> {
     pub(super) conn: &'c mut SourceConn,
     inbound: &'c InboundRequest,
     pub(super) request: WriteRequest,
-    /// See [`ReceivedBody::message`].
-    pub(super) message: Option<Vec<u8>>,
+    /// See [`ReceivedBody::opened`].
+    pub(super) opened: Option<Opened>,
     has_parked: bool,
 }
 
@@ -96,7 +96,7 @@ impl<'c> WriteRequestHandler<'c> {
     ) -> WriteRequestHandler<'c> {
         let (seat, source) = (conn.resolver.group(), conn.resolver.source());
         let request = source_keys::on_request(&conn.core, seat, &source.name, request);
-        WriteRequestHandler { conn, inbound, request, message: None, has_parked: false }
+        WriteRequestHandler { conn, inbound, request, opened: None, has_parked: false }
     }
 
     /// Sees the request to its answer. `route` was decided when its last byte had come.
@@ -142,10 +142,11 @@ impl<'c> WriteRequestHandler<'c> {
 
     /// To be called before the whole request is sent past the ledger.
     fn take_out_replica_labels(&mut self) {
-        let Some(message) = &self.message else { return };
-        let encoder = &mut self.conn.core.body_scratch.borrow_mut().encoder;
-        // Only a message of 4 GiB can't be encoded.
-        if let Ok(request) = write_decoded(&self.request, message, None, encoder) {
+        let message = self.opened.as_ref().map(|it| &it.message);
+        // Its labels were found in it, so it can be written.
+        if let Ok(request) =
+            self.conn.core.body_scratch.borrow_mut().write(&self.request, message, None)
+        {
             self.request = request;
         }
     }

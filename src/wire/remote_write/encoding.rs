@@ -39,12 +39,21 @@ const DECODER_BYTES_KEPT_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub struct Decoder {
     buffer: Vec<u8>,
+    last: Decoded,
+}
+
+/// Names a message for as long as it lies in its decoder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Decoded {
+    number: u64,
+    bytes: usize,
 }
 
 impl Decoder {
     /// Decodes a body as [`decode`] does. The result lies in the decoder until the next call.
     pub fn decode(&mut self, body: &[u8], decoded_bytes_max: usize) -> Result<&[u8], BodyError> {
-        let written = match Encoding::of(body) {
+        self.last = Decoded { number: self.last.number + 1, bytes: 0 };
+        self.last.bytes = match Encoding::of(body) {
             Encoding::Snappy => {
                 let bytes = snappy::room_for(body, decoded_bytes_max)?;
                 snappy::decode_into(body, self.room(bytes))?
@@ -54,7 +63,16 @@ impl Decoder {
                 zstd::decode_into(body, self.room(bytes))?
             }
         };
-        Ok(&self.buffer[..written])
+        Ok(&self.buffer[..self.last.bytes])
+    }
+
+    pub fn last(&self) -> Decoded {
+        self.last
+    }
+
+    /// Returns a message again, unless another body has been decoded since.
+    pub fn again(&self, decoded: Decoded) -> Option<&[u8]> {
+        (decoded == self.last).then(|| &self.buffer[..decoded.bytes])
     }
 
     /// Returns memory of this size, with old content.

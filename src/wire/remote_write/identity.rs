@@ -1,21 +1,29 @@
-//! The identity, target and role of each series in a request.
+//! The identity, target and role of each series in a request, and its replica labels.
 //!
-//! All three follow from the canonical text of the labels. Version 1 nearly always arrives as that
-//! text and is hashed in place; version 2 and unsorted labels are written out first. Neighbouring
-//! series often differ only in their name, so the result for the other labels is cached.
+//! All follow from the [hashes](super::series) of its labels, in one walk. Labels that the series before it had
+//! [too](super::common_labels) are only compared. Labels that no sender writes in that way lead to the same
+//! result through the general parser.
 
+use std::ops::Range;
+
+use super::canonical::{TAG_LABEL, TAG_NAME, TAG_VALUE};
+use super::common_labels::CommonLabels;
+use super::edits::Edit;
 use super::error::BodyError;
-use super::labels::{LabelText, SERIES_LABELS, Symbols, label_pairs, take_reference, text_bytes};
+use super::labels::{Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols};
+use super::labels::{label_pairs, pair, take_reference};
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::Protocol;
-use super::series::{SeriesHasher, SeriesId, TAG_LABEL, put_label};
-use super::series::{canonical_labels, canonical_pairs, name_label};
-use super::series_labels::Label;
+use super::replica_labels::ReplicaLabels;
+use super::series::{SeriesHasher, SeriesId, TextHash};
 
-const NAME: &[u8] = b"__name__";
+/// Memory for a symbol of version 2: its place, and its hash.
+pub const SYMBOL_BYTES: usize = 8 + size_of::<TextHash>();
 
-/// Bytes of a short name label before its value: three tags, three lengths and `__name__`.
-const NAME_VALUE_AT: usize = 6 + NAME.len();
+const METRIC: &str = "__name__";
+
+/// Bounds the time for a request whose series all have labels of other names.
+const OWN_NAMES_MAX: usize = 128;
 
 /// Keyed hash of the values of `job` and `instance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,8 +34,8 @@ impl TargetId {
     pub const NONE: TargetId = TargetId(0);
 }
 
-/// Metrics that the ledger treats specially.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Metrics that the ledger treats specially. A series with several names has the last of their roles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Plain,
     /// The metric `up`.
@@ -67,320 +75,369 @@ pub(super) struct Identity {
     pub role: Role,
 }
 
-/// Labels at the front of a series, and the bytes behind them.
+/// The labels of one series that have been read so far.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeadingLabels<'b> {
-    /// The canonical text in version 1, the packed references in version 2. `None` if the labels
-    /// are written in another way.
-    labels: Option<&'b [u8]>,
-    /// Rest of the series, with all of its points.
-    pub rest: &'b [u8],
-    /// Length of the name label in version 1, if the labels behind it are the cached ones.
-    cached_behind: Option<usize>,
+pub(super) struct LabelSum {
+    series: u128,
+    /// Sums of the labels of these names that have a value.
+    instance: u64,
+    job: u64,
+    role: Role,
+    /// Sum of the replica labels, which count for nothing else.
+    pub replica: u64,
 }
 
-impl LeadingLabels<'_> {
-    /// Notes that the rest of the series has more labels.
-    pub fn on_more_labels(&mut self) {
-        self.labels = None;
+impl LabelSum {
+    pub const EMPTY: LabelSum =
+        LabelSum { series: 0, instance: 0, job: 0, role: Role::Plain, replica: 0 };
+
+    /// Adds the labels that `after` has beyond `before`. None of them may be a name.
+    #[inline(always)]
+    pub fn plus(self, after: &LabelSum, before: &LabelSum) -> LabelSum {
+        LabelSum {
+            series: self.series.wrapping_add(after.series).wrapping_sub(before.series),
+            instance: self.instance.wrapping_add(after.instance).wrapping_sub(before.instance),
+            job: self.job.wrapping_add(after.job).wrapping_sub(before.job),
+            replica: self.replica.wrapping_add(after.replica).wrapping_sub(before.replica),
+            role: self.role,
+        }
+    }
+
+    #[inline(always)]
+    pub fn identity(&self) -> Identity {
+        let has_target = (self.instance != 0) & (self.job != 0);
+        let target = if has_target { self.instance.wrapping_add(self.job).max(1) } else { 0 };
+        Identity { series: SeriesId(self.series), target: TargetId(target), role: self.role }
     }
 }
 
-/// The labels behind the name of the last series. Comparing them is far cheaper than reading them.
-#[derive(Clone, Copy, Debug)]
-struct LastLabels<'b> {
-    /// The labels as they lie in the body; empty if nothing is cached.
-    bytes: &'b [u8],
-    /// The reference to `__name__`, in version 2.
-    name_reference: u64,
-    hash: u128,
-    target: TargetId,
+/// A label as senders write it.
+struct UsualLabel {
+    /// Of its name and its value.
+    hashes: [TextHash; 2],
+    value: Range<usize>,
+    behind: usize,
 }
 
 /// Memory that an [`Identifier`] reuses from one request to the next.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     symbols: Symbols,
-    text: LabelText,
+    hashes: Vec<TextHash>,
+    common: CommonLabels,
 }
 
-/// Identifies the series of one request.
+/// Identifies the series of one request. Places are those in its message.
 #[derive(Debug)]
 pub(super) struct Identifier<'r, 'b> {
     protocol: Protocol,
     body: &'b [u8],
     scratch: &'r mut Scratch,
-    hasher: TextHasher<'r>,
-    last: LastLabels<'b>,
+    hasher: &'r SeriesHasher,
+    /// Hashes of the names with a meaning, some of them [short](TextHash::short).
+    metric: TextHash,
+    instance: u64,
+    job: u64,
+    /// One of 64 bits for each name that is a replica label, or has an alias.
+    marked: u64,
+    replica_names: Vec<TextHash>,
+    /// The name and the value of each alias, with its replacement.
+    aliases: Vec<([TextHash; 2], &'r [u8], TextHash)>,
+    /// Names of labels that have differed between the series of one target.
+    own_names: Vec<u64>,
+    /// The edits that take the replica labels out. `None`: the references of a series are not in one piece.
+    pub edits: Option<Vec<Edit>>,
 }
 
 impl<'r, 'b> Identifier<'r, 'b> {
-    /// Begins a request. Its symbols, its written-out labels and the values that aliases put in may
-    /// each take `bytes_max` bytes.
+    /// Begins a request, whose symbols may take `bytes_max` bytes.
     pub fn open(
-        protocol: Protocol,
-        body: &'b [u8],
-        (hasher, aliases): (&'r SeriesHasher, &'r [Alias]),
+        (protocol, body): (Protocol, &'b [u8]),
+        hasher: &'r SeriesHasher,
+        (aliases, replica_labels): (&'r [Alias], &ReplicaLabels),
         scratch: &'r mut Scratch,
         bytes_max: usize,
     ) -> Result<Identifier<'r, 'b>, BodyError> {
         if protocol == Protocol::V2 {
-            scratch.symbols.read(body, bytes_max)?;
-            scratch.text.begin(bytes_max);
+            let Scratch { symbols, hashes, .. } = scratch;
+            symbols.read(body, bytes_max / SYMBOL_BYTES * 8)?;
+            hashes.clear();
+            hashes.shrink_to(SYMBOLS_KEPT_MAX);
+            hashes.extend(symbols.iter(body).map(|it| hasher.front(it.text, it.length)));
         }
-        let hasher = TextHasher {
+        scratch.common.clear();
+        let replica_names: Vec<_> = replica_labels.names().map(|it| hasher.text(it)).collect();
+        let alias = |Alias { name, from, to }: &'r Alias| {
+            ([hasher.text(name), hasher.text(from)], &**to, hasher.text(to))
+        };
+        let aliases: Vec<_> = aliases.iter().map(alias).collect();
+        let marked = replica_names.iter().chain(aliases.iter().map(|([name, _], ..)| name));
+        let [metric, instance, job] =
+            [METRIC, "instance", "job"].map(|name| hasher.text(name.as_bytes()));
+        Ok(Identifier {
+            protocol,
+            body,
+            scratch,
             hasher,
+            metric,
+            instance: instance.short(),
+            job: job.short(),
+            marked: marked.fold(0, |bits, name| bits | bit_of(*name)),
+            replica_names,
             aliases,
-            has_name_alias: aliases.iter().any(|alias| *alias.name == *NAME),
-            aliased: Vec::new(),
-            alias_bytes_left: bytes_max,
-            last_target: LastTarget { labels: Vec::new(), instance_bytes: 0, id: TargetId::NONE },
+            own_names: Vec::new(),
+            edits: Some(Vec::new()),
+        })
+    }
+
+    /// Adds the labels from `at` on, as long as they are written as senders do. Returns the place behind them.
+    #[inline(always)]
+    pub fn add_usual(&mut self, sum: &mut LabelSum, at: usize, end: usize) -> usize {
+        if self.protocol == Protocol::V1 {
+            return self.add_run(sum, at..end, Protocol::V1);
+        }
+        let mut fields = Fields::of(&self.body[at..end]);
+        let Some(Ok((_, FieldValue::Bytes(references)))) =
+            fields.next().filter(|_| self.body[at] == TAG_LABEL)
+        else {
+            return at;
         };
-        let last = LastLabels { bytes: &[], name_reference: 0, hash: 0, target: TargetId::NONE };
-        Ok(Identifier { protocol, body, scratch, hasher, last })
+        let (behind, first_edit) = (end - fields.rest().len(), self.edit_count());
+        let from = behind - references.len();
+        if self.add_run(sum, from..behind, Protocol::V2) < behind {
+            // The general parser reads all references again, and tells what is wrong with them.
+            return at;
+        }
+        self.shorten(first_edit, at + 1..from, references.len());
+        behind
     }
 
-    /// Splits a series behind its leading labels.
-    #[inline]
-    pub fn split(&self, series: &'b [u8]) -> LeadingLabels<'b> {
-        if self.protocol == Protocol::V2 {
-            let mut fields = Fields::of(series);
-            let (labels, rest) = match fields.next() {
-                Some(Ok((SERIES_LABELS, FieldValue::Bytes(labels)))) => (labels, fields.rest()),
-                _ => (&[][..], series),
-            };
-            return LeadingLabels { labels: Some(labels), rest, cached_behind: None };
-        }
-        if !self.last.bytes.is_empty()
-            && let Some(name_bytes) = name_label(series)
-            && let Some(behind_name) = series.get(name_bytes..)
-            && let Some(rest) = behind_name.strip_prefix(self.last.bytes)
-            && rest.first() != Some(&TAG_LABEL)
-        {
-            let labels = series.get(..series.len() - rest.len());
-            return LeadingLabels { labels, rest, cached_behind: Some(name_bytes) };
-        }
-        let length = canonical_labels(series);
-        let (labels, rest) = series.split_at(length.unwrap_or(0));
-        LeadingLabels { labels: length.map(|_| labels), rest, cached_behind: None }
-    }
-
-    /// Identifies the series that was split last.
-    #[inline]
-    pub fn identify(
+    /// Adds labels as long as they are usual ones, and returns the place behind them.
+    #[inline(always)]
+    fn add_run(
         &mut self,
-        series: &'b [u8],
-        front: LeadingLabels<'b>,
-    ) -> Result<Identity, BodyError> {
-        match (self.protocol, front.labels, front.cached_behind) {
-            (_, None, _) => self.identify_unsorted(series),
-            (Protocol::V1, Some(text), Some(name_bytes)) => Ok(self.cached(&text[..name_bytes])),
-            (Protocol::V1, Some(text), None) => self.identify_text(text),
-            (Protocol::V2, Some(references), _) => self.identify_references(series, references),
-        }
-    }
-
-    /// Collects the real labels of a series, in the order of the body.
-    pub fn labels(&self, series: &'b [u8]) -> Result<Vec<Label<'b>>, BodyError> {
-        label_pairs(self.protocol, series, self.body, &self.scratch.symbols)
-    }
-
-    /// Identifies a series that has a short name label and the cached labels behind it.
-    #[inline]
-    fn cached(&self, name: &[u8]) -> Identity {
-        Identity {
-            series: self.hasher.hasher.id_of(name, self.last.hash),
-            target: self.last.target,
-            role: Role::of(name.get(NAME_VALUE_AT..).unwrap_or_default()),
-        }
-    }
-
-    #[inline]
-    fn identify_text(&mut self, text: &'b [u8]) -> Result<Identity, BodyError> {
-        let Some((name, bytes)) = self.hasher.split_name(text) else {
-            return self.hasher.identify(text);
-        };
-        let (hash, target) = self.hasher.hash_behind_name(bytes)?;
-        self.last = LastLabels { bytes, name_reference: 0, hash, target };
-        Ok(self.cached(name))
-    }
-
-    #[inline]
-    fn identify_references(
-        &mut self,
-        series: &'b [u8],
-        references: &'b [u8],
-    ) -> Result<Identity, BodyError> {
-        let mut bytes = references;
-        let name_reference = take_reference(&mut bytes).unwrap_or_default();
-        let has_value = take_reference(&mut bytes).is_ok();
-        let is_cached = has_value
-            && !bytes.is_empty()
-            && self.last.name_reference == name_reference
-            && self.last.bytes == bytes;
-        let Scratch { symbols, text } = &mut *self.scratch;
-        if is_cached {
-            let first = &references[..references.len() - bytes.len()];
-            let length = text.write_sorted(first, self.body, symbols)?.unwrap_or(0);
-            if name_label(text.written(length)).is_some() {
-                return Ok(self.cached(self.scratch.text.written(length)));
+        sum: &mut LabelSum,
+        Range { start, end }: Range<usize>,
+        protocol: Protocol,
+    ) -> usize {
+        let (mut at, mut matched) = (start, 0);
+        while let Some(UsualLabel { hashes, value, behind }) = self.usual(protocol, at, end) {
+            if !self.add(sum, hashes, !value.is_empty(), || &self.body[value]) {
+                self.cut(at, behind);
+            }
+            let (common, edits) = (&self.scratch.common, &mut self.edits);
+            let labels = common.matching(matched, &self.body[behind..], end - behind);
+            (at, matched) = (behind, labels.end);
+            if !labels.is_empty() {
+                at += common.add(labels, sum, |it| {
+                    edits
+                        .iter_mut()
+                        .for_each(|all| all.push(Edit::cut(behind + it.start..behind + it.end)));
+                });
             }
         }
-        let Some(length) = text.write_sorted(references, self.body, symbols)? else {
-            return self.identify_unsorted(series);
-        };
-        let text = self.scratch.text.written(length);
-        let Some((name, behind)) = self.hasher.split_name(text) else {
-            return self.hasher.identify(text);
-        };
-        let (hash, target) = self.hasher.hash_behind_name(behind)?;
-        self.last = LastLabels { bytes, name_reference, hash, target };
-        Ok(self.cached(name))
+        if matched < self.scratch.common.len().max(1) {
+            self.learn(sum, start..at);
+        }
+        at
     }
 
+    /// Makes these labels of a series the common ones, but for those that are known to be its own.
     #[cold]
-    fn identify_unsorted(&mut self, series: &'b [u8]) -> Result<Identity, BodyError> {
-        let labels = self.labels(series)?;
-        if self.protocol == Protocol::V2 {
-            self.scratch.text.spend(text_bytes(&labels))?;
+    fn learn(&mut self, sum: &LabelSum, Range { start, end }: Range<usize>) {
+        let mut common = std::mem::take(&mut self.scratch.common);
+        let text = &self.body[start..end];
+        if common.sum().identity().target == sum.identity().target {
+            let lacked =
+                common.iter().filter(|(_, label)| memchr::memmem::find(text, label).is_none());
+            self.own_names.extend(lacked.map(|(name, _)| name));
+            self.own_names.truncate(OWN_NAMES_MAX);
         }
-        self.hasher.identify_pairs(labels)
-    }
-}
-
-/// Hashes canonical text after applying the aliases.
-#[derive(Debug)]
-struct TextHasher<'r> {
-    hasher: &'r SeriesHasher,
-    aliases: &'r [Alias],
-    /// An alias renames metrics, so the name can't be hashed apart from the other labels.
-    has_name_alias: bool,
-    /// The current text with the aliases applied.
-    aliased: Vec<u8>,
-    /// Bounds the time for a body of tiny series whose alias has a huge value.
-    alias_bytes_left: usize,
-    last_target: LastTarget,
-}
-
-impl<'r> TextHasher<'r> {
-    /// Splits a text behind its name label, if the rest may be cached.
-    #[inline]
-    fn split_name<'t>(&self, text: &'t [u8]) -> Option<(&'t [u8], &'t [u8])> {
-        text.split_at_checked(name_label(text).filter(|_| !self.has_name_alias)?)
-    }
-
-    #[inline]
-    fn hash_behind_name(&mut self, text: &[u8]) -> Result<(u128, TargetId), BodyError> {
-        let text = if self.apply_aliases(text)? { &self.aliased } else { text };
-        Ok((self.hasher.hash(text), self.last_target.find(text, self.hasher)))
-    }
-
-    /// Identifies a series by its whole text, without the cache.
-    fn identify(&mut self, text: &[u8]) -> Result<Identity, BodyError> {
-        let text = if self.apply_aliases(text)? { &self.aliased } else { text };
-        Ok(identity_of(text, self.hasher, &mut self.last_target))
-    }
-
-    /// Applies the aliases before sorting, because labels with equal names are sorted by value.
-    fn identify_pairs(&mut self, labels: Vec<Label<'_>>) -> Result<Identity, BodyError> {
-        let mut aliased = Vec::with_capacity(labels.len());
-        for (name, value) in labels {
-            match self.replacement((name, value)) {
-                None => aliased.push((name, value)),
-                Some([]) => {}
-                Some(to) => {
-                    spend(&mut self.alias_bytes_left, to)?;
-                    aliased.push((name, to));
-                }
+        common.clear();
+        // The first label is always read, and is the name as a rule.
+        let mut at = self.usual(self.protocol, start, end).map_or(end, |first| first.behind);
+        while let Some(UsualLabel { hashes: hashes @ [name, _], value, behind }) =
+            self.usual(self.protocol, at, end)
+        {
+            if name != self.metric && !self.own_names.contains(&name.short()) {
+                let mut one = LabelSum::EMPTY;
+                let is_replica = !self.add(&mut one, hashes, !value.is_empty(), || &[]);
+                common.push(&self.body[at..behind], name.short(), one, is_replica);
             }
+            at = behind;
         }
-        aliased.sort_unstable();
-        self.aliased.clear();
-        for (name, value) in aliased {
-            put_label(&mut self.aliased, name, value);
-        }
-        Ok(identity_of(&self.aliased, self.hasher, &mut self.last_target))
+        self.scratch.common = common;
     }
 
-    /// Writes the text with the aliases applied to `self.aliased`. Returns false if none matches.
-    #[inline]
-    fn apply_aliases(&mut self, text: &[u8]) -> Result<bool, BodyError> {
-        if self.aliases.is_empty() {
-            return Ok(false);
+    /// The protocol is given so that each loop is compiled for one.
+    #[inline(always)]
+    fn usual(&self, protocol: Protocol, at: usize, end: usize) -> Option<UsualLabel> {
+        match protocol {
+            Protocol::V1 => self.usual_pair(at, end),
+            Protocol::V2 => self.usual_references(at, end),
         }
-        self.aliased.clear();
-        let (mut copied, mut at) = (0, 0);
-        for (label, field) in canonical_pairs(text) {
-            if let Some(to) = self.replacement(label) {
-                spend(&mut self.alias_bytes_left, to)?;
-                self.aliased.extend_from_slice(&text[copied..at]);
-                if !to.is_empty() {
-                    put_label(&mut self.aliased, label.0, to);
-                }
-                copied = at + field.len();
+    }
+
+    #[inline(always)]
+    fn usual_pair(&self, at: usize, end: usize) -> Option<UsualLabel> {
+        // Texts are hashed with the bytes behind them, which may be of the next series.
+        let [TAG_LABEL, both @ ..0x80, TAG_NAME, name_bytes, name @ ..] = self.body.get(at..)?
+        else {
+            return (self.body.get(at) == Some(&TAG_LABEL)).then(|| self.long_pair(at, end))?;
+        };
+        let (both, name_bytes) = (usize::from(*both), usize::from(*name_bytes));
+        let [TAG_VALUE, value_bytes, value @ ..] = name.get(name_bytes..)? else { return None };
+        let (value_bytes, behind) = (usize::from(*value_bytes), at + 2 + both);
+        // If the sum is below 128, so is each length, and each took one byte.
+        if both != name_bytes + value_bytes + 4 || behind > end {
+            return None;
+        }
+        let is_metric = name_bytes == METRIC.len() && name.starts_with(METRIC.as_bytes());
+        let name = if is_metric { self.metric } else { self.hasher.front(name, name_bytes) };
+        let hashes = [name, self.hasher.front(value, value_bytes)];
+        Some(UsualLabel { hashes, value: behind - value_bytes..behind, behind })
+    }
+
+    /// Reads a label of 128 bytes or more, as cAdvisor has them.
+    #[cold]
+    fn long_pair(&self, at: usize, end: usize) -> Option<UsualLabel> {
+        let mut fields = Fields::of(self.body.get(at..end)?);
+        let label = fields.next()?.ok()?.1.bytes().ok()?;
+        let ((name, value), behind) = (pair(label).ok()?, end - fields.rest().len());
+        let hashes = [name, value].map(|text| self.hasher.text(text));
+        label.ends_with(value).then_some(UsualLabel {
+            hashes,
+            value: behind - value.len()..behind,
+            behind,
+        })
+    }
+
+    #[inline(always)]
+    fn usual_references(&self, at: usize, end: usize) -> Option<UsualLabel> {
+        let (mut references, Scratch { symbols, hashes, .. }) =
+            (&self.body[at..end], &*self.scratch);
+        references.first()?;
+        let name = take_reference(&mut references).ok()? as usize;
+        let value = take_reference(&mut references).ok()? as usize;
+        let hashes = [*hashes.get(name)?, *hashes.get(value)?];
+        Some(UsualLabel { hashes, value: symbols.place(value)?, behind: end - references.len() })
+    }
+
+    /// Adds a label that lies from `from` to `to`, of version 1, however it is written.
+    #[cold]
+    pub fn add_field(
+        &mut self,
+        sum: &mut LabelSum,
+        (field, from, to): (FieldValue<'b>, usize, usize),
+    ) -> Result<(), BodyError> {
+        if !self.add_pair(sum, pair(field.bytes()?)?) {
+            self.cut(from, to);
+        }
+        Ok(())
+    }
+
+    /// Reads all labels of a series of version 2 whose references are not in one piece at its front.
+    #[cold]
+    pub fn sum_of(&mut self, series: &'b [u8]) -> Result<LabelSum, BodyError> {
+        let (body, Scratch { symbols, hashes, .. }) = (self.body, &*self.scratch);
+        let (mut sum, mut name, mut has_replica) = (LabelSum::EMPTY, None, false);
+        let mut on_reference = |number: u64| {
+            let (text, hash) = (symbols.symbol(body, number)?.bytes(), hashes[number as usize]);
+            match name.take() {
+                None => name = Some(hash),
+                Some(name) if self.add(&mut sum, [name, hash], !text.is_empty(), || text) => {}
+                Some(_) => has_replica = true,
             }
-            at += field.len();
-        }
-        if copied > 0 {
-            self.aliased.extend_from_slice(&text[copied..]);
-        }
-        Ok(copied > 0)
-    }
-
-    #[inline]
-    fn replacement(&self, (name, value): Label<'_>) -> Option<&'r [u8]> {
-        let alias = self.aliases.iter().find(|it| *it.name == *name && *it.from == *value)?;
-        Some(&alias.to)
-    }
-}
-
-fn spend(bytes_left: &mut usize, value: &[u8]) -> Result<(), BodyError> {
-    *bytes_left = bytes_left.checked_sub(value.len()).ok_or(BodyError::LabelsTooLong)?;
-    Ok(())
-}
-
-fn identity_of(text: &[u8], hasher: &SeriesHasher, last_target: &mut LastTarget) -> Identity {
-    let name = canonical_pairs(text).find(|((name, _), _)| *name == NAME);
-    Identity {
-        series: hasher.id(text),
-        target: last_target.find(text, hasher),
-        role: name.map_or(Role::Plain, |((_, metric), _)| Role::of(metric)),
-    }
-}
-
-/// The target of the last series. A scrape's series come in a row, so it rarely changes.
-#[derive(Debug)]
-struct LastTarget {
-    /// The labels `instance` and `job` as canonical text.
-    labels: Vec<u8>,
-    instance_bytes: usize,
-    id: TargetId,
-}
-
-impl LastTarget {
-    #[inline]
-    fn find(&mut self, text: &[u8], hasher: &SeriesHasher) -> TargetId {
-        let mut instance = None;
-        for (label, field) in canonical_pairs(text) {
-            match (label, instance) {
-                ((b"instance", [_, ..]), None) => instance = Some(field),
-                ((b"job", [_, ..]), Some(instance)) => return self.id_of(instance, field, hasher),
+            Ok::<(), BodyError>(())
+        };
+        for field in Fields::of(series) {
+            match field? {
+                (SERIES_LABELS, FieldValue::Varint(number)) => on_reference(number)?,
+                (SERIES_LABELS, packed) => {
+                    let mut references = packed.bytes()?;
+                    while !references.is_empty() {
+                        on_reference(take_reference(&mut references)?)?;
+                    }
+                }
                 _ => {}
             }
         }
-        TargetId::NONE
+        self.edits.take_if(|_| has_replica);
+        name.map_or(Ok(sum), |_| Err(BodyError::OddReferences))
     }
 
-    #[inline]
-    fn id_of(&mut self, instance: &[u8], job: &[u8], hasher: &SeriesHasher) -> TargetId {
-        if self.labels.split_at(self.instance_bytes) != (instance, job) {
-            self.labels.clear();
-            self.labels.extend_from_slice(instance);
-            self.labels.extend_from_slice(job);
-            self.instance_bytes = instance.len();
-            // Zero is taken by `TargetId::NONE`.
-            self.id = TargetId((hasher.hash(&self.labels) as u64).max(1));
-        }
-        self.id
+    fn add_pair(&self, sum: &mut LabelSum, (name, value): Label<'b>) -> bool {
+        self.add(sum, [name, value].map(|it| self.hasher.text(it)), !value.is_empty(), || value)
     }
+
+    /// Returns false for a replica label.
+    #[inline(always)]
+    fn add<'t>(
+        &self,
+        sum: &mut LabelSum,
+        [name, mut value]: [TextHash; 2],
+        has_value: bool,
+        text: impl FnOnce() -> &'t [u8],
+    ) -> bool {
+        let mut replaced = None;
+        if self.marked & bit_of(name) != 0 {
+            if self.replica_names.contains(&name) {
+                sum.replica = sum.replica.wrapping_add(short(name.with(value)));
+                return false;
+            }
+            match self.aliases.iter().find(|(label, ..)| *label == [name, value]) {
+                Some((_, [], _)) => return true,
+                Some((_, to, hash)) => (replaced, value) = (Some(*to), *hash),
+                None => {}
+            }
+        }
+        let label = name.with(value);
+        sum.series = sum.series.wrapping_add(label);
+        if name.short() == self.instance && has_value {
+            sum.instance = sum.instance.wrapping_add(short(label));
+        } else if name.short() == self.job && has_value {
+            sum.job = sum.job.wrapping_add(short(label));
+        } else if name == self.metric {
+            sum.role = sum.role.max(replaced.map_or_else(|| Role::of(text()), Role::of));
+        }
+        true
+    }
+
+    #[inline(always)]
+    fn cut(&mut self, from: usize, to: usize) {
+        if let Some(edits) = &mut self.edits {
+            edits.push(Edit::cut(from..to));
+        }
+    }
+
+    #[inline(always)]
+    pub fn edit_count(&self) -> usize {
+        self.edits.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Gives a field a new length, which stands at `place`, if the edits from `first` on have made it shorter.
+    #[inline(always)]
+    pub fn shorten(&mut self, first: usize, place: Range<usize>, length: usize) {
+        if let Some(edits) = self.edits.as_mut().filter(|edits| edits.len() > first) {
+            let saved: usize = edits[first..].iter().map(Edit::bytes_saved).sum();
+            edits.push(Edit::length(place, length - saved));
+            (first + 1..edits.len()).rev().for_each(|at| edits.swap(at - 1, at));
+        }
+    }
+
+    /// Collects the real labels of a series with its replica labels, in the order of the body.
+    pub fn labels(&self, series: &'b [u8]) -> Result<Vec<Label<'b>>, BodyError> {
+        label_pairs(self.protocol, series, self.body, &self.scratch.symbols)
+    }
+}
+
+#[inline(always)]
+fn bit_of(name: TextHash) -> u64 {
+    1 << (name.short() % 64)
+}
+
+/// The middle bits of a product are its most even ones.
+#[inline(always)]
+fn short(label: u128) -> u64 {
+    (label >> 32) as u64
 }

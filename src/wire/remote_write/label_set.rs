@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::series::{canonical_pairs, put_label};
+use super::canonical::{canonical_pairs, put_label};
 use super::series_labels::{Label, describe};
 
 /// Sorted labels, encoded as in a series of version 1.

@@ -6,6 +6,9 @@
 pub mod announcement;
 #[cfg(any(test, feature = "reference"))]
 pub mod bodies;
+mod canonical;
+mod common_labels;
+pub mod edits;
 pub mod encoding;
 pub mod error;
 mod identity;
@@ -24,6 +27,7 @@ pub mod series;
 pub mod series_labels;
 pub mod series_set;
 pub mod snappy;
+mod snappy_decoder;
 pub mod transcode;
 pub mod v1;
 pub mod v2;

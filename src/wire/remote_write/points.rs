@@ -13,6 +13,10 @@ use super::protocol::{Point, Protocol};
 use super::v1::STALE_MARKER;
 use super::zstd;
 
+/// Tags of the value and the time of a sample.
+const VALUE: u8 = 1 << 3 | 1;
+const TIME: u8 = 2 << 3;
+
 /// Number of points by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -120,6 +124,29 @@ pub(super) fn time_and_value(message: &[u8], point: Point) -> Result<(i64, u64),
     Ok((timestamp_ms, bits))
 }
 
+/// Returns the time and the bits of the value, if the fields behind the labels of a series are one sample as
+/// senders write it. In version 2 metadata may follow.
+#[inline(always)]
+pub(super) fn lone_sample(protocol: Protocol, fields: &[u8]) -> Option<(i64, u64)> {
+    const SAMPLE: u8 = 2 << 3 | 2;
+    const METADATA: u8 = 5 << 3 | 2;
+    let [SAMPLE, length @ ..0x80, rest @ ..] = fields else { return None };
+    let (sample, rest) = rest.split_at_checked(usize::from(*length))?;
+    match rest {
+        [] => {}
+        [METADATA, length @ ..0x80, metadata @ ..]
+            if protocol == Protocol::V2 && metadata.len() == usize::from(*length) => {}
+        _ => return None,
+    }
+    match *sample {
+        // A value of 0 is left out.
+        [TIME, a, b, c, d, e, f] => {
+            Some((varint_of(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]), 6)?, 0))
+        }
+        _ => Some((plain_timestamp_ms(sample)?, u64::from_le_bytes(*sample[1..].first_chunk()?))),
+    }
+}
+
 /// True if a sample or histogram of a series is a stale marker. A histogram has it as its sum.
 pub(super) fn has_stale_marker(protocol: Protocol, series: &[u8]) -> bool {
     let is_marker =
@@ -136,14 +163,15 @@ pub(super) fn has_stale_marker(protocol: Protocol, series: &[u8]) -> bool {
 /// all samples do, and the six bytes of the time are read at once.
 #[inline]
 fn plain_timestamp_ms(message: &[u8]) -> Option<i64> {
-    const VALUE: u8 = 1 << 3 | 1;
-    const TIME: u8 = 2 << 3;
     let [VALUE, _, _, _, _, _, _, _, _, TIME, time @ ..] = message else { return None };
-    let beyond_bits = match time.len() {
-        bytes @ 1..=8 => 64 - 8 * bytes,
-        _ => return None,
-    };
-    let varint = u64::from_le_bytes(*message.last_chunk()?) >> beyond_bits;
+    let bytes = Some(time.len()).filter(|bytes| (1..=8).contains(bytes))?;
+    varint_of(u64::from_le_bytes(*message.last_chunk()?) >> (64 - 8 * bytes), bytes)
+}
+
+/// Reads a varint of so many bytes, up to eight, which are all of `varint`.
+#[inline(always)]
+fn varint_of(varint: u64, bytes: usize) -> Option<i64> {
+    let beyond_bits = 64 - 8 * bytes;
     // Each byte but the last has its highest bit set.
     if varint & 0x8080_8080_8080_8080 != 0x0080_8080_8080_8080 >> beyond_bits {
         return None;

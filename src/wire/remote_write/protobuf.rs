@@ -101,7 +101,7 @@ impl<'a> Fields<'a> {
         Some(self.next_with_bytes()?.map(|(number, _, bytes)| (number, bytes)))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn next_with_bytes(&mut self) -> Option<Result<WholeField<'a>, ProtobufError>> {
         let before = self.rest;
         let field = self.next()?;
@@ -153,12 +153,17 @@ fn take_field<'a>(rest: &mut &'a [u8]) -> Result<(u32, FieldValue<'a>), Protobuf
 }
 
 /// Takes a varint off the front of `rest`, which an error leaves as it was.
-#[inline]
+#[inline(always)]
 pub fn take_varint(rest: &mut &[u8]) -> Result<u64, ProtobufError> {
     // Tags and most lengths are one byte.
     if let [byte @ ..0x80, after @ ..] = rest {
         *rest = after;
         return Ok(u64::from(*byte));
+    }
+    // The length of a series takes two.
+    if let [low, high @ ..0x80, after @ ..] = rest {
+        *rest = after;
+        return Ok(u64::from(low & 0x7f) | u64::from(*high) << 7);
     }
     take_long_varint(rest)
 }

@@ -6,9 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use super::edits;
 use super::error::BodyError;
 use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
+use super::replica_labels::{ReplicaLabels, Tally};
 use super::samples::{Alias, Kind, LabelSet, Reading, Role, Sample, SampleReader, TargetId};
 use super::selection::{Selection, select};
 use super::series::{SeriesHasher, SeriesId};
@@ -267,9 +269,7 @@ pub fn check(
     let hasher = SeriesHasher::new(1);
     let mut reader = SampleReader::new(hasher.clone());
     let reading = reader.read(protocol, body, aliases, DECODED_BYTES_MAX);
-    if let Err(BodyError::TooManyLabels | BodyError::LabelsTooLong | BodyError::TooManySamples) =
-        reading
-    {
+    if let Err(BodyError::TooManyLabels | BodyError::TooManySamples) = reading {
         return None;
     }
     let Some(parts) = decode(protocol, body) else {
@@ -360,22 +360,53 @@ fn aliased(labels: &Labels, aliases: &[Alias]) -> Labels {
 }
 
 fn role(labels: &Labels) -> Role {
-    match labels.iter().find(|(name, _)| name == b"__name__").map(|(_, value)| &value[..]) {
-        Some(b"up") => Role::Up,
-        Some(b"ALERTS" | b"ALERTS_FOR_STATE") => Role::Alert,
+    let names = labels.iter().filter(|(name, _)| name == b"__name__");
+    let roles = names.map(|(_, value)| match &value[..] {
+        b"up" => Role::Up,
+        b"ALERTS" | b"ALERTS_FOR_STATE" => Role::Alert,
         _ => Role::Plain,
-    }
+    });
+    roles.max().unwrap_or(Role::Plain)
 }
 
 fn target(hasher: &SeriesHasher, labels: &Labels) -> TargetId {
-    let mut text = Vec::new();
+    let mut sum = 0_u64;
     for wanted in [&b"instance"[..], b"job"] {
-        match labels.iter().find(|(name, value)| name == wanted && !value.is_empty()) {
-            Some((name, value)) => super::series::put_label(&mut text, name, value),
-            None => return TargetId::NONE,
+        let found = || labels.iter().filter(|(name, value)| name == wanted && !value.is_empty());
+        if found().count() == 0 {
+            return TargetId::NONE;
         }
+        let hashes = found().map(|(name, value)| (hasher.of(&[(name, value)]).0 >> 32) as u64);
+        sum = hashes.fold(sum, u64::wrapping_add);
     }
-    TargetId(hasher.hash(&text) as u64)
+    TargetId(sum)
+}
+
+/// Asserts that reading a body without its replica labels is reading what is left when they are taken out.
+pub fn check_without(protocol: Protocol, body: &[u8], labels: &ReplicaLabels, aliases: &[Alias]) {
+    let reader = || SampleReader::new(SeriesHasher::new(1));
+    let found = reader().read_without(labels, protocol, body, aliases, DECODED_BYTES_MAX);
+    let read = |message: &[u8]| reader().read(protocol, message, aliases, DECODED_BYTES_MAX);
+    let expected = labels.strip(protocol, body).and_then(|it| Ok((read(&it.message)?, it)));
+    let ((reading, left_out), (expected, stripped)) = match (found, expected) {
+        (Ok(found), Ok(expected)) => (found, expected),
+        (Err(BodyError::TooManyLabels | BodyError::TooManySamples), _)
+        | (_, Err(BodyError::TooManyLabels | BodyError::TooManySamples))
+        | (Err(_), Err(_)) => return,
+        (found, expected) => panic!("{:?} and not {:?}", found.err(), expected.err()),
+    };
+    let parts =
+        |it: Reading| (it.samples, it.counts, it.exemplar_series, it.has_metadata, it.alerts);
+    assert_eq!(parts(reading), parts(expected));
+    let counts = |all: &[Tally]| Vec::from_iter(all.iter().map(|it| (it.value.clone(), it.series)));
+    assert_eq!(counts(&left_out.tallies), counts(&stripped.tallies));
+    let Some(edits) = left_out.edits else { return assert_eq!(protocol, Protocol::V2) };
+    let mut edited = Vec::new();
+    edits::apply(body, &edits, &mut edited);
+    // Stripping writes each series anew, in its shortest form.
+    let again = labels.strip(protocol, &edited).expect("well-formed");
+    assert_eq!(again.message, stripped.message);
+    assert!(again.tallies.iter().all(|tally| tally.value.is_empty()));
 }
 
 fn check_first_timestamp(protocol: Protocol, body: &[u8], expected: Option<i64>) {
@@ -390,9 +421,9 @@ fn check_first_timestamp(protocol: Protocol, body: &[u8], expected: Option<i64>)
 
 /// Returns the identity of a series, to compare with one from a body.
 pub fn identity(hasher: &SeriesHasher, labels: &Labels) -> SeriesId {
-    let mut pairs: Vec<(&[u8], &[u8])> =
+    let pairs: Vec<(&[u8], &[u8])> =
         labels.iter().map(|(name, value)| (name.as_slice(), value.as_slice())).collect();
-    hasher.of(&mut pairs)
+    hasher.of(&pairs)
 }
 
 fn first(protocol: Protocol, block: &[u8], decoded_bytes_max: usize) -> Option<i64> {

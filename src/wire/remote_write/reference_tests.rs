@@ -6,7 +6,8 @@ use super::bodies::{MadeSeries, Random, Style, make_series, write};
 use super::encoding::Decoder;
 use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
-use super::reference::{Labels, check, decode, identity};
+use super::reference::{Labels, check, check_without, decode, identity};
+use super::replica_labels::ReplicaLabels;
 use super::samples::{Alias, SampleReader};
 use super::series::{SeriesHasher, SeriesId};
 use super::{snappy, zstd};
@@ -41,6 +42,33 @@ fn a_body_of_any_kind_is_read_and_selected_from_as_the_reference_does() {
         }
     }
     assert!(shortened > 2000, "{shortened}");
+}
+
+#[test]
+fn reading_without_replica_labels_is_taking_them_out_and_reading() {
+    for seed in 0..1500 {
+        let random = &mut Random(seed);
+        let all = make_series(random, 8);
+        let names =
+            aliases(&all, random).into_iter().map(|it| String::from_utf8_lossy(&it.name).into());
+        let labels = ReplicaLabels::new(
+            &names
+                .chain(["pod".to_owned()])
+                .collect::<std::collections::BTreeSet<_>>()
+                .into_iter()
+                .collect::<Vec<_>>(),
+        );
+        let aliases = aliases(&all, random);
+        for protocol in PROTOCOLS {
+            let style = if seed % 2 == 0 { Style::Plain } else { Style::Strange };
+            let mut body = write(protocol, &all, style, random);
+            check_without(protocol, &body, &labels, &aliases);
+            if let Some(last) = body.len().checked_sub(1) {
+                body[random.below(last as u64 + 1) as usize] = random.draw() as u8;
+                check_without(protocol, &body, &labels, &aliases);
+            }
+        }
+    }
 }
 
 #[test]

@@ -3,24 +3,17 @@
 //! Replicas of one Prometheus give each of their series an external label such as
 //! `prometheus_replica`, with another value in each replica. Without it they send the same series;
 //! its value tells them apart. A scraped series may have a label of that name too, which must stay.
-//! So one walk takes out all values and counts them, and only a request with a value that is not
-//! its sender's is walked again. Everything else of a request stays byte for byte, only a symbol
-//! that no series refers to any more may be left in version 2.
+//! So the [reader](super::samples) leaves out all values and counts them, and only a request with a value
+//! that is not its sender's is walked again, here. Everything else of a request stays byte for byte, only a
+//! symbol that no series refers to any more may be left in version 2.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::error::BodyError;
-use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
+use super::labels::{Label, SERIES_LABELS, Symbols, pair, take_reference};
 use super::protobuf::{FieldValue, Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
-use super::series::{TAG_LABEL, TAG_NAME};
-
-/// Tag of a series in a request of version 1, as senders write it.
-const TAG_SERIES: u8 = 1 << 3 | 2;
-
-/// The label `__name__="up"` as a field of a series of version 1.
-const UP_LABEL: &[u8] = b"\x0a\x0e\x0a\x08__name__\x12\x02up";
 
 /// Replicas in one request. An agent that gathers the data of so many is none that anybody runs.
 const REPLICAS_MAX: usize = 256;
@@ -33,8 +26,6 @@ const TALLIES_MAX: usize = 4096;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaLabels {
     names: Vec<Box<[u8]>>,
-    /// The [`length_bit`] of each name.
-    lengths: u64,
 }
 
 /// The values of a series' replica labels, in the order of their names. A missing label has an
@@ -62,10 +53,17 @@ pub struct Stripped {
 
 impl ReplicaLabels {
     pub fn new(names: &[String]) -> ReplicaLabels {
-        ReplicaLabels {
-            names: names.iter().map(|name| name.as_bytes().into()).collect(),
-            lengths: names.iter().fold(0, |bits, name| bits | length_bit(name.len())),
-        }
+        ReplicaLabels { names: names.iter().map(|name| name.as_bytes().into()).collect() }
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.names.iter().map(|name| &**name)
+    }
+
+    /// Returns the value of each replica label among the labels of a series. Of several, the greatest counts.
+    pub(super) fn values_of<'m>(&self, labels: &[Label<'m>]) -> Vec<&'m [u8]> {
+        let value = |wanted| labels.iter().filter(|(name, _)| *name == wanted).map(|it| it.1).max();
+        self.names().map(|name| value(name).unwrap_or_default()).collect()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -74,7 +72,7 @@ impl ReplicaLabels {
 
     /// Takes all replica labels out of a decoded request, and counts their values.
     pub fn strip(&self, protocol: Protocol, message: &[u8]) -> Result<Stripped, BodyError> {
-        self.strip_values(protocol, message, Taken::All)
+        self.strip_each(protocol, message, Taken::All)
     }
 
     /// Takes all replica labels out of a decoded request.
@@ -93,7 +91,7 @@ impl ReplicaLabels {
     ) -> Result<Vec<Vec<u8>>, BodyError> {
         match senders {
             [] => Ok(Vec::new()),
-            [only] => Ok(vec![self.strip_values(protocol, message, Taken::Of(only))?.message]),
+            [only] => Ok(vec![self.strip_each(protocol, message, Taken::Of(only))?.message]),
             _ if senders.len() > REPLICAS_MAX => Err(BodyError::TooManyReplicas),
             _ => self.part_each(protocol, message, senders),
         }
@@ -103,16 +101,6 @@ impl ReplicaLabels {
     pub fn kept_name(&self, value: &ReplicaValue, sender: &ReplicaValue) -> Option<&[u8]> {
         let is_kept = |place: &usize| !Taken::Of(sender).has(*place, value.at(*place));
         (0..self.names.len()).find(is_kept).map(|place| &*self.names[place])
-    }
-
-    fn strip_values(
-        &self,
-        protocol: Protocol,
-        message: &[u8],
-        taken: Taken<'_>,
-    ) -> Result<Stripped, BodyError> {
-        let quick = (protocol == Protocol::V1).then(|| self.strip_usual_v1(message, taken));
-        quick.flatten().map_or_else(|| self.strip_each(protocol, message, taken), Ok)
     }
 
     fn strip_each(
@@ -165,96 +153,8 @@ impl ReplicaLabels {
         Ok(parts)
     }
 
-    /// Does the work of [`ReplicaLabels::strip_each`] for nearly all requests of version 1. `None`:
-    /// the series are written in a way that no sender uses.
-    fn strip_usual_v1(&self, message: &[u8], taken: Taken<'_>) -> Option<Stripped> {
-        let (mut out, mut tallies) = (Vec::with_capacity(message.len()), Tallies::default());
-        let (mut values, mut cuts) = (vec![&b""[..]; self.names.len()], Vec::new());
-        let mut last = LastCuts::default();
-        // Up to here the message is copied.
-        let mut copied = 0;
-        let mut fields = Fields::of(message);
-        loop {
-            let field_at = message.len() - fields.rest().len();
-            let Some(field) = fields.next() else { break };
-            let (number, value) = field.ok()?;
-            if number != Protocol::V1.series_field() {
-                continue;
-            }
-            let series = value.bytes().ok()?;
-            let end = message.len() - fields.rest().len();
-            let behind = behind_name(series);
-            cuts.clear();
-            if last.is_same(behind) {
-                last.put_cuts(end - behind.len(), &mut cuts);
-                tallies.add(series.starts_with(UP_LABEL));
-            } else {
-                let (rest, is_up) = self.find_cuts(series, end, taken, &mut values, &mut cuts)?;
-                let labels = &behind[..behind.len().saturating_sub(rest)];
-                last.note(labels, end - behind.len(), &cuts);
-                tallies.turn_to(&values);
-                tallies.add(is_up);
-            }
-            if cuts.is_empty() {
-                continue;
-            }
-            // The length in the field's head changes, its tag does not.
-            if message.get(field_at) != Some(&TAG_SERIES) {
-                return None;
-            }
-            out.extend_from_slice(message.get(copied..=field_at)?);
-            let cut: usize = cuts.iter().map(|(from, to)| to - from).sum();
-            put_varint(&mut out, (series.len() - cut) as u64);
-            copied = end - series.len();
-            for (from, to) in &cuts {
-                out.extend_from_slice(message.get(copied..*from)?);
-                copied = *to;
-            }
-        }
-        out.extend_from_slice(message.get(copied..)?);
-        Some(Stripped { message: out, tallies: tallies.all })
-    }
-
-    /// Notes the values of a series that ends at `end` in its message, and the places of the labels
-    /// to take out. Returns the number of bytes behind its labels, and true for `up`.
-    #[inline]
-    fn find_cuts<'m>(
-        &self,
-        series: &'m [u8],
-        end: usize,
-        taken: Taken<'_>,
-        values: &mut [&'m [u8]],
-        cuts: &mut Vec<(usize, usize)>,
-    ) -> Option<(usize, bool)> {
-        values.fill(b"");
-        let (mut rest, mut is_up) = (series, false);
-        while let Some((head_bytes, label_bytes)) = label_bytes(rest) {
-            let (label, after) = rest.split_at_checked(label_bytes)?;
-            is_up |= label == UP_LABEL;
-            let label = &label[head_bytes..];
-            let [TAG_NAME, name_bytes @ 0..0x80, text @ ..] = label else { return None };
-            if let Some(place) = self.place(text.get(..usize::from(*name_bytes))?) {
-                // `LastCuts` has no room for a cut in the name.
-                if label.starts_with(b"\x0a\x08__name__") {
-                    return None;
-                }
-                values[place] = pair(label).ok()?.1;
-                if taken.has(place, values[place]) {
-                    cuts.push((end - rest.len(), end - after.len()));
-                }
-            }
-            rest = after;
-        }
-        // Behind the labels there is one sample, or more than that, but no other label.
-        let is_later = |field: Result<(u32, _), _>| field.is_ok_and(|it| it.0 > SERIES_LABELS);
-        (is_one_sample(rest) || Fields::of(rest).all(is_later)).then_some((rest.len(), is_up))
-    }
-
     #[inline]
     fn place(&self, name: &[u8]) -> Option<usize> {
-        if self.lengths & length_bit(name.len()) == 0 {
-            return None;
-        }
         self.names.iter().position(|own| **own == *name)
     }
 }
@@ -322,8 +222,8 @@ impl Taken<'_> {
 
 /// Counts series by their values. A run of series with the same values needs no lookup.
 #[derive(Default)]
-struct Tallies<'m> {
-    all: Vec<Tally>,
+pub(super) struct Tallies<'m> {
+    pub all: Vec<Tally>,
     places: HashMap<Vec<&'m [u8]>, usize>,
     /// The place of the last series' values. It lies behind the end if they are not counted.
     current: usize,
@@ -331,7 +231,7 @@ struct Tallies<'m> {
 
 impl<'m> Tallies<'m> {
     #[inline]
-    fn turn_to(&mut self, values: &[&'m [u8]]) {
+    pub fn turn_to(&mut self, values: &[&'m [u8]]) {
         if self.all.get(self.current).is_some_and(|tally| tally.value.is(values)) {
             return;
         }
@@ -343,7 +243,7 @@ impl<'m> Tallies<'m> {
     }
 
     #[inline]
-    fn add(&mut self, is_up: bool) {
+    pub fn add(&mut self, is_up: bool) {
         if let Some(tally) = self.all.get_mut(self.current) {
             tally.series += 1;
             tally.has_up |= is_up;
@@ -374,7 +274,7 @@ impl<'m> SeriesCopier<'m> {
     ) -> Result<SeriesCopier<'m>, BodyError> {
         let mut symbols = Symbols::default();
         if protocol == Protocol::V2 {
-            symbols.read(message, message.len())?;
+            symbols.read_all(message)?;
         }
         Ok(SeriesCopier {
             labels,
@@ -473,75 +373,8 @@ impl<'m> SeriesCopier<'m> {
     fn on_label(&mut self, name: &[u8], value: &'m [u8], taken: Taken<'_>) -> bool {
         self.is_up |= value == b"up" && name == b"__name__";
         let Some(place) = self.labels.place(name) else { return false };
-        self.values[place] = value;
+        self.values[place] = self.values[place].max(value);
         taken.has(place, value)
-    }
-}
-
-/// The labels behind the name of the last series, and what is cut of them. The series of a target
-/// have most of them in common, and to compare them is quicker than to read them.
-#[derive(Default)]
-struct LastCuts<'m> {
-    labels: &'m [u8],
-    /// Places within the labels.
-    cuts: Vec<(usize, usize)>,
-}
-
-impl<'m> LastCuts<'m> {
-    /// True if another series has the same behind its name, and then one sample.
-    #[inline]
-    fn is_same(&self, behind_name: &[u8]) -> bool {
-        !self.labels.is_empty() && behind_name.strip_prefix(self.labels).is_some_and(is_one_sample)
-    }
-
-    /// Adds the places in the message, where these labels lie at `labels_at`.
-    #[inline]
-    fn put_cuts(&self, labels_at: usize, cuts: &mut Vec<(usize, usize)>) {
-        cuts.extend(self.cuts.iter().map(|(from, to)| (labels_at + from, labels_at + to)));
-    }
-
-    /// A name is never cut, so all cuts lie in the labels, unless there are none.
-    fn note(&mut self, labels: &'m [u8], labels_at: usize, cuts: &[(usize, usize)]) {
-        self.labels = labels;
-        self.cuts.clear();
-        if !labels.is_empty() {
-            self.cuts.extend(cuts.iter().map(|(from, to)| (from - labels_at, to - labels_at)));
-        }
-    }
-}
-
-/// Tells most names from others without a look at their text.
-#[inline]
-fn length_bit(length: usize) -> u64 {
-    1 << (length % 64)
-}
-
-#[inline]
-fn is_one_sample(rest: &[u8]) -> bool {
-    const TAG_SAMPLE: u8 = 2 << 3 | 2;
-    matches!(rest, [TAG_SAMPLE, length @ 0..0x80, sample @ ..] if sample.len() == usize::from(*length))
-}
-
-/// Returns all that follows the name of a series; nothing if its first label is no name.
-#[inline]
-fn behind_name(series: &[u8]) -> &[u8] {
-    let Some((head_bytes, bytes)) = label_bytes(series) else { return &[] };
-    let label = series.get(head_bytes..).unwrap_or_default();
-    match label.starts_with(b"\x0a\x08__name__") {
-        true => series.get(bytes..).unwrap_or_default(),
-        false => &[],
-    }
-}
-
-/// Lengths of a label's head, and of the whole label, if a series goes on with one of up to 16 KiB.
-#[inline]
-fn label_bytes(series: &[u8]) -> Option<(usize, usize)> {
-    match series {
-        [TAG_LABEL, length @ 0..0x80, ..] => Some((2, 2 + usize::from(*length))),
-        [TAG_LABEL, low, high @ 0..0x80, ..] => {
-            Some((3, 3 + (usize::from(*low) & 0x7f | usize::from(*high) << 7)))
-        }
-        _ => None,
     }
 }
 
@@ -637,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quick_way_and_the_thorough_one_agree() {
+    fn the_reader_leaves_out_what_is_taken_out() {
         let long = "x".repeat(20_000);
         let all: [Series<'_>; 6] = [
             &[("__name__", "up"), ("id", &long[..300]), ("r", "k8s-0"), ("z", &long)],
@@ -647,14 +480,11 @@ mod tests {
             &[("__name__", "go"), ("a", ""), ("r", "k8s-0"), ("replica_2", "db")],
             &[("r", "k8s-0")],
         ];
-        let (labels, sender) = (labels(&["r", "replica_2"]), value(&["k8s-0", ""]));
-        for taken in [Taken::All, Taken::Of(&sender)] {
-            for some in [&all[1..], &all[1..3], &all[1..2], &all[5..], &[]] {
-                let message = message(Protocol::V1, some);
-                let thorough = labels.strip_each(Protocol::V1, &message, taken).expect("whole");
-                assert_eq!(labels.strip_usual_v1(&message, taken), Some(thorough));
-            }
-            assert_eq!(labels.strip_usual_v1(&message(Protocol::V1, &all), taken), None);
+        for (protocol, first) in
+            PROTOCOLS.into_iter().flat_map(|it| (0..all.len()).map(move |at| (it, at)))
+        {
+            let message = message(protocol, &all[first..]);
+            reference::check_without(protocol, &message, &labels(&["r", "replica_2"]), &[]);
         }
     }
 

@@ -4,14 +4,16 @@
 //! for alerts, which may need a stale marker later, and for a few examples. A sample is known by
 //! its *place* in the list, by which [`select`](super::selection::select) finds it in the body.
 
+use super::edits::Edit;
 use super::error::BodyError;
-pub use super::identity::{Alias, Role, TargetId};
-use super::identity::{Identifier, Identity, LeadingLabels, Scratch};
+pub use super::identity::{Alias, Role, SYMBOL_BYTES, TargetId};
+use super::identity::{Identifier, Identity, LabelSum, Scratch};
 pub use super::label_set::LabelSet;
-use super::labels::{SERIES_LABELS, text_bytes};
-use super::points::{Counts, time_and_value, timestamp_ms};
-use super::protobuf::Fields;
+use super::labels::{Label, SERIES_LABELS, text_bytes};
+use super::points::{Counts, lone_sample, time_and_value, timestamp_ms};
+use super::protobuf::{Fields, take_varint};
 use super::protocol::{Point, Protocol};
+use super::replica_labels::{ReplicaLabels, Tallies, Tally};
 use super::series::{SeriesHasher, SeriesId};
 use super::v1::STALE_MARKER;
 use crate::base::time::UnixMillis;
@@ -67,6 +69,15 @@ pub struct Reading {
     pub examples: Vec<(u32, LabelSet)>,
 }
 
+/// The replica labels that a request was read without.
+#[derive(Debug)]
+pub struct LeftOut {
+    /// As in [`Stripped`](super::replica_labels::Stripped).
+    pub tallies: Vec<Tally>,
+    /// Take the labels out of the message. `None`: it is written in a way that no sender uses.
+    pub edits: Option<Vec<Edit>>,
+}
+
 /// Reads one request after another with the same scratch memory.
 #[derive(Debug)]
 pub struct SampleReader {
@@ -96,6 +107,19 @@ impl SampleReader {
         aliases: &[Alias],
         decoded_bytes_max: usize,
     ) -> Result<Reading, BodyError> {
+        let none = &ReplicaLabels::default();
+        Ok(self.read_without(none, protocol, message, aliases, decoded_bytes_max)?.0)
+    }
+
+    /// Reads a decoded request as if its series had no replica labels.
+    pub fn read_without(
+        &mut self,
+        replica_labels: &ReplicaLabels,
+        protocol: Protocol,
+        message: &[u8],
+        aliases: &[Alias],
+        decoded_bytes_max: usize,
+    ) -> Result<(Reading, LeftOut), BodyError> {
         // Places and counts have 32 bits, and a point takes at least two bytes.
         if u32::try_from(message.len()).is_err() {
             return Err(BodyError::TooManySamples);
@@ -104,47 +128,64 @@ impl SampleReader {
         let bytes_left = decoded_bytes_max.saturating_mul(READING_SIZE_FACTOR);
         let expected = message.len() / self.bytes_per_sample;
         let capacity = (expected + expected / 8 + 1).min(bytes_left / size_of::<Sample>());
-        let (keys, scratch) = ((&self.hasher, aliases), &mut self.scratch);
-        let walk = Walk {
+        let (body, names, scratch) =
+            ((protocol, message), (aliases, replica_labels), &mut self.scratch);
+        let mut walk = Walk {
             protocol,
-            identifier: Identifier::open(protocol, message, keys, scratch, decoded_bytes_max)?,
+            message,
+            identifier: Identifier::open(body, &self.hasher, names, scratch, decoded_bytes_max)?,
             reading: Reading { samples: Vec::with_capacity(capacity), ..Reading::default() },
             bytes_left,
+            replica_labels,
+            tallies: Tallies::default(),
+            last_replica: None,
         };
-        let mut reading = walk.read(message, self.example_phase)?;
+        walk.read(self.example_phase)?;
+        let Walk { mut reading, tallies, identifier: Identifier { edits, .. }, .. } = walk;
         let count = reading.samples.len();
         if let Some(bytes_per_sample) = message.len().checked_div(count) {
             self.bytes_per_sample = bytes_per_sample;
         }
         // A reading may be held for minutes, so a bad estimate must not stay allocated.
         reading.samples.shrink_to(count + count / 4 + 1);
-        Ok(reading)
+        Ok((reading, LeftOut { tallies: tallies.all, edits }))
     }
 }
 
 /// The walk over one request.
 struct Walk<'r, 'b> {
     protocol: Protocol,
+    message: &'b [u8],
     identifier: Identifier<'r, 'b>,
     reading: Reading,
     /// Memory that the reading may still take.
     bytes_left: usize,
+    replica_labels: &'r ReplicaLabels,
+    tallies: Tallies<'b>,
+    /// The hash of the last series' replica labels.
+    last_replica: Option<u64>,
 }
 
 impl<'b> Walk<'_, 'b> {
-    fn read(mut self, message: &'b [u8], example_phase: u32) -> Result<Reading, BodyError> {
-        let mut fields = Fields::of(message);
-        let mut examples = None;
-        while let Some(field) = fields.next() {
-            let (number, value) = field?;
+    fn read(&mut self, example_phase: u32) -> Result<(), BodyError> {
+        let (mut fields, mut examples) = (Fields::of(self.message), None);
+        while let Some(field) = fields.next_with_bytes() {
+            let (number, value, whole) = field?;
             if number != self.protocol.series_field() {
                 self.reading.has_metadata |= self.protocol.is_metadata(number);
                 continue;
             }
-            let (series, place) = (value.bytes()?, self.reading.samples.len());
-            self.read_series(series)?;
+            let (series, place, behind) =
+                (value.bytes()?, self.reading.samples.len(), fields.rest().len());
+            let (end, first_edit) = (self.message.len() - behind, self.identifier.edit_count());
+            self.read_series(series, end)?;
+            if self.identifier.edit_count() > first_edit {
+                let mut behind_tag = whole;
+                take_varint(&mut behind_tag)?;
+                let length = end - behind_tag.len()..end - series.len();
+                self.identifier.shorten(first_edit, length, series.len());
+            }
             if self.reading.samples.len() > place {
-                let behind = fields.rest().len();
                 let examples = examples.get_or_insert_with(|| {
                     ExampleSpacing::of(series.len() + behind, example_phase)
                 });
@@ -153,20 +194,71 @@ impl<'b> Walk<'_, 'b> {
                 }
             }
         }
-        Ok(self.reading)
+        Ok(())
     }
 
-    #[inline]
-    fn read_series(&mut self, series: &'b [u8]) -> Result<(), BodyError> {
+    /// The series ends at `end` in the message.
+    #[inline(always)]
+    fn read_series(&mut self, series: &'b [u8], end: usize) -> Result<(), BodyError> {
+        let mut sum = LabelSum::EMPTY;
+        let at = self.identifier.add_usual(&mut sum, end - series.len(), end);
+        let Some((time, bits)) = lone_sample(self.protocol, &self.message[at..end]) else {
+            return self.read_rest(series, sum, at..end);
+        };
+        self.spend(size_of::<Sample>())?;
+        let Identity { series: id, target, role } = sum.identity();
+        let kind = kind_of(Point::Sample, bits, role);
+        self.reading.counts.samples += 1;
+        self.reading.samples.push(Sample {
+            series: id,
+            time: UnixMillis(time),
+            target,
+            kind,
+            role,
+        });
+        self.on_identified(series, &sum)?;
+        if role == Role::Alert {
+            self.add_alert(series, id)?;
+        }
+        Ok(())
+    }
+
+    /// Reads a series that has anything else than one sample behind its usual labels.
+    fn read_rest(
+        &mut self,
+        series: &'b [u8],
+        mut sum: LabelSum,
+        rest: std::ops::Range<usize>,
+    ) -> Result<(), BodyError> {
         let (place, exemplars) = (self.reading.samples.len(), self.reading.counts.exemplars);
-        let mut front = self.identifier.split(series);
-        self.read_points(&mut front)?;
+        let (mut fields, mut labels, mut has_more) =
+            (Fields::of(&self.message[rest.clone()]), Ok(()), false);
+        while let Some(field) = fields.next_with_bytes() {
+            let ((number, value, whole), behind) = (field?, rest.end - fields.rest().len());
+            match self.protocol.point(number) {
+                Some(point) => self.read_point(point, value.bytes()?)?,
+                None if number != SERIES_LABELS => {}
+                None if self.protocol == Protocol::V2 => has_more = true,
+                None => {
+                    let label = (value, behind - whole.len(), behind);
+                    labels = labels.and(self.identifier.add_field(&mut sum, label));
+                }
+            }
+        }
+        if has_more {
+            labels = self.identifier.sum_of(series).map(|whole| sum = whole);
+        }
         let has_samples = self.reading.samples.len() > place;
         if !has_samples && self.reading.counts.exemplars == exemplars {
             self.reading.has_metadata = true;
-            return Ok(());
+            // Nothing hangs on the labels of a series without points, unless they are rewritten.
+            if self.replica_labels.is_empty() {
+                return Ok(());
+            }
+            return labels.and_then(|()| self.on_identified(series, &sum));
         }
-        let Identity { series: id, target, role } = self.identifier.identify(series, front)?;
+        labels.and_then(|()| self.on_identified(series, &sum))?;
+        let Identity { series: id, target, role } = sum.identity();
         if !has_samples {
             self.spend(size_of::<SeriesId>())?;
             self.reading.exemplar_series.push(id);
@@ -183,45 +275,45 @@ impl<'b> Walk<'_, 'b> {
         Ok(())
     }
 
-    /// Appends the samples of a series without their identity, because more labels may follow them.
-    /// Every zero counts as [`Kind::Down`] until the role is known.
-    #[inline]
-    fn read_points(&mut self, front: &mut LeadingLabels<'b>) -> Result<(), BodyError> {
-        for field in Fields::of(front.rest) {
-            let (number, value) = field?;
-            let Some(point) = self.protocol.point(number) else {
-                if number == SERIES_LABELS {
-                    front.on_more_labels();
-                }
-                continue;
-            };
-            self.reading.counts.add_some(point, 1);
-            if point == Point::Exemplar {
-                timestamp_ms(value.bytes()?, point)?;
-                continue;
-            }
-            let (time, bits) = time_and_value(value.bytes()?, point)?;
-            let kind = match bits {
-                STALE_MARKER => Kind::StaleMarker,
-                _ if point == Point::Sample && f64::from_bits(bits) == 0.0 => Kind::Down,
-                _ => Kind::Value,
-            };
-            self.spend(size_of::<Sample>())?;
-            let (series, target, role) = (SeriesId(0), TargetId::NONE, Role::Plain);
-            self.reading.samples.push(Sample {
-                series,
-                time: UnixMillis(time),
-                target,
-                kind,
-                role,
-            });
+    /// Appends a sample without its identity, because more labels may follow it. Every zero counts as
+    /// [`Kind::Down`] until the role is known.
+    fn read_point(&mut self, point: Point, message: &[u8]) -> Result<(), BodyError> {
+        self.reading.counts.add_some(point, 1);
+        if point == Point::Exemplar {
+            timestamp_ms(message, point)?;
+            return Ok(());
         }
+        let (time, bits) = time_and_value(message, point)?;
+        self.spend(size_of::<Sample>())?;
+        let (series, target, role) = (SeriesId(0), TargetId::NONE, Role::Plain);
+        let (time, kind) = (UnixMillis(time), kind_of(point, bits, Role::Up));
+        self.reading.samples.push(Sample { series, time, target, kind, role });
         Ok(())
+    }
+
+    /// Counts a series for the values of its replica labels.
+    #[inline(always)]
+    fn on_identified(&mut self, series: &'b [u8], sum: &LabelSum) -> Result<(), BodyError> {
+        if self.replica_labels.is_empty() {
+            return Ok(());
+        }
+        if self.last_replica.replace(sum.replica) != Some(sum.replica) {
+            self.tallies.turn_to(&self.replica_labels.values_of(&self.identifier.labels(series)?));
+        }
+        self.tallies.add(sum.identity().role == Role::Up);
+        Ok(())
+    }
+
+    /// Returns the real labels of a series, without replica labels.
+    fn labels(&self, series: &'b [u8]) -> Result<Vec<Label<'b>>, BodyError> {
+        let mut labels = self.identifier.labels(series)?;
+        labels.retain(|(name, _)| self.replica_labels.names().all(|it| it != *name));
+        Ok(labels)
     }
 
     #[cold]
     fn add_alert(&mut self, series: &'b [u8], id: SeriesId) -> Result<(), BodyError> {
-        let labels = self.identifier.labels(series)?;
+        let labels = self.labels(series)?;
         self.spend(size_of::<(SeriesId, LabelSet)>() + text_bytes(&labels))?;
         self.reading.alerts.push((id, LabelSet::of(labels)));
         Ok(())
@@ -230,7 +322,7 @@ impl<'b> Walk<'_, 'b> {
     /// Never fails: a request's fate must not depend on where the examples happen to fall.
     #[cold]
     fn add_example(&mut self, series: &'b [u8], place: u32) {
-        if let Ok(labels) = self.identifier.labels(series)
+        if let Ok(labels) = self.labels(series)
             && text_bytes(&labels) <= EXAMPLE_BYTES_MAX
         {
             self.reading.examples.push((place, LabelSet::of(labels)));
@@ -241,6 +333,15 @@ impl<'b> Walk<'_, 'b> {
     fn spend(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(BodyError::TooManySamples)?;
         Ok(())
+    }
+}
+
+#[inline(always)]
+fn kind_of(point: Point, bits: u64, role: Role) -> Kind {
+    match bits {
+        STALE_MARKER => Kind::StaleMarker,
+        _ if role == Role::Up && point == Point::Sample && bits << 1 == 0 => Kind::Down,
+        _ => Kind::Value,
     }
 }
 
@@ -335,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_reads_alike_whatever_the_last_one_has_in_common_with_it() {
+    fn labels_of_any_length_and_order_read_as_the_reference_reads_them() {
         let long = "n".repeat(200);
         let all: [Labels<'_>; 14] = [
             &[("__name__", "up"), ("instance", "x"), ("job", "j")],
@@ -419,33 +520,29 @@ mod tests {
     }
 
     #[test]
-    fn a_long_symbol_cannot_be_written_out_again_and_again() {
+    fn a_long_symbol_is_hashed_once_and_cannot_be_copied_again_and_again() {
         let mut symbols = Vec::new();
         for symbol in ["", "__name__", "ALERTS", "a", &"v".repeat(LIMIT / 8)] {
             put_bytes(&mut symbols, 4, symbol.as_bytes());
         }
-        let cases: [(&[u64], _); 5] = [
-            (&[3, 4], BodyError::LabelsTooLong),
-            (&[3, 4, 1, 3], BodyError::LabelsTooLong),
-            // The cache spares the identity, but each alert would get a copy of its labels.
-            (&[1, 2, 3, 4], BodyError::TooManySamples),
-            (&[1, 2, 3], BodyError::OddReferences),
-            (&[1, 5], BodyError::NoSuchSymbol),
+        let cases: [(&[u64], _); 4] = [
+            (&[3, 4, 1, 3], None),
+            // Each alert would get a copy of its labels.
+            (&[1, 2, 3, 4], Some(BodyError::TooManySamples)),
+            (&[1, 2, 3], Some(BodyError::OddReferences)),
+            (&[1, 5], Some(BodyError::NoSuchSymbol)),
         ];
         for (references, expected) in cases {
             let mut body = symbols.clone();
             (0..30).for_each(|_| put_series(&mut body, references));
-            assert_eq!(read(Protocol::V2, &body).err(), Some(expected), "{references:?}");
+            assert_eq!(read(Protocol::V2, &body).err(), expected, "{references:?}");
         }
     }
 
     #[test]
-    fn too_many_symbols_or_unsorted_labels_are_refused() {
+    fn too_many_symbols_are_refused() {
         let symbols = [4 << 3 | 2, 0].repeat(LIMIT / 4);
         assert_eq!(read(Protocol::V2, &symbols).err(), Some(BodyError::TooManySymbols));
-        let mut body = vec![4 << 3 | 2, 0];
-        put_series(&mut body, &[0; 10_000]);
-        assert_eq!(read(Protocol::V2, &body).err(), Some(BodyError::TooManyLabels));
     }
 
     #[test]

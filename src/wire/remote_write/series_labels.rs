@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
+use super::canonical::TAG_LABEL;
 use super::error::BodyError;
 pub use super::labels::Label;
 use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
 use super::points::{has_stale_marker, timestamp_ms};
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::{Point, Protocol};
-use super::series::TAG_LABEL;
 
 /// Labels of a series that are remembered for the next one.
 const LABELS_REMEMBERED_MAX: usize = 128;
@@ -33,7 +33,7 @@ pub fn each_series<'m>(
 ) -> Result<(), BodyError> {
     let mut symbols = Symbols::default();
     if protocol == Protocol::V2 {
-        symbols.read(message, message.len())?;
+        symbols.read_all(message)?;
     }
     let (mut labels, mut references, mut last) = (Vec::new(), Vec::new(), Vec::new());
     for field in Fields::of(message) {
@@ -126,6 +126,17 @@ mod tests {
     use super::*;
     use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
     use crate::wire::remote_write::v2::RequestBuilder;
+
+    #[test]
+    fn a_request_of_short_symbols_is_read() {
+        let names: Vec<String> = ('a'..='z').map(String::from).collect();
+        let labels: Vec<_> = names.iter().map(|name| (name.as_str(), "a")).collect();
+        let mut request = RequestBuilder::new();
+        request.push(&labels, &[]);
+        let mut told = 0;
+        let read = each_series(Protocol::V2, &request.finish(), |labels, _| told = labels.len());
+        assert_eq!((read, told), (Ok(()), 26));
+    }
 
     #[test]
     fn both_versions_tell_the_same_labels_and_times() {

@@ -7,9 +7,7 @@
 
 use crate::base::limits::QUEUE_CLAIM_SERIES_MAX;
 use crate::wire::remote_write::encoding::Decoder;
-use crate::wire::remote_write::identity::{Identifier, Scratch};
-use crate::wire::remote_write::labels::SERIES_LABELS;
-use crate::wire::remote_write::protobuf::Fields;
+use crate::wire::remote_write::samples::SampleReader;
 use crate::wire::remote_write::series::SeriesHasher;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -47,47 +45,29 @@ impl SeriesSet {
 #[derive(Debug)]
 pub struct SeriesSetReader {
     decoded_bytes_max: usize,
-    hasher: SeriesHasher,
-    scratch: Scratch,
+    reader: SampleReader,
     decoder: Decoder,
 }
 
 impl SeriesSetReader {
     pub fn new(hasher: SeriesHasher, decoded_bytes_max: usize) -> SeriesSetReader {
-        let (scratch, decoder) = (Scratch::default(), Decoder::default());
-        SeriesSetReader { decoded_bytes_max, hasher, scratch, decoder }
+        let (reader, decoder) = (SampleReader::new(hasher), Decoder::default());
+        SeriesSetReader { decoded_bytes_max, reader, decoder }
     }
 
     /// Returns [`SeriesSet::Unknown`] for bodies that can't be read, hold no series or very many,
-    /// or hold metadata of version 1, which belongs to no series.
+    /// or hold metadata without a point.
     pub fn read(&mut self, request: &WriteRequest) -> SeriesSet {
         self.series(request).map_or(SeriesSet::Unknown, SeriesSet::of)
     }
 
     fn series(&mut self, request: &WriteRequest) -> Option<Vec<u64>> {
         let body = self.decoder.decode(request.body(), self.decoded_bytes_max).ok()?;
-        let protocol = request.protocol();
-        let (keys, bytes_max) = ((&self.hasher, &[][..]), self.decoded_bytes_max);
-        let mut identifier =
-            Identifier::open(protocol, body, keys, &mut self.scratch, bytes_max).ok()?;
-        let mut series = Vec::new();
-        for field in Fields::of(body) {
-            let (number, value) = field.ok()?;
-            if protocol.is_metadata(number) || series.len() > QUEUE_CLAIM_SERIES_MAX {
-                return None;
-            }
-            if number != protocol.series_field() {
-                continue;
-            }
-            let entry = value.bytes().ok()?;
-            let mut front = identifier.split(entry);
-            for field in Fields::of(front.rest) {
-                if field.ok()?.0 == SERIES_LABELS {
-                    front.on_more_labels();
-                }
-            }
-            series.push(identifier.identify(entry, front).ok()?.series.0 as u64);
-        }
+        let reading = self.reader.read(request.protocol(), body, &[], self.decoded_bytes_max);
+        let reading = reading.ok().filter(|reading| !reading.has_metadata)?;
+        let all = reading.samples.iter().map(|sample| sample.series).chain(reading.exemplar_series);
+        let mut series: Vec<u64> = all.map(|series| series.0 as u64).collect();
+        series.dedup();
         (1..=QUEUE_CLAIM_SERIES_MAX).contains(&series.len()).then_some(series)
     }
 }

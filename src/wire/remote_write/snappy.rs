@@ -6,7 +6,9 @@
 
 use std::fmt;
 
-use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
+use snap::raw::{Encoder, decompress_len, max_compress_len};
+
+use super::snappy_decoder;
 
 /// The densest element of the format is a copy of 64 bytes in 3, so a block can't grow to more than
 /// 22 times its size.
@@ -39,8 +41,9 @@ pub fn declared_bytes(block: &[u8]) -> Result<usize, SnappyError> {
 /// Decodes a block. Uses at most `decoded_bytes_max` bytes of memory, and never more than 22 times
 /// the block's size.
 pub fn decode(block: &[u8], decoded_bytes_max: usize) -> Result<Vec<u8>, SnappyError> {
-    room_for(block, decoded_bytes_max)?;
-    Decoder::new().decompress_vec(block).map_err(|_| SnappyError::Malformed)
+    let mut message = vec![0; room_for(block, decoded_bytes_max)?];
+    decode_into(block, &mut message)?;
+    Ok(message)
 }
 
 /// Returns the declared length of a block if it is allowed and possible.
@@ -58,7 +61,9 @@ pub(super) fn room_for(block: &[u8], decoded_bytes_max: usize) -> Result<usize, 
 /// Decodes a block into memory of the size that [`room_for`] gave, and returns the message's
 /// length.
 pub(super) fn decode_into(block: &[u8], room: &mut [u8]) -> Result<usize, SnappyError> {
-    Decoder::new().decompress(block, room).map_err(|_| SnappyError::Malformed)
+    let last_of_length = block.iter().position(|byte| *byte < 0x80);
+    let decoded = last_of_length.and_then(|last| snappy_decoder::decode(&block[last + 1..], room));
+    decoded.map(|()| room.len()).ok_or(SnappyError::Malformed)
 }
 
 /// Memory that a [`BlockEncoder`] keeps between two messages: more than for 2000 samples.

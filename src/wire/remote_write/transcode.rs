@@ -10,11 +10,11 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
+use super::canonical::{LABEL_NAME, LABEL_VALUE};
 use super::error::BodyError;
 use super::labels::{LABELS_MAX, SERIES_LABELS, Symbols, pair, take_reference};
 use super::protobuf::{FieldValue, Fields, put_bytes, put_int64, put_varint};
 use super::protocol::{Point, Protocol};
-use super::series::{LABEL_NAME, LABEL_VALUE};
 use super::series_labels::Label;
 
 // Field numbers of prometheus.WriteRequest and MetricMetadata.

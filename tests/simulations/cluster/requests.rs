@@ -203,7 +203,8 @@ impl Node {
             self.outs.push(Out::Learned(News::Pushed(points)));
             return self.answer(id, 204);
         }
-        let reading = self.body_reader.read(&push, &shared.aliases()).expect("it is well formed");
+        let reading = self.body_reader.read(&push, None, &shared.aliases()).ok();
+        let reading = reading.and_then(|opened| opened.reading).expect("it is well formed");
         source.on_sample(core, reading.samples[reading.samples.len() / 2].time, at.unix_now);
         let intake = shared.lock().on_request((seat, &source), &push, Some(reading), at);
         let Intake::Taken { outgoing, is_held } = intake else {

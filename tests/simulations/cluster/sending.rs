@@ -64,7 +64,7 @@ impl Node {
     }
 
     fn job_of(&mut self, seat: &Arc<GroupState>, core: usize, outgoing: Outgoing) -> Job {
-        let written = self.body_reader.write(&outgoing.request, outgoing.part.as_ref());
+        let written = self.body_reader.write(&outgoing.request, None, outgoing.part.as_ref());
         Job {
             received: None,
             seat: seat.clone(),

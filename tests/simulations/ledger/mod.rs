@@ -13,6 +13,8 @@ mod world;
 
 use std::collections::BTreeMap;
 
+use highlander::ledger::group_ledger::Ledger;
+
 use crate::seeds::Seeds;
 use mutation::Mutation;
 use plan::{Plan, Target};
@@ -105,6 +107,16 @@ fn a_relabelling_that_one_replica_gets_first_doubles_no_sum() {
     });
     let excused = judged.iter().filter(|it| !**it).count();
     assert!(excused <= judged.len() / 500, "{excused} runs");
+}
+
+#[test]
+fn the_shortcuts_change_nothing() {
+    LEDGER.assert_all_hold(SEEDS, |seed| {
+        let plan = if seed % 4 == 0 { Plan::relabelling(seed) } else { Plan::of(seed) };
+        let plain = World::run_with(Ledger::without_shortcuts, &plan, Mutation::None)?;
+        let is_same = World::run(&plan, Mutation::None)? == plain;
+        is_same.then_some(()).ok_or_else(|| "the ledgers differ".into())
+    });
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! Everything that the world has seen of a run, and nothing that the ledger says about it.
+//! Everything that the world has seen of a run.
 
 use std::collections::BTreeMap;
 
+use highlander::ledger::counts::SampleCounts;
 use highlander::ledger::group_ledger::Answer;
 use highlander::ledger::sources::RankedSource;
 use highlander::wire::remote_write::samples::Kind;
@@ -11,7 +12,7 @@ use crate::ledger::plan::Plan;
 use crate::ledger::replica::{Point, SERIES_OF_TARGET};
 
 /// The way of a sample that the proxy has taken, in the world's time.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Way {
     pub kind: Kind,
     pub taken: u64,
@@ -24,14 +25,14 @@ pub struct Way {
     pub was_in_doubt: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeriesRecord {
     pub taken: BTreeMap<Sample, Way>,
     /// Stored and rejected samples, in the order of arrival. A repeat of one in doubt is left out.
     pub stored: Vec<Sample>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct Record {
     pub series: Vec<SeriesRecord>,
     pub elections: Vec<(u64, Vec<RankedSource>)>,
@@ -41,6 +42,8 @@ pub struct Record {
     pub throttled: Vec<u64>,
     /// The times of the promoted sources' requests that did not go on whole and at once.
     pub split: Vec<u64>,
+    /// The ledger's own counts at the end, by replica. The judge does not look at them.
+    pub counts: Vec<SampleCounts>,
 }
 
 fn sample_of(replica: usize, point: &Point) -> Sample {
@@ -55,6 +58,7 @@ impl Record {
             pushed: vec![Vec::new(); plan.senders.len()],
             throttled: Vec::new(),
             split: Vec::new(),
+            counts: Vec::new(),
         }
     }
 

@@ -49,6 +49,14 @@ pub struct World<'p> {
 
 impl World<'_> {
     pub fn run(plan: &Plan, mutation: Mutation) -> Result<Record, String> {
+        World::run_with(Ledger::new, plan, mutation)
+    }
+
+    pub fn run_with(
+        new_ledger: fn(LedgerSettings) -> Ledger,
+        plan: &Plan,
+        mutation: Mutation,
+    ) -> Result<Record, String> {
         let mut dice = plan.dice.clone();
         let replicas =
             (0..plan.senders.len()).map(|it| Replica::new(it, plan, &mut dice)).collect();
@@ -63,7 +71,7 @@ impl World<'_> {
             replicas,
             ranked: Vec::new(),
             heard: vec![None; plan.senders.len()],
-            ledger: Ledger::new(LedgerSettings {
+            ledger: new_ledger(LedgerSettings {
                 hold_window,
                 out_of_order: mutation.out_of_order(plan),
             }),
@@ -76,6 +84,9 @@ impl World<'_> {
             world.on(happens);
             world.poll();
         }
+        let sources = (0..plan.senders.len() as u64).map(SourceId);
+        world.record.counts =
+            sources.map(|it| world.ledger.counts(it).unwrap_or_default()).collect();
         match world.bodies.first_key_value() {
             Some(request) => Err(format!("never released: {request:?}")),
             None => Ok(world.record),

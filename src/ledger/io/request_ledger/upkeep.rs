@@ -237,7 +237,7 @@ impl RequestLedger {
         for _ in 0..SHRUNK_AT_ONCE_MAX {
             let (id, samples) = self.ledger.sparse_request(now)?;
             let (body, part) = (self.bodies.get_mut(&id)?, Part { samples, ..Part::default() });
-            let request = reader.write(&body.request, Some(&part)).ok()?;
+            let request = reader.write(&body.request, None, Some(&part)).ok()?;
             self.body_bytes -= body.bytes();
             (body.request, body.only_samples) = (request, Some(part.samples.len()));
             self.body_bytes += body.bytes();

@@ -1,0 +1,110 @@
+//! The ledger of a group, under any order of requests, answers and elections.
+//!
+//! Claims:
+//! * Nothing panics, and no invariant of the ledger fails.
+//! * A ledger with its shortcuts sends, releases and counts exactly as one without them.
+
+#![no_main]
+
+use highlander::base::time::{Millis, UnixMillis};
+use highlander::election::source::SourceId;
+use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use highlander::ledger::sources::RankedSource;
+use highlander::queue::settings::OutOfOrder;
+use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
+use highlander::wire::remote_write::series::SeriesId;
+use highlander_fuzz::choices::Choices;
+use libfuzzer_sys::fuzz_target;
+
+const STEP_MS: i64 = 16_000;
+const SOURCES: usize = 3;
+
+/// A run of a thousand inputs shows as much as a longer one, and takes milliseconds.
+const BYTES_MAX: usize = 4000;
+
+fuzz_target!(|bytes: &[u8]| {
+    let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
+    assert_eq!(run(Ledger::new, bytes), run(Ledger::without_shortcuts, bytes));
+});
+
+/// Returns all that the ledger has done. Most choices are those of healthy replicas.
+fn run(new_ledger: fn(LedgerSettings) -> Ledger, bytes: &[u8]) -> Vec<String> {
+    let choices = &mut Choices::of(bytes);
+    let out_of_order = choices.one_of(&[OutOfOrder::Refused, OutOfOrder::Allowed]);
+    let mut ledger = new_ledger(LedgerSettings { hold_window: Millis(60_000), out_of_order });
+    let source =
+        |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_word_final: false };
+    let mut ranked = [0, 1, 2].map(source);
+    let mut times: [i64; SOURCES] = std::array::from_fn(|_| 1000 * choices.below(16) as i64);
+    let (mut now, mut in_flight, mut done) = (Millis(0), Vec::<Batch>::new(), Vec::new());
+    ledger.on_election(&ranked[..2 + choices.below(2)]);
+    while !choices.is_over() {
+        match choices.below(32) {
+            0 => {
+                ranked.swap(0, choices.below(3));
+                ranked[choices.below(3)].is_live = !choices.once_in(2);
+                ledger.on_election(&ranked);
+            }
+            1..12 if !in_flight.is_empty() => {
+                let retry_after = None;
+                let answer = match choices.below(16) {
+                    0 => Answer::Failed { retry_after },
+                    1 => choices.one_of(&[
+                        Answer::Denied,
+                        Answer::Rejected,
+                        Answer::Throttled { retry_after },
+                    ]),
+                    _ => Answer::Stored,
+                };
+                ledger.on_answer(in_flight.remove(0), answer, now);
+            }
+            kind => {
+                let known = (0..SOURCES).filter(|it| ledger.counts(SourceId(*it as u64)).is_some());
+                let next = known.min_by_key(|it| times[*it]).expect("two are known");
+                let source = if kind == 12 { choices.below(2) } else { next };
+                let samples = scrape(choices, &mut times[source]);
+                now = now.max(Millis(times[source].unsigned_abs()));
+                ledger.set_present(UnixMillis(now.0 as i64));
+                match ledger.on_request(SourceId(source as u64), &samples, now) {
+                    Admission::Behind => done.push("behind".to_owned()),
+                    Admission::Taken { batch, is_held, .. } => {
+                        done.push(format!("{is_held} {:?}", batch.as_ref().map(|it| &it.places)));
+                        in_flight.extend(batch);
+                    }
+                }
+            }
+        }
+        ledger.on_tick(now);
+        while let Some(batch) = ledger.poll_batch(now) {
+            done.push(format!("{:?} {:?}", batch.request, batch.places));
+            in_flight.push(batch);
+        }
+        let mut released = Vec::from_iter(std::iter::from_fn(|| ledger.poll_released()));
+        released.sort_unstable();
+        done.push(format!("{released:?}"));
+    }
+    done.push(format!("{:?}", [0, 1, 2].map(|id| ledger.counts(SourceId(id)))));
+    done
+}
+
+/// Returns the samples of one or two scrapes of `up` and another series.
+fn scrape(choices: &mut Choices<'_>, time: &mut i64) -> Vec<Sample> {
+    let mut samples = Vec::new();
+    for _ in 0..if choices.below(16) == 1 { 2 } else { 1 } {
+        let odd = choices.below(64);
+        *time +=
+            [0, -STEP_MS, 2 * STEP_MS, STEP_MS / 2, STEP_MS + 900].get(odd).unwrap_or(&STEP_MS);
+        let sample = |series, kind, role| Sample {
+            series: SeriesId(series),
+            time: UnixMillis(*time),
+            target: TargetId(1),
+            kind,
+            role,
+        };
+        let (up, other) =
+            if odd == 5 { (Kind::Down, Kind::StaleMarker) } else { (Kind::Value, Kind::Value) };
+        samples.extend((odd != 6).then(|| sample(1, up, Role::Up)));
+        samples.extend((odd != 7).then(|| sample(2, other, Role::Plain)));
+    }
+    samples
+}

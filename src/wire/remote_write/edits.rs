@@ -1,0 +1,56 @@
+//! Small changes to a decoded message: bytes that are cut, and lengths that are written anew.
+//!
+//! The reader notes them as it passes a replica label. They are applied only to a request that goes out, which
+//! half of all requests never do.
+
+use std::ops::Range;
+
+use super::protobuf::put_varint;
+
+/// Replaces some bytes of a message, which is shorter than 4 GiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Edit {
+    from: u32,
+    to: u32,
+    /// A length that takes their place, or [`NOTHING`].
+    length: u32,
+}
+
+const NOTHING: u32 = u32::MAX;
+
+impl Edit {
+    #[inline(always)]
+    pub(super) fn cut(bytes: Range<usize>) -> Edit {
+        Edit { from: bytes.start as u32, to: bytes.end as u32, length: NOTHING }
+    }
+
+    /// `bytes` are a varint of a greater length.
+    #[inline(always)]
+    pub(super) fn length(bytes: Range<usize>, length: usize) -> Edit {
+        Edit { length: length as u32, ..Edit::cut(bytes) }
+    }
+
+    #[inline(always)]
+    pub(super) fn bytes_saved(&self) -> usize {
+        let written = match self.length {
+            NOTHING => 0,
+            length => (length | 1).ilog2() / 7 + 1,
+        };
+        (self.to - self.from - written) as usize
+    }
+}
+
+/// Writes a message with its edits, which ascend and do not overlap, in place of the content of `edited`.
+pub fn apply(message: &[u8], edits: &[Edit], edited: &mut Vec<u8>) {
+    edited.clear();
+    edited.reserve(message.len());
+    let mut copied = 0;
+    for Edit { from, to, length } in edits {
+        edited.extend_from_slice(&message[copied..*from as usize]);
+        if *length != NOTHING {
+            put_varint(edited, u64::from(*length));
+        }
+        copied = *to as usize;
+    }
+    edited.extend_from_slice(&message[copied..]);
+}
