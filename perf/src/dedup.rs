@@ -1,6 +1,6 @@
-//! CPU and memory of merging a large pair, beside vmagent's deduplication of the same load.
+//! CPU and memory of merging pairs at their real rate, beside vmagent's deduplication of the same load.
 //!
-//! Time counts from the first request and across a failover, so no warm-up hides a cost.
+//! Time counts from the first request, so no warm-up hides a cost.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,13 +14,13 @@ use argh::FromArgs;
 
 use crate::endpoint::Endpoint;
 use crate::fault::{During, Fault};
-use crate::rig;
+use crate::fleet::{Fleet, Replica, SAMPLES, TARGET_SERIES};
+use crate::programs;
+use crate::replica::{Answers, INTERVAL_MS, Pushing, Round};
 use crate::runner::bench::{Folder, free_ports, wait_until_ready};
 use crate::runner::child::{Child, Pipes, Recipe};
 use crate::runner::{machine, proc};
-use crate::scrape::{SAMPLES, nine_labels_of};
-use crate::soak::source::{Rate, Scrapes, Source};
-use crate::soak::steps::Steps;
+use crate::steps::Steps;
 
 /// The promoted replica leaves so long before the end: time to be lost, and for a round of the other.
 const AFTER_FAILOVER: Duration = Duration::from_secs(25);
@@ -28,22 +28,22 @@ const AFTER_FAILOVER: Duration = Duration::from_secs(25);
 /// The standby starts so much later, so that the first replica is promoted.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-/// Measure the merging of a large pair across a failover, beside vmagent's deduplication.
+/// Measure the merging of pairs at their real rate, beside vmagent's deduplication.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "dedup")]
 pub struct Options {
-    /// seconds of a run of one pair; four pairs run for three quarters of them (default 60)
-    #[argh(option, default = "60")]
+    /// seconds of each run (default 75)
+    #[argh(option, default = "75")]
     seconds: u64,
-    /// samples a second of each replica (default 100000)
-    #[argh(option, default = "100_000")]
-    rate: usize,
-    /// series of each pair (default 1500000)
+    /// series of a pair, each sent once in 15 s (default 1500000)
     #[argh(option, default = "1_500_000")]
     series: usize,
-    /// only these, of highlander, vmagent and four, with commas between them (default: all)
-    #[argh(option, default = "String::from(\"highlander,vmagent,four\")")]
-    runs: String,
+    /// only these runs, with commas between them (default: names,labels,failover,vmagent,four,groups)
+    #[argh(option)]
+    runs: Option<String>,
+    /// rounds of all runs, of which the medians count (default 1)
+    #[argh(option, default = "1")]
+    rounds: usize,
     /// the proxy's binary (default ../target/release/highlander, seen from this package)
     #[argh(option)]
     highlander: Option<PathBuf>,
@@ -55,185 +55,181 @@ pub struct Options {
     out: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Run {
-    Highlander,
-    Vmagent,
-    FourPairs,
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    name: &'static str,
+    /// The replicas differ in `prometheus_replica`, and have no names.
+    is_labelled: bool,
+    groups: usize,
+    /// Each group has this part of the series.
+    parts: usize,
+    has_failover: bool,
 }
 
-const RUNS: [(&str, Run); 3] =
-    [("highlander", Run::Highlander), ("vmagent", Run::Vmagent), ("four", Run::FourPairs)];
+const PAIR: Run =
+    Run { name: "labels", is_labelled: true, groups: 1, parts: 1, has_failover: false };
+const VMAGENT: &str = "vmagent";
+const RUNS: [Run; 6] = [
+    Run { name: "names", is_labelled: false, ..PAIR },
+    PAIR,
+    Run { name: "failover", has_failover: true, ..PAIR },
+    Run { name: VMAGENT, ..PAIR },
+    Run { name: "four", groups: 4, ..PAIR },
+    Run { name: "groups", is_labelled: false, groups: 1000, parts: 1000, ..PAIR },
+];
 
 struct Figures {
-    cpu_s: f64,
-    seconds: f64,
-    received: u64,
+    ns_per_sample: f64,
+    cpu_percent: f64,
     peak_mib: f64,
+    p99_ms: f64,
     /// Tries that were not accepted.
     refused: u64,
-    /// The longest time from a due scrape to its answer.
-    late_ms: u64,
-    bodies_arrived: u64,
     /// The arrived samples, if they were read.
     steps: Option<Steps>,
 }
 
 pub fn run(options: &Options) -> Result<(), Fault> {
-    let named = |word| RUNS.iter().find(|(name, _)| *name == word).copied();
-    let runs = options.runs.split(',').map(named).collect::<Option<Vec<_>>>();
-    let runs = runs.ok_or_else(|| Fault("--runs: highlander, vmagent or four".into()))?;
-    let series = (options.series / SAMPLES).max(1) * SAMPLES;
-    let rate = Rate { series, body_samples: SAMPLES, samples_per_s: options.rate, connections: 4 };
-    let scrapes = [
-        Scrapes::new(rate, 0.0, |number| nine_labels_of(number, "prometheus-main-0")),
-        Scrapes::new(rate, 0.4, |number| nine_labels_of(number, "prometheus-main-1")),
-    ];
-    let mut all = Vec::new();
-    for (name, run) in runs {
-        eprintln!("dedup: {name}");
-        all.push((name, run, measure(options, run, rate, &scrapes)?));
+    let named = |word| RUNS.iter().find(|run| run.name == word).copied();
+    let runs =
+        options.runs.as_ref().map_or(Some(RUNS.to_vec()), |it| it.split(',').map(named).collect());
+    let runs = runs.ok_or_else(|| Fault("--runs: an unknown name".into()))?;
+    let mut all: Vec<(Run, Vec<Figures>)> = runs.into_iter().map(|run| (run, Vec::new())).collect();
+    for _ in 0..options.rounds.max(1) {
+        for (run, rounds) in &mut all {
+            eprintln!("dedup: {}", run.name);
+            rounds.push(measure(options, *run)?);
+        }
     }
-    let text = machine::describe("Merging a pair", &[])? + &table(rate, &all);
+    let text = machine::describe("Merging pairs", &[])? + &table(options, &all);
     println!("{text}");
     if let Some(out) = &options.out {
         fs::write(out, &text).during(out.display())?;
     }
-    match all.iter().find(|(_, run, figures)| *run != Run::Vmagent && !figures.is_whole()) {
-        Some((name, ..)) => Err(Fault(format!("{name}: requests were refused, or samples wrong"))),
+    let is_whole = |it: &Figures| it.refused == 0 && it.steps.as_ref().is_none_or(Steps::is_whole);
+    match all.iter().find(|(run, rounds)| run.name != VMAGENT && !rounds.iter().all(is_whole)) {
+        Some((run, _)) => {
+            Err(Fault(format!("{}: requests were refused, or samples wrong", run.name)))
+        }
         None => Ok(()),
     }
 }
 
-fn measure(
-    options: &Options,
-    run: Run,
-    rate: Rate,
-    scrapes: &[Arc<Scrapes>; 2],
-) -> Result<Figures, Fault> {
-    let (folder, endpoint) = (Folder::create()?, Endpoint::start()?);
+fn measure(options: &Options, run: Run) -> Result<Figures, Fault> {
+    let series = (options.series / run.parts).next_multiple_of(TARGET_SERIES);
+    let (fleet, shards) = (Arc::new(Fleet::new(series)), series.div_ceil(SAMPLES).min(4));
+    let rounds = [0, 1]
+        .map(|number| Round::of(&fleet, Replica { number, shards, is_labelled: run.is_labelled }));
+    let (folder, endpoint, answers) = (Folder::create()?, Endpoint::start()?, Answers::shared());
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports()?.0));
-    let recipe = run.recipe(options, rate, address, endpoint.address)?;
-    let mut child = Child::start(&recipe, &folder.0, Pipes::None)?;
+    let mut child =
+        Child::start(&run.recipe(options, address, endpoint.address)?, &folder.0, Pipes::None)?;
     wait_until_ready(&mut child, || TcpStream::connect(address).map(drop).during(address))?;
-    if run == Run::Highlander {
+    let is_checked = run.groups == 1 && run.name != VMAGENT;
+    if is_checked {
         endpoint.keep();
     }
-    let start = |scrapes: &Arc<Scrapes>| {
-        scrapes.rewind();
-        let path = |pair| format!("/api/v1/write?highlander_group={pair}");
-        let sources = (0..run.pairs()).map(|pair| Source::start(address, &path(pair), scrapes));
-        sources.collect::<Result<Vec<Source>, Fault>>()
+    let start = |round, delay: Duration| {
+        // Groups are not in step with each other.
+        let phase = |group| {
+            Duration::from_millis((group * INTERVAL_MS as usize / run.parts.max(1000)) as u64)
+        };
+        let groups = (0..run.groups)
+            .map(|it| Pushing::start((address, it), round, delay + phase(it), &answers));
+        groups.collect::<Result<Vec<Pushing>, Fault>>()
     };
-    let (began, idle_s) = (Instant::now(), proc::cpu_s(child.pid())?);
-    let promoted = start(&scrapes[0])?;
-    thread::sleep(HEAD_START);
-    let standbys = start(&scrapes[1])?;
-    let counts: Vec<_> = promoted.iter().chain(&standbys).map(|it| it.counts.clone()).collect();
-    let length = Duration::from_secs(options.seconds);
-    if run == Run::FourPairs {
-        thread::sleep(length * 3 / 4);
-        drop(promoted);
-    } else {
-        thread::sleep(length.saturating_sub(AFTER_FAILOVER));
-        drop(promoted);
-        thread::sleep(AFTER_FAILOVER);
+    let (began, idle_s) = (Instant::now(), proc::threads_cpu_s(child.pid())?);
+    let mut promoted = start(&rounds[0], Duration::ZERO)?;
+    let standbys = start(&rounds[1], HEAD_START)?;
+    thread::sleep(Duration::from_secs(options.seconds).saturating_sub(AFTER_FAILOVER));
+    if run.has_failover {
+        promoted.clear();
     }
-    drop(standbys);
+    thread::sleep(AFTER_FAILOVER);
     child.check()?;
-    let (cpu_s, seconds) = (proc::cpu_s(child.pid())? - idle_s, began.elapsed().as_secs_f64());
+    let (cpu_s, seconds) =
+        (proc::threads_cpu_s(child.pid())? - idle_s, began.elapsed().as_secs_f64());
+    let (samples, refused, p99_us) = {
+        let answers = answers.lock().expect("nobody panics with it");
+        (answers.samples, answers.refused, answers.times.quantile_us(0.99))
+    };
     let peak_mib = proc::peak_kib(child.pid())? as f64 / 1024.0;
-    if run == Run::Highlander && !child.log()?.contains("lost source") {
+    if run.has_failover && !child.log()?.contains("lost source") {
         return Err(child.failure("has not lost the replica that left"));
     }
-    drop(child);
+    drop((promoted, standbys, child));
     Ok(Figures {
-        cpu_s,
-        seconds,
-        received: counts.iter().map(|it| it.bodies() * SAMPLES as u64).sum(),
+        ns_per_sample: cpu_s * 1e9 / samples as f64,
+        cpu_percent: 100.0 * cpu_s / seconds,
         peak_mib,
-        refused: counts.iter().map(|it| it.failures()).sum(),
-        late_ms: counts.iter().map(|it| it.take_late_ms_max()).max().unwrap_or(0),
-        bodies_arrived: endpoint.bodies(),
-        steps: (run == Run::Highlander).then(|| Steps::of(rate, &endpoint.take())).transpose()?,
+        p99_ms: p99_us / 1000.0,
+        refused,
+        steps: is_checked.then(|| Steps::of(&fleet, series, &endpoint.take())).transpose()?,
     })
 }
 
 impl Run {
-    fn pairs(self) -> usize {
-        if self == Run::FourPairs { 4 } else { 1 }
-    }
-
     fn recipe(
         self,
         options: &Options,
-        rate: Rate,
         listen: SocketAddr,
         endpoint: SocketAddr,
     ) -> Result<Recipe, Fault> {
-        let (name, binary, flags, cores) = if self == Run::Vmagent {
+        let (binary, flags) = if self.name == VMAGENT {
             let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/vmagent");
             // Snappy, as Highlander sends it: zstd would cost the vmagent more.
             let flags = format!(
                 "-httpListenAddr={listen} -remoteWrite.url=http://{endpoint}/api/v1/write \
                  -remoteWrite.forcePromProto -remoteWrite.tmpDataPath=queue -loggerLevel=ERROR \
-                 -streamAggr.dedupInterval={}ms -streamAggr.dropInputLabels=prometheus_replica",
-                rate.interval().as_millis()
+                 -streamAggr.dedupInterval={INTERVAL_MS}ms -streamAggr.dropInputLabels=prometheus_replica"
             );
-            let binary = rig::binary(Some(options.vmagent.as_deref().unwrap_or(&installed)))?;
-            ("vmagent", binary, flags, format!("0-{}", rig::cores()? - 1))
+            (Some(options.vmagent.clone().unwrap_or(installed)), flags)
         } else {
-            let flags = format!(
-                "-l {listen} -r http://{endpoint} -i perf --cores 1 \
-                 --replica-labels prometheus_replica --hold-memory {}MiB",
-                512 * self.pairs()
-            );
-            ("highlander", rig::binary(options.highlander.as_deref())?, flags, "0".to_owned())
+            let mut flags = format!("-l {listen} -r http://{endpoint}");
+            if self.is_labelled {
+                flags += " --replica-labels prometheus_replica";
+            }
+            if self.groups > self.parts {
+                flags += &format!(" --cores 1 --hold-memory {}MiB", 512 * self.groups);
+            }
+            (options.highlander.clone(), flags)
         };
-        let mut argv = vec![binary.to_string_lossy().into_owned()];
+        let mut argv = vec![programs::binary(binary.as_deref())?.to_string_lossy().into_owned()];
         argv.extend(flags.split(' ').map(str::to_owned));
-        Ok(Recipe { name: name.to_owned(), argv, cores })
+        Ok(Recipe { name: self.name.to_owned(), argv, cores: programs::all_cores()? })
     }
 }
 
-impl Figures {
-    fn ns_per_sample(&self) -> f64 {
-        self.cpu_s * 1e9 / self.received as f64
-    }
-
-    fn is_whole(&self) -> bool {
-        let is_right =
-            |steps: &Steps| steps.samples > 0 && steps.back + steps.gaps + steps.wrong == 0;
-        self.refused == 0 && self.steps.as_ref().is_none_or(is_right)
-    }
-}
-
-fn table(rate: Rate, all: &[(&str, Run, Figures)]) -> String {
+fn table(options: &Options, all: &[(Run, Vec<Figures>)]) -> String {
+    let median = |rounds: &[Figures], of: fn(&Figures) -> f64| {
+        let mut values = Vec::from_iter(rounds.iter().map(of));
+        values.sort_by(f64::total_cmp);
+        values[values.len() / 2]
+    };
     let mut text = format!(
-        "\n{} samples a second of each replica, {} series of each pair.\n\n\
-         | run | s | samples received | CPU % | ns a sample | vmagent's / this | peak MiB | refused \
-         | latest body ms | bodies at the endpoint |\n|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n",
-        rate.samples_per_s, rate.series
+        "\n{} series of each pair, each once in 15 s. Medians of {} rounds of {} s.\n\n\
+         | run | CPU % | ns a sample | vmagent's / this | peak MiB | p99 ms | refused | at the endpoint |\n\
+         |---|--:|--:|--:|--:|--:|--:|---|\n",
+        options.series, options.rounds, options.seconds
     );
-    let peer = all.iter().find(|(_, run, _)| *run == Run::Vmagent).map(|it| it.2.ns_per_sample());
-    for (name, _, figures) in all {
-        let Figures {
-            cpu_s, seconds, received, peak_mib, refused, late_ms, bodies_arrived, ..
-        } = figures;
-        let (percent, ns) = (100.0 * cpu_s / seconds, figures.ns_per_sample());
-        let ratio = peer.map_or("-".to_owned(), |peer| format!("{:.1}", peer / ns));
+    let peer = all.iter().find(|(run, _)| run.name == VMAGENT);
+    let peer = peer.map(|(_, rounds)| median(rounds, |it| it.ns_per_sample));
+    for (run, rounds) in all {
+        let ns = median(rounds, |it| it.ns_per_sample);
+        let arrived = rounds.last().and_then(|it| it.steps.as_ref()).map(|it| {
+            let Steps { samples, back, gaps, wrong } = it;
+            format!("{samples} samples: {back} out of order, {gaps} after a gap, {wrong} wrong")
+        });
         let _ = writeln!(
             text,
-            "| {name} | {seconds:.0} | {received} | {percent:.1} | {ns:.0} | {ratio} | {peak_mib:.0} \
-             | {refused} | {late_ms} | {bodies_arrived} |"
-        );
-    }
-    for steps in all.iter().filter_map(|(.., figures)| figures.steps.as_ref()) {
-        let Steps { samples, back, gaps, longest_ms, wrong } = steps;
-        let _ = writeln!(
-            text,
-            "\nHighlander delivered {samples} samples of one pair: {back} not newer than the one \
-             before, {gaps} after a gap (the longest step {longest_ms} ms), {wrong} with a wrong value."
+            "| {} | {:.1} | {ns:.0} | {} | {:.0} | {:.1} | {} | {} |",
+            run.name,
+            median(rounds, |it| it.cpu_percent),
+            peer.map_or("-".to_owned(), |peer| format!("{:.1}", peer / ns)),
+            median(rounds, |it| it.peak_mib),
+            median(rounds, |it| it.p99_ms),
+            rounds.iter().map(|it| it.refused).sum::<u64>(),
+            arrived.as_deref().unwrap_or("not read"),
         );
     }
     text

@@ -7,20 +7,24 @@ mod body;
 mod dedup;
 mod endpoint;
 mod fault;
+#[path = "../../benches/bodies/fleet.rs"]
+mod fleet;
 mod framer;
 mod gossip;
 mod histogram;
 mod load;
 mod pair;
+mod programs;
 mod queues;
+mod rate;
 mod reading;
 mod relay;
-mod rig;
+mod replica;
 mod ring;
 mod runner;
 mod scrape;
 mod sink;
-mod soak;
+mod steps;
 mod tls;
 
 use std::process::ExitCode;
@@ -44,7 +48,7 @@ enum Part {
     Relay(relay::Options),
     Runner(Box<runner::Options>),
     Dedup(dedup::Options),
-    Soak(soak::Options),
+    Rate(rate::Options),
     Gossip(gossip::Options),
     Queues(queues::Options),
     Pair(pair::Options),
@@ -58,7 +62,7 @@ fn main() -> ExitCode {
         Part::Relay(options) => relay::run(&options),
         Part::Runner(options) => runner::run(*options),
         Part::Dedup(options) => dedup::run(&options),
-        Part::Soak(options) => soak::run(&options),
+        Part::Rate(options) => rate::run(&options),
         Part::Gossip(options) => gossip::run(&options),
         Part::Queues(options) => queues::run(&options),
         Part::Pair(options) => pair::run(&options),

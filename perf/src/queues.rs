@@ -25,7 +25,7 @@ use crate::runner::bench::{Folder, free_ports, wait_until_ready};
 use crate::runner::child::{Child, Pipes, Recipe};
 use crate::runner::http::Client;
 use crate::runner::{machine, proc};
-use crate::scrape::{SAMPLES, Sheet, labels, ten_labels};
+use crate::scrape::{SAMPLES, Sheet, labels};
 
 /// Compare the costs of two endpoints with disk queues.
 #[derive(FromArgs)]
@@ -51,9 +51,6 @@ pub struct Options {
     /// only these, of direct, queued and vmagent, with commas between them (default: all)
     #[argh(option)]
     only: Option<String>,
-    /// take this label out of all series, such as `prometheus`; they have 10 labels then, else 12
-    #[argh(option)]
-    drop_label: Option<String>,
     /// always, 200ms or never (default 200ms)
     #[argh(option, default = "String::from(\"200ms\")")]
     sync: String,
@@ -206,29 +203,18 @@ fn recipe(
     let listen = format!("127.0.0.1:{port}");
     let argv = match candidate {
         Candidate::Vmagent => {
-            let mut argv = vec![
+            vec![
                 "vmagent".to_owned(),
                 format!("-httpListenAddr={listen}"),
                 format!("-remoteWrite.url=http://{}{PATH}", endpoints[0].address),
                 format!("-remoteWrite.url=http://{}{PATH}", endpoints[1].address),
                 format!("-remoteWrite.tmpDataPath={}", disk.display()),
                 "-loggerLevel=ERROR".to_owned(),
-            ];
-            if let Some(label) = &options.drop_label {
-                let rules = folder.join("relabel.yml");
-                fs::write(&rules, format!("- action: labeldrop\n  regex: {label}\n"))
-                    .during("relabel.yml")?;
-                let rules = rules.display();
-                argv.extend((0..2).map(|_| format!("-remoteWrite.urlRelabelConfig={rules}")));
-            }
-            argv
+            ]
         }
         Candidate::Direct | Candidate::Queued => {
             // The load's timestamps run far ahead of the clock; the queues are measured, not the ledger.
             let mut config = format!("listen: [\"{listen}\"]\ncores: 1\nmerge: \"off\"\n");
-            if let Some(label) = &options.drop_label {
-                let _ = writeln!(config, "replica_labels: {label}");
-            }
             config.push_str("remote_write:\n");
             for (number, endpoint) in endpoints.iter().enumerate() {
                 let _ = writeln!(config, "  - url: http://{}{PATH}", endpoint.address);
@@ -308,7 +294,6 @@ impl Bodies {
         let Some(body_bytes) = options.body_bytes else {
             let series = shard * SAMPLES..(shard + 1) * SAMPLES;
             let now_ms = i64::try_from(now_ms).during("the clock")?;
-            let labels = if options.drop_label.is_some() { ten_labels } else { labels };
             return Ok(Bodies::Scrapes(Box::new(Sheet::with_labels(series, 1, labels)), now_ms));
         };
         let body = body::write_request(body_bytes, now_ms);

@@ -27,7 +27,7 @@ pub struct Reader {
 
 impl Reader {
     /// A reader for the series below this number.
-    pub fn with_labels(series: usize, labels: fn(usize) -> Vec<u8>) -> Self {
+    pub fn with_labels(series: usize, labels: impl Fn(usize) -> Vec<u8>) -> Self {
         let series_of: HashMap<_, _> =
             (0..series).map(|number| (hash(&labels(number)), number)).collect();
         assert_eq!(series_of.len(), series, "no two series share a hash");
@@ -55,10 +55,14 @@ impl Reader {
         let series = series.ok_or_else(|| Fault(String::from("an unknown series has arrived")))?;
         while !rest.is_empty() {
             let sample = take_field(&mut rest, 2)?;
-            let (value, time) = sample.split_at_checked(10).ok_or_else(malformed)?;
-            let [9, bits @ .., 16] = value else { return Err(malformed()) };
-            let bits: [u8; 8] = bits.try_into().during("a value")?;
-            let mut time = time;
+            // A value of 0 is left out.
+            let (bits, mut time) = match sample {
+                [16, time @ ..] => ([0; 8], time),
+                [9, a, b, c, d, e, f, g, h, 16, time @ ..] => {
+                    ([*a, *b, *c, *d, *e, *f, *g, *h], time)
+                }
+                _ => return Err(malformed()),
+            };
             let time_ms = take_varint(&mut time)?.cast_signed();
             visit(Arrived { series, time_ms, value: f64::from_le_bytes(bits) });
         }

@@ -36,8 +36,8 @@ use scenario::{Scenario, Verdict};
 #[derive(FromArgs)]
 #[argh(subcommand, name = "runner")]
 pub struct Options {
-    /// forward, tls, standby, cores, churn, half-sent; several with commas (default
-    /// forward,standby,cores)
+    /// forward, tls, cores, churn, half-sent; several with commas (default
+    /// forward,cores)
     #[argh(option, default = "List(Scenario::USUAL.to_vec())")]
     scenario: List<Scenario>,
 

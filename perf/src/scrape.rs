@@ -1,4 +1,4 @@
-//! Bodies as a large installation sends them: 2000 samples, one a series, 12 labels each.
+//! Bodies for requests that are forwarded unread or queued: 2000 samples, one a series, 12 labels each.
 //!
 //! Labels and sizes follow Prometheus servers: about 370 bytes a sample decoded, 35 compressed. A
 //! body's labels are laid out once. For each scrape only times and values are filled in, and the
@@ -71,26 +71,16 @@ impl Sheet {
 
 /// Labels of a series as in a request: field after field, sorted by name.
 pub fn labels(number: usize) -> Vec<u8> {
-    labels_without(number, "", &[], "")
-}
-
-/// Labels for taking one of them out.
-pub fn ten_labels(number: usize) -> Vec<u8> {
-    labels_without(number, "", &["node", "service"], "")
+    labels_without(number, "", &[])
 }
 
 /// Labels of a more usual installation, whose metric names are less alike: 29 bytes a sample compressed.
 pub fn nine_labels(number: usize) -> Vec<u8> {
-    nine_labels_of(number, "")
-}
-
-/// The nine labels, and `prometheus_replica` unless `replica` is empty.
-pub fn nine_labels_of(number: usize, replica: &str) -> Vec<u8> {
     let word = format!("{:04x}", next_random(&mut ((number % TARGET_SERIES) as u64)) >> 48);
-    labels_without(number, &word, &["node", "pod", "service"], replica)
+    labels_without(number, &word, &["node", "pod", "service"])
 }
 
-fn labels_without(number: usize, word: &str, names: &[&str], replica: &str) -> Vec<u8> {
+fn labels_without(number: usize, word: &str, names: &[&str]) -> Vec<u8> {
     let (target, metric) = (number / TARGET_SERIES, number % TARGET_SERIES);
     let name = format!("{}_metric_{metric:03}{word}_total", SUBSYSTEMS[metric % SUBSYSTEMS.len()]);
     let instance = format!("10.{}.{}.7:9090", target / 256, target % 256);
@@ -109,18 +99,13 @@ fn labels_without(number: usize, word: &str, names: &[&str], replica: &str) -> V
         ("node", &node),
         ("pod", &pod),
         ("prometheus", "monitoring/main"),
-        ("prometheus_replica", replica),
         ("service", "server-metrics"),
         ("zone", "eu-1b"),
     ];
     let label = |(name, value): &(&str, &str)| {
         field(LABEL, &[field(1, name.as_bytes()), field(2, value.as_bytes())].concat())
     };
-    labels
-        .iter()
-        .filter(|(name, value)| !names.contains(name) && !value.is_empty())
-        .flat_map(label)
-        .collect()
+    labels.iter().filter(|(name, _)| !names.contains(name)).flat_map(label).collect()
 }
 
 /// The value of a series at a time: counters that rise, sums of seconds, gauges of bytes, and the

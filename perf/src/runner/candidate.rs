@@ -34,7 +34,7 @@ pub enum Candidate {
     Haproxy,
     /// HAProxy, pushed to over TLS.
     HaproxyTls,
-    /// HAProxy that reads the body and answers 204 itself: comparable to the proxy with a standby.
+    /// HAProxy that reads the body and answers 204 itself.
     Haproxy204,
     Nginx,
     /// The bare relay, with the least possible cost.

@@ -5,8 +5,6 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -24,9 +22,6 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// The runner's own pushes have one or two series.
 const PUSH_BYTES: usize = 256;
-
-/// The promoted source pushes as often as a Prometheus that scrapes every second.
-const HOLD_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Client {
     stream: BufReader<Box<dyn Stream>>,
@@ -117,54 +112,4 @@ fn connect(address: SocketAddr, timeout: Duration) -> Result<TcpStream, Fault> {
     stream.set_read_timeout(Some(timeout))?;
     stream.set_nodelay(true)?;
     Ok(stream)
-}
-
-/// A heavier source that stays promoted, so that the load is a standby.
-pub struct PromotedSource {
-    stop: Arc<AtomicBool>,
-    refused: Arc<AtomicU64>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl PromotedSource {
-    /// Pushes at once, and every second from then on.
-    pub fn start(address: SocketAddr, path: String) -> Result<Self, Fault> {
-        let mut client = Client::open(address).during("holder")?;
-        let status = client.push(&path).during("holder")?;
-        if !(200..300).contains(&status) {
-            return Err(Fault(format!("holder: answered {status}")));
-        }
-        let stop = Arc::new(AtomicBool::new(false));
-        let refused = Arc::new(AtomicU64::new(0));
-        let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&refused));
-        let thread = thread::spawn(move || {
-            loop {
-                thread::park_timeout(HOLD_INTERVAL);
-                // Relaxed: a lone flag; the park that precedes it is only a pause.
-                if stopped.load(Ordering::Relaxed) {
-                    return;
-                }
-                if !client.push(&path).is_ok_and(|status| (200..300).contains(&status)) {
-                    counted.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-        });
-        Ok(Self { stop, refused, thread: Some(thread) })
-    }
-
-    /// Pushes without a 2xx: the source may have been replaced.
-    pub fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
-    }
-}
-
-impl Drop for PromotedSource {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            thread.thread().unpark();
-            // A thread that panicked has printed why on stderr.
-            let _ = thread.join();
-        }
-    }
 }

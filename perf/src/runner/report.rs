@@ -75,7 +75,6 @@ fn yardsticks(scenario: Scenario) -> &'static [(&'static str, &'static [Candidat
             ("best of haproxy and nginx", &[Candidate::Haproxy, Candidate::Nginx]),
             ("relay", &[Candidate::Relay]),
         ],
-        Scenario::Standby => &[("haproxy-204", &[Candidate::Haproxy204])],
         Scenario::Tls => &[("haproxy-tls", &[Candidate::HaproxyTls])],
         Scenario::Cores | Scenario::Churn | Scenario::HalfSent => &[],
     }
@@ -132,12 +131,10 @@ fn quotient(row: &Row, divisor: Option<f64>) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::trial::Role;
     use super::*;
 
     fn row(candidate: Candidate, cpu: &[f64]) -> Row {
-        let trial =
-            Trial { candidate, cores: 1, role: Role::Promoted, body_bytes: 2048, connections: 16 };
+        let trial = Trial { candidate, cores: 1, body_bytes: 2048, connections: 16 };
         let sample = |&cpu_s_per_10k: &f64| Sample {
             cpu_s_per_10k,
             per_second: 1e4,

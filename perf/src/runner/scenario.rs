@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::candidate::Candidate;
 use super::report::{self, Row};
-use super::trial::{Role, Trial};
+use super::trial::Trial;
 use super::{Options, Settings, churn, half_sent};
 use crate::fault::Fault;
 
@@ -15,8 +15,6 @@ pub enum Scenario {
     Forward,
     /// The load's source is promoted, and pushes over TLS.
     Tls,
-    /// A heavier source is promoted.
-    Standby,
     /// One load on one core and on two.
     Cores,
     /// Connections that come and go: memory must stay flat.
@@ -34,10 +32,9 @@ pub enum Verdict {
     Failures,
 }
 
-const NAMES: [(&str, Scenario); 6] = [
+const NAMES: [(&str, Scenario); 5] = [
     ("forward", Scenario::Forward),
     ("tls", Scenario::Tls),
-    ("standby", Scenario::Standby),
     ("cores", Scenario::Cores),
     ("churn", Scenario::Churn),
     ("half-sent", Scenario::HalfSent),
@@ -45,7 +42,7 @@ const NAMES: [(&str, Scenario); 6] = [
 
 impl Scenario {
     /// The scenarios of a run without options.
-    pub const USUAL: [Self; 3] = [Self::Forward, Self::Standby, Self::Cores];
+    pub const USUAL: [Self; 2] = [Self::Forward, Self::Cores];
 
     /// Runs the scenario and adds its results to `text`, as far as they go when a fault ends it.
     pub fn run(
@@ -56,7 +53,7 @@ impl Scenario {
     ) -> Result<Verdict, Fault> {
         let candidates = self.candidates(&options.candidates.0)?;
         match self {
-            Self::Forward | Self::Tls | Self::Standby | Self::Cores => {
+            Self::Forward | Self::Tls | Self::Cores => {
                 self.compare(settings, options, &candidates, text)
             }
             Self::Churn => churn::run(settings, &candidates, text),
@@ -86,10 +83,6 @@ impl Scenario {
             }
             Self::Tls => {
                 (&[HighlanderTls, HaproxyTls], &[HighlanderTls, HighlanderTlsBefore, HaproxyTls])
-            }
-            Self::Standby => {
-                let usual = &[Highlander, HighlanderEpoll, Haproxy204];
-                (usual, &[Highlander, HighlanderEpoll, HighlanderBefore, Haproxy204])
             }
             Self::Cores => (&[Highlander], &[Highlander, HighlanderEpoll]),
             Self::Churn | Self::HalfSent => {
@@ -133,12 +126,11 @@ impl Scenario {
     }
 
     fn rows(self, candidates: &[Candidate], body_bytes: usize, connections: usize) -> Vec<Row> {
-        let role = if self == Self::Standby { Role::Standby } else { Role::Promoted };
         let cores: &[usize] = if self == Self::Cores { &[1, 2] } else { &[1] };
         let mut rows = Vec::new();
         for &candidate in candidates {
             for &cores in cores {
-                let trial = Trial { candidate, cores, role, body_bytes, connections };
+                let trial = Trial { candidate, cores, body_bytes, connections };
                 rows.push(Row { trial, samples: Vec::new() });
             }
         }

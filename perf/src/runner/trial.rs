@@ -2,14 +2,13 @@
 //!
 //! The figure is CPU time per request, not requests a second: on two cores the load and the sink
 //! take their share of the machine, but none of the candidate's time. The sink's counts confirm
-//! each run: forwarded requests have arrived, a standby's have not.
+//! each run: forwarded requests have arrived.
 
 use std::time::Instant;
 
 use super::Settings;
 use super::bench::{Bench, LoadPlan};
 use super::candidate::Candidate;
-use super::http::PromotedSource;
 use super::proc;
 use crate::fault::Fault;
 use crate::load::Report;
@@ -20,21 +19,11 @@ const PATH: &str = "/api/v1/write";
 /// Half a second of CPU time and more: the kernel counts in hundredths.
 const REQUESTS_DEFAULT: u64 = 50_000;
 
-/// The state of the load's source at the candidate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// The source is promoted: its requests go on to the sink.
-    Promoted,
-    /// A heavier source is promoted: the candidate answers by itself.
-    Standby,
-}
-
 /// The settings of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Trial {
     pub candidate: Candidate,
     pub cores: usize,
-    pub role: Role,
     pub body_bytes: usize,
     /// Connections at a time.
     pub connections: usize,
@@ -58,22 +47,10 @@ pub struct Sample {
 impl Trial {
     /// Starts everything, measures once, ends everything.
     pub fn run(&self, settings: &Settings) -> Result<Sample, Fault> {
-        let (promoted_weight, load_weight) = match self.role {
-            Role::Promoted => (50, 50),
-            Role::Standby => (100, 1),
-        };
-        let promoted = path(promoted_weight);
-        let mut bench =
-            Bench::start(settings, self.candidate, self.cores, self.body_bytes, &promoted)?;
-        let promoted_source = match self.role {
-            // Only the proxy promotes sources; HAProxy answers everyone.
-            Role::Standby if self.candidate.is_highlander() => {
-                Some(PromotedSource::start(bench.address, promoted.clone())?)
-            }
-            _ => None,
-        };
+        let path = path(50);
+        let mut bench = Bench::start(settings, self.candidate, self.cores, self.body_bytes, &path)?;
         let plan = LoadPlan {
-            path: &path(load_weight),
+            path: &path,
             connections: self.connections,
             body_bytes: self.body_bytes,
             warmup: settings.warmup,
@@ -97,13 +74,11 @@ impl Trial {
 
         let bad_stream = sink_after.slips + sink_after.truncated;
         let arrived = sink_after.requests - sink_before.requests;
-        let astray = self.astray(arrived, &report, elapsed_s);
-        let promoted_refused = promoted_source.as_ref().map_or(0, PromotedSource::refused);
-        let failures = failures(&report) + astray + bad_stream + promoted_refused;
+        let failures = failures(&report) + report.ok.abs_diff(arrived) + bad_stream;
         if failures > 0 {
             eprintln!(
                 "    FAILED {failures}: answers {:?}, errors {:?}, arrived at the sink {arrived}, \
-                 bad streams there {bad_stream}, holder refused {promoted_refused}",
+                 bad streams there {bad_stream}",
                 report.statuses, report.error_texts
             );
         }
@@ -123,15 +98,6 @@ impl Trial {
             failures,
             others_percent: (others_s / elapsed_s * 100.0).max(0.0),
         })
-    }
-
-    /// Requests that were acknowledged and have not arrived, or have arrived and should not.
-    fn astray(&self, arrived: u64, report: &Report, elapsed_s: f64) -> u64 {
-        match self.role {
-            Role::Promoted => report.ok.abs_diff(arrived),
-            // The promoted source's own pushes arrive, about one a second.
-            Role::Standby => arrived.saturating_sub(elapsed_s as u64 + 2),
-        }
     }
 }
 
