@@ -126,6 +126,8 @@ pub fn value(series: usize, time_ms: i64) -> f64 {
     let (start, rate) = ((random >> 40) as f64, (random >> 8 & 0xff) as f64);
     let elapsed_s = (time_ms % 1_000_000_000 / 1000) as f64;
     match random & 7 {
+        // Every target is up.
+        _ if series % TARGET_SERIES == TARGET_SERIES - 1 => 1.0,
         0 | 1 => 0.0,
         2 => 1.0,
         3 | 4 => start + rate * elapsed_s,

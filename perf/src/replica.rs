@@ -199,7 +199,7 @@ fn put_varint(out: &mut Vec<u8>, mut number: usize) {
 mod tests {
     use super::*;
 
-    /// Those of a Prometheus 3.5 had 41 and 339 bytes.
+    /// A sample of a Prometheus 3.5 had 41 bytes, and 339 decoded.
     #[test]
     fn a_sample_has_the_size_of_a_real_one() {
         let (fleet, replica) =

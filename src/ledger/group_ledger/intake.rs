@@ -20,7 +20,7 @@ use crate::wire::remote_write::samples::{Kind, Role, Sample};
 /// others, if they are of one series.
 const UNSORTED_SAMPLES_MAX: usize = 8192;
 
-/// Of a request with so many samples or more, the census counts one in [`CENSUS_EVERY`], a power of two.
+/// In a request with so many samples or more, the census counts one in [`CENSUS_EVERY`], a power of two.
 const CENSUS_WHOLE_MAX: usize = 500;
 const CENSUS_EVERY: u32 = 16;
 

@@ -1,12 +1,12 @@
 //! The labels that the series of a target have in common, with their sum.
 //!
-//! Of the twelve labels of a usual series, nine are those of its target and its Prometheus. To read and hash a
+//! A usual series has twelve labels, nine of them from its target and its Prometheus. To read and hash a
 //! label takes 18 ns, and to compare all nine with known ones takes less. They lie in a few runs between the
 //! series' own labels, such as `le`, so any part of them can be matched.
 
 use std::ops::Range;
 
-use super::identity::LabelSum;
+use super::label_sum::LabelSum;
 
 /// Further labels are read each time.
 const LABELS_MAX: usize = 64;

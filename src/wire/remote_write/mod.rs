@@ -14,6 +14,7 @@ pub mod error;
 mod identity;
 pub mod invalid_series;
 mod label_set;
+mod label_sum;
 mod labels;
 pub mod points;
 pub mod protobuf;

@@ -6,9 +6,11 @@
 
 use super::edits::Edit;
 use super::error::BodyError;
-pub use super::identity::{Alias, Role, SYMBOL_BYTES, TargetId};
-use super::identity::{Identifier, Identity, LabelSum, Scratch};
+pub use super::identity::{Alias, SYMBOL_BYTES};
+use super::identity::{Identifier, Scratch};
 pub use super::label_set::LabelSet;
+use super::label_sum::{Identity, LabelSum};
+pub use super::label_sum::{Role, TargetId};
 use super::labels::{Label, SERIES_LABELS, text_bytes};
 use super::points::{Counts, lone_sample, time_and_value, timestamp_ms};
 use super::protobuf::{Fields, take_varint};

@@ -1,0 +1,76 @@
+//! The sum of the hashes of a series' labels, which gives its identity, its target and its role.
+
+use super::series::SeriesId;
+
+/// Keyed hash of the values of `job` and `instance`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TargetId(pub u64);
+
+impl TargetId {
+    /// The series lacks `job` or `instance`.
+    pub const NONE: TargetId = TargetId(0);
+}
+
+/// Metrics that the ledger treats specially. A series with several names has the last of their roles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Plain,
+    /// The metric `up`.
+    Up,
+    /// The metrics `ALERTS` and `ALERTS_FOR_STATE`.
+    Alert,
+}
+
+impl Role {
+    #[inline]
+    pub(super) fn of(metric: &[u8]) -> Role {
+        match metric {
+            b"up" => Role::Up,
+            b"ALERTS" | b"ALERTS_FOR_STATE" => Role::Alert,
+            _ => Role::Plain,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Identity {
+    pub series: SeriesId,
+    pub target: TargetId,
+    pub role: Role,
+}
+
+/// The labels of one series that have been read so far.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LabelSum {
+    pub series: u128,
+    /// Sums of the labels of these names that have a value.
+    pub instance: u64,
+    pub job: u64,
+    pub role: Role,
+    /// Sum of the replica labels, which count for nothing else.
+    pub replica: u64,
+}
+
+impl LabelSum {
+    pub const EMPTY: LabelSum =
+        LabelSum { series: 0, instance: 0, job: 0, role: Role::Plain, replica: 0 };
+
+    /// Adds the labels that `after` has beyond `before`. None of them may be a name.
+    #[inline(always)]
+    pub fn plus(self, after: &LabelSum, before: &LabelSum) -> LabelSum {
+        LabelSum {
+            series: self.series.wrapping_add(after.series).wrapping_sub(before.series),
+            instance: self.instance.wrapping_add(after.instance).wrapping_sub(before.instance),
+            job: self.job.wrapping_add(after.job).wrapping_sub(before.job),
+            replica: self.replica.wrapping_add(after.replica).wrapping_sub(before.replica),
+            role: self.role,
+        }
+    }
+
+    #[inline(always)]
+    pub fn identity(&self) -> Identity {
+        let has_target = (self.instance != 0) & (self.job != 0);
+        let target = if has_target { self.instance.wrapping_add(self.job).max(1) } else { 0 };
+        Identity { series: SeriesId(self.series), target: TargetId(target), role: self.role }
+    }
+}
