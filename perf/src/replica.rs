@@ -169,7 +169,10 @@ pub fn body_of(fleet: &Fleet, replica: Replica, batch: &Batch, round_ms: i64) ->
         put_field(&mut entry, 2, &sample);
         put_field(&mut message, 1, &entry);
     }
-    snap::raw::Encoder::new().compress_vec(&message).expect("a body is far below 4 GiB")
+    let mut body = snap::raw::Encoder::new().compress_vec(&message).expect("it is far below 4 GiB");
+    // The encoder makes room for the whole message, eight times as much.
+    body.shrink_to_fit();
+    body
 }
 
 /// All labels of a fleet are short.
