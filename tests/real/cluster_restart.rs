@@ -4,7 +4,7 @@ use std::thread;
 
 use crate::balancer::Balancer;
 use crate::cluster::{CAUGHT_UP, Cluster, Site};
-use crate::pair::HEARD;
+use crate::pair::{HEARD, HEAVY, ROUND_OF_KILLS, SHORT_PATIENCE};
 use crate::program::LOCAL;
 
 #[test]
@@ -31,4 +31,29 @@ fn the_nodes_are_restarted_one_after_the_other_and_no_request_is_refused() {
     assert_eq!(refused.count(), 0, "{answers:?}");
     // A connection may break at the end of a process, during a request of a hundred samples.
     cluster.note(&format_args!("sent again {retried}"));
+}
+
+/// Restarts one node, and kills the promoted source. Under `tests/long upgrade` the nodes are of two releases then.
+fn lose_a_source_after_restarting(name: &'static str, node_of: fn(&Cluster) -> usize) {
+    let mut cluster = Cluster::start(name, &Site::local(2), LOCAL, &SHORT_PATIENCE);
+    let node = node_of(&cluster);
+    assert!(cluster.nodes[node].proxy.restart().success());
+    let balancer = Balancer::start(cluster.dir(), &cluster.addresses());
+    let write = [balancer.address()];
+    cluster.start_sources([&write, &write]);
+    assert_eq!(cluster.leader(), cluster.first());
+    let promotions = cluster.promotions();
+    cluster.take_source(HEAVY).kill();
+    cluster.await_promotions(promotions + 1, ROUND_OF_KILLS);
+    cluster.assert_whole(1);
+}
+
+#[test]
+fn a_source_dies_while_the_restarted_node_leads() {
+    lose_a_source_after_restarting("cluster-mixed-leads", Cluster::first);
+}
+
+#[test]
+fn a_source_dies_while_the_restarted_node_follows() {
+    lose_a_source_after_restarting("cluster-mixed-follows", |cluster| 1 - cluster.first());
 }
