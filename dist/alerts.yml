@@ -80,6 +80,21 @@ groups:
           summary: 'Samples of group "{{ $labels.group }}" on {{ $labels.instance }} were not stored: {{ $labels.cause }}'
           runbook: RUNBOOK.md#highlandersamplesmissed
 
+      - alert: HighlanderLosses
+        expr: time() - highlander_last_loss_timestamp_seconds{cause!="silence"} < 600
+        labels: {severity: warning}
+        annotations:
+          summary: 'The status page of {{ $labels.instance }} lists a loss of group "{{ $labels.group }}": {{ $labels.cause }}'
+          runbook: RUNBOOK.md#highlanderlosses
+
+      - alert: HighlanderReplicaLacksTargets
+        expr: highlander_source_targets_lacking > 0 and on (job, instance) highlander_faults{kind="lacking_targets"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '"{{ $labels.source }}" in group "{{ $labels.group }}" lacks {{ $value }} targets that a replica has'
+          runbook: RUNBOOK.md#highlanderreplicalackstargets
+
       - alert: HighlanderHoldFull
         expr: increase(highlander_requests_not_held_total[1m]) > 0
         for: 5m

@@ -30,6 +30,10 @@ tests:
       # Late once, long ago; and a cause that is usual where targets come and go.
       - {series: 'highlander_source_samples_missed_total{tenant="",group="",source="two",cause="late",job="highlander",instance="a"}', values: '0x30 5x170'}
       - {series: 'highlander_source_samples_missed_total{tenant="",group="",source="two",cause="before_first",job="highlander",instance="a"}', values: '0+1x200'}
+      - {series: 'highlander_last_loss_timestamp_seconds{tenant="",group="",cause="late",job="highlander",instance="a"}', values: '450x200'}
+      # Agents that share out their targets.
+      - {series: 'highlander_source_targets_lacking{tenant="",group="",source="two",job="highlander",instance="a"}', values: '9x200'}
+      - {series: 'highlander_faults{kind="lacking_targets",job="highlander",instance="a"}', values: '0x200'}
       - {series: 'highlander_requests_not_held_total{job="highlander",instance="a"}', values: '4x200'}
       - {series: 'highlander_endpoint_failures_total{job="highlander",instance="a"}', values: '7x200'}
       - {series: 'highlander_queue_bytes{endpoint="e",job="highlander",instance="a"}', values: '4096x200'}
@@ -57,6 +61,8 @@ tests:
       - {eval_time: 40m, alertname: HighlanderFlapping, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderSamplesRejected, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderSamplesMissed, exp_alerts: []}
+      - {eval_time: 40m, alertname: HighlanderLosses, exp_alerts: []}
+      - {eval_time: 40m, alertname: HighlanderReplicaLacksTargets, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderHoldFull, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderEndpointFailing, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderEndpointRejects, exp_alerts: []}
@@ -82,7 +88,6 @@ tests:
       - {series: 'highlander_promoted_info{tenant="",group="two",source="one",job="highlander",instance="b"}', values: '1x200'}
       - {series: 'highlander_source_silence_seconds{tenant="",group="two",source="one",job="highlander",instance="a"}', values: '2x200'}
       - {series: 'highlander_source_silence_seconds{tenant="",group="two",source="two",job="highlander",instance="a"}', values: '300x200'}
-      - {series: 'highlander_faults{kind="lost_standby",job="highlander",instance="a"}', values: '1x200'}
       # Neither of them alone would be too many.
       - {series: 'highlander_promotions_total{reason="weight",job="highlander",instance="a"}', values: '0+0.15x200'}
       - {series: 'highlander_promotions_total{reason="silence",job="highlander",instance="a"}', values: '0+0.15x200'}
@@ -94,6 +99,9 @@ tests:
       - {series: 'highlander_groups_refused_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_handover_samples_lost_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_source_samples_missed_total{tenant="",group="",source="two",cause="late",job="highlander",instance="a"}', values: '0+1x200'}
+      - {series: 'highlander_last_loss_timestamp_seconds{tenant="",group="",cause="rejected",job="highlander",instance="a"}', values: '0+15x200'}
+      - {series: 'highlander_source_targets_lacking{tenant="",group="two",source="one",job="highlander",instance="a"}', values: '1x200'}
+      - {series: 'highlander_faults{kind="lacking_targets",job="highlander",instance="a"}', values: '1x200'}
       - {series: 'highlander_requests_not_held_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_endpoint_failures_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_queue_bytes{endpoint="e",job="highlander",instance="a"}', values: '0+4096x200'}
@@ -121,6 +129,8 @@ tests:
           - {labels: '{alertname="HighlanderFlapping"}', value: 1}
           - {labels: '{alertname="HighlanderSamplesRejected"}', value: 1}
           - {labels: '{alertname="HighlanderSamplesMissed"}', value: 1}
+          - {labels: '{alertname="HighlanderLosses"}', value: 1}
+          - {labels: '{alertname="HighlanderReplicaLacksTargets"}', value: 1}
           - {labels: '{alertname="HighlanderHoldFull"}', value: 1}
           - {labels: '{alertname="HighlanderEndpointFailing"}', value: 1}
           - {labels: '{alertname="HighlanderEndpointRejects"}', value: 1}

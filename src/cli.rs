@@ -349,11 +349,16 @@ admin_command! {
     /// replace it wherever it is promoted (drain), let another node lead the groups (handover), or read
     /// the configuration again (reload). Waits until that is done without losing a sample; exits 0 if it is.
     /// Only skip loses data: it drops the request that holds up a queue, and prints what was in it.
+    /// To look only: status, and explain, which says who sends a series and what of it is stored.
     #[argh(subcommand, name = "ctl")]
     Ctl {
-        /// promote, pin, unpin, drain, handover, reload or skip
+        /// promote, pin, unpin, drain, handover, reload, skip, status or explain
         #[argh(positional)]
         pub act: String,
+
+        /// for explain: the series, as a selector of PromQL
+        #[argh(positional)]
+        pub series: Option<String>,
 
         /// the group, if there are several
         #[argh(option, arg_name = "name")]
@@ -383,7 +388,7 @@ admin_command! {
 
 admin_command! {
     /// Print the state of a running node: groups, sources and why they are not promoted, endpoints, the
-    /// last hand-overs. Exits 0 if it is ready.
+    /// last losses and hand-overs. Exits 0 if it is ready.
     #[argh(subcommand, name = "status")]
     Status {}
 }
@@ -405,7 +410,11 @@ pub struct Check {
 /// senders and endpoint. Exits 0 only when nothing is missing or overlaps.
 #[derive(FromArgs, ArgsInfo, Clone, Debug, Default)]
 #[argh(subcommand, name = "demo")]
-pub struct Demo {}
+pub struct Demo {
+    /// keep running, with a status page, and take commands that break things
+    #[argh(switch)]
+    pub serve: bool,
+}
 
 /// Reasons to exit right after the command line was read.
 #[derive(Debug, PartialEq, Eq)]

@@ -26,11 +26,13 @@ mod yaml;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::base::limits::MESSAGE_BYTES_MAX;
 use crate::base::limits::{
     BODY_BYTES_MAX, CONNECTIONS_MAX, CORES_LIMIT, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX,
     GROUPS_LIMIT, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_DIR_BYTES_MAX, HOLD_WINDOW,
     LARGE_BODIES_BYTES_MAX, SOURCES_LIMIT, SOURCES_MAX,
 };
+use crate::base::text::{plain, shortened};
 use crate::base::time::Millis;
 use crate::base::word::plain_word;
 use crate::cli::Cli;
@@ -110,12 +112,12 @@ impl Config {
     /// Reads the command line and the file that it names; flags win over the file. On failure,
     /// returns every fault, with its flag or its line in the file.
     pub fn from_cli(flags: &Cli) -> Result<Config, Vec<String>> {
-        Config::read(flags, random_id)
+        Config::read(flags, random_id).map_err(presentable)
     }
 
     /// Reads everything again for a reload. A random instance ID stays.
     pub fn read_again(&self, flags: &Cli) -> Result<Config, Vec<String>> {
-        Config::read(flags, || self.instance_id.clone())
+        Config::read(flags, || self.instance_id.clone()).map_err(presentable)
     }
 
     fn read(flags: &Cli, unnamed: impl FnOnce() -> String) -> Result<Config, Vec<String>> {
@@ -477,3 +479,8 @@ fn random_id() -> String {
 #[cfg(test)]
 #[path = "config_tests.rs"]
 mod tests;
+
+/// Makes faults fit for a terminal: they quote values, which may be anything.
+fn presentable(faults: Vec<String>) -> Vec<String> {
+    faults.iter().map(|fault| plain(&shortened(fault, MESSAGE_BYTES_MAX)).into_owned()).collect()
+}

@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use highlander::base::limits::MESSAGE_BYTES_MAX;
+use highlander::base::text::{plain, shortened};
 use highlander::cli::{Cli, Command, Exit};
 use highlander::config::Config;
 use highlander::{ctl, demo, server};
@@ -37,10 +39,11 @@ fn main() -> ExitCode {
         return print(concat!("highlander ", env!("CARGO_PKG_VERSION")));
     }
     match cli.command {
+        Some(Command::Demo(ref it)) if it.serve => demo::serve::run(cli.admin),
         Some(Command::Demo(_)) => demo::run(),
         Some(Command::Check(ref it)) => check(&it.file, &cli),
         Some(Command::Ctl(ref it)) => ctl::ctl(it),
-        Some(Command::Status(ref it)) => ctl::status(it),
+        Some(Command::Status(ref it)) => ctl::status(&it.admin_target()),
         None => serve(&cli),
     }
 }
@@ -123,7 +126,9 @@ fn print(text: &str) -> ExitCode {
 
 /// Prints an error. If that fails, only the exit code tells.
 fn tell(text: &str) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    for line in text.lines() {
+        let _ = writeln!(std::io::stderr(), "{}", plain(&shortened(line, 2 * MESSAGE_BYTES_MAX)));
+    }
 }
 
 /// A core without its thread would answer nobody, so the process ends and can be restarted.

@@ -4,6 +4,7 @@ mod changes;
 mod cluster_setup;
 mod endpoint_registry;
 mod listener_access;
+mod loss_file;
 mod queues;
 mod reload;
 mod start_error;
@@ -40,6 +41,7 @@ use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::io::memory::HoldMemory;
+use crate::ledger::io::searches::Searches;
 use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::acceptor::{self, Acceptor};
 use crate::proxy::journaling;
@@ -72,6 +74,7 @@ pub struct RunningServer {
     /// Checks passwords; ends when the last core has ended.
     password_thread: Option<JoinHandle<()>>,
     reloader: Reloader,
+    loss_file: Option<loss_file::LossFileThread>,
     clock: Clock,
     log: Log,
 }
@@ -105,7 +108,8 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let cpus = worker::cpus();
     let cores = config.cores.unwrap_or_else(|| default_cores(&cpus));
     let state = open_state_file(&config)?;
-    let cluster = cluster_setup(&config, &addresses, clock, &log)?;
+    let cluster =
+        cluster_setup(&config, &addresses, admin.as_ref().map(|(_, at)| *at), clock, &log)?;
     let thread_settings = thread_settings::of(&config).shared();
     let groups = GroupRegistry::new(cores, thread_settings::sources_max(&config));
     groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
@@ -120,9 +124,14 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         settings: thread_settings.clone(),
         memory: Arc::new(HoldMemory::new(config.hold_bytes_max)),
         history: Arc::default(),
+        losses: Arc::default(),
+        searches: Searches::default(),
         hasher: hasher(),
         log: log.clone(),
     }));
+    let losses = &ledgers.context.losses;
+    let loss_file = config.hold_dir.as_ref().map(|dir| loss_file::start(dir, losses.clone(), &log));
+    let loss_file = loss_file.transpose().map_err(StartError::Thread)?;
     let mut reader = BodyReader::new(ledgers.context.hasher.clone(), config.decoded_bytes_max);
     for (seat, source, record, time) in inherited {
         let at = Moment { now: clock.now(), unix_now: time };
@@ -247,6 +256,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         workers,
         password_thread,
         reloader,
+        loss_file,
         clock,
         log,
     })
@@ -330,6 +340,7 @@ impl RunningServer {
         }
         self.ticker.stop();
         self.reloader.stop(deadline);
+        self.loss_file.into_iter().for_each(loss_file::LossFileThread::stop);
         // The admin listener goes last, so that the shutdown can be watched.
         if let Some(admin) = self.admin {
             admin.stop();

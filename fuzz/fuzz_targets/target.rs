@@ -6,16 +6,20 @@
 //! * A mapped target has the path under the prefix, or the endpoint's own, then the endpoint's
 //!   query. All pairs that do not begin with `highlander_` follow, in order and byte for byte, and
 //!   no other.
+//! * A selector, which `/api/v1/explain` takes from a target, is refused or names a label with a value. A bare
+//!   name matches its own series.
 
 #![no_main]
 
 use highlander::wire::http::target::{EndpointPath, Parameters, TargetMapping};
+use highlander::wire::remote_write::selector::Selector;
 // Links the allocator that bounds memory, and the fixed hash keys.
 use highlander_fuzz as _;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|target: &[u8]| {
     check_read(target);
+    check_selector(&String::from_utf8_lossy(target));
     check_mounted(target, under(""), "");
     check_mounted(target, under("/under/this"), "");
     check_mounted(target, under(""), "k=v&l");
@@ -23,6 +27,14 @@ fuzz_target!(|target: &[u8]| {
     check_mounted(target, EndpointPath::Fixed(b"/at/this".to_vec()), "");
     check_mounted(target, EndpointPath::Fixed(b"/at".to_vec()), "k");
 });
+
+fn check_selector(text: &str) {
+    let Ok(selector) = Selector::parse(text) else { return };
+    let series = selector.as_series();
+    let labels: Vec<_> = series.iter().collect();
+    assert!(!labels.is_empty() && !selector.matches(&[]));
+    assert!(selector.matches(&labels) || text.contains('{'));
+}
 
 fn under(prefix: &str) -> EndpointPath {
     EndpointPath::Prefix(prefix.into())

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::admin::state::{AdminState, EndpointQueue, describe_group, lossy_text, source_name};
-use crate::base::limits::OPERATOR_REQUEST_MAX;
+use crate::base::limits::{LOG_LINE_BYTES_MAX, OPERATOR_REQUEST_MAX};
+use crate::base::text::shortened;
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
@@ -80,7 +81,9 @@ pub fn run_action(
     });
     let (status, document) = match done {
         Ok((status, message)) => (status, json!({ "message": message })),
-        Err(ActionError(status, error)) => (status, json!({ "error": error })),
+        Err(ActionError(status, error)) => {
+            (status, json!({ "error": shortened(&error, LOG_LINE_BYTES_MAX) }))
+        }
     };
     Page { status, ..Page::ok("application/json", format!("{document}\n")) }
 }

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::admin::state::{AdminState, EndpointQueue, beat_age, describe_group};
-use crate::admin::{group_faults, waiting};
+use crate::admin::{completeness, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND};
+use crate::base::text::plain;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
-use crate::election::source::GroupName;
+use crate::election::source::{GroupId, GroupName};
 use crate::ledger::io::history::HandoverRecord;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LatestTrouble};
@@ -21,6 +22,8 @@ use crate::upstream::endpoint::{Endpoint, LatestTrouble};
 pub struct Fault {
     pub kind: FaultKind,
     pub text: String,
+    /// The group in whose row the fault is marked.
+    pub group: Option<GroupId>,
 }
 
 /// Kinds of faults, by which an alert tells them apart.
@@ -59,6 +62,10 @@ pub enum FaultKind {
     /// A standby has other credentials than the promoted source: it may be another tenant.
     OtherCredentials,
     ClockOff,
+    /// The list of losses has just grown.
+    SamplesLost,
+    /// A replica lacks targets that another has.
+    LackingTargets,
 }
 
 impl FaultKind {
@@ -82,6 +89,8 @@ impl FaultKind {
         FaultKind::OddReplica,
         FaultKind::OtherCredentials,
         FaultKind::ClockOff,
+        FaultKind::SamplesLost,
+        FaultKind::LackingTargets,
     ];
 
     /// Label of the metric.
@@ -106,11 +115,17 @@ impl FaultKind {
             FaultKind::OddReplica => "odd_replica",
             FaultKind::OtherCredentials => "other_credentials",
             FaultKind::ClockOff => "clock_off",
+            FaultKind::SamplesLost => "samples_lost",
+            FaultKind::LackingTargets => "lacking_targets",
         }
     }
 
     fn fault(self, text: impl Into<String>) -> Fault {
-        Fault { kind: self, text: text.into() }
+        Fault { kind: self, text: text.into(), group: None }
+    }
+
+    fn fault_in(self, group: &GroupState, text: String) -> Fault {
+        Fault { group: Some(group.id), ..self.fault(text) }
     }
 }
 
@@ -166,19 +181,20 @@ impl AdminState {
 
     fn slow_handovers(&self) -> Vec<Fault> {
         let groups = self.groups.all();
-        let slow = sorted(&groups).into_iter().filter_map(|group| self.slow_handover(group));
-        slow.map(|text| FaultKind::SlowHandover.fault(text)).collect()
+        each(&sorted(&groups), FaultKind::SlowHandover, |it| self.slow_handover(it)).collect()
     }
 
     /// Lists all present faults, also those with which the node still takes requests.
     pub fn faults(&self) -> Vec<Fault> {
         let mut faults = self.unready_reasons();
+        let (losses, at) = (self.ledgers.context.losses.all(), self.clock.unix_now());
+        let lost = losses.iter().filter_map(|loss| losses::fault(loss, at));
+        faults.extend(lost.map(|text| FaultKind::SamplesLost.fault(text)));
         let upstreams = self.upstreams.load();
         let queued = upstreams.endpoints.iter().filter_map(|it| missing_address(it));
         let further: Vec<Fault> = queued.filter(|it| !faults.contains(it)).collect();
         faults.extend(further);
         faults.extend(upstreams.endpoints.iter().flat_map(|it| self.endpoint_faults(it)));
-        let at = self.clock.unix_now();
         faults.extend(upstreams.queues.iter().filter_map(|queue| queue_behind(queue, at)));
         let of_cores = |trouble: fn(&CoreHandle) -> &LatestTrouble| {
             self.cores.iter().find_map(|core| trouble(core).recent(self.clock.now()))
@@ -225,7 +241,10 @@ impl AdminState {
         faults.extend(each(&groups, NoCommonSeries, |it| {
             group_faults::foreign_sources(it, last.get(&it.name)?)
         }));
-        faults.extend(each(&groups, OddReplica, group_faults::odd_replicas));
+        faults.extend(each(&groups, LackingTargets, |it| {
+            completeness::faults(it, &self.ledgers.status(it))
+        }));
+        faults.extend(each(&groups, OddReplica, |it| group_faults::odd_replicas(it)));
         faults.extend(each(&groups, OddReplica, |it| {
             self.groups.replica_values.kept_label_note(&it.name, now)
         }));
@@ -235,7 +254,7 @@ impl AdminState {
         faults.extend(each(&groups, OtherCredentials, |it| {
             group_faults::other_credentials(it, is_passed_on, now)
         }));
-        faults.extend(each(&groups, ClockOff, group_faults::clocks_off));
+        faults.extend(each(&groups, ClockOff, |it| group_faults::clocks_off(it)));
         faults
     }
 }
@@ -244,9 +263,11 @@ impl AdminState {
 fn each<T: IntoIterator<Item = String>>(
     groups: &[&Arc<GroupState>],
     kind: FaultKind,
-    texts_of: impl Fn(&GroupState) -> T,
+    texts_of: impl Fn(&Arc<GroupState>) -> T,
 ) -> impl Iterator<Item = Fault> {
-    groups.iter().flat_map(move |group| texts_of(group)).map(move |text| kind.fault(text))
+    groups.iter().flat_map(move |group| {
+        texts_of(group).into_iter().map(move |text| kind.fault_in(group, text))
+    })
 }
 
 /// Texts for people: of each kind the first ones, and the number of the others.
@@ -254,7 +275,7 @@ pub fn texts(faults: &[Fault]) -> Vec<String> {
     let mut texts = Vec::new();
     for of_kind in faults.chunk_by(|one, next| one.kind == next.kind) {
         let (shown, others) = of_kind.split_at(of_kind.len().min(FAULTS_SHOWN_MAX));
-        texts.extend(shown.iter().map(|fault| fault.text.clone()));
+        texts.extend(shown.iter().map(|fault| plain(&fault.text).into_owned()));
         if !others.is_empty() {
             texts.push(format!("faults like the one before in other places: {}", others.len()));
         }

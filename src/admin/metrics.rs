@@ -11,17 +11,19 @@
 //! port.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::admin::faults::FaultKind;
 use crate::admin::state::{AdminState, EndpointQueue, beat_age, lossy_text, source_name};
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::io::request_ledger::LedgerStatus;
+use crate::ledger::survey::SourceSurvey;
 use crate::runtime::metrics::{
     AnswerClass, BUCKET_ENDS_SECONDS, Counter, Histogram, HistogramSum, RequestOutcome,
 };
@@ -58,6 +60,7 @@ pub fn exposition(state: &AdminState) -> String {
         out.single("highlander_hold_dir_limit_bytes", MetricKind::Gauge, help, limit);
     }
     groups(state, &mut out);
+    losses(state, &mut out);
     queues(state, &mut out);
     cluster(state, &mut out);
     reloads(state, &mut out);
@@ -220,6 +223,7 @@ fn groups(state: &AdminState, out: &mut Exposition) {
     each("highlander_group_series", help, &|group| of_ledger(group, &|it| it.series as f64));
     samples(state, &groups, out);
     sources(state, &groups, out);
+    surveys(state, &groups, out);
     clocks(&groups, out);
 }
 
@@ -296,6 +300,50 @@ fn samples(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
             family.sample(&labels, count as f64);
         }
     }
+}
+
+/// A loss of no known group has empty labels.
+fn losses(state: &AdminState, out: &mut Exposition) {
+    let (losses, now) = (state.ledgers.context.losses.all(), state.clock.unix_now());
+    let mut sums: BTreeMap<_, (u64, UnixMillis)> = BTreeMap::new();
+    for loss in losses {
+        let key = (loss.group.unwrap_or_default(), loss.cause);
+        let (samples, last) = sums.entry(key).or_insert((0, UnixMillis::MIN));
+        *samples = samples.saturating_add(loss.samples);
+        *last = loss.noted.unwrap_or(now).max(*last);
+    }
+    let mut each = |name, help, value: fn(&(u64, UnixMillis)) -> f64| {
+        let mut family = out.family(name, MetricKind::Gauge, help);
+        for (((tenant, group), cause), sum) in &sums {
+            let labels = [
+                ("tenant", tenant.into()),
+                ("group", group.into()),
+                ("cause", cause.name().into()),
+            ];
+            family.sample(&labels, value(sum));
+        }
+    };
+    each("highlander_loss_samples", "Samples in the list of losses.", |sum| sum.0 as f64);
+    let help = "The last time at which the list of losses grew, in seconds since 1970.";
+    each("highlander_last_loss_timestamp_seconds", help, |sum| sum.1.0 as f64 / 1000.0);
+}
+
+fn surveys(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition) {
+    let mut each = |name, help, value: fn(&SourceSurvey) -> usize| {
+        let mut family = out.family(name, MetricKind::Gauge, help);
+        for group in groups {
+            for (source, survey) in state.ledgers.status(group).survey.iter() {
+                let name = group.source_name(*source);
+                if let Some(name) = name.filter(|it| !matches!(it, SourceName::Connection(..))) {
+                    source_sample(&mut family, group, source_name(&name), value(survey) as f64);
+                }
+            }
+        }
+    };
+    each("highlander_source_series", "Series that a live source sends.", |it| it.series.all);
+    each("highlander_source_targets", "Targets that it scrapes well.", |it| it.targets.reached);
+    let help = "Targets that a replica has, and the source lacks, or misses again and again.";
+    each("highlander_source_targets_lacking", help, |it| it.targets.lacking.iter().sum());
 }
 
 fn clocks(groups: &[&Arc<GroupState>], out: &mut Exposition) {

@@ -4,8 +4,12 @@
 //! hangs. It forwards nothing.
 
 pub mod actions;
+mod completeness;
+mod explain;
 pub mod faults;
 pub mod group_faults;
+mod losses;
+mod marks;
 pub mod metrics;
 pub mod reloads;
 pub mod state;
@@ -46,7 +50,8 @@ use state::AdminState;
 use status_page::VARY;
 use stream::AdminStream;
 
-const INDEX: &str = "highlander\n\n/status\n/api/v1/status\n/metrics\n/-/healthy\n/-/ready\n";
+const INDEX: &str =
+    "highlander\n\n/status\n/api/v1/status\n/api/v1/explain\n/metrics\n/-/healthy\n/-/ready\n";
 
 /// Interval at which a waiting connection checks for the end of the listener.
 const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -426,17 +431,19 @@ fn answer_action(
 }
 
 fn answer_page(request: &AdminRequest, server: &AdminServer) -> Page {
-    let (show, is_long): (fn(&AdminState) -> Page, bool) = match request.path() {
+    let (show, is_long): (&dyn Fn(&AdminState) -> Page, bool) = match request.path() {
         b"/metrics" => {
-            (|state| Page::ok(exposition::CONTENT_TYPE, metrics::exposition(state)), true)
+            (&|state| Page::ok(exposition::CONTENT_TYPE, metrics::exposition(state)), true)
         }
-        b"/" | b"/status" if request.wants_html => (|_| status_page::page(), false),
-        b"/status" | b"/api/v1/status" => {
-            (|state| Page::ok("application/json", status::document(state)).with_headers(VARY), true)
-        }
-        b"/-/healthy" => (|state| health_page(&state.unhealthy_reasons(), "healthy\n"), false),
-        b"/-/ready" => (ready_page, false),
-        b"/" => (|_| Page::text(PageStatus::Ok, INDEX).with_headers(VARY), false),
+        b"/" | b"/status" if request.wants_html => (&|_| status_page::page(), false),
+        b"/status" | b"/api/v1/status" => (
+            &|state| Page::ok("application/json", status::document(state)).with_headers(VARY),
+            true,
+        ),
+        b"/api/v1/explain" => (&|state| explain::page(&request.target, state), true),
+        b"/-/healthy" => (&|state| health_page(&state.unhealthy_reasons(), "healthy\n"), false),
+        b"/-/ready" => (&ready_page, false),
+        b"/" => (&|_| Page::text(PageStatus::Ok, INDEX).with_headers(VARY), false),
         _ => return Page::text(PageStatus::NotFound, "there is no such page\n"),
     };
     if !request.is_read {

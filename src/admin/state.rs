@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use serde_json::Value;
 
 use crate::admin::reloads::ReloadHistory;
+use crate::base::text::is_hidden;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::election::group_state::GroupRegistry;
@@ -26,6 +28,7 @@ use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_sources::KnownSources;
+use crate::upstream::loss_list::GroupLabels;
 
 pub struct AdminState {
     pub groups: Arc<GroupRegistry>,
@@ -103,6 +106,22 @@ pub fn beat_age(core: &CoreHandle, now: Millis) -> Millis {
 
 pub fn lossy_text(name: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(name)
+}
+
+/// Writes JSON in which nothing moves a terminal. Its values stay the same.
+pub fn json_text(document: &Value) -> String {
+    let text = format!("{document:#}\n");
+    // The writer has escaped all others, and its own line ends must stay.
+    let is_raw = |sign: char| sign > '~' && is_hidden(sign);
+    if text.bytes().all(|byte| byte <= b'~') || !text.contains(is_raw) {
+        return text;
+    }
+    let escaped = |sign| if is_raw(sign) { format!("\\u{:04x}", sign as u32) } else { sign.into() };
+    text.chars().map(escaped).collect()
+}
+
+pub fn group_labels(group: &GroupName) -> GroupLabels {
+    (lossy_text(&group.tenant).into_owned(), lossy_text(&group.group).into_owned())
 }
 
 /// Name of a source in status and metrics. A client's port is left out because it changes.

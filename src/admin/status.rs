@@ -2,27 +2,54 @@
 //!
 //! Spans are milliseconds, and moments are milliseconds since 1970.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use crate::admin::state::{AdminState, beat_age, lossy_text, source_name};
-use crate::admin::{faults, waiting};
+use crate::admin::marks::{self, Mark};
+use crate::admin::state::{AdminState, beat_age, group_labels, json_text, lossy_text, source_name};
+use crate::admin::{completeness, faults, losses, waiting};
 use crate::base::time::Millis;
+use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
-use crate::election::source::Weight;
+use crate::election::source::{GroupId, Weight};
 use crate::election::source_state::SourceState;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::io::history::HandoverRecord;
+use crate::ledger::io::request_ledger::LedgerStatus;
 use crate::runtime::metrics::AnswerClass;
+use crate::upstream::loss_list::Loss;
 
 pub fn document(state: &AdminState) -> String {
     let all = state.groups.all();
     let mut groups: Vec<&Arc<GroupState>> = all.values().collect();
     groups.sort_by(|a, b| a.name.cmp(&b.name));
-    let groups: Vec<Value> = groups.into_iter().map(|group| group_json(state, group)).collect();
+    let (faults, losses, now) =
+        (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
+    let losses_of = losses::by_group(&losses);
+    let mut faults_of: BTreeMap<GroupId, Vec<Mark>> = BTreeMap::new();
+    for (group, mark) in faults.iter().filter_map(|it| it.group.zip(Mark::of_fault(it.kind))) {
+        faults_of.entry(group).or_default().push(mark);
+    }
+    let mark_of = |loss: &Loss| Mark::of_loss(loss).filter(|_| loss.is_present(now));
+    let mut rows = Vec::new();
+    let row = |group| {
+        let group: &Arc<GroupState> = group;
+        let losses = losses_of.get(&group_labels(&group.name)).map_or(&[][..], Vec::as_slice);
+        let mut marks = faults_of.remove(&group.id).unwrap_or_default();
+        marks.extend(losses.iter().filter_map(|it| mark_of(it)));
+        marks.extend(state.handover_under_way(group).map(|_| Mark::HANDOVER));
+        let marks = marks::of_group(group, marks, state.clock.now());
+        let json = group_json(state, group, &marks, losses);
+        rows.push((&**group, marks));
+        json
+    };
+    let groups: Value = groups.into_iter().map(row).collect();
+    let verdict =
+        marks::verdict(&rows, losses.iter().filter_map(mark_of).max(), !faults.is_empty());
     let cores = state.cores.iter().map(|core| {
         json!({
             "core": core.index,
@@ -33,16 +60,17 @@ pub fn document(state: &AdminState) -> String {
     });
     let cluster = state.cluster.as_ref().map(|cluster| {
         let others: Vec<String> = cluster.other_nodes().iter().map(ToString::to_string).collect();
-        json!({ "settled": cluster.is_settled(), "others": others })
+        let pages = cluster.addresses().iter().map(|it| it.admin.to_string()).collect::<Value>();
+        json!({ "settled": cluster.is_settled(), "others": others, "pages": pages })
     });
     let last = state.reloads.last();
-    let document = json!({
+    let mut document = json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "now": state.clock.unix_now().0,
+        "now": now.0,
         "up": state.clock.now().0,
         "ready": state.unready_reasons().is_empty(),
-        "wrong": faults::texts(&state.faults()),
-        "groups": groups,
+        "verdict": verdict,
+        "wrong": faults::texts(&faults),
         "handovers": state.history.all().iter().rev().map(handover_json).collect::<Vec<_>>(),
         "endpoints": endpoints_json(state),
         "hold": { "bytes": state.memory.taken(), "limit": state.memory.budget() },
@@ -50,10 +78,18 @@ pub fn document(state: &AdminState) -> String {
         "config": { "taken_at": last.taken_at.0, "faults": last.faults },
         "cores": cores.collect::<Vec<_>>(),
     });
-    format!("{document:#}\n")
+    // The macro would copy these.
+    document["groups"] = groups;
+    document["losses"] = losses.iter().map(|it| losses::json(it, now)).collect();
+    json_text(&document)
 }
 
-fn group_json(state: &AdminState, group: &Arc<GroupState>) -> Value {
+fn group_json(
+    state: &AdminState,
+    group: &Arc<GroupState>,
+    marks: &[Mark],
+    losses: &[&Loss],
+) -> Value {
     // Before the view: a request that has ended must be seen with the view that has ended it.
     let request = group.operator_request();
     let view = **group.view();
@@ -74,9 +110,15 @@ fn group_json(state: &AdminState, group: &Arc<GroupState>) -> Value {
     let first = known.iter().copied().find(|it| view.promoted.is_some_and(|p| p.source == it.id));
     let sources = known.iter().map(|it| {
         let why_not = why_not(it, first, &view, wanted == Some(it.id), now);
-        source_json(it, &view, why_not, ledger.counts.get(&it.id), now)
+        source_json(it, &view, why_not, &ledger, now)
     });
-    json!({
+    let page = state.cluster.as_ref().and_then(|cluster| {
+        let is_leader = |it: &&NodeAddresses| view.role == NodeRole::Relay(it.listen);
+        cluster.addresses().iter().find(is_leader).map(|it| it.admin.to_string())
+    });
+    let last_hour =
+        || completeness::last_hour_json(&ledger.timeline, losses, state.clock.unix_now());
+    let mut json = json!({
         "tenant": lossy_text(&group.name.tenant),
         "group": lossy_text(&group.name.group),
         "lead": lead,
@@ -88,8 +130,13 @@ fn group_json(state: &AdminState, group: &Arc<GroupState>) -> Value {
         "wish": request.map(|request| request_json(group, &request)),
         "low_mark": group.marks.low_mark.known().map(|low| low.0),
         "series": group.seat_of.is_none().then_some(ledger.series),
-        "sources": sources.collect::<Vec<_>>(),
-    })
+        "leader_page": page,
+        "marks": marks.iter().map(Mark::json).collect::<Value>(),
+        "findings": completeness::findings_json(group, &ledger),
+        "last_hour": group.seat_of.is_none().then(last_hour),
+    });
+    json["sources"] = sources.collect();
+    json
 }
 
 fn request_json(group: &GroupState, request: &OperatorRequest) -> Value {
@@ -104,10 +151,11 @@ fn source_json(
     source: &SourceState,
     view: &GroupView,
     why_not: Option<String>,
-    counts: Option<&SampleCounts>,
+    ledger: &LedgerStatus,
     now: Millis,
 ) -> Value {
     let (presence, heard) = (source.presence(), source.heard());
+    let survey = ledger.survey.get(&source.id);
     let was_heard = presence.last_heard != Millis(0);
     json!({
         "name": source_name(&source.name),
@@ -124,7 +172,11 @@ fn source_json(
         "why_not": why_not,
         "newest": source.newest_sample().map(|newest| newest.0),
         "clock_offset": source.clock_offset_ms(),
-        "samples": counts.map(samples_json),
+        "lost": !was_heard || source.is_lost(now),
+        "samples": ledger.counts.get(&source.id).map(samples_json),
+        "series": survey.map(|it| it.series.all),
+        "own_series": survey.map(|it| it.series.own),
+        "targets": survey.map(|it| it.targets.reached),
     })
 }
 

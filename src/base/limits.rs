@@ -132,6 +132,16 @@ pub const UPSTREAM_IDLE: Millis = Millis(30_000);
 /// The status names an endpoint's trouble for so long after its last sign: longer than the pause
 /// between two requests of most sources.
 pub const TROUBLE_SHOWN: Millis = Millis(60_000);
+/// Stretches in the list of losses: one for each group of a full node. Beyond, the oldest is forgotten.
+pub const LOSSES_MAX: usize = 1_000;
+/// A loss counts as present for so long after its last sample, and the next one continues its stretch.
+pub const LOSS_PRESENT: Millis = Millis(90_000);
+/// A message about a bad value is cut to this. Messages about sane values are far shorter.
+pub const MESSAGE_BYTES_MAX: usize = 2_000;
+/// A line of the log is cut to this: enough for the changes of a reload.
+pub const LOG_LINE_BYTES_MAX: usize = 16 << 10;
+/// A search for a series ends after this: more than a scrape interval of two minutes and a batch's wait.
+pub const SERIES_SEARCH_MAX: Millis = Millis(130_000);
 /// Servers to which one endpoint may redirect and keep its connections. A balancer that names one
 /// of its backends has some; with more, the oldest is let go of.
 pub const REDIRECT_SERVERS_MAX: usize = 16;

@@ -1,6 +1,38 @@
-//! Text files as editors and shells save them.
+//! Text from outside: files as editors and shells save them, and values that are shown to an operator.
 
 use std::borrow::Cow;
+
+/// Returns whether a terminal would obey the character, or turn the text around it.
+pub fn is_hidden(sign: char) -> bool {
+    sign.is_control()
+        || matches!(sign, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Writes each [hidden](is_hidden) character as an escape, so that two names stay different.
+pub fn plain(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_hidden) {
+        return text.into();
+    }
+    let mut plain = String::with_capacity(text.len() + 8);
+    for sign in text.chars() {
+        match is_hidden(sign) {
+            true => plain.extend(sign.escape_default()),
+            false => plain.push(sign),
+        }
+    }
+    plain.into()
+}
+
+/// Leaves out the middle of a longer text. A message names its place at the front, and its reason at the end.
+pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    if text.len() <= bytes_max {
+        return text.into();
+    }
+    let is_boundary = |at: &usize| text.is_char_boundary(*at);
+    let front = (0..=bytes_max / 2).rev().find(is_boundary).unwrap_or(0);
+    let back = (text.len() - bytes_max / 2..).find(is_boundary).unwrap_or(text.len());
+    format!("{}[… {} bytes …]{}", &text[..front], back - front, &text[back..]).into()
+}
 
 /// Decodes UTF-8, and UTF-16 as PowerShell's `>` writes it, without a byte-order mark. On failure,
 /// returns the place of the first byte that is no text.
@@ -31,6 +63,17 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nothing_in_a_plain_text_moves_a_terminal() {
+        assert_eq!(plain("a\u{1b}[2J\r\n\u{202e}\u{9b}ü'"), r"a\u{1b}[2J\r\n\u{202e}\u{9b}ü'");
+    }
+
+    #[test]
+    fn a_long_text_keeps_both_ends_and_whole_characters() {
+        assert_eq!(shortened("abcdef", 6), "abcdef");
+        assert_eq!(shortened("aüüüüüz", 4), "a[… 10 bytes …]z");
+    }
 
     #[test]
     fn a_text_is_the_same_however_it_was_saved() {

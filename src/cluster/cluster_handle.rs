@@ -9,21 +9,24 @@ use arc_swap::ArcSwap;
 use crossbeam::queue::ArrayQueue;
 
 use crate::base::limits::LEAD_TRANSFERS_MAX;
+use crate::cluster::node::NodeAddresses;
 use crate::election::source::GroupName;
 
 #[derive(Debug)]
 pub struct ClusterHandle {
     settled: AtomicBool,
     other_nodes: ArcSwap<Vec<SocketAddr>>,
+    addresses: ArcSwap<Vec<NodeAddresses>>,
     /// Groups that operators want other nodes to lead.
     lead_transfers: ArrayQueue<GroupName>,
 }
 
 impl Default for ClusterHandle {
     fn default() -> ClusterHandle {
-        let (settled, others) = Default::default();
+        let (settled, others, addresses) = Default::default();
         ClusterHandle {
             settled,
+            addresses,
             other_nodes: others,
             lead_transfers: ArrayQueue::new(LEAD_TRANSFERS_MAX),
         }
@@ -40,6 +43,16 @@ impl ClusterHandle {
     /// Living nodes but this one, by the address of their datagrams.
     pub fn other_nodes(&self) -> Arc<Vec<SocketAddr>> {
         self.other_nodes.load_full()
+    }
+
+    /// The addresses of the other nodes that have an admin listener.
+    pub fn addresses(&self) -> Arc<Vec<NodeAddresses>> {
+        self.addresses.load_full()
+    }
+
+    /// Called by the cluster's thread only.
+    pub fn set_addresses(&self, addresses: Vec<NodeAddresses>) {
+        self.addresses.store(Arc::new(addresses));
     }
 
     /// Asks the cluster's thread to let another node lead this group. False: too many requests are

@@ -21,7 +21,7 @@ use crate::cluster::lease::{HeldPromises, LeasePromises, LeaseRequestId};
 use crate::cluster::message::{
     ClusterMessage, KEYS_PER_MESSAGE_MAX, MoreFollows, PROGRESS_PER_MESSAGE_MAX, take_fitting,
 };
-use crate::cluster::node::Node;
+use crate::cluster::node::{Node, NodeAddresses};
 use crate::cluster::replay_protection::ReplayProtection;
 use crate::cluster::settling::Settling;
 use crate::cluster::swim::{MembershipChange, OutgoingDatagram, Swim};
@@ -78,6 +78,7 @@ pub struct ClusterMember {
     others: BTreeSet<Node>,
     /// Addresses at which other nodes take copies. Those of earlier releases take none.
     copies_at: BTreeMap<Node, SocketAddr>,
+    addresses: BTreeMap<Node, NodeAddresses>,
     earlier_nodes: EarlierNodes,
     /// The last node that was asked for a leader.
     last_asked: Node,
@@ -117,6 +118,7 @@ impl ClusterMember {
             me,
             others: BTreeSet::new(),
             copies_at: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             earlier_nodes: EarlierNodes::default(),
             last_asked: me,
             peers: Vec::new(),
@@ -199,6 +201,10 @@ impl ClusterMember {
             ClusterMessage::TakesCopies(from, listen) => {
                 self.copies_at.insert(from, listen);
                 self.copies_at.retain(|node, _| self.others.contains(node));
+            }
+            ClusterMessage::Addresses(from, addresses) => {
+                self.addresses.insert(from, addresses);
+                self.addresses.retain(|node, _| self.others.contains(node));
             }
             ClusterMessage::ReadsUrlTenants(from) => self.earlier_nodes.on_announcement(from, now),
             // A node that still needs a leader asks again.
@@ -385,6 +391,17 @@ impl ClusterMember {
     /// Tells all others that this node takes copies. To be called now and then.
     pub fn ask_for_copies(&mut self) {
         self.broadcast(&ClusterMessage::TakesCopies(self.me, self.settings.listen));
+    }
+
+    /// Tells all others where this node's admin listener is. To be called now and then.
+    pub fn announce_admin(&mut self, admin: SocketAddr) {
+        let addresses = NodeAddresses { listen: self.settings.listen, admin };
+        self.broadcast(&ClusterMessage::Addresses(self.me, addresses));
+    }
+
+    /// The addresses of the living nodes that have announced an admin listener.
+    pub fn addresses(&self) -> impl Iterator<Item = NodeAddresses> {
+        self.others.iter().filter_map(|node| self.addresses.get(node).copied())
     }
 
     /// The address at which the node that would follow this one takes copies of a group's requests.

@@ -14,7 +14,7 @@ use crate::cluster::lease::LeaseRequestId;
 use crate::cluster::membership_codec::{
     CodecError, put_address, put_node, read_address, read_node, read_u8,
 };
-use crate::cluster::node::Node;
+use crate::cluster::node::{Node, NodeAddresses};
 use crate::election::group_view::Epoch;
 use crate::election::progress::GroupProgress;
 use crate::election::source::{GroupName, Payload, SourceName, Weight};
@@ -53,6 +53,8 @@ pub enum ClusterMessage {
     /// The sender reads tenants from `extra_label` and behind a prefix, see
     /// [`earlier_nodes`](crate::cluster::earlier_nodes).
     ReadsUrlTenants(Node),
+    /// The sender's addresses, so that the pages of other nodes can lead to its own.
+    Addresses(Node, NodeAddresses),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +167,12 @@ impl ClusterMessage {
                 buf.put_u8(14);
                 put_node(from, &mut buf);
             }
+            ClusterMessage::Addresses(from, NodeAddresses { listen, admin }) => {
+                buf.put_u8(15);
+                put_node(from, &mut buf);
+                put_address(*listen, &mut buf);
+                put_address(*admin, &mut buf);
+            }
         }
         buf
     }
@@ -232,6 +240,13 @@ impl ClusterMessage {
             }
             13 => ClusterMessage::TakesCopies(read_node(&mut buf)?, read_address(&mut buf)?),
             14 => ClusterMessage::ReadsUrlTenants(read_node(&mut buf)?),
+            15 => {
+                let (from, listen) = (read_node(&mut buf)?, read_address(&mut buf)?);
+                ClusterMessage::Addresses(
+                    from,
+                    NodeAddresses { listen, admin: read_address(&mut buf)? },
+                )
+            }
             _ => return Err(CodecError::Unknown),
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }
@@ -517,6 +532,10 @@ mod tests {
             ClusterMessage::Progress(node, vec![(GroupKey(1), PROGRESS)]),
             ClusterMessage::Seat(node, GroupKey(1), seat(3, 2)),
             ClusterMessage::ReadsUrlTenants(node),
+            ClusterMessage::Addresses(
+                node,
+                NodeAddresses { listen: node.address, admin: node.address },
+            ),
         ]
     }
 

@@ -49,3 +49,10 @@ impl foca::Identity for Node {
         self.generation > adversary.generation
     }
 }
+
+/// The listeners of a node, as others reach them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeAddresses {
+    pub listen: SocketAddr,
+    pub admin: SocketAddr,
+}

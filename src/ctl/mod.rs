@@ -10,12 +10,15 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::base::limits::{LEAD_TRANSFER_MAX, OPERATOR_REQUEST_MAX};
-use crate::cli::{AdminTarget, Ctl, Status};
+use crate::base::limits::{LEAD_TRANSFER_MAX, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_MAX};
+use crate::base::text::{plain, shortened};
+use crate::cli::{AdminTarget, Ctl};
 use client::{AdminAnswer, AdminMethod};
 
 /// Interval between two looks at the status while an action is under way.
 const STATUS_EVERY: Duration = Duration::from_millis(300);
+/// Most actions are done after this. A longer wait says what it is for.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for an action. One that is open for longer has failed, or a series of the old
 /// source has not come from the new one.
 const OPEN_MAX: Duration = Duration::from_secs(OPERATOR_REQUEST_MAX.0 / 1000 + 30);
@@ -26,8 +29,8 @@ const TRANSFER_MAX: Duration = Duration::from_millis(LEAD_TRANSFER_MAX.0 * 2 + 1
 const USAGE: u8 = 2;
 
 /// Prints the status of a node. Fails if the node is not ready.
-pub fn status(options: &Status) -> ExitCode {
-    let document = match fetch_status(&options.admin_target()) {
+pub fn status(node: &AdminTarget<'_>) -> ExitCode {
+    let document = match fetch_status(node) {
         Ok(document) => document,
         Err(why) => return fail(&why),
     };
@@ -40,15 +43,25 @@ pub fn status(options: &Status) -> ExitCode {
 
 /// Has a node do an action, and waits until it is done.
 pub fn ctl(options: &Ctl) -> ExitCode {
-    const ACTIONS: [&str; 7] = ["promote", "pin", "unpin", "drain", "handover", "reload", "skip"];
-    if !ACTIONS.contains(&options.act.as_str()) {
-        let action = table::plain(&options.act);
-        eprintln!(
-            "highlander: '{action}' is none of promote, pin, unpin, drain, handover, reload and skip"
-        );
-        return ExitCode::from(USAGE);
-    }
     let node = options.admin_target();
+    match (options.act.as_str(), &options.series) {
+        ("status", None) => return status(&node),
+        ("explain", Some(_)) => return explain(options, &node),
+        ("explain", None) => {
+            return misused(
+                r#"name a series, as in: ctl explain 'up{job="node",instance="host9:9100"}'"#,
+            );
+        }
+        ("promote" | "pin" | "unpin" | "drain" | "handover" | "reload" | "skip", None) => {}
+        (_, Some(_)) => {
+            return misused("only explain takes a second word; name a source with --source");
+        }
+        (other, None) => {
+            return misused(&format!(
+                "'{other}' is none of promote, pin, unpin, drain, handover, reload and skip, nor status or explain"
+            ));
+        }
+    }
     let AdminAnswer { status, body } = match node.ask(AdminMethod::Post, &target(options)) {
         Ok(answer) => answer,
         Err(error) => return fail(&unreachable(&options.admin, &error)),
@@ -56,25 +69,54 @@ pub fn ctl(options: &Ctl) -> ExitCode {
     let answer: Value = serde_json::from_str(&body).unwrap_or_default();
     match (status, answer["message"].as_str(), answer["error"].as_str()) {
         (200, Some(message), _) => {
-            println!("{}", table::plain(message));
+            println!("{}", plain(message));
             ExitCode::SUCCESS
         }
         (202, Some(message), _) => {
-            println!("{}", table::plain(message));
+            println!("{}", plain(message));
             if options.no_wait { ExitCode::SUCCESS } else { wait(options, &node) }
         }
         (_, _, Some(error)) => {
-            error.lines().for_each(|line| _ = fail(&table::plain(line)));
+            error.lines().for_each(|line| _ = fail(line));
             ExitCode::FAILURE
         }
-        _ => fail(&format!("{} answers {status}: {}", options.admin, table::plain(body.trim()))),
+        _ => fail(&format!("{} answers {status}: {}", options.admin, body.trim())),
+    }
+}
+
+/// Prints the state of the series that a selector names, as soon as the node has found one.
+fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
+    let mut has_waited = false;
+    loop {
+        let AdminAnswer { status, body } = match node.ask(AdminMethod::Get, &target(options)) {
+            Ok(answer) => answer,
+            Err(error) => return fail(&unreachable(&options.admin, &error)),
+        };
+        let answer: Value = serde_json::from_str(&body).unwrap_or_default();
+        let message = answer["message"].as_str().unwrap_or_default();
+        match (status, answer["error"].as_str()) {
+            (400, Some(error)) => return misused(error),
+            (_, Some(error)) => return fail(error),
+            (200, None) if answer["series"][0].is_object() => {
+                print!("{}", table::series_text(&answer));
+                return ExitCode::SUCCESS;
+            }
+            (200, None) if answer["searching"] != true || options.no_wait => return fail(message),
+            (200, None) if has_waited => {}
+            (200, None) => tell(message),
+            _ => return fail(&format!("{} answers {status}: {}", options.admin, body.trim())),
+        }
+        has_waited = true;
+        thread::sleep(STATUS_EVERY);
     }
 }
 
 fn target(options: &Ctl) -> String {
-    let mut target = format!("/-/{}", options.act);
+    let folder = if options.series.is_some() { "/api/v1" } else { "/-" };
+    let mut target = format!("{folder}/{}", options.act);
     let all = options.all.then(|| "true".to_owned());
     let parts = [
+        ("series", &options.series),
         ("tenant", &options.tenant),
         ("group", &options.group),
         ("source", &options.source),
@@ -94,7 +136,7 @@ fn target(options: &Ctl) -> String {
 
 /// Waits until no group has an open request, and prints the result.
 fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
-    let begun = Instant::now();
+    let (begun, mut told) = (Instant::now(), String::new());
     loop {
         thread::sleep(STATUS_EVERY);
         let document = match fetch_status(node) {
@@ -117,7 +159,23 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
             Some(ActionProgress::Open) if waited > open_max => return fail("it is still open"),
             Some(ActionProgress::Open) => {}
         }
+        let open = groups.iter().find(|it| action_progress(it, options) == ActionProgress::Open);
+        let awaited = open.filter(|_| waited > QUIET_WAIT).map(|group| awaited(group, options));
+        if let Some(awaited) = awaited.filter(|it| *it != told) {
+            tell(&format!("waiting for {awaited}"));
+            told = awaited;
+        }
     }
+}
+
+/// Names what an open action waits for in a group.
+fn awaited(group: &Value, options: &Ctl) -> String {
+    let thing = match (options.act.as_str(), group["wish"]["source"].as_str()) {
+        ("handover", _) => "another node to take the lead".to_owned(),
+        (_, Some(source)) => format!("'{source}' to push, and to take the seat"),
+        (_, None) => "the endpoints to take the samples that were held".to_owned(),
+    };
+    format!("{thing} in {}", table::called(group))
 }
 
 /// Progress of an action in one group, the worst last.
@@ -177,7 +235,7 @@ fn selected_groups<'d>(document: &'d Value, options: &Ctl) -> impl Iterator<Item
 fn fetch_status(node: &AdminTarget<'_>) -> Result<Value, String> {
     let (admin, asked) = (node.admin, node.ask(AdminMethod::Get, "/status"));
     let answer = asked.map_err(|error| unreachable(admin, &error))?;
-    let body = table::plain(answer.body.trim());
+    let body = plain(answer.body.trim());
     match (answer.status, serde_json::from_str(&answer.body)) {
         (200, Ok(document)) => Ok(document),
         (status, _) => Err(format!("{admin} answers {status}: {body:.200}")),
@@ -189,8 +247,17 @@ fn unreachable(admin: &str, error: &std::io::Error) -> String {
 }
 
 fn fail(why: &str) -> ExitCode {
-    eprintln!("highlander: {why}");
+    tell(why);
     ExitCode::FAILURE
+}
+
+fn misused(why: &str) -> ExitCode {
+    tell(why);
+    ExitCode::from(USAGE)
+}
+
+fn tell(text: &str) {
+    eprintln!("highlander: {}", plain(&shortened(text, MESSAGE_BYTES_MAX)));
 }
 
 #[cfg(test)]
@@ -243,7 +310,14 @@ mod tests {
         assert_eq!(state("drain", "y", &elsewhere), ActionProgress::Elsewhere);
         assert_eq!(state("handover", "", &elsewhere), ActionProgress::Done);
         assert_eq!(state("handover", "", &with("lead", "nobody".into())), ActionProgress::Open);
-        let document = json!({ "groups": [a, b] });
+        let wanted = with("wish", json!({ "source": "y" }));
+        let told = |action, group| awaited(group, &options(action, None, "y"));
+        assert_eq!(told("promote", &wanted), "'y' to push, and to take the seat in group 'a'");
+        assert!(
+            told("promote", &a).contains("endpoints")
+                && told("handover", &a).contains("another node")
+        );
+        let document = json!({ "groups": [a.clone(), b] });
         let named = |action, group, source| {
             selected_groups(&document, &options(action, group, source)).count()
         };

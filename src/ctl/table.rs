@@ -1,28 +1,48 @@
 //! Status of a node as text for a terminal.
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
+use crate::base::text::plain;
 use crate::base::time::Millis;
 
 const HANDOVERS_SHOWN: usize = 10;
+const LOSSES_SHOWN: usize = 10;
+/// The letters of the last hour, by how notable they are. Two cells share a column.
+const LETTERS: &str = " .=+?x";
 
 pub fn status_text(document: &Value) -> String {
-    let mut out = String::new();
+    let (mut out, now) = (String::new(), &document["now"]);
     let up = seconds(&document["up"]);
     let _ = writeln!(out, "highlander {}, up for {up}", text(&document["version"]));
-    match list(&document["wrong"]) {
-        [] => out.push_str("all is well\n"),
-        wrong => wrong.iter().for_each(|it| _ = writeln!(out, "wrong: {}", text(it))),
+    match (&document["verdict"]["text"], list(&document["wrong"])) {
+        // A node of an earlier release has no verdict.
+        (Value::Null, []) => out.push_str("all is well\n"),
+        (Value::Null, _) => {}
+        (verdict, _) => _ = writeln!(out, "{}", text(verdict)),
     }
-    list(&document["groups"]).iter().for_each(|it| group(it, &document["now"], &mut out));
+    list(&document["wrong"]).iter().for_each(|it| _ = writeln!(out, "wrong: {}", text(it)));
+    losses(list(&document["losses"]), now, &mut out);
     endpoints(list(&document["endpoints"]), &mut out);
-    handovers(list(&document["handovers"]), &document["now"], &mut out);
+    let mut groups: Vec<&Value> = list(&document["groups"]).iter().collect();
+    let severities = ["note", "wrong", "missing"];
+    groups.sort_by_key(|it| {
+        Reverse(severities.iter().position(|word| it["marks"][0]["severity"] == *word))
+    });
+    groups.iter().for_each(|it| group(it, now, &mut out));
+    if groups.iter().any(|it| it["last_hour"]["sources"][0].is_object()) {
+        out.push_str("\nlast hour: = stored, + filled in, . standby, x missing, ? nobody pushed\n");
+    }
+    handovers(list(&document["handovers"]), now, &mut out);
     if let Value::Object(cluster) = &document["cluster"] {
         let others: Vec<String> = list(&cluster["others"]).iter().map(text).collect();
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
         let _ = writeln!(out, "\nother nodes: {others}");
+        for page in list(&document["cluster"]["pages"]) {
+            let _ = writeln!(out, "  its groups: highlander status --admin {}", text(page));
+        }
     }
     let hold = &document["hold"];
     let _ = writeln!(out, "\nheld: {} of {}", bytes(&hold["bytes"]), bytes(&hold["limit"]));
@@ -36,7 +56,11 @@ fn group(group: &Value, now: &Value, out: &mut String) {
         ("another", _) => "led by another node".to_owned(),
         _ => "led by nobody".to_owned(),
     };
-    let _ = write!(out, "\n{}: {lead}, {}", called(group), text(&group["stage"]));
+    let _ = write!(out, "\n{}: {lead}", called(group));
+    match list(&group["marks"]) {
+        [] => _ = write!(out, ", {}", text(&group["stage"])),
+        marks => marks.iter().for_each(|mark| _ = write!(out, ", {}", text(&mark["text"]))),
+    }
     if group["pinned"] == true {
         out.push_str(", pinned");
     }
@@ -58,11 +82,73 @@ fn group(group: &Value, now: &Value, out: &mut String) {
             text(&source["address"]),
             seconds(&source["silence"]),
             since(now, &source["newest"]),
+            count(&source["series"]),
+            count(&source["targets"]),
             why,
         ]
     });
-    let head = ["", "source", "weight", "address", "silent", "behind", ""];
+    let head = ["", "source", "weight", "address", "silent", "behind", "series", "targets", ""];
     table(head, rows, out);
+    for finding in list(&group["findings"]) {
+        let _ = writeln!(out, "  {}", text(&finding["text"]));
+        for it in list(&finding["targets"]) {
+            let (name, why, span) = (text(&it["name"]), text(&it["why"]), since(now, &it["since"]));
+            let _ = writeln!(out, "    {name}: {why} for {span}");
+        }
+    }
+    last_hour(&group["last_hour"], out);
+}
+
+fn last_hour(hour: &Value, out: &mut String) {
+    let strip = |cells: &Value| {
+        let cells: Vec<char> = text(cells).chars().collect();
+        let most = |two: &[char]| two.iter().copied().max_by_key(|it| LETTERS.find(*it));
+        format!("|{}|", cells.chunks(2).filter_map(most).collect::<String>())
+    };
+    let mut rows: Vec<_> =
+        list(&hour["sources"]).iter().map(|it| [text(&it["name"]), strip(&it["cells"])]).collect();
+    if !text(&hour["missing"]).trim().is_empty() {
+        rows.push(["missing".to_owned(), strip(&hour["missing"])]);
+    }
+    if !rows.is_empty() {
+        table(["last hour", &format!("{:<59}now", "1h ago")], rows.into_iter(), out);
+    }
+}
+
+fn losses(losses: &[Value], now: &Value, out: &mut String) {
+    if !losses.is_empty() {
+        let _ = writeln!(out, "\nlosses, {} of {}", losses.len().min(LOSSES_SHOWN), losses.len());
+    }
+    for it in losses.iter().take(LOSSES_SHOWN) {
+        let group = if it["group"].is_null() { "any group".to_owned() } else { called(it) };
+        let to = if it["to"].is_null() { "now".to_owned() } else { since(now, &it["to"]) + " ago" };
+        let _ = write!(
+            out,
+            "  {group}: {}, from {} ago to {to}",
+            text(&it["cause"]),
+            since(now, &it["from"])
+        );
+        for unit in ["samples", "requests"].into_iter().filter(|unit| it[unit] != 0) {
+            let _ = write!(out, ", {} {unit}", it[unit]);
+        }
+        let _ = writeln!(out, "\n    {}", text(&it["words"]));
+        list(&it["examples"]).iter().for_each(|it| _ = writeln!(out, "    such as {}", text(it)));
+    }
+}
+
+/// Formats an answer of `/api/v1/explain`.
+pub fn series_text(answer: &Value) -> String {
+    let mut out = String::new();
+    for series in list(&answer["series"]) {
+        let _ = writeln!(out, "{} in {}", text(&series["labels"]), called(series));
+        list(&series["lines"]).iter().for_each(|line| _ = writeln!(out, "  {}", text(line)));
+    }
+    answer["message"].as_str().iter().for_each(|message| _ = writeln!(out, "{}", plain(message)));
+    out
+}
+
+fn count(value: &Value) -> String {
+    if value.is_null() { "-".to_owned() } else { text(value) }
 }
 
 fn endpoints(endpoints: &[Value], out: &mut String) {
@@ -102,7 +188,7 @@ fn handovers(handovers: &[Value], now: &Value, out: &mut String) {
     table(head, rows, out);
 }
 
-fn called(of: &Value) -> String {
+pub fn called(of: &Value) -> String {
     match (text(&of["tenant"]).as_str(), text(&of["group"]).as_str()) {
         ("", "") => "group without a name".to_owned(),
         ("", group) => format!("group '{group}'"),
@@ -134,15 +220,10 @@ fn list(value: &Value) -> &[Value] {
 
 fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => plain(text),
+        Value::String(text) => plain(text).into_owned(),
         Value::Null => String::new(),
         other => other.to_string(),
     }
-}
-
-/// Replaces control characters: a terminal would obey them.
-pub fn plain(text: &str) -> String {
-    text.chars().map(|sign| if sign.is_control() { '\u{fffd}' } else { sign }).collect()
 }
 
 /// Formats milliseconds with tenths of a second, or from a minute on in whole seconds.
@@ -176,12 +257,18 @@ mod tests {
     fn a_status_is_told_in_columns_and_nothing_in_it_moves_the_terminal() {
         let document = json!({
             "version": "1", "now": 100_000, "up": 3_600_000, "ready": true, "wrong": [],
+            "verdict": { "severity": "well", "text": "all is well" },
+            "losses": [{ "tenant": "", "group": "g", "cause": "rejected", "from": 10_000, "to": 20_000,
+                "samples": 5, "requests": 0, "words": "endpoint 'e' answers 400: \u{202e}", "examples": ["{a=\"b\"}"] }],
             "groups": [{
                 "tenant": "", "group": "g", "lead": "us", "stage": "steady", "pinned": true,
                 "wish": { "source": "b", "pin": true, "since": 1 },
+                "findings": [{ "text": "'b' has 1 target that 'a' lacks",
+                    "targets": [{ "name": "node / h:9100", "why": "unreachable", "since": 70_000 }] }],
+                "last_hour": { "sources": [{ "name": "b", "cells": "  ..+.==" }], "missing": "     x  " },
                 "sources": [
                     { "name": "a\u{1b}[2J", "weight": 50, "address": "10.0.0.1:9", "promoted": true,
-                      "silence": 440, "newest": 99_000, "why_not": null },
+                      "silence": 440, "newest": 99_000, "why_not": null, "series": 900, "targets": 3 },
                     { "name": "b", "weight": 5, "address": "10.0.0.2:9", "promoted": false,
                       "silence": 61_000, "newest": null, "why_not": "its weight is smaller" },
                 ],
@@ -197,14 +284,26 @@ mod tests {
 highlander 1, up for 1h0m0s
 all is well
 
-group 'g': led here, steady, pinned, 'b' is to be promoted and pinned
-     source  weight  address     silent  behind
-  *  a\u{fffd}[2J   50      10.0.0.1:9  0.4s    1.0s    promoted
-     b       5       10.0.0.2:9  1m1s    -       its weight is smaller
+losses, 1 of 1
+  group 'g': rejected, from 1m30s ago to 1m20s ago, 5 samples
+    endpoint 'e' answers 400: \\u{202e}
+    such as {a=\"b\"}
 
 endpoints
   name  addresses   queue   said
   e     10.0.0.3:1  direct  7 x 2xx, 1 x 5xx
+
+group 'g': led here, steady, pinned, 'b' is to be promoted and pinned
+     source      weight  address     silent  behind  series  targets
+  *  a\\u{1b}[2J  50      10.0.0.1:9  0.4s    1.0s    900     3        promoted
+     b           5       10.0.0.2:9  1m1s    -       -       -        its weight is smaller
+  'b' has 1 target that 'a' lacks
+    node / h:9100: unreachable for 30.0s
+  last hour  1h ago                                                     now
+  b          | .+=|
+  missing    |  x |
+
+last hour: = stored, + filled in, . standby, x missing, ? nobody pushed
 
 last hand-overs
   when      group                    from -> to  reason  bridged  replayed  skipped  lost

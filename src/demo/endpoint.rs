@@ -26,7 +26,18 @@ pub struct DemoEndpoint {
     acceptor: JoinHandle<()>,
 }
 
+/// The endpoint's way with requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mood {
+    Keeps,
+    /// Takes them and keeps nothing, so that it can run for days.
+    Takes,
+    Throttles,
+    Rejects,
+}
+
 struct EndpointState {
+    mood: Mutex<Mood>,
     clock: DemoClock,
     storage: Mutex<SampleStorage>,
     stopping: AtomicBool,
@@ -34,11 +45,16 @@ struct EndpointState {
 
 impl DemoEndpoint {
     /// Listens on a free port of the loopback interface.
-    pub fn start(clock: DemoClock) -> Result<DemoEndpoint> {
+    pub fn start(clock: DemoClock, mood: Mood) -> Result<DemoEndpoint> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
         let storage = Mutex::default();
-        let shared = Arc::new(EndpointState { clock, storage, stopping: AtomicBool::new(false) });
+        let shared = Arc::new(EndpointState {
+            mood: Mutex::new(mood),
+            clock,
+            storage,
+            stopping: AtomicBool::new(false),
+        });
         let serving = Arc::clone(&shared);
         let acceptor = thread::spawn(move || accept(&listener, &serving));
         Ok(DemoEndpoint { address, shared, acceptor })
@@ -46,6 +62,10 @@ impl DemoEndpoint {
 
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    pub fn set_mood(&self, mood: Mood) {
+        *self.shared.mood.lock().expect(NOT_POISONED) = mood;
     }
 
     /// Ends all connections and returns the stored samples in the order of arrival.
@@ -75,6 +95,7 @@ fn accept(listener: &TcpListener, shared: &Arc<EndpointState>) {
             continue;
         };
         let serving = Arc::clone(shared);
+        open.retain(|(_, thread): &(TcpStream, JoinHandle<_>)| !thread.is_finished());
         open.push((handle, thread::spawn(move || serve(stream, &serving))));
     }
     for (handle, thread) in open {
@@ -89,8 +110,24 @@ fn serve(stream: TcpStream, shared: &EndpointState) -> Result<()> {
     let mut requests = BufReader::new(stream);
     while let Some(request) = HttpMessage::read(&mut requests)? {
         let now_ms = shared.clock.now_ms();
-        let status = shared.storage.lock().expect(NOT_POISONED).take(&request, now_ms);
-        answers.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes())?;
+        let refusal = |status, words: &str| {
+            format!("{status}\r\nContent-Length: {}\r\n\r\n{words}", words.len())
+        };
+        let mood = *shared.mood.lock().expect(NOT_POISONED);
+        let answer = match mood {
+            Mood::Keeps => {
+                format!(
+                    "{}\r\n\r\n",
+                    shared.storage.lock().expect(NOT_POISONED).take(&request, now_ms)
+                )
+            }
+            Mood::Takes => "204 No Content\r\n\r\n".to_owned(),
+            Mood::Throttles => {
+                refusal("429 Too Many Requests", "the tenant's ingestion rate is exceeded")
+            }
+            Mood::Rejects => refusal("400 Bad Request", "the tenant's limit of series is reached"),
+        };
+        answers.write_all(format!("HTTP/1.1 {answer}").as_bytes())?;
         if request.closes() {
             break;
         }

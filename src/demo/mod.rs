@@ -8,6 +8,7 @@ mod endpoint;
 mod http_message;
 mod result;
 mod sender;
+pub mod serve;
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -15,7 +16,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use clock::DemoClock;
-use endpoint::DemoEndpoint;
+use endpoint::{DemoEndpoint, Mood};
 use result::{DemoResult, ScrapePeriod};
 use sender::{DISTANT_SERIES, DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile, SenderTally};
 
@@ -93,7 +94,8 @@ fn is_good(result: &DemoResult) -> bool {
 
 fn play_failover() -> Result<DemoResult, String> {
     let clock = DemoClock::start();
-    let endpoint = DemoEndpoint::start(clock).map_err(|error| format!("no endpoint: {error}"))?;
+    let endpoint =
+        DemoEndpoint::start(clock, Mood::Keeps).map_err(|error| format!("no endpoint: {error}"))?;
     let config = Config::from_cli(&flags(endpoint.address())).map_err(|all| all.join("; "))?;
     let running = server::start(config).map_err(|error| error.to_string())?;
     let proxy = *running.addresses().first().ok_or("the proxy listens nowhere")?;

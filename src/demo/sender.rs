@@ -24,6 +24,9 @@ pub const DISTANT_TARGET: &str = "distant-target";
 /// Its series, besides `up`.
 pub const DISTANT_SERIES: usize = 10;
 
+/// Scrapes that are kept while the proxy refuses them: two hours, as in a Prometheus.
+const BACKLOG_MAX: usize = 7200;
+
 /// Reason why locking cannot fail.
 const NOT_POISONED: &str = "no code that holds the lock panics";
 
@@ -70,7 +73,9 @@ pub struct DemoSender {
 impl DemoSender {
     /// Starts with the next scrape of its phase, and nothing older.
     pub fn start(profile: SenderProfile, plan: SenderPlan) -> DemoSender {
-        let control = Arc::new(SenderControl::default());
+        let SenderProfile { reaches_distant_target, .. } = profile;
+        let state = Mutex::new(SenderState { reaches_distant_target, ..SenderState::default() });
+        let control = Arc::new(SenderControl { state, changed: Condvar::new() });
         let mut sender = SenderThread::new(profile, plan, Arc::clone(&control));
         DemoSender { control, thread: thread::spawn(move || sender.run()) }
     }
@@ -79,6 +84,11 @@ impl DemoSender {
     /// acknowledgement are gone.
     pub fn kill(self) -> SenderTally {
         self.end(SenderCommand::Kill)
+    }
+
+    /// Takes effect with the next scrape.
+    pub fn set_reaches_distant_target(&self, reaches: bool) {
+        self.control.state.lock().expect(NOT_POISONED).reaches_distant_target = reaches;
     }
 
     /// Stops scraping, and sends the rest until `deadline_ms`.
@@ -103,6 +113,7 @@ struct SenderControl {
 struct SenderState {
     command: SenderCommand,
     connection: Option<TcpStream>,
+    reaches_distant_target: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -211,7 +222,10 @@ impl SenderThread {
     }
 
     fn scrape_until(&mut self, now_ms: i64) {
+        let reaches = self.control.state.lock().expect(NOT_POISONED).reaches_distant_target;
+        self.profile.reaches_distant_target = reaches;
         while self.next_scrape_ms <= now_ms {
+            self.backlog.truncate(BACKLOG_MAX);
             let body = write_request_body(&self.profile, self.plan.series, self.next_scrape_ms);
             let samples = self.plan.series + 1 + self.profile.distant_series();
             self.backlog.push_back(Batch { body, samples, attempts: 0 });

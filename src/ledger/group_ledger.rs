@@ -9,6 +9,7 @@
 
 mod dispatch;
 mod following;
+pub mod inspection;
 mod intake;
 mod steady;
 
@@ -20,11 +21,13 @@ use crate::ledger::counts::SampleCounts;
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::missed::{Miss, Missed};
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Stamp, Stored};
 use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
+use crate::ledger::survey::Survey;
 use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
-use crate::ledger::targets::Targets;
+use crate::ledger::targets::{Scope, Targets};
 use crate::ledger::word::Doubt;
 use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::samples::{Kind, Sample};
@@ -121,6 +124,10 @@ pub struct Ledger {
     backoff: Backoff,
     newest_stored: Option<UnixMillis>,
     last_withheld: Option<(RequestId, u32)>,
+    survey: Survey,
+    /// By [`Miss`].
+    missed: [Option<Missed>; 2],
+    unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
     /// Number of parts that were swept since the start of the process.
@@ -148,6 +155,9 @@ impl Ledger {
             backoff,
             newest_stored: None,
             last_withheld: None,
+            survey: Survey::default(),
+            missed: [None; 2],
+            unnamed: Vec::new(),
             refused: 0,
             swept: 0,
             takes_shortcuts: true,
@@ -198,7 +208,7 @@ impl Ledger {
     /// Forgets all series, and frees their memory. No request may be held.
     pub fn forget_series(&mut self) {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
-        (self.table, self.targets, self.gaps) = Default::default();
+        (self.table, self.targets, self.gaps, self.survey) = Default::default();
     }
 
     fn slot(&self, source: SourceId) -> Slot {
@@ -247,10 +257,10 @@ impl Ledger {
     fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
         let rule = self.rule(series, self.table[series].stored());
-        if let Some(pace) = rule.pace(link).filter(|_| rule.is_late(link)) {
+        if let Some(pace) = rule.pace(link).filter(|_| rule.is_in_lacking_round(link)) {
             // A round is missed once, however many sources bring it.
             self.gaps.fill(series, time, pace, now);
-            self.end(link, |counts| counts.late += 1);
+            self.give_up(link, Miss::Late);
         } else if kind != Kind::StaleMarker && time > self.floor.time && rule.is_before_first(link)
         {
             self.end(link, |counts| counts.before_first += 1);

@@ -6,6 +6,7 @@ use crate::ledger::counts::SampleCounts;
 use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::RankedSource;
+use crate::ledger::survey::{Lack, TargetCount};
 use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
@@ -351,4 +352,93 @@ fn a_marker_right_behind_a_value_does_not_shorten_the_step() {
         scene.deliver(B, &[sample(7, second)]);
     }
     assert_eq!((scene.counts(A).stored, scene.counts(B).covered), (4, 4));
+}
+
+impl Scene {
+    /// Plays a round in which both scrape target 1, and `b` also target 2. `a` has this `up` of target 2.
+    fn play_targets(&mut self, round: i64, of_a: Option<Kind>) -> TargetCount {
+        let second = |time, kind| {
+            let up = Sample { series: SeriesId(2), target: TargetId(2), kind, ..up(time) };
+            [up].into_iter().chain((kind == Kind::Value).then_some(Sample {
+                series: SeriesId(3),
+                role: Role::Plain,
+                ..up
+            }))
+        };
+        let time = 16 * round;
+        self.deliver(
+            A,
+            &Vec::from_iter(
+                [up(time)].into_iter().chain(of_a.into_iter().flat_map(|it| second(time, it))),
+            ),
+        );
+        self.deliver(
+            B,
+            &Vec::from_iter([up(time + 4)].into_iter().chain(second(time + 4, Kind::Value))),
+        );
+        self.ledger.survey()[&A].targets.clone()
+    }
+}
+
+#[test]
+fn a_target_is_lacked_from_the_second_failed_scrape_until_the_next_good_one() {
+    let mut scene = Scene::empty();
+    let kinds = [Kind::Value, Kind::Value, Kind::Value, Kind::Down, Kind::Down, Kind::Value];
+    let counts: Vec<_> =
+        (0..).zip(kinds).map(|(round, it)| scene.play_targets(round, Some(it))).collect();
+    let told: Vec<_> = counts.iter().map(|it| (it.reached, it.worst.len())).collect();
+    assert_eq!(told, [(2, 0), (2, 0), (2, 0), (1, 0), (1, 1), (2, 0)]);
+    let odd = &counts[4].worst[0];
+    assert_eq!((odd.lack, odd.since, odd.had_by), (Lack::Unreachable, 48_000, B));
+}
+
+#[test]
+fn a_target_that_only_the_standby_knows_is_named_with_its_next_scrape() {
+    let mut scene = Scene::empty();
+    let first = (0..10).find(|round| !scene.play_targets(*round, None).worst.is_empty());
+    assert_eq!(first, Some(4));
+    scene.play_targets(5, None);
+    let [(1, target)] = scene.ledger.take_unnamed()[..] else {
+        panic!("its up is the second sample")
+    };
+    scene.ledger.set_target_name(target, "node / h9");
+    let odd = scene.play_targets(6, None).worst.remove(0);
+    assert_eq!((odd.lack, odd.name.as_deref()), (Lack::Absent, Some("node / h9")));
+    let series = [A, B].map(|it| scene.ledger.survey()[&it].series).map(|it| (it.all, it.own));
+    assert_eq!(series, [(1, 0), (3, 2)]);
+}
+
+#[test]
+fn a_target_that_is_filled_in_for_minute_after_minute_is_unsteady_until_that_ends() {
+    let mut scene = Scene::empty();
+    let kind = |round| if round % 4 == 3 && round < 20 { Kind::Down } else { Kind::Value };
+    let unsteady =
+        |round: &i64| scene.play_targets(*round, Some(kind(*round))).lacking == [0, 0, 1];
+    let rounds: Vec<i64> = (0..40).filter(unsteady).collect();
+    // The third fill is in round 11, and the last in round 19.
+    assert!(rounds.contains(&13) && rounds.contains(&20), "{rounds:?}");
+    assert!(!rounds.contains(&6) && !rounds.contains(&32), "{rounds:?}");
+}
+
+#[test]
+fn memory_stays_bounded_when_each_scrape_brings_new_targets_that_are_down() {
+    let (mut scene, mut bytes) = (Scene::empty(), Vec::new());
+    for round in 0..180 {
+        let new = |number: u64| {
+            let id = 100 * round as u64 + number + 1;
+            let series = SeriesId(u128::from(id).wrapping_mul(u128::MAX / 0x1_0001_0003));
+            Sample { series, target: TargetId(id), kind: Kind::Down, ..up(16 * round) }
+        };
+        for source in [A, B] {
+            scene.deliver(source, &Vec::from_iter((0..100).map(new)));
+            for (_, target) in scene.ledger.take_unnamed() {
+                scene.ledger.set_target_name(target, &"x".repeat(900_000));
+            }
+        }
+        while scene.ledger.poll_released().is_some() {}
+        scene.ledger.survey();
+        bytes.push(scene.ledger.bytes());
+    }
+    let most = |rounds: &[usize]| rounds.iter().copied().max().unwrap_or_default();
+    assert!(most(&bytes[120..]) <= most(&bytes[60..120]) * 11 / 10, "{bytes:?}");
 }

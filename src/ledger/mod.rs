@@ -35,6 +35,7 @@
 //! | What follows a 5xx or a 429? | [`backoff`] |
 //! | What becomes of a sample that comes late? | [`gaps`] |
 //! | Which sources are replicas of each other? | [`census`], [`label_watch`] |
+//! | What do operators see of it? | [`survey`], [`timeline`], [`counts`], [`missed`] |
 //! | How do bodies, the election and the cores come in? | [`io`] |
 //!
 //! The files beside `io` are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`,
@@ -52,10 +53,13 @@ pub mod held;
 pub mod io;
 pub mod label_watch;
 pub mod link;
+pub mod missed;
 pub mod rule;
 pub mod series;
 pub mod sources;
 pub mod steps;
+pub mod survey;
 pub mod table;
 pub mod targets;
+pub mod timeline;
 pub mod word;

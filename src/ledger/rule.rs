@@ -160,11 +160,17 @@ impl Rule<'_> {
 
     /// Returns whether a value that the series has gone past is the first of a round in a gap.
     pub fn is_late(&self, link: Link) -> bool {
+        let is_time_taken = self.stored.newest.is_some_and(|it| it.time() == self.held[link].time);
+        !is_time_taken && self.is_in_lacking_round(link)
+    }
+
+    /// Like [`Rule::is_late`], and also true for a value that can't be sent because the last marker has its time.
+    pub fn is_in_lacking_round(&self, link: Link) -> bool {
         let (sample, Some(pace)) = (self.held[link], self.pace(link)) else { return false };
         let is_after = |time: i64| sample.time > time + pace.half();
         // The gap before a marker at the end of a series has no end yet.
         let is_in_open_gap = self.stored.value_time.is_some_and(is_after)
-            && self.stored.newest.is_some_and(|it| sample.time < it.time());
+            && self.stored.newest.is_some_and(|it| sample.time <= it.time());
         let is_in_gap =
             is_in_open_gap || self.gaps.around(sample.series, sample.time, pace).is_some();
         is_in_gap

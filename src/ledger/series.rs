@@ -171,7 +171,7 @@ impl Series {
     /// Returns whether a sample is the newest of its source.
     #[inline(always)]
     pub fn is_newest(&self, sample: Stamp) -> bool {
-        self.newest.iter().any(|it| *it == sample)
+        self.newest.contains(&sample)
     }
 
     pub fn newest_of(&self, source: Slot) -> Option<Stamp> {

@@ -58,6 +58,8 @@ pub struct Source {
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
+    /// The oldest sample of its first request since it was lost.
+    pub back_since: Option<i64>,
     /// The source that was promoted before this one, and its newest sample at the change.
     predecessor: Option<(Slot, i64)>,
     /// The census under way.
@@ -76,6 +78,7 @@ impl Source {
             self.pushed.pop_back();
         }
         self.pushed.push_back((now, oldest));
+        self.back_since.get_or_insert(oldest);
         self.oldest = self.unanswered.iter().fold(self.pushed[0].1, |all, one| all.min(*one));
     }
 
@@ -122,6 +125,7 @@ impl Sources {
             let slot = self.slot_of(source.id).unwrap_or_else(|| self.add(source.id));
             (self[slot].rank, self[slot].is_live) = (rank, source.is_live);
             (self[slot].seat, self[slot].is_word_final) = (source.seat, source.is_word_final);
+            self[slot].back_since.take_if(|_| !source.is_live);
             slots.push(slot);
         }
         for (source, slot) in ranked.iter().zip(&slots) {
@@ -148,6 +152,7 @@ impl Sources {
             is_word_final: false,
             is_denied: false,
             first: None,
+            back_since: None,
             newest: i64::MIN,
             predecessor: None,
             census: None,
@@ -183,14 +188,17 @@ impl Sources {
         self.0.get(usize::from(slot.0)).filter(|it| it.is_live).map_or(usize::MAX, |it| it.rank)
     }
 
+    pub fn live(&self) -> impl Iterator<Item = Slot> {
+        (0..self.0.len() as u16).map(Slot).filter(|slot| self[*slot].is_live)
+    }
+
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Source> {
         self.0.iter_mut()
     }
 
     /// Returns the best live source of each seat.
     pub fn promoted(&self) -> impl Iterator<Item = Slot> {
-        let all = (0..self.0.len() as u16).map(Slot);
-        all.filter(|slot| self[*slot].is_live && self.is_promoted(*slot))
+        self.live().filter(|slot| self.is_promoted(*slot))
     }
 
     fn promoted_in(&self, seat: u32) -> Option<Slot> {

@@ -140,6 +140,13 @@ impl SeriesTable {
         self.index_bytes -= size_of_val(&*std::mem::replace(&mut self.parts[part], rebuilt).places);
     }
 
+    /// Returns the entries from this number on, free ones too.
+    pub fn entries_from(&self, number: usize) -> impl Iterator<Item = &Series> {
+        let mut chunks = self.chunks.iter().skip(number / CHUNK_ENTRIES);
+        let first = chunks.next().and_then(|chunk| chunk.get(number % CHUNK_ENTRIES..));
+        first.into_iter().flatten().chain(chunks.flatten())
+    }
+
     /// Number of series.
     pub fn series(&self) -> usize {
         self.series

@@ -2,16 +2,24 @@
 //!
 //! A promoted source that scrapes a target well and lacks one of its series has dropped or renamed that
 //! series on purpose. Filling it in from a standby would double every sum over the target.
+//!
+//! A target also keeps what the [survey](super::survey) tells operators: failed scrapes, fills, and its name.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
+use crate::base::text::shortened;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::Pace;
 use crate::wire::remote_write::samples::{Kind, TargetId};
 
 /// Memory of a target with two sources, in both collections.
-const TARGET_BYTES: usize = 176;
+const TARGET_BYTES: usize = 256;
+/// Targets of a group that have a name. Only odd ones get one, and further ones are counted without.
+const NAMES_MAX: usize = 10_000;
+/// Memory of a name, at most.
+const NAME_BYTES_MAX: usize = 200;
 
 /// Says when the promoted source's word about a sample's series is final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +36,7 @@ impl Scope {
 /// One may be: the reload that brings a relabelling can cost a scrape.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
-    source: Slot,
+    pub source: Slot,
     pub since: i64,
     /// Each scrape from this one to the newest has succeeded.
     pub whole_since: i64,
@@ -37,11 +45,45 @@ pub struct Run {
     pub is_failing: bool,
 }
 
+/// The samples of a target that a standby has filled in lately.
+#[derive(Clone, Copy, Debug)]
+pub struct Fills {
+    /// The promoted source that lacked them.
+    pub lacked_by: Slot,
+    /// A bit for each minute with a fill. The lowest is the present one.
+    pub minutes: u16,
+    /// The time of the first.
+    pub since: i64,
+}
+
 #[derive(Debug, Default)]
-struct Target {
-    runs: Vec<Run>,
+pub struct Target {
+    pub runs: Vec<Run>,
+    /// The newest failed scrape of each source that has had one.
+    failures: Vec<Stamp>,
+    /// The interval of its scrapes; 0 until that is known.
+    pub step: i64,
+    pub fills: Option<Fills>,
+    pub name: Option<Arc<str>>,
+    /// An operator may ask for it, so it needs a name.
+    pub is_odd: bool,
     /// The minute of its last sample, wrapping.
     minute: u8,
+}
+
+impl Target {
+    pub fn failed_at(&self, source: Slot) -> Option<i64> {
+        self.failures.iter().find(|it| it.source() == source).map(|it| it.time())
+    }
+
+    fn on_failed(&mut self, scrape: Stamp) {
+        match self.failures.iter_mut().find(|it| it.source() == scrape.source()) {
+            Some(last) if scrape.time() <= last.time() => {}
+            Some(last) => *last = scrape,
+            None => self.failures.push(scrape),
+        }
+        self.is_odd = true;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +91,7 @@ pub struct Targets {
     scopes: HashMap<TargetId, Scope>,
     all: Vec<Target>,
     free: Vec<Scope>,
+    names: usize,
     /// The samples of a target come in a row.
     last: Option<((TargetId, u8), Scope)>,
 }
@@ -76,8 +119,12 @@ impl Targets {
 
     /// A source has sent `up`, a series of this pace.
     pub fn on_up(&mut self, scope: Scope, sample: Stamp, kind: Kind, pace: Option<Pace>) {
-        let Some(Target { runs, .. }) = self.all.get_mut(scope.0 as usize) else { return };
-        let (source, time) = (sample.source(), sample.time());
+        let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
+        target.step = pace.map_or(target.step, |pace| pace.step);
+        if kind == Kind::Down {
+            target.on_failed(sample);
+        }
+        let (runs, source, time) = (&mut target.runs, sample.source(), sample.time());
         let begun = Run { source, since: time, whole_since: time, newest: time, is_failing: false };
         match (runs.iter_mut().find(|run| run.source == source), kind) {
             (Some(run), _) if time <= run.newest => {}
@@ -103,13 +150,41 @@ impl Targets {
         self.all.get(scope.0 as usize)?.runs.iter().copied().find(|run| run.source == source)
     }
 
-    /// Forgets the targets for whose last minute `has_ended` returns true.
+    /// A standby's sample of this time was stored in place of the promoted source's.
+    pub fn on_filled(&mut self, scope: Scope, lacked_by: Slot, time: i64) {
+        let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
+        let before = target.fills.filter(|it| it.lacked_by == lacked_by);
+        let fills = before.unwrap_or(Fills { lacked_by, minutes: 0, since: time });
+        target.fills = Some(Fills { minutes: fills.minutes | 1, ..fills });
+    }
+
+    pub fn needs_name(&self, scope: Scope) -> bool {
+        let target = self.all.get(scope.0 as usize);
+        target.is_some_and(|it| it.is_odd && it.name.is_none()) && self.names < NAMES_MAX
+    }
+
+    pub fn set_name(&mut self, scope: Scope, name: &str) {
+        if self.needs_name(scope) {
+            self.all[scope.0 as usize].name = Some(shortened(name, NAME_BYTES_MAX).into());
+            self.names += 1;
+        }
+    }
+
+    /// Returns all targets, and the empty places between them.
+    pub fn iter_mut(&mut self) -> impl ExactSizeIterator<Item = &mut Target> {
+        self.all.iter_mut()
+    }
+
+    /// Forgets the targets for whose last minute `has_ended` returns true. To be called once a minute.
     pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool) {
         self.last = None;
         self.scopes.retain(|_, scope| {
             let target = &mut self.all[scope.0 as usize];
             let has_ended = has_ended(target.minute);
+            target.fills.iter_mut().for_each(|fills| fills.minutes <<= 1);
+            target.fills.take_if(|fills| fills.minutes == 0);
             if has_ended {
+                self.names -= usize::from(target.name.is_some());
                 *target = Target::default();
                 self.free.push(*scope);
             }
@@ -118,6 +193,6 @@ impl Targets {
     }
 
     pub fn bytes(&self) -> usize {
-        self.all.len() * TARGET_BYTES
+        self.all.len() * TARGET_BYTES + self.names * NAME_BYTES_MAX
     }
 }

@@ -165,6 +165,7 @@ impl Core {
             nodes_tls: nodes_tls.filter(|_| listeners_speak_tls()),
             decoded_bytes_max: config.decoded_bytes_max,
             sources: &self.known_sources,
+            losses: &self.ledgers.context.losses,
         }
     }
 

@@ -27,6 +27,7 @@ use crate::upstream::delivery::Delivery;
 use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{self, SendError};
 use crate::upstream::formats::RequestFormats;
+use crate::upstream::loss_list::LossCause;
 use crate::upstream::recipient::Recipient;
 use crate::upstream::waiting::WaitingPlace;
 use crate::wire::http::answer::{AnswerHead, WriteStatus};
@@ -46,6 +47,13 @@ pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
 /// this program says so itself.
 pub type SourceAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
 
+/// The party that has a request after a 429. A Prometheus drops it then, by default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keeper {
+    Source,
+    Ledger,
+}
+
 pub type Boxed<'s, T> = Pin<Box<dyn Future<Output = T> + 's>>;
 
 /// Sends a request to every endpoint, as long as this node leads the group. With `recorded_for`, it is
@@ -55,7 +63,7 @@ pub async fn send(
     slot: &DeadlineSlot,
     group: &Arc<GroupState>,
     recorded_for: Option<&Arc<SourceState>>,
-    request: &WriteRequest,
+    (request, keeper): (&WriteRequest, Keeper),
 ) -> FanOutResult {
     let due_answer = match record_sending(core, group, recorded_for, request).await {
         Ok(due_answer) => due_answer,
@@ -72,10 +80,10 @@ pub async fn send(
                 (core.send_context(&config), || group.may_send(|| core.now()));
             let to = Recipient { context: &context, slot, id, may_send: &may_send };
             let delivery = Delivery::of(&RequestFormats::of(request), to).await;
-            EndpointResult::of(delivery, to, request).alone(core)
+            EndpointResult::of(delivery, to, request, keeper).alone(core)
         }
         // Boxed: the way to one endpoint must not get longer for it.
-        None => Box::pin(send_to_each(core, &config, group, request)).await,
+        None => Box::pin(send_to_each(core, &config, group, request, keeper)).await,
     };
     journaling::on_answered(core, due_answer, result.outcome);
     result
@@ -113,6 +121,7 @@ async fn send_to_each(
     config: &ConfigSnapshot,
     group: &GroupState,
     request: &WriteRequest,
+    keeper: Keeper,
 ) -> FanOutResult {
     let request = match config.with_common_head(request) {
         Ok(request) => request,
@@ -129,7 +138,7 @@ async fn send_to_each(
         // A deadline each: an endpoint that hangs costs the others nothing.
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        (id, EndpointResult::of(Delivery::of(&formats, to).await, to, &request))
+        (id, EndpointResult::of(Delivery::of(&formats, to).await, to, &request, keeper))
     };
     let queueing = Queueing::of(core, config, group, &request);
     let mut all: Vec<Boxed<'_, _>> = Vec::new();
@@ -243,9 +252,28 @@ pub struct EndpointResult {
 }
 
 impl EndpointResult {
-    /// Also tells the status whether the request waits at its source now.
-    pub fn of(delivery: Delivery, to: Recipient<'_>, request: &WriteRequest) -> EndpointResult {
+    /// Also tells the status whether the request waits at its source now, or is lost.
+    pub fn of(
+        delivery: Delivery,
+        to: Recipient<'_>,
+        request: &WriteRequest,
+        keeper: Keeper,
+    ) -> EndpointResult {
         let retry_after = delivery.retry_after(to);
+        let cause = match (delivery.status(), &delivery.result) {
+            (None, Err(error)) => error.is_final().then_some(LossCause::Rejected),
+            (Some(WriteStatus::Rejected), _) => Some(LossCause::Rejected),
+            (Some(WriteStatus::Denied | WriteStatus::TooLarge), _) => Some(LossCause::Denied),
+            (Some(WriteStatus::Throttled), _) if keeper == Keeper::Source => {
+                Some(LossCause::Throttled)
+            }
+            (Some(WriteStatus::Taken | WriteStatus::Throttled | WriteStatus::Failed) | None, _) => {
+                None
+            }
+        };
+        if let Some(cause) = cause {
+            to.on_lost(request, cause, delivery.words());
+        }
         match (delivery.status(), &delivery.result) {
             (None, Err(error)) if error.is_final() => to.on_ended(request),
             (Some(WriteStatus::Failed) | None, _) => {

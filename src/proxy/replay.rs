@@ -126,7 +126,7 @@ async fn send_to_one(
     let losses = match tried {
         Ok(losses) => losses,
         Err(failed) if is_denied && denied_for >= denied_max => {
-            redelivery.give_up(&failed.words, to.context.decoded_bytes_max)
+            redelivery.give_up(&failed.words, to)
         }
         Err(FailedTry { words, retry_after, status }) => {
             core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));

@@ -13,7 +13,8 @@ use std::time::Duration;
 use chrono::{DateTime, Local, SecondsFormat};
 use crossbeam::channel::{Receiver, Sender, bounded};
 
-use crate::base::limits::LOG_LINES_MAX;
+use crate::base::limits::{LOG_LINE_BYTES_MAX, LOG_LINES_MAX};
+use crate::base::text::{is_hidden, plain, shortened};
 use crate::base::time::UnixMillis;
 
 /// Severity of a line.
@@ -126,8 +127,9 @@ pub fn local_time(at: UnixMillis) -> String {
 
 /// Formats a line of the log, with its line end.
 pub fn format_line(format: Format, level: Level, message: &str, at: &DateTime<Local>) -> String {
+    let message = &shortened(message, LOG_LINE_BYTES_MAX);
     match format {
-        Format::Text => format!("{} {message}\n", at.format(TIME_FORMAT)),
+        Format::Text => format!("{} {}\n", at.format(TIME_FORMAT), plain(message)),
         Format::Json => {
             let level = match level {
                 Level::Error => "error",
@@ -151,7 +153,7 @@ fn append_escaped(text: &str, out: &mut String) {
             '\\' => out.push_str("\\\\"),
             '\n' => out.push_str("\\n"),
             // Writing to a String can't fail.
-            control if control < ' ' => drop(write!(out, "\\u{:04x}", control as u32)),
+            control if is_hidden(control) => drop(write!(out, "\\u{:04x}", control as u32)),
             other => out.push(other),
         }
     }
@@ -162,6 +164,16 @@ mod tests {
     use chrono::TimeZone as _;
 
     use super::*;
+
+    #[test]
+    fn a_line_stays_one_short_line_of_text_whatever_it_quotes() {
+        let message = format!("'\u{202e}\n\u{1b}{}' is bad", "x".repeat(900_000));
+        for format in [Format::Text, Format::Json] {
+            let line = format_line(format, Level::Warn, &message, &Local::now());
+            assert!(line.len() < 2 * LOG_LINE_BYTES_MAX && line.contains("' is bad"));
+            assert!(!line.trim_end_matches('\n').contains(is_hidden));
+        }
+    }
 
     #[test]
     fn a_line_reads_as_in_the_original_or_as_json() {

@@ -28,12 +28,14 @@ pub struct ClusterSetup {
     peers: Vec<(String, u16)>,
     leases: Option<LeaseSync>,
     has_copies: bool,
+    admin: Option<SocketAddr>,
 }
 
 /// Returns `None` if the node is alone.
 pub fn cluster_setup(
     config: &Config,
     listen: &[SocketAddr],
+    admin: Option<SocketAddr>,
     clock: Clock,
     log: &Log,
 ) -> Result<Option<ClusterSetup>, StartError> {
@@ -48,13 +50,14 @@ pub fn cluster_setup(
     // Other nodes relay requests to the first listener that they can reach, or to the host of the
     // datagrams.
     let is_reached = |at: &&SocketAddr| !at.ip().is_loopback() || advertise.ip().is_loopback();
-    let Some(mut at) = listen.iter().find(is_reached).copied() else {
+    let public = |at: &SocketAddr| match at.ip().is_unspecified() {
+        true => SocketAddr::new(advertise.ip(), at.port()),
+        false => *at,
+    };
+    let Some(at) = listen.iter().find(is_reached).map(public) else {
         let why = "the other nodes can't reach any --listen address: all are loopback";
         return Err(fault(io::Error::other(why)));
     };
-    if at.ip().is_unspecified() {
-        at.set_ip(advertise.ip());
-    }
     let generation = u64::try_from(clock.unix_now().0).unwrap_or_default();
     let leases = match (&cluster.etcd, cluster.size) {
         (Some(_), _) => LeaseKind::External,
@@ -78,6 +81,7 @@ pub fn cluster_setup(
         setting,
         peers: cluster.peers.clone(),
         has_copies: cluster.has_copies,
+        admin: admin.iter().find(is_reached).map(public),
         leases: etcd.transpose().map_err(StartError::Lease)?,
     }))
 }
@@ -111,6 +115,7 @@ impl ClusterSetup {
             counters: cluster_sync.counters.clone(),
             sync: cluster_sync,
             has_copies: self.has_copies,
+            admin: self.admin,
             lease_sync: self.leases,
             handle,
             clock,

@@ -155,6 +155,7 @@ impl OpenedQueue {
             endpoint: endpoint.clone(),
             send,
             sources: resources.admin_state.known_sources.clone(),
+            losses: resources.admin_state.ledgers.context.losses.clone(),
             decoded_bytes_max: resources.decoded_bytes_max,
             seed: random_seed(),
             clock: resources.clock,

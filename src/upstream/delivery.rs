@@ -11,11 +11,11 @@ use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::time::Millis;
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange::{self, SendResult, answer_text, answer_words};
-use crate::upstream::formats::{RequestFormats, WriteResult, refuses_version};
+use crate::upstream::formats::{RequestFormats, WriteResult};
+use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
 use crate::wire::http::answer::{self, AnswerHead, WriteStatus};
 use crate::wire::remote_write::invalid_series::{self, Repaired};
-use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The end of one try.
@@ -32,8 +32,8 @@ impl Delivery {
 
     /// Returns whether a request that its caller has sent as it is needs [`Delivery::resume`].
     #[inline]
-    pub fn is_unfinished(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
-        answer.status >= 500 || refuses_version(protocol, conn, answer)
+    pub fn is_unfinished(answer: &AnswerHead) -> bool {
+        answer.status >= 400
     }
 
     /// Goes on with a request in snappy that its caller has sent as it is.
@@ -78,6 +78,10 @@ impl Delivery {
         if matches!(delivery.status(), Some(WriteStatus::Taken | WriteStatus::Rejected)) {
             delivery.invalid_samples = repaired.samples;
             log_invalid_series(to, (answer.status, &text), &repaired);
+            let words = format!("answers {}: {text}", answer.status);
+            let loss = to.loss_in(request, LossCause::Invalid, words);
+            let (samples, examples) = (repaired.samples, repaired.named);
+            to.context.losses.add(Loss { samples, examples, ..loss });
         }
         // The counts in a 2xx would be those of a part.
         if delivery.status() == Some(WriteStatus::Taken)

@@ -15,6 +15,7 @@ use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::upstream::conn::{ConnPool, Destination, Edition, EndpointId};
 use crate::upstream::known_sources::KnownSources;
+use crate::upstream::loss_list::LossList;
 use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::waiting::WaitingRequests;
 use crate::wire::http::rewrite::Route;
@@ -180,6 +181,7 @@ pub struct SendContext<'o> {
     /// The largest message that a body may decode to.
     pub decoded_bytes_max: usize,
     pub sources: &'o KnownSources,
+    pub losses: &'o LossList,
 }
 
 impl SendContext<'_> {

@@ -16,6 +16,7 @@ use twox_hash::XxHash3_64;
 use crate::base::limits::KNOWN_SOURCES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
+use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::credentials::Credentials;
 
 /// Sources in one bucket. A change copies its bucket, and a request reads it without a lock.
@@ -146,6 +147,11 @@ impl KnownSources {
     /// Names a source by its key if it has sent nothing since the start.
     pub fn source_name(&self, key: SourceKey) -> String {
         self.find(key).map_or_else(|| key.to_string(), |known| known.names.source.clone())
+    }
+
+    pub fn group_of(&self, key: SourceKey) -> Option<GroupLabels> {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        self.find(key).map(|known| (text(&known.names.tenant), text(&known.names.group)))
     }
 
     fn bucket(&self, key: SourceKey) -> &ArcSwap<Vec<Arc<KnownSource>>> {

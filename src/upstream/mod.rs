@@ -16,6 +16,7 @@ pub mod endpoint;
 pub mod exchange;
 pub mod formats;
 pub mod known_sources;
+pub mod loss_list;
 pub mod recipient;
 pub mod redelivery;
 pub mod redirect;

@@ -6,6 +6,7 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::endpoint::{Endpoint, SendContext};
 use crate::upstream::exchange::{OutgoingRequest, SendError, SendResult};
+use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::redirect;
 use crate::upstream::waiting::{Waiting, WaitingPlace};
 use crate::wire::http::answer::RequestMethod;
@@ -63,6 +64,22 @@ impl Recipient<'_> {
         let waiting = Waiting { place, source: request.source(), requests: 1, since, words };
         let next_answer = now.after(retry_after.unwrap_or_default()).after(*remote_timeout);
         history.waiting.on_failed(request.digest(), waiting, next_answer, now);
+    }
+
+    /// Lists the samples of a request as lost.
+    #[cold]
+    pub fn on_lost(self, request: &WriteRequest, cause: LossCause, words: String) {
+        let loss = self.loss_in(request, cause, words);
+        self.context.losses.add(loss.of_request(request, self.context.decoded_bytes_max));
+    }
+
+    /// Returns an empty loss of a request's group at this endpoint.
+    pub(super) fn loss_in(self, request: &WriteRequest, cause: LossCause, words: String) -> Loss {
+        Loss {
+            group: self.context.sources.group_of(request.source()),
+            endpoint: Some(self.endpoint().name.clone()),
+            ..Loss::new(cause, words, self.context.clock.unix_now())
+        }
     }
 
     /// Tells the status that a request waits no more.

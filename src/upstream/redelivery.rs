@@ -11,11 +11,10 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::delivery::Delivery;
 use crate::upstream::exchange::{self, SendError};
 use crate::upstream::formats::RequestFormats;
+use crate::upstream::loss_list::LossCause;
 use crate::upstream::recipient::Recipient;
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::http::credentials::Credentials;
-use crate::wire::remote_write::encoding::Decoder;
-use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Single samples in a row that an endpoint may call too large. Beyond, it says so of everything, and
@@ -35,8 +34,6 @@ pub struct Redelivery {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
     pub invalid_samples: u64,
-    /// Samples of the pieces that were rejected. The storage may have kept some of them.
-    pub rejected_samples: u64,
     /// The reason of the last rejection.
     pub rejection: Option<Rejection>,
 }
@@ -98,13 +95,14 @@ impl Redelivery {
                         to.context.counters.add(Counter::Halved, 1);
                         self.pieces.extend([second, first]);
                     }
-                    None => self.on_rejected(&piece, rejection(), bytes_max),
+                    None => self.on_rejected(&piece, LossCause::Denied, rejection(), to),
                 },
                 (Some(WriteStatus::Rejected), _) => {
-                    self.on_rejected(&piece, rejection(), bytes_max)
+                    self.on_rejected(&piece, LossCause::Rejected, rejection(), to)
                 }
                 (None, Err(error)) if error.is_final() => {
-                    self.on_rejected(&piece, Rejection::Unsendable(*error), bytes_max);
+                    let rejection = Rejection::Unsendable(*error);
+                    self.on_rejected(&piece, LossCause::Rejected, rejection, to);
                 }
                 (
                     Some(WriteStatus::Denied | WriteStatus::Throttled | WriteStatus::Failed) | None,
@@ -132,9 +130,14 @@ impl Redelivery {
     }
 
     /// Gives up what is left, as if the endpoint had rejected it with these words.
-    pub fn give_up(mut self, words: &str, decoded_bytes_max: usize) -> Losses {
+    pub fn give_up(mut self, words: &str, to: Recipient<'_>) -> Losses {
         while let Some(piece) = self.pieces.pop() {
-            self.on_rejected(&piece, Rejection::ByEndpoint(words.to_owned()), decoded_bytes_max);
+            self.on_rejected(
+                &piece,
+                LossCause::Denied,
+                Rejection::ByEndpoint(words.to_owned()),
+                to,
+            );
         }
         self.losses
     }
@@ -153,17 +156,16 @@ impl Redelivery {
         halves
     }
 
-    fn on_rejected(&mut self, piece: &WriteRequest, rejection: Rejection, bytes_max: usize) {
-        self.losses.rejected_samples += samples_of(piece, bytes_max);
+    fn on_rejected(
+        &mut self,
+        piece: &WriteRequest,
+        cause: LossCause,
+        rejection: Rejection,
+        to: Recipient<'_>,
+    ) {
+        to.on_lost(piece, cause, rejection.to_string());
         self.losses.rejection = Some(rejection);
     }
-}
-
-/// Returns the number of samples and histograms in a request, 0 if it can't be read.
-pub fn samples_of(request: &WriteRequest, decoded_bytes_max: usize) -> u64 {
-    let (protocol, decoder) = (request.protocol(), &mut Decoder::default());
-    let counts = Counts::of_block(protocol, request.body(), decoded_bytes_max, decoder);
-    counts.map_or(0, |counts| counts.dated().into())
 }
 
 /// Sends a request with its own credentials, and if those are denied with its source's newest.

@@ -7,6 +7,8 @@ use std::collections::HashSet;
 use std::fmt::{self, Write as _};
 use std::hash::{BuildHasher as _, RandomState};
 
+use crate::base::text::is_hidden;
+
 /// Value of the answer's `Content-Type`.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -110,6 +112,8 @@ impl fmt::Display for Escaped<'_> {
                 '\\' => f.write_str("\\\\")?,
                 '\n' => f.write_str("\\n")?,
                 '"' if self.quotes => f.write_str("\\\"")?,
+                // The format has no escape for these, so the value gets a backslash.
+                sign if is_hidden(sign) => write!(f, "\\{}", sign.escape_default())?,
                 sign => f.write_char(sign)?,
             }
         }
@@ -120,6 +124,14 @@ impl fmt::Display for Escaped<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nothing_in_a_label_moves_a_terminal() {
+        let mut exposition = Exposition::default();
+        let mut family = exposition.family("a", MetricKind::Gauge, "A.");
+        family.sample(&[("x", "\u{1b}\r\u{202e}".into())], 1.0);
+        assert!(exposition.into_text().contains(r#"a{x="\\u{1b}\\r\\u{202e}"} 1"#));
+    }
 
     #[test]
     fn a_histogram_counts_what_is_at_most_so_large() {

@@ -1,8 +1,42 @@
 //! The demo, run as a user runs it. Its endpoint counts the samples; the test only reads its
 //! figures.
 
-use std::process::Command;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::support::{Client, until};
+
+#[test]
+fn the_served_demo_shows_on_its_page_what_its_commands_break() {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", env!("CARGO_BIN_EXE_highlander"), "demo", "--serve"]);
+    let mut demo = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(demo.stdout.take().expect("it is piped")).lines();
+    let page = lines.find_map(|it| {
+        it.ok()?.strip_prefix("The page is at http://")?.trim_end_matches('/').parse().ok()
+    });
+    let (page, mut input) =
+        (page.expect("it names its page"), demo.stdin.take().expect("it is piped"));
+    for (typed, shown) in [
+        ("", "its interval is 1s"),
+        ("cut a", "'b' has 1 target that 'a' lacks: demo / distant-target"),
+        ("kill a", "\"promoted\": \"b\""),
+        ("throttle", "ingestion rate is exceeded"),
+        ("reject", "samples are refused"),
+    ] {
+        writeln!(input, "{typed}").expect("it reads");
+        let path = if typed.is_empty() { "/api/v1/explain?series=up" } else { "/status" };
+        until(shown, || {
+            std::thread::sleep(Duration::from_millis(100));
+            let answer = Client::connect(page)
+                .ask(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes());
+            String::from_utf8_lossy(&answer.body).contains(shown)
+        });
+    }
+    writeln!(input, "quit").expect("it reads");
+    assert!(demo.wait().expect("it ends").success());
+}
 
 #[test]
 fn the_demo_shows_a_failover_without_a_sample_lost_or_doubled_in_under_half_a_minute() {

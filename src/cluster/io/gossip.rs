@@ -42,6 +42,8 @@ pub struct GossipThread {
     pub has_copies: bool,
     /// Leases from etcd, if configured.
     pub lease_sync: Option<LeaseSync>,
+    /// This node's admin listener, if other machines can reach it.
+    pub admin: Option<SocketAddr>,
     pub clock: Clock,
     pub log: Log,
     pub counters: Arc<Counters>,
@@ -145,6 +147,8 @@ impl GossipThread {
             if now >= next_release {
                 next_release = now.after(MARKS_EVERY);
                 sync.release_covered(&member);
+                self.admin.into_iter().for_each(|admin| member.announce_admin(admin));
+                handle.set_addresses(member.addresses().collect());
             }
             if self.has_copies && now >= next_copies {
                 next_copies = now.after(MARKS_EVERY);

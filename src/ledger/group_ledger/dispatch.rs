@@ -5,6 +5,7 @@ use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::missed::Miss;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::Flight;
 use crate::ledger::table::SeriesIndex;
@@ -187,7 +188,7 @@ impl Ledger {
         if gives_up {
             self.doubt.given_up = Some(self.present);
             for link in self.waiting_before(i64::MAX, |_| true) {
-                self.end(link, |counts| counts.throttled += 1);
+                self.give_up(link, Miss::Throttled);
             }
         }
         for index in links.into_iter().map(|link| self.held[link].series).collect::<Vec<_>>() {
@@ -218,6 +219,10 @@ impl Ledger {
         series.on_stored(sample);
         self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
         let is_filled = !self.sources.is_promoted(sample.source());
+        if is_filled && answer == Answer::Stored {
+            let promoted = self.sources[sample.source()].replicas[0];
+            self.targets.on_filled(self.held[link].scope, promoted, time);
+        }
         self.end(link, |counts| match answer {
             Answer::Rejected => counts.rejected += 1,
             _ => {

@@ -110,6 +110,7 @@ impl Ledger {
         let may_grow = self.duty != Duty::Hurries || !self.sources.is_promoted(source);
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
+        self.unnamed.clear();
         for (place, sample) in (0..).zip(samples) {
             let found = self.table.find_behind(last, sample.series);
             let series = found.or_else(|| {
@@ -126,6 +127,9 @@ impl Ledger {
             last = series.unwrap_or(last);
             let held =
                 self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), minute);
+            if sample.role == Role::Up && self.targets.needs_name(held.scope) {
+                self.unnamed.push((place, held.scope));
+            }
             match series {
                 Some(series) => {
                     // A shard sends nothing else until it has an answer, so a retry has its newest samples.

@@ -7,7 +7,9 @@ use crate::election::group_state::GroupRegistry;
 use crate::election::thread_settings::SharedThreadSettings;
 use crate::ledger::io::history::HandoverHistory;
 use crate::ledger::io::memory::HoldMemory;
+use crate::ledger::io::searches::Searches;
 use crate::runtime::log::Log;
+use crate::upstream::loss_list::LossList;
 use crate::wire::remote_write::series::SeriesHasher;
 
 pub struct LedgerContext {
@@ -15,6 +17,8 @@ pub struct LedgerContext {
     pub settings: SharedThreadSettings,
     pub memory: Arc<HoldMemory>,
     pub history: Arc<HandoverHistory>,
+    pub losses: Arc<LossList>,
+    pub searches: Searches,
     pub hasher: SeriesHasher,
     pub log: Log,
 }
@@ -28,6 +32,8 @@ impl LedgerContext {
             settings: crate::election::thread_settings::ThreadSettings::default().shared(),
             memory: Arc::new(HoldMemory::new(1 << 30)),
             history: Arc::default(),
+            losses: Arc::default(),
+            searches: Searches::default(),
             hasher: SeriesHasher::new(1),
             log: Log::start(Level::Error, Format::Text).expect("a thread"),
         }

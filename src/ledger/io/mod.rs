@@ -6,6 +6,7 @@
 //! * [`ranking`]: the election's sources as the ledger ranks them; [`placement`]: seats by its counts.
 //! * [`handovers`], [`history`]: a change of the promoted source as operators see it.
 //! * [`alerts`]: stale markers for alerts that the promoted source no longer has.
+//! * [`searches`]: the series that operators ask about.
 //! * [`context`]: all that the ledgers of a process share, as their [`memory`].
 
 pub mod alerts;
@@ -17,4 +18,5 @@ pub mod memory;
 pub mod placement;
 pub mod ranking;
 pub mod request_ledger;
+pub mod searches;
 pub mod shared_ledger;

@@ -5,6 +5,7 @@
 //! read is kept for a failover.
 
 pub mod inherited;
+mod reports;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -31,7 +32,10 @@ use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::rule::Duty;
+use crate::ledger::survey::SourceSurvey;
+use crate::ledger::timeline::Timeline;
 use crate::queue::settings::OutOfOrder;
+use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::{Alias, Reading, Sample};
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -61,6 +65,9 @@ pub struct LedgerStatus {
     /// Begin of the time that the table knows. `None`: requests are forwarded unread.
     pub reads_since: Option<Millis>,
     pub counts: BTreeMap<SourceId, SampleCounts>,
+    /// The live sources, while this node leads the group and reads its requests.
+    pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
+    pub timeline: Arc<Timeline>,
     pub handovers: Vec<HandoverUnderWay>,
     /// The endpoints' last answer was a refusal.
     pub is_failing: bool,
@@ -113,6 +120,19 @@ struct HeldBody {
     only_samples: Option<usize>,
 }
 
+/// The state of the reports to operators.
+#[derive(Debug, Default)]
+struct Reports {
+    survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
+    timeline: Arc<Timeline>,
+    /// The requests and counts of each source at the last report.
+    last: BTreeMap<SourceId, (u64, SampleCounts)>,
+    /// Losses since the last report, by [`Miss`](crate::ledger::missed::Miss).
+    losses: [Option<Loss>; 2],
+    /// `None` until the list of losses has been told either.
+    is_silent: Option<bool>,
+}
+
 pub struct RequestLedger {
     /// The first seat.
     group: Arc<GroupState>,
@@ -127,6 +147,7 @@ pub struct RequestLedger {
     placement: Placement,
     handovers: Handovers,
     alerts: Alerts,
+    reports: Reports,
     bodies: BTreeMap<RequestId, HeldBody>,
     /// Requests of standbys with exemplars whose samples have not ended, by their index and series.
     exemplars: VecDeque<(HeldBody, Vec<(u32, SeriesId)>)>,
@@ -175,6 +196,7 @@ impl RequestLedger {
             placement: Placement::default(),
             handovers: Handovers::default(),
             alerts: Alerts::default(),
+            reports: Reports::default(),
             bodies: BTreeMap::new(),
             exemplars: VecDeque::new(),
             due_exemplars: VecDeque::new(),
@@ -255,6 +277,7 @@ impl RequestLedger {
                 Intake::Behind
             };
         };
+        self.name_targets(request);
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);
         let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
@@ -394,6 +417,7 @@ impl RequestLedger {
     /// Frees the bodies whose samples have all ended, and reports the memory.
     fn release(&mut self) {
         self.name_withheld();
+        self.note_missed();
         while let Some(request) = self.ledger.poll_released() {
             self.body_bytes -= self.bodies.remove(&request).map_or(0, |body| body.bytes());
         }

@@ -4,8 +4,8 @@
 //! into the ledger, under a lock of that group alone, which is never held across a wait. Sending the list to
 //! a core that owns the ledger would cost each request two wake-ups of other threads, and that core's time.
 //!
-//! Each group has a home core, which ticks its ledger and sends what has waited. The admin listener takes no
-//! lock, and reads the status of the last tick.
+//! Each group has a home core, which ticks its ledger and sends what has waited. The admin listener reads the
+//! status of the last tick, and never waits for the lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -81,6 +81,11 @@ impl SharedLedger {
     pub fn lock(&self) -> MutexGuard<'_, RequestLedger> {
         // A thread that panics ends the process, so the lock is never found poisoned.
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `None` while another thread has the ledger.
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, RequestLedger>> {
+        self.ledger.try_lock().ok()
     }
 
     /// True while the group's only source is forwarded unread.

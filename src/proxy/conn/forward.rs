@@ -75,11 +75,13 @@ impl SourceConn {
         body: ReceivedBody,
         protocol: Protocol,
     ) -> Result<Persistence, RequestError> {
-        // A request in zstd may have to be written again in snappy, and one of 2.0 in 1.0.
+        // A request in zstd may have to be written again in snappy, and one of 2.0 in 1.0. An operator's
+        // search needs a copy too.
         let goes_as_it_is = |(id, _): &(EndpointId, _)| {
             let refusal = &request.config.endpoints.of(*id).history.version_2_refusal;
             Encoding::of(self.content(&body)) == Encoding::Snappy
                 && (protocol == Protocol::V1 || !refusal.is_on(self.core.just_now()))
+                && !self.core.ledgers.context.searches.is_any()
         };
         let only = request.config.only_endpoint().filter(goes_as_it_is);
         let Some((endpoint, _)) = only.filter(|(_, own)| request.form == HeadForm::Own(*own))
@@ -94,10 +96,7 @@ impl SourceConn {
         let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
         let (core, sent_bytes) = (self.core.clone(), lent.range.len());
         let sent = match sent {
-            Ok((upstream, answer))
-                if !Delivery::is_unfinished(protocol, &upstream, &answer)
-                    && answer.status != 429 =>
-            {
+            Ok((upstream, answer)) if !Delivery::is_unfinished(&answer) => {
                 let body = &lent.bytes[lent.range.end - body_bytes..lent.range.end];
                 let history = &request.config.endpoints.of(endpoint).history;
                 history.waiting.on_ended(|| digest_of(body), || core.now());

@@ -13,7 +13,7 @@ use crate::ledger::io::body_reader::Opened;
 use crate::ledger::io::request_ledger::{Intake, Outgoing};
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{RequestError, SourceConn};
-use crate::proxy::fan_out::{self, FanOutResult, SourceAnswer};
+use crate::proxy::fan_out::{self, FanOutResult, Keeper, SourceAnswer};
 use crate::proxy::journaling;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::exchange;
@@ -111,7 +111,7 @@ impl WriteRequestHandler<'_> {
                 || !has_lone_source(seat));
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
-            fan_out::send(core, slot, seat, recorded_for, request).await;
+            fan_out::send(core, slot, seat, recorded_for, (request, Keeper::Ledger)).await;
         resolver.ledger().lock().on_answer(outgoing, outcome, core.moment());
         match answer {
             // A 2xx to a part is no answer to the whole.

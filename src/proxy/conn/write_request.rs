@@ -11,7 +11,7 @@ use crate::election::group_view::RouteDecision;
 use crate::ledger::io::body_reader::Opened;
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::{self, EndpointResult};
+use crate::proxy::fan_out::{self, EndpointResult, Keeper};
 use crate::proxy::source_keys;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::{EndpointId, UpstreamConn};
@@ -103,6 +103,12 @@ impl<'c> WriteRequestHandler<'c> {
     pub(super) async fn run(mut self, route: RouteDecision) -> Result<Persistence, RequestError> {
         let due = self.conn.core.just_now().after(PARK_MAX);
         let mut route = route;
+        let SourceConn { core, resolver, .. } = &*self.conn;
+        if core.ledgers.context.searches.is_any() {
+            let (of, bytes_max) =
+                ((&**resolver.group(), &**resolver.source()), core.config().decoded_bytes_max);
+            core.ledgers.context.searches.on_request(of, &self.request, bytes_max, core.just_now());
+        }
         loop {
             match route {
                 RouteDecision::Forward if self.conn.is_unread(self.inbound) => {
@@ -160,7 +166,7 @@ impl<'c> WriteRequestHandler<'c> {
         core.handle.counters.add(Counter::DeliveredDropped, 1);
         let result = {
             let _in_flight = resolver.in_flight();
-            fan_out::send(core, slot, resolver.group(), None, &self.request).await
+            fan_out::send(core, slot, resolver.group(), None, (&self.request, Keeper::Source)).await
         };
         self.answer(result.answer?, None).await
     }
@@ -179,7 +185,7 @@ impl<'c> WriteRequestHandler<'c> {
             let _in_flight = resolver.in_flight();
             Delivery::resume(&self.request, to, sent).await
         };
-        let result = EndpointResult::of(delivery, to, &self.request).alone(core);
+        let result = EndpointResult::of(delivery, to, &self.request, Keeper::Source).alone(core);
         self.answer(result.answer?, None).await
     }
 

@@ -40,6 +40,7 @@ use crate::runtime::pending_replies::PendingReplies;
 use crate::upstream::conn::{ConnPool, EndpointId};
 use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext};
 use crate::upstream::known_sources::KnownSources;
+use crate::upstream::loss_list::LossList;
 use crate::upstream::redelivery::Redelivery;
 use crate::upstream::waiting::WaitingPlace;
 use crate::wire::remote_write::series::SeriesHasher;
@@ -61,6 +62,7 @@ pub struct SenderSetup {
     pub endpoint: Arc<Endpoint>,
     pub send: SendSettings,
     pub sources: Arc<KnownSources>,
+    pub losses: Arc<LossList>,
     /// A request with a larger message is sent alone.
     pub decoded_bytes_max: usize,
     /// Random number for the jitter and the identities of series.
@@ -506,6 +508,7 @@ impl QueueSenderState {
             thread_name: &self.thread_name,
             decoded_bytes_max: self.setup.decoded_bytes_max,
             sources: &self.setup.sources,
+            losses: &self.setup.losses,
         }
     }
 
@@ -520,7 +523,10 @@ impl QueueSenderState {
         let size = (depth.records(), depth.bytes());
         logger.on_beat(size, oldest, self.setup.clock.unix_now(), now);
         let notices = self.outputs.notices.try_iter();
-        notices.for_each(|notice| logger.on_notice(&notice, &self.setup.counters));
+        for notice in notices {
+            logger.on_notice(&notice, &self.setup.counters);
+            self.list_loss_in(&notice);
+        }
     }
 
     /// Returns the arrival time of the oldest unsent record. If none has been read yet, it is

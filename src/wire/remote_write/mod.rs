@@ -24,6 +24,7 @@ pub mod reference;
 pub mod replica_labels;
 pub mod samples;
 pub mod selection;
+pub mod selector;
 pub mod series;
 pub mod series_labels;
 pub mod series_set;

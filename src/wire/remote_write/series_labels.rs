@@ -9,6 +9,7 @@ use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
 use super::points::{has_stale_marker, timestamp_ms};
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::{Point, Protocol};
+use crate::base::text::is_hidden;
 
 /// Labels of a series that are remembered for the next one.
 const LABELS_REMEMBERED_MAX: usize = 128;
@@ -114,7 +115,7 @@ pub fn describe(labels: &[Label<'_>]) -> String {
     }
     text.push('}');
     let signs = text.chars().take(SERIES_CHARS_MAX);
-    signs.map(|sign| if sign.is_control() { ' ' } else { sign }).collect()
+    signs.map(|sign| if is_hidden(sign) { ' ' } else { sign }).collect()
 }
 
 fn newest(protocol: Protocol, series: &[u8], at_ms: i64) -> NewestPoint {

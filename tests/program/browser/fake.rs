@@ -69,15 +69,35 @@ fn answer(got: &Got, document: &Value) -> Page {
 pub fn empty() -> Value {
     json!({
         "version": "0.1.0", "now": now_ms(), "up": 1000, "ready": true, "wrong": [], "groups": [],
+        "verdict": mark("well", "all is well"), "losses": [],
         "handovers": [], "endpoints": [], "hold": { "bytes": 0, "limit": 1 }, "cluster": null, "cores": [],
     })
 }
 
 /// A healthy group, led by this node.
 pub fn group(tenant: &str, name: &str, promoted: &str, sources: Vec<Value>) -> Value {
+    let row = |it: &Value| {
+        let name = it["name"].as_str().unwrap_or_default();
+        (name.to_owned(), if name == promoted { "=" } else { "." }.to_owned())
+    };
+    let rows: Vec<_> = sources.iter().map(row).collect();
     json!({
         "tenant": tenant, "group": name, "lead": "us", "relayed_to": null, "epoch": 3, "stage": "steady",
         "promoted": promoted, "low_mark": now_ms(), "sources": sources, "pinned": false, "wish": null,
+        "marks": [], "findings": [], "last_hour": last_hour(&rows, ""),
+    })
+}
+
+pub fn mark(severity: &str, text: &str) -> Value {
+    json!({ "severity": severity, "text": text })
+}
+
+/// Each row is filled up to an hour with its first letter.
+pub fn last_hour(rows: &[(String, String)], missing: &str) -> Value {
+    let whole = |cells: &str| cells[..1].repeat(120 - cells.len()) + cells;
+    let sources = rows.iter().map(|(name, cells)| json!({ "name": name, "cells": whole(cells) }));
+    json!({
+        "until": now_ms(), "cell": 30_000, "sources": sources.collect::<Value>(), "missing": whole(&format!(" {missing}")),
     })
 }
 
@@ -88,6 +108,7 @@ pub fn source(name: &str, weight: u64, why_not: Option<&str>, silence: u64) -> V
         "name": name, "weight": weight, "address": address, "promoted": why_not.is_none(),
         "connected": true, "in_flight": 1, "refused": false, "silence": silence,
         "lost_after": 10_000, "patience_elsewhere": 10_000, "requests": now_ms() / 50, "newest": now_ms() - silence as i64, "why_not": why_not,
+        "lost": silence > 10_000, "series": 148_200, "own_series": 0, "targets": 312,
     })
 }
 

@@ -6,6 +6,7 @@
 
 mod driver;
 mod fake;
+mod real_pair;
 mod scene;
 mod stage;
 
@@ -53,6 +54,7 @@ fn a_failover_is_seen_as_it_happens_and_that_the_node_is_gone_too() {
     for part in ["metrics, tenant acme", "alpha → beta", "silence"] {
         assert!(row.contains(part), "{part} in {row}");
     }
+    browser.until("document.querySelector('tr.off') && !document.querySelector('tr.off button:not([hidden])')");
     browser.assert_no_errors();
     stage.kill();
     browser.until_text("This node does not answer any more.");
@@ -78,6 +80,8 @@ fn names_from_outside_stay_text() {
     for (name, _) in HOSTILE {
         browser.until_text(name);
     }
+    let _turning = stage.source("t", "z", "%E2%80%AEx", 7);
+    browser.until_text("\\u{202e}x");
     // The dialog shows the same names.
     browser.run("document.querySelector('#groups tbody tr .do button:last-child').click()");
     browser.until("document.querySelector('#ask').open");
@@ -172,6 +176,7 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     // The page shows changes without a reload, and groups in trouble come first.
     let mut troubled = fake::many(500, 1);
     troubled["groups"][321]["promoted"] = Value::Null;
+    troubled["groups"][321]["marks"] = json!([fake::mark("missing", "nothing is promoted")]);
     troubled["wrong"] = json!(["nothing is promoted in group 'group-321' of tenant 'acme'"]);
     fake.show(troubled);
     browser.until("document.querySelector('.group .name').textContent === 'group-321'");
@@ -216,9 +221,9 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     filter("GROUP-4");
     browser.until("document.querySelectorAll('.group').length === 100");
     filter("group-42");
-    browser.until("document.querySelectorAll('.group tbody tr').length === 40");
+    browser.until("document.querySelectorAll('.group').length === 10");
     browser.click(".toggle");
-    browser.until("document.querySelectorAll('.detail:not([hidden])').length === 9");
+    browser.until("document.querySelectorAll('.detail:not([hidden]) tbody tr').length === 4");
     browser.assert_no_errors();
 }
 
@@ -234,7 +239,7 @@ fn a_row_stays_the_same_element_while_its_figures_change() {
     );
     let mut next = fake::many(4, 9);
     // The changed group comes first now; the others stay where they are.
-    next["groups"][2]["lead"] = "nobody".into();
+    next["groups"][2]["marks"] = json!([fake::mark("wrong", "no node leads")]);
     fake.show(next);
     browser.until("document.querySelectorAll('.group').length === 4");
     browser.until("document.querySelector('.group .name').textContent === 'group-002'");
@@ -271,11 +276,11 @@ fn a_hidden_page_sends_no_request_and_a_visible_one_does_at_once() {
 
 #[test]
 fn nothing_sticks_out_on_a_phone() {
-    let fake = Fake::start(scene::document());
+    let fake = Fake::start(scene::document(4));
     let browser = Browser::start(&fresh_dir("browser-phone"));
     browser.resize(360, 740);
     browser.open(&fake.url());
-    browser.until_text("is heavier");
+    browser.until_text("its weight is smaller");
     assert_no_sideways(&browser);
     click_promote(&browser);
     browser.until("document.querySelector('#ask').open");
@@ -286,23 +291,32 @@ fn nothing_sticks_out_on_a_phone() {
 #[test]
 fn pictures_are_taken_if_they_are_wanted() {
     let Some(dir) = std::env::var_os("HIGHLANDER_SCREENS").map(PathBuf::from) else { return };
-    let fake = Fake::start(scene::document());
     let browser = Browser::start(&fresh_dir("browser-screens"));
-    for (name, scheme, width, height) in [
-        ("light", "light", 1180, 1640),
-        ("dark", "dark", 1180, 1640),
-        ("narrow", "light", 390, 1400),
+    for (name, groups, width, height) in [
+        ("one", 1, 1180, 900),
+        ("thirty", 30, 1180, 1100),
+        ("thousand", 1000, 1180, 1100),
+        ("narrow", 2, 390, 1900),
     ] {
-        browser.prefer(scheme);
-        browser.resize(width, height);
-        browser.open(&fake.url());
-        browser.until_text("is heavier");
-        browser.screenshot(&dir.join(format!("{name}.png")));
+        let fake = Fake::start(scene::document(groups));
+        for scheme in ["light", "dark"] {
+            browser.prefer(scheme);
+            browser.resize(width, height);
+            browser.open(&fake.url());
+            browser.until_text("a replica lacks targets");
+            if groups == 30 {
+                browser.run("document.querySelectorAll('.toggle')[1].click()");
+            }
+            browser.screenshot(&dir.join(format!("{name}-{scheme}.png")));
+        }
     }
     browser.assert_no_errors();
 }
 
 fn click_promote(browser: &Browser) {
+    // A group below the window is laid out only when it comes into view.
+    browser.run("document.querySelector('.group').scrollIntoView()");
+    browser.until("document.querySelector('#groups tbody tr').checkVisibility({ contentVisibilityAuto: true })");
     browser.click("#groups tbody tr:not(.on) .do button");
 }
 

@@ -1,23 +1,47 @@
-//! A document of a busy node: several groups, past hand-overs, a standby that must wait.
+//! Documents of a busy node: a group whose samples are refused, a replica that lacks a target, past hand-overs.
 
+use highlander::base::time::UnixMillis;
+use highlander::runtime::log::local_time;
 use serde_json::{Value, json};
 
-use crate::browser::fake::{empty, group, handover, source};
+use crate::browser::fake::{empty, group, handover, last_hour, mark, source};
+use crate::browser::stage::now_ms;
 
-pub fn document() -> Value {
+const LIGHTER: Option<&str> = Some("its weight is smaller");
+const WORDS: &str = "endpoint 'mimir' answers 400: per-user series limit of 150000 exceeded";
+
+/// One group has a lacking replica. From two on, another has refused samples.
+pub fn document(groups: usize) -> Value {
     let mut document = empty();
     document["up"] = (3 * 86_400_000 + 4 * 3_600_000).into();
-    document["groups"] = groups();
-    document["handovers"] = handovers();
+    let calm = (4..groups).map(|number| {
+        let sources = vec![source("prom-0", 50, None, 300), source("prom-1", 10, LIGHTER, 700)];
+        group("", &format!("site-{number:03}"), "prom-0", sources)
+    });
+    document["groups"] =
+        [checkout(), batch(), edge(), payments()].into_iter().chain(calm).take(groups).collect();
+    let lacks = "in group 'checkout' of tenant 'shop', 'prom-ams' has 1 target that 'prom-fra' lacks: node / host9:9100";
+    let lacks =
+        format!("{lacks}, unreachable since {}", local_time(UnixMillis(now_ms() - 540_000)));
+    document["wrong"] = json!([lacks]);
+    document["verdict"] =
+        mark("wrong", "a replica lacks targets in group 'checkout' of tenant 'shop'");
+    if groups > 1 {
+        let lost = "184000 samples of group 'batch' of tenant 'research' for endpoint 'mimir' were rejected";
+        document["wrong"] = json!([lost, lacks]);
+        document["verdict"] =
+            mark("missing", "samples are refused in group 'batch' of tenant 'research'");
+        (document["losses"], document["handovers"]) = (losses(), handovers());
+    }
     document["endpoints"] = json!([
         { "name": "mimir", "addresses": ["10.20.4.11:8080", "10.20.4.12:8080"], "queue": null,
-          "said": { "2xx": 8_123_456, "5xx": 12, "timeout": 1 } },
+          "said": { "2xx": 8_123_456, "400": 92, "5xx": 12 } },
         { "name": "archive", "addresses": ["10.20.9.3:8428"],
           "queue": { "bytes": 48_300_000, "requests": 1_312 }, "said": { "2xx": 8_122_144 } },
     ]);
     document["hold"] = json!({ "bytes": 187_000_000, "limit": 536_870_912 });
     document["cluster"] =
-        json!({ "settled": true, "others": ["10.20.0.2:6746", "10.20.0.3:6746"] });
+        json!({ "settled": true, "others": ["10.20.0.2:6746"], "pages": ["10.20.0.2:9092"] });
     document["cores"] = json!([
         { "core": 0, "connections": 41, "beat_age": 12 },
         { "core": 1, "connections": 40, "beat_age": 7 },
@@ -25,69 +49,79 @@ pub fn document() -> Value {
     document
 }
 
-fn groups() -> Value {
-    let heavier = |name: &str| format!("{name} is heavier");
-    let mut checkout = group(
-        "shop",
-        "checkout",
-        "prom-fra-1",
-        vec![
-            source("prom-fra-1", 50, None, 420),
-            source("prom-ams-1", 40, Some(&heavier("prom-fra-1")), 910),
-            source("prom-dub-1", 30, Some(&heavier("prom-fra-1")), 8_400),
-        ],
-    );
-    let mut gone = source("prom-fra-2", 50, Some("silent for too long"), 372_000);
-    gone["connected"] = false.into();
-    gone["in_flight"] = 0.into();
-    let mut payments =
-        group("shop", "payments", "prom-ams-2", vec![gone, source("prom-ams-2", 40, None, 210)]);
-    payments["pinned"] = true.into();
-    let mut edge = group(
-        "",
-        "edge",
-        "vmagent-b",
-        vec![
-            source(
-                "vmagent-a",
-                20,
-                Some("waits until vmagent-b has delivered what it began with"),
-                640,
-            ),
-            source("vmagent-b", 10, None, 130),
-        ],
-    );
-    edge["stage"] = "open".into();
-    edge["wish"] = json!({ "source": "vmagent-a", "pin": false, "since": crate::browser::stage::now_ms() - 3200,
-        "waits_for": "vmagent-b to deliver its last 4 s" });
-    checkout["low_mark"] = Value::Null;
-    let batch = group(
-        "research",
-        "batch",
-        "10.20.7.31",
-        vec![
-            source("10.20.7.31", 0, None, 2_300),
-            source("10.20.7.32", 0, Some("equal weights do not take the seat"), 4_100),
-        ],
-    );
-    json!([batch, checkout, edge, payments])
+/// Writes out runs of letters, the oldest first.
+fn row(name: &str, runs: &[(&str, usize)]) -> (String, String) {
+    (name.into(), runs.iter().map(|(letter, count)| letter.repeat(*count)).collect())
+}
+
+fn checkout() -> Value {
+    let mut sources = vec![source("prom-fra", 50, None, 420), source("prom-ams", 40, LIGHTER, 910)];
+    (sources[0]["targets"], sources[0]["series"]) = (311.into(), 147_388.into());
+    sources[1]["own_series"] = 812.into();
+    let mut group = group("shop", "checkout", "prom-fra", sources);
+    group["marks"] = json!([mark("wrong", "a replica lacks targets")]);
+    let target =
+        json!({ "name": "node / host9:9100", "why": "unreachable", "since": now_ms() - 540_000 });
+    group["findings"] =
+        json!([{ "text": "'prom-ams' has 1 target that 'prom-fra' lacks", "targets": [target] }]);
+    let rows = [
+        row("prom-ams", &[(".", 1), ("=", 23), (".", 62), ("+", 18)]),
+        row("prom-fra", &[("=", 1), (" ", 22), ("=", 81)]),
+    ];
+    group["last_hour"] = last_hour(&rows, "");
+    group
+}
+
+fn batch() -> Value {
+    let sources = vec![source("prom-0", 20, None, 2_300), source("prom-1", 10, LIGHTER, 4_100)];
+    let mut group = group("research", "batch", "prom-0", sources);
+    group["marks"] = json!([mark("missing", "samples are refused")]);
+    group["last_hour"] =
+        last_hour(&[row("prom-0", &[("=", 1)]), row("prom-1", &[(".", 1)])], "xxxxxxxx");
+    group
+}
+
+fn edge() -> Value {
+    let sources = vec![source("vmagent-a", 20, None, 640), source("vmagent-b", 10, LIGHTER, 130)];
+    let mut group = group("", "edge", "vmagent-a", sources);
+    let rows = [
+        row("vmagent-a", &[("=", 1), (" ", 5), ("=", 50)]),
+        row("vmagent-b", &[(".", 1), (" ", 5), (".", 50)]),
+    ];
+    group["last_hour"] = last_hour(&rows, &format!("{:<55}", "?????"));
+    group
+}
+
+fn payments() -> Value {
+    let mut gone =
+        source("prom-fra", 50, Some("it has no connection and has been silent for 6m12s"), 372_000);
+    (gone["connected"], gone["series"], gone["targets"]) = (false.into(), Value::Null, Value::Null);
+    let mut group =
+        group("shop", "payments", "prom-ams", vec![gone, source("prom-ams", 40, None, 210)]);
+    let rows = [row("prom-ams", &[(".", 1), ("=", 12)]), row("prom-fra", &[("=", 1), (" ", 12)])];
+    (group["last_hour"], group["marks"]) =
+        (last_hour(&rows, ""), json!([mark("note", "no standby")]));
+    group
+}
+
+fn losses() -> Value {
+    let example =
+        r#"{__name__="job_runtime_seconds", instance="w17:8000", job="trainer", run="8f3a"}"#;
+    json!([
+        { "tenant": "research", "group": "batch", "cause": "rejected", "endpoint": "mimir", "from": now_ms() - 240_000,
+          "to": now_ms(), "present": true, "samples": 184_000, "requests": 0, "words": WORDS, "examples": [example] },
+        { "tenant": "", "group": "edge", "cause": "silence", "endpoint": null, "from": now_ms() - 1_650_000,
+          "to": now_ms() - 1_500_000, "present": false, "samples": 0, "requests": 0,
+          "words": "no source of the group pushed", "examples": [] },
+    ])
 }
 
 fn handovers() -> Value {
-    let mut lossy = handover("edge", "vmagent-a", "vmagent-b", "silence", 61_000, 21_400);
-    lossy["lost"] = 38.into();
-    let mut all = json!([
-        handover("checkout", "prom-ams-1", "prom-fra-1", "weight", 2_400, 0),
-        handover("checkout", "prom-fra-1", "prom-ams-1", "silence", 3_100, 6_400),
-        handover("payments", "prom-fra-2", "prom-ams-2", "silence", 372, 5_900),
-        lossy,
-        handover("batch", "10.20.7.32", "10.20.7.31", "return", 160_000, 11_700),
-    ]);
-    for place in [0, 1, 2] {
-        all[place]["tenant"] = "shop".into();
-    }
-    all[4]["tenant"] = "research".into();
-    let mut sorted = all.as_array().cloned().unwrap_or_default();
-    sorted.sort_by_key(|it| -it["at"].as_i64().unwrap_or_default());
-    sorted.into()
+    let mut all = [
+        handover("payments", "prom-fra", "prom-ams", "silence", 372, 5_900),
+        handover("checkout", "prom-ams", "prom-fra", "weight", 2_400, 0),
+        handover("checkout", "prom-fra", "prom-ams", "silence", 3_100, 6_400),
+    ];
+    all.iter_mut().for_each(|it| it["tenant"] = "shop".into());
+    json!(all)
 }

@@ -141,6 +141,7 @@ impl Rig {
             endpoint: Arc::new(outside(endpoint, &log)),
             send: queue.send_settings(endpoint.out_of_order),
             sources: Arc::default(),
+            losses: Arc::default(),
             decoded_bytes_max: 32 << 20,
             seed: 5,
             clock,

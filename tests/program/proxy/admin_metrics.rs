@@ -215,7 +215,7 @@ fn a_thousand_groups_of_four_sources_are_shown_within_bounds() {
     assert_eq!(of("highlander_promoted_info{"), GROUPS);
     assert_eq!(of("highlander_source_silence_seconds{"), 4 * GROUPS);
     // Each group and each of its sources has so many series; all others are the process's own.
-    assert!(series < GROUPS * (13 + 4 * 10) + 600, "{series} series");
+    assert!(series < GROUPS * (15 + 4 * 13) + 600, "{series} series");
     assert!(metrics.len() < 7_000_000, "{} bytes", metrics.len());
     assert!(took < Duration::from_secs(2), "{took:?}");
     let (succeeded, output) = promtool(&metrics);

@@ -11,6 +11,7 @@ mod arrival;
 mod balancer;
 mod bounds;
 mod cluster;
+mod completeness;
 mod copies;
 mod denied;
 mod election;

@@ -152,6 +152,8 @@ impl Node {
             settings: shared_settings.clone(),
             memory: Arc::new(HoldMemory::new(usize::MAX)),
             history: Arc::default(),
+            losses: Arc::default(),
+            searches: Default::default(),
             hasher: SeriesHasher::new(seed),
             log: log(),
         }));

@@ -13,11 +13,14 @@ mod world;
 
 use std::collections::BTreeMap;
 
+use highlander::ledger::counts::SampleCounts;
 use highlander::ledger::group_ledger::Ledger;
+use highlander::queue::settings::OutOfOrder;
 
 use crate::seeds::Seeds;
 use mutation::Mutation;
 use plan::{Plan, Target};
+use record::SeriesRecord;
 use verdict::{Limit, verdict};
 use world::World;
 
@@ -107,6 +110,43 @@ fn a_relabelling_that_one_replica_gets_first_doubles_no_sum() {
     });
     let excused = judged.iter().filter(|it| !**it).count();
     assert!(excused <= judged.len() / 500, "{excused} runs");
+}
+
+#[test]
+fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
+    let compared = LEDGER.assert_all_hold(SEEDS, |seed| {
+        // Only a series with one even interval has rounds that can be counted.
+        let (mut plan, has_rounds) = (Plan::of(seed), seed % 4 != 0);
+        for target in plan.targets.iter_mut().filter(|_| has_rounds) {
+            (target.unevenness, target.intervals[1]) = (0, target.intervals[0]);
+        }
+        let record = World::run(&plan, Mutation::None)?;
+        let filled =
+            |it: &SeriesRecord| it.stored.iter().filter(|one| it.taken[one].has_filled_in).count();
+        let filled = record.series.iter().map(filled).sum::<usize>() as u64;
+        // Under the other limits the ledger can't know that a round is missing.
+        let is_late = |it: &Limit| {
+            matches!(it, Limit::LateOfLostSource | Limit::LateBeyondWindow | Limit::LateBehindFront)
+        };
+        let is_strict = plan.out_of_order == OutOfOrder::Refused;
+        let late = (has_rounds && is_strict && verdict(&plan, &record)?.iter().all(is_late))
+            .then(|| verdict::missing_rounds(&plan, &record));
+        let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
+        let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
+        let reported = (sum(|it| it.filled), refused, sum(|it| it.late));
+        let is_late_right = late.as_ref().is_none_or(|late| late.contains(&reported.2));
+        match (reported.0, reported.1) == (filled, record.refused) && is_late_right {
+            true => Ok(late),
+            false => {
+                Err(format!("reported {reported:?}, judged {:?}", (filled, record.refused, late)))
+            }
+        }
+    });
+    let late: Vec<_> = compared.iter().flatten().collect();
+    let exact = late.iter().filter(|it| it.start() == it.end());
+    let (all, some) = (exact.clone().count(), exact.filter(|it| *it.start() > 0).count());
+    println!("late samples: {} runs compared, {all} exactly, {some} of those had some", late.len());
+    assert!(some >= compared.len() / 200);
 }
 
 #[test]

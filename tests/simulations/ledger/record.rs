@@ -16,6 +16,7 @@ use crate::ledger::replica::{Point, SERIES_OF_TARGET};
 pub struct Way {
     pub kind: Kind,
     pub taken: u64,
+    pub last_taken: u64,
     /// The first time that it left the proxy.
     pub sent: Option<u64>,
     pub last_sent: u64,
@@ -23,6 +24,8 @@ pub struct Way {
     /// The storage has it, and the proxy has not been told.
     pub is_in_doubt: bool,
     pub was_in_doubt: bool,
+    /// The storage has taken it while a better replica was alive.
+    pub has_filled_in: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,6 +45,8 @@ pub struct Record {
     pub throttled: Vec<u64>,
     /// The times of the promoted sources' requests that did not go on whole and at once.
     pub split: Vec<u64>,
+    /// The samples that the storage has rejected, and denied.
+    pub refused: [u64; 2],
     /// The ledger's own counts at the end, by replica. The judge does not look at them.
     pub counts: Vec<SampleCounts>,
 }
@@ -58,6 +63,7 @@ impl Record {
             pushed: vec![Vec::new(); plan.senders.len()],
             throttled: Vec::new(),
             split: Vec::new(),
+            refused: [0; 2],
             counts: Vec::new(),
         }
     }
@@ -76,13 +82,19 @@ impl Record {
             let way = Way {
                 kind: point.kind,
                 taken: now,
+                last_taken: now,
                 sent: None,
                 last_sent: 0,
                 denied: None,
                 is_in_doubt: false,
                 was_in_doubt: false,
+                has_filled_in: false,
             };
-            self.series[point.series].taken.entry(sample_of(replica, point)).or_insert(way);
+            self.series[point.series]
+                .taken
+                .entry(sample_of(replica, point))
+                .or_insert(way)
+                .last_taken = now;
         }
         if goes < points.len() && self.was_promoted(replica, now) {
             self.split.push(now);
@@ -112,6 +124,9 @@ impl Record {
         if matches!(answer, Answer::Throttled { .. }) {
             self.throttled.push(now);
         }
+        for (count, refusal) in self.refused.iter_mut().zip([Answer::Rejected, Answer::Denied]) {
+            *count += if answer == refusal { points.len() as u64 } else { 0 };
+        }
         for point in points {
             let way = self.way_of(replica, point);
             if answer == Answer::Denied {
@@ -122,6 +137,21 @@ impl Record {
             if is_decided && !std::mem::replace(&mut way.is_in_doubt, is_mute) {
                 self.series[point.series].stored.push(sample_of(replica, point));
             }
+        }
+    }
+
+    /// The proxy hears that the storage has taken these samples.
+    pub fn on_taken_by_storage(
+        &mut self,
+        replica: usize,
+        points: &[Point],
+        ranked: &[RankedSource],
+    ) {
+        let seat = ranked.iter().find(|it| it.id.0 == replica as u64).map(|it| it.seat);
+        let best = ranked.iter().find(|it| Some(it.seat) == seat && it.is_live);
+        for point in points {
+            self.way_of(replica, point).has_filled_in =
+                best.is_some_and(|it| it.id.0 != replica as u64);
         }
     }
 

@@ -1,9 +1,11 @@
 //! The judge's findings of a run, less those that the world recognises as a known limit.
 
+use std::ops::RangeInclusive;
+
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
 
-use crate::judge::{Case, Finding, Sample};
+use crate::judge::{Case, Finding, Interval, Sample};
 use crate::ledger::plan::{BATCH_WAIT_MAX, Fault, JITTER, Plan, SCRAPE_MAX, Target};
 use crate::ledger::record::{Record, SeriesRecord};
 use crate::ledger::replica::{NEW, OLD, SERIES_OF_TARGET};
@@ -65,6 +67,44 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
         }
     }
     Ok(limits)
+}
+
+/// Counts the rounds that the storage lacks although a replica was acknowledged for them.
+///
+/// A sample that lies half an interval from a stored one, within the jitter, may count as of its round or of the
+/// next. So there are two numbers, which differ only then.
+pub fn missing_rounds(plan: &Plan, record: &Record) -> RangeInclusive<u64> {
+    let count = |sign: i64| {
+        let of_series = |(number, series): (usize, &SeriesRecord)| {
+            let target = &plan.targets[number / SERIES_OF_TARGET];
+            let interval = |time| {
+                let usual = target.interval_for_judge(time, number % SERIES_OF_TARGET == 0);
+                Interval { jitter: sign * usual.jitter, ..usual }
+            };
+            missing_rounds_of(series, &interval)
+        };
+        record.series.iter().enumerate().map(of_series).sum()
+    };
+    count(1)..=count(-1)
+}
+
+fn missing_rounds_of(series: &SeriesRecord, interval: &dyn Fn(i64) -> Interval) -> u64 {
+    // A sender that has not heard the denial sends the sample again.
+    let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
+    let acknowledged: Vec<Sample> = kept.map(|(sample, _)| *sample).collect();
+    let mut stored = series.stored.clone();
+    // Each round is missing once: the sample that came first for it would have settled it.
+    loop {
+        let findings = Case { acknowledged: &acknowledged, stored: &stored, interval }.findings();
+        let missing = findings.into_iter().filter_map(|it| match it {
+            Finding::Missing { sample, .. } => Some(sample),
+            _ => None,
+        });
+        match missing.min_by_key(|it| series.taken[it].taken) {
+            Some(first) => stored.push(first),
+            None => return (stored.len() - series.stored.len()) as u64,
+        }
+    }
 }
 
 /// Counts the stored samples `up` = 0 of which the round has another replica's `up` = 1. The round lies a half to

@@ -98,6 +98,10 @@ impl World<'_> {
             Happens::Step => self.step(),
             Happens::Reaches(batch, tried) => self.on_reached(batch, tried),
             Happens::Answered(batch, tried, answer) => {
+                if answer == Answer::Stored {
+                    let (replica, points) = self.points_of(&batch);
+                    self.record.on_taken_by_storage(replica, &points, &self.ranked);
+                }
                 self.ledger.on_answer(batch, self.mutation.answer(answer), Millis(self.now));
                 let status = match answer {
                     Answer::Stored => 204,

@@ -17,10 +17,8 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{Duty, Floor};
 use crate::queue::settings::OutOfOrder;
 use crate::runtime::metrics::{Counter, Counters};
-use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
-use crate::wire::remote_write::selection::{Selection, select, stale_markers};
-use crate::wire::remote_write::series_labels::{describe, each_series};
+use crate::wire::remote_write::selection::stale_markers;
 
 /// A withheld series is looked up in its body at most so often for each source.
 const WITHHELD_NAMED_EVERY: Millis = Millis(30_000);
@@ -144,6 +142,7 @@ impl RequestLedger {
         }
         self.sort_exemplars(at.now);
         self.forget_old(at.now);
+        self.report(at);
         if self.ledger.duty() == Duty::Follows {
             return self.follow_floor();
         }
@@ -254,15 +253,9 @@ impl RequestLedger {
             (self.bodies.get(&request)?, self.next_second);
         let named = self.placement.withheld.get(&source.id);
         named.is_none_or(|(_, seen)| now.since(*seen) >= WITHHELD_NAMED_EVERY).then_some(())?;
-        let mut decoder = Decoder::default();
-        let message =
-            request.message(&mut decoder, self.context.settings.load().decoded_bytes_max).ok()?;
-        let selection = Selection { samples: &[place], exemplar_series: &[], has_metadata: false };
-        let series = select(request.protocol(), &message, selection).ok()?;
-        let name = |labels: &[_], _| {
-            _ = self.placement.withheld.insert(source.id, (describe(labels), now))
-        };
-        each_series(request.protocol(), &series, name).ok()
+        let example = self.labels_at(request, &[place]).pop()?.describe();
+        self.placement.withheld.insert(source.id, (example, now));
+        Some(())
     }
 
     fn publish(&mut self, at: Moment) {
@@ -293,6 +286,8 @@ impl RequestLedger {
             held_since,
             reads_since: self.reads_since,
             counts: counts.collect(),
+            survey: self.reports.survey.clone(),
+            timeline: self.reports.timeline.clone(),
             handovers: under_way,
             is_failing: self.ledger.is_failing(),
         };

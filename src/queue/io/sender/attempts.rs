@@ -18,10 +18,13 @@ use crate::queue::set_aside::{AsideRecord, Turn};
 use crate::queue::settings::OnFull;
 use crate::runtime::clock::WaitKind;
 use crate::runtime::metrics::Counter;
+use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
 use crate::upstream::redelivery::{FailedTry, Losses, Redelivery, Rejection};
 use crate::upstream::waiting::{self, Waiting, WaitingPlace};
 use crate::wire::remote_write::write_request::WriteRequest;
+
+const QUEUE_FULL: &str = "has a full queue, which drops its oldest requests";
 
 impl QueueSenderState {
     /// Tries a record of the queue, or moves it behind its source's records that are set aside.
@@ -75,6 +78,7 @@ impl QueueSenderState {
             Ok(Some(request)) => self.try_once(meta, &request, WaitingPlace::SetAside).await,
             Ok(None) => {
                 self.logger.borrow().on_notice(&QueueNotice::Damaged(1), &self.setup.counters);
+                self.list_loss_in(&QueueNotice::Damaged(1));
                 Ok(())
             }
             Err(error) => {
@@ -230,7 +234,32 @@ impl QueueSenderState {
             self.publish_aside();
             self.logger.borrow_mut().on_dropped_aside(self.now());
             self.setup.counters.add(Counter::QueueDropped, 1);
+            self.setup.losses.add(Loss { requests: 1, ..self.loss_of(record.meta, QUEUE_FULL) });
         }
+    }
+
+    /// Lists the records that the queue's files have lost. Their groups and times are not known.
+    pub(super) fn list_loss_in(&self, notice: &QueueNotice) {
+        let (requests, words) = match notice {
+            QueueNotice::Dropped(records) => (*records, QUEUE_FULL),
+            QueueNotice::Damaged(places) => (*places, "has a queue with damaged places"),
+            QueueNotice::DiskFault(..)
+            | QueueNotice::DiskRecovered
+            | QueueNotice::TailCut(_)
+            | QueueNotice::MarkLost => return,
+        };
+        self.setup.losses.add(Loss { requests, ..self.loss(words) });
+    }
+
+    /// Returns an empty loss of a record's group and time.
+    pub(super) fn loss_of(&self, meta: RecordMeta, words: &str) -> Loss {
+        let group = self.setup.sources.group_of(meta.source);
+        Loss { group, from: meta.time, to: meta.time, ..self.loss(words) }
+    }
+
+    fn loss(&self, words: &str) -> Loss {
+        let loss = Loss::new(LossCause::Dropped, words.into(), self.setup.clock.unix_now());
+        Loss { endpoint: Some(self.setup.endpoint.name.clone()), ..loss }
     }
 
     /// Drops a record that is set aside, and returns whether it was there.

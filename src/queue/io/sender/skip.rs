@@ -10,6 +10,7 @@ use crate::queue::io::sender::QueueSenderState;
 use crate::queue::set_aside::SourceLine;
 use crate::runtime::log::local_time;
 use crate::runtime::metrics::Counter;
+use crate::upstream::loss_list::Loss;
 use crate::upstream::waiting::WaitingPlace;
 use crate::wire::remote_write::encoding;
 use crate::wire::remote_write::series_labels::describe;
@@ -18,6 +19,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Series that are named; the rest is only counted.
 const NAMED_MAX: usize = 3;
+const SKIPPED: &str = "did not take a request, and an operator has skipped it";
 
 impl QueueSenderState {
     /// Drops what the operator asks for, and replies with what that was.
@@ -96,6 +98,8 @@ impl QueueSenderState {
         }
         records.iter().for_each(|record| _ = self.drop_aside(record.meta));
         self.setup.counters.add(Counter::QueueSkipped, records.len() as u64);
+        let (to, requests) = (last.meta.time, records.len() as u64);
+        self.setup.losses.add(Loss { to, requests, ..self.loss_of(first.meta, SKIPPED) });
         let bytes: u64 = records.iter().map(|record| record.file_bytes).sum();
         Ok(format!(
             "dropped {} requests of source '{}' with {bytes} bytes, received from {} to {}{}",
@@ -127,6 +131,10 @@ impl QueueSenderState {
                 false
             });
         }
+        let (examples, requests) = (named.clone(), u64::from(series == 0));
+        let loss =
+            Loss { samples: samples as u64, requests, examples, ..self.loss_of(meta, SKIPPED) };
+        self.setup.losses.add(loss);
         let content = match series {
             0 => "no series that can be read".to_owned(),
             _ => format!("{samples} samples of {series} series, such as {}", named.join(", ")),

@@ -1,0 +1,116 @@
+//! The completeness of a group in words and JSON: its last hour, and the targets that a replica lacks.
+
+use serde_json::{Value, json};
+
+use crate::admin::state::{describe_group, source_name};
+use crate::base::time::UnixMillis;
+use crate::election::group_state::GroupState;
+use crate::ledger::io::request_ledger::LedgerStatus;
+use crate::ledger::survey::{Lack, OddTarget, TargetCount};
+use crate::ledger::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
+use crate::runtime::log::local_time;
+use crate::upstream::loss_list::{Loss, LossCause};
+
+/// Stands for a target whose `up` has not come since it became odd.
+const UNNAMED: &str = "a target that is named with its next scrape";
+
+/// The targets of one source that a replica has, and it lacks or has only now and then.
+struct Finding<'s> {
+    text: String,
+    worst: Vec<&'s OddTarget>,
+    is_fault: bool,
+}
+
+fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>> {
+    let name = |id| seat.source_name(id).map(|it| source_name(&it).escape_debug().to_string());
+    let targets =
+        |count| if count == 1 { "1 target".to_owned() } else { format!("{count} targets") };
+    let mut all = Vec::new();
+    for (id, survey) in ledger.survey.iter().filter(|(_, it)| !it.targets.worst.is_empty()) {
+        let TargetCount { lacking: [unreachable, absent, unsteady], worst, .. } = &survey.targets;
+        let Some((own, other)) = name(*id).zip(name(worst[0].had_by)) else { continue };
+        let (now_and_then, lacked): (Vec<_>, _) =
+            worst.iter().partition(|it| it.lack == Lack::Unsteady);
+        if !lacked.is_empty() {
+            let holders = match lacked.iter().all(|it| it.had_by == worst[0].had_by) {
+                true => format!("'{other}' has"),
+                false => "other replicas have".to_owned(),
+            };
+            // Agents that share out their targets each lack some of the others', on purpose.
+            let lacks_too = |it: &OddTarget| {
+                ledger
+                    .survey
+                    .get(&it.had_by)
+                    .is_some_and(|it| it.targets.lacking[Lack::Absent as usize] > 0)
+            };
+            let text = format!("{holders} {} that '{own}' lacks", targets(unreachable + absent));
+            all.push(Finding {
+                text,
+                is_fault: *unreachable > 0 || !lacks_too(&worst[0]),
+                worst: lacked,
+            });
+        }
+        if *unsteady > 0 {
+            let text = format!("standbys keep filling in for '{own}' at {}", targets(*unsteady));
+            all.push(Finding { text, worst: now_and_then, is_fault: true });
+        }
+    }
+    all
+}
+
+fn reason(lack: Lack) -> &'static str {
+    match lack {
+        Lack::Unreachable => "unreachable",
+        Lack::Absent => "not scraped",
+        Lack::Unsteady => "missed now and then",
+    }
+}
+
+pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
+    let target = |it: &&OddTarget| {
+        let (name, since) =
+            (it.name.as_deref().unwrap_or(UNNAMED), local_time(UnixMillis(it.since)));
+        format!("{name}, {} since {since}", reason(it.lack))
+    };
+    let sentence = |Finding { text, worst, .. }| {
+        let named: Vec<String> = worst.iter().take(2).map(target).collect();
+        let colon = if named.is_empty() { "" } else { ": " };
+        format!("in {}, {text}{colon}{}", describe_group(&seat.name), named.join("; "))
+    };
+    findings(seat, ledger).into_iter().filter(|it| it.is_fault).map(sentence).collect()
+}
+
+pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
+    let target = |it: &&OddTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED), "why": reason(it.lack), "since": it.since });
+    let one = |it: &Finding<'_>| json!({ "text": it.text, "targets": it.worst.iter().map(target).collect::<Value>() });
+    findings(seat, ledger).iter().map(one).collect()
+}
+
+/// Each row is a text with one letter for each cell, the oldest first. `docs/operation.md` has the letters.
+pub fn last_hour_json(timeline: &Timeline, losses: &[&Loss], now: UnixMillis) -> Value {
+    let last = cell_of(now);
+    let cells = last + 1 - CELLS as i64..=last;
+    let letter = |activity| match activity {
+        Activity::Silent => ' ',
+        Activity::Standby => '.',
+        Activity::Stored => '=',
+        Activity::Filled => '+',
+    };
+    let mut rows: Vec<&Row> = timeline.rows.iter().collect();
+    rows.sort_by_key(|row| &row.source);
+    let row = |row: &&Row| {
+        let cells: String = cells.clone().map(|cell| letter(row.at(cell))).collect();
+        json!({ "name": row.source, "cells": cells })
+    };
+    let missing = cells.clone().map(|cell| {
+        let end = |it: &Loss| if it.noted.is_some() { cell_of(it.to) } else { last };
+        let within = losses.iter().filter(|it| (cell_of(it.from)..=end(it)).contains(&cell));
+        within.map(|it| if it.cause == LossCause::Silence { '?' } else { 'x' }).max().unwrap_or(' ')
+    });
+    json!({
+        "until": (last + 1) * CELL.0 as i64,
+        "cell": CELL.0,
+        "sources": rows.iter().map(row).collect::<Value>(),
+        "missing": missing.collect::<String>(),
+    })
+}

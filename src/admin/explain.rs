@@ -1,0 +1,194 @@
+//! `/api/v1/explain`: who sends a series, at what interval, whose sample was stored last, and what waits.
+//!
+//! The first question begins a [search](crate::ledger::io::searches), so a client asks again while the answer
+//! says `searching`. The answer has sentences too, so that page and terminal have the same words.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::admin::state::{AdminState, json_text, lossy_text, source_name};
+use crate::base::limits::SERIES_SEARCH_MAX;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::GroupState;
+use crate::election::group_view::NodeRole;
+use crate::election::source::SourceId;
+use crate::ledger::group_ledger::inspection::{Awaited, SampleFacts, SeriesFacts};
+use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
+use crate::ledger::io::shared_ledger::SharedLedger;
+use crate::wire::http::page::{Page, PageStatus};
+use crate::wire::http::target;
+use crate::wire::remote_write::samples::{LabelSet, SampleReader};
+use crate::wire::remote_write::selector::Selector;
+
+/// Pauses of a millisecond for the locks of all ledgers together. A core that hangs must not hang this thread.
+const PAUSES_MAX: u32 = 200;
+
+pub fn page(target: &[u8], state: &AdminState) -> Page {
+    let (status, document) = match read_question(target).map(|question| answer(&question, state)) {
+        Ok(Some(document)) => (PageStatus::Ok, document),
+        Ok(None) => {
+            (PageStatus::Unavailable, json!({ "error": "too many series are searched for" }))
+        }
+        Err(error) => (PageStatus::BadRequest, json!({ "error": error })),
+    };
+    Page { status, ..Page::ok("application/json", json_text(&document)) }
+}
+
+fn read_question(target: &[u8]) -> Result<Question, String> {
+    let (mut series, mut tenant, mut group) = (None, None, None);
+    for (key, value) in target::pairs(target) {
+        match &*key {
+            b"series" => series = Some(value),
+            b"tenant" => tenant = Some(value.into()),
+            b"group" => group = Some(value.into()),
+            _ => return Err("the query may have only series, tenant and group".into()),
+        }
+    }
+    let selector = Selector::parse(&lossy_text(&series.unwrap_or_default()));
+    Ok(Question {
+        selector: selector.map_err(|error| format!("bad selector: {error}"))?,
+        tenant,
+        group,
+    })
+}
+
+fn answer(question: &Question, state: &AdminState) -> Option<Value> {
+    let (now, context) = (state.clock.now(), &state.ledgers.context);
+    let (found, goes_on) = context.searches.ask(question, now)?;
+    let (mut reader, mut pauses) = (SampleReader::new(context.hasher.clone()), 0);
+    let mut facts_of = |ledger: &SharedLedger, labels: &LabelSet| loop {
+        match ledger.try_lock() {
+            Some(ledger) => break ledger.explain(&mut reader, labels, now),
+            None if pauses == PAUSES_MAX => break None,
+            None => thread::sleep(Duration::from_millis(1)),
+        }
+        pauses += 1;
+    };
+    let (ledgers, groups, mut all) = (state.ledgers.all(), state.groups.all(), Vec::new());
+    for it in &found {
+        let Some(group) = groups.get(&it.group) else { continue };
+        let facts = ledgers.get(&group.id).and_then(|ledger| facts_of(ledger, &it.labels));
+        all.push(Explained { state, group }.json(&it.labels, facts, Some(it)));
+    }
+    // With all of its labels a series is found at once, also one that nobody sends any more.
+    let whole = question.selector.as_series();
+    for ledger in ledgers.values().filter(|it| question.is_about(&it.group.name)) {
+        let is_new = found.iter().all(|it| it.labels != whole || it.group != ledger.group.name);
+        if let Some(facts) =
+            (is_new && all.len() < FOUND_MAX).then(|| facts_of(ledger, &whole)).flatten()
+        {
+            all.push(Explained { state, group: &ledger.group }.json(&whole, Some(facts), None));
+        }
+    }
+    let message = match (all.len(), goes_on) {
+        (0, true) => Some(
+            "waiting for a request with such a series; that takes up to a scrape interval".into(),
+        ),
+        (0, false) => {
+            Some(format!("no source has sent such a series to this node in {SERIES_SEARCH_MAX}"))
+        }
+        (FOUND_MAX.., _) => {
+            Some(format!("these are the first {FOUND_MAX}; name more labels to see others"))
+        }
+        _ => None,
+    };
+    Some(json!({ "searching": goes_on, "message": message, "series": all }))
+}
+
+struct Explained<'e> {
+    state: &'e AdminState,
+    group: &'e Arc<GroupState>,
+}
+
+impl Explained<'_> {
+    fn json(&self, labels: &LabelSet, facts: Option<SeriesFacts>, seen: Option<&Found>) -> Value {
+        let sample = |it: &SampleFacts| json!({ "source": self.name(it.source), "time": it.time.0, "stale": it.is_marker });
+        let is_led = self.group.view().role == NodeRole::Leader;
+        let facts = facts.filter(|_| is_led);
+        let lines = match (&facts, seen) {
+            (Some(facts), _) => self.lines(facts),
+            (None, seen) => {
+                let sent =
+                    seen.map(|it| format!("'{}' sends it, last {}", it.source, self.ago(it.time)));
+                let reason = match is_led {
+                    true => {
+                        "no ledger has it yet; that stays so while a lone source is forwarded unread"
+                    }
+                    false => "another node leads its group, and knows what is stored",
+                };
+                sent.into_iter().chain([reason.to_owned()]).collect()
+            }
+        };
+        let facts = facts.as_ref();
+        json!({
+            "tenant": lossy_text(&self.group.name.tenant),
+            "group": lossy_text(&self.group.name.group),
+            "labels": labels.describe(),
+            "interval": facts.and_then(|it| Some(it.step?.0)),
+            "sent": facts.map(|it| it.sent.iter().map(sample).collect::<Value>()),
+            "stored": facts.and_then(|it| it.stored.as_ref().map(sample)),
+            "waiting": facts.map(|it| it.waiting.len()),
+            "lines": lines,
+        })
+    }
+
+    fn lines(
+        &self,
+        SeriesFacts { step, sent, stored, waiting, awaited }: &SeriesFacts,
+    ) -> Vec<String> {
+        let sends = |it: &SampleFacts| match it.is_marker {
+            true => format!("'{}' has ended it {}", self.name(it.source), self.ago(it.time)),
+            false => format!("'{}' sends it, last {}", self.name(it.source), self.ago(it.time)),
+        };
+        let mut lines: Vec<String> = sent.iter().map(sends).collect();
+        lines.push(match step {
+            // The ledger knows a step to some milliseconds.
+            Some(step) => format!("its interval is {}", Millis((step.0 + 50) / 100 * 100)),
+            None => "its interval is not known yet".into(),
+        });
+        lines.push(stored.map_or("nothing of it is stored yet".into(), |it| {
+            let kind = if it.is_marker { "a stale marker" } else { "a sample" };
+            format!("stored last: {kind} of '{}' from {}", self.name(it.source), self.ago(it.time))
+        }));
+        let awaited = match *awaited {
+            Awaited::Nobody => "the next sample".to_owned(),
+            Awaited::Endpoints => "the endpoints".to_owned(),
+            Awaited::Leader => "the node that leads".to_owned(),
+            Awaited::Source(source, due) => {
+                let left = Millis(due.since(self.state.clock.now()).0 / 1000 * 1000);
+                format!("'{}', at most {left} more", self.name(source))
+            }
+        };
+        lines.push(match &waiting[..] {
+            [] => "nothing waits".into(),
+            [one] => format!("a sample of '{}' waits for {awaited}", self.name(one.source)),
+            [first, ..] => {
+                format!(
+                    "{} samples wait, the oldest of '{}', for {awaited}",
+                    waiting.len(),
+                    self.name(first.source)
+                )
+            }
+        });
+        lines
+    }
+
+    fn name(&self, source: SourceId) -> String {
+        let seats = self.state.groups.seats_of(self.group);
+        let name = seats.iter().find_map(|seat| seat.source_name(source));
+        name.map_or("a source that is gone".into(), |name| source_name(&name))
+    }
+
+    fn ago(&self, time: UnixMillis) -> String {
+        let now = self.state.clock.unix_now();
+        let span = Millis(now.0.abs_diff(time.0) / 100 * 100);
+        if time > now {
+            format!("{span} ahead of this node's clock")
+        } else {
+            format!("{span} ago")
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The list of losses in words and JSON.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::admin::state::describe_group;
+use crate::base::time::UnixMillis;
+use crate::election::source::GroupName;
+use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
+
+pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (group, loss) in losses.iter().filter_map(|it| Some((it.group.as_ref()?, it))) {
+        all.entry(group).or_default().push(loss);
+    }
+    all
+}
+
+/// Sums up a present loss. The endpoint's words are a fault of their own, and so is a silence.
+pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
+    let fate = match loss.cause {
+        _ if !loss.is_present(now) => return None,
+        LossCause::Silence => return None,
+        LossCause::Late => "came too late to be stored".to_owned(),
+        LossCause::Invalid => "were invalid".to_owned(),
+        cause => format!("were {}", cause.name()),
+    };
+    let count = match (loss.samples, loss.requests) {
+        (samples, 0) => format!("{samples} samples"),
+        (0, requests) => format!("{requests} requests"),
+        (samples, requests) => format!("{samples} samples and {requests} more requests"),
+    };
+    let group = loss.group.as_ref().map(|(tenant, group)| {
+        let name = GroupName { tenant: tenant.as_bytes().into(), group: group.as_bytes().into() };
+        format!(" of {}", describe_group(&name))
+    });
+    let endpoint = loss.endpoint.as_ref().map(|name| format!(" for endpoint '{name}'"));
+    Some(format!("{count}{}{} {fate}", group.unwrap_or_default(), endpoint.unwrap_or_default()))
+}
+
+pub fn json(loss: &Loss, now: UnixMillis) -> Value {
+    let (tenant, group) = loss.group.clone().unzip();
+    let words = match &loss.endpoint {
+        Some(name) => format!("endpoint '{name}' {}", loss.words),
+        None => loss.words.clone(),
+    };
+    json!({
+        "tenant": tenant,
+        "group": group,
+        "cause": loss.cause.name(),
+        "endpoint": loss.endpoint,
+        "from": loss.from.0,
+        "to": loss.noted.map(|_| loss.to.0),
+        "present": loss.is_present(now),
+        "samples": loss.samples,
+        "requests": loss.requests,
+        "words": words,
+        "examples": loss.examples,
+    })
+}

@@ -1,0 +1,123 @@
+//! The marks in a group's row, and the verdict above all rows.
+//!
+//! The verdict is the worst mark, so it can't contradict a row. Page and terminal show both as they come from
+//! here, and so have the same words.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+
+use crate::admin::faults::FaultKind;
+use crate::admin::state::describe_group;
+use crate::base::time::Millis;
+use crate::election::group_state::GroupState;
+use crate::election::group_view::NodeRole;
+use crate::upstream::loss_list::{Loss, LossCause};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Well,
+    /// Worth knowing, and no fault.
+    Note,
+    Wrong,
+    /// Samples do not reach the storage.
+    Missing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark(Severity, &'static str);
+
+impl Mark {
+    pub const HANDOVER: Mark = Mark(Severity::Note, "a hand-over is under way");
+
+    pub fn json(&self) -> Value {
+        worded(self.0, self.1)
+    }
+
+    /// Returns `None` for a kind that is of the node, or that the group's state shows sooner.
+    pub fn of_fault(kind: FaultKind) -> Option<Mark> {
+        use FaultKind::*;
+        let text = match kind {
+            SlowHandover => "a hand-over is slow",
+            Refusals => "sources get 503",
+            LostStandby => "the standby is lost",
+            RestlessSeat => "the seat is restless",
+            NoCommonSeries => "the sources are no replicas",
+            OddReplica => "the replicas differ",
+            OtherCredentials => "credentials differ",
+            ClockOff => "a clock is off",
+            LackingTargets => "a replica lacks targets",
+            CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir
+            | NoCopies | ConfigRefused | NoLeader | NothingPromoted | SamplesLost => return None,
+        };
+        Some(Mark(Severity::Wrong, text))
+    }
+
+    /// The loss has to be a present one.
+    pub fn of_loss(loss: &Loss) -> Option<Mark> {
+        use LossCause::*;
+        match loss.cause {
+            Rejected | Denied | Throttled | Invalid => {
+                Some(Mark(Severity::Missing, "samples are refused"))
+            }
+            Late | Dropped => Some(Mark(Severity::Missing, "samples are missing")),
+            Silence => None,
+        }
+    }
+}
+
+/// Adds the marks that a group's state shows to those of its faults and losses. The worst comes first.
+pub fn of_group(group: &GroupState, mut marks: Vec<Mark>, now: Millis) -> Vec<Mark> {
+    let (view, sources) = (**group.view(), group.sources());
+    let (promoted, others): (Vec<_>, Vec<_>) =
+        sources.all.iter().partition(|it| view.is_promoted(it.id));
+    let has_standby =
+        others.iter().any(|it| it.presence().last_heard > Millis(0) && !it.is_lost(now));
+    let is_told = Mark::of_fault(FaultKind::LostStandby).is_some_and(|it| marks.contains(&it));
+    marks.extend(match view.role {
+        NodeRole::LeaderGone | NodeRole::LeaderUnknown => {
+            Some(Mark(Severity::Wrong, "no node leads"))
+        }
+        NodeRole::Leader if view.promoted.is_none() => {
+            Some(Mark(Severity::Missing, "nothing is promoted"))
+        }
+        NodeRole::Leader if !has_standby && !is_told => Some(Mark(Severity::Note, "no standby")),
+        NodeRole::Leader | NodeRole::Relay(_) | NodeRole::Mirror => None,
+    });
+    let is_refused = promoted.iter().any(|it| it.presence().refused);
+    marks.extend(is_refused.then_some(Mark(Severity::Wrong, "the promoted source gets 5xx")));
+    marks.extend(group.operator_request().map(|_| Mark(Severity::Note, "a change is wanted")));
+    marks.sort_by_key(|mark| Reverse(*mark));
+    marks.dedup();
+    marks
+}
+
+/// `of_losses` also has the marks of losses whose group has no row.
+pub fn verdict(
+    rows: &[(&GroupState, Vec<Mark>)],
+    of_losses: Option<Mark>,
+    has_faults: bool,
+) -> Value {
+    let worst = rows.iter().filter_map(|(_, marks)| marks.first().copied()).max().max(of_losses);
+    let Some(worst @ Mark(severity @ (Severity::Wrong | Severity::Missing), text)) = worst else {
+        return match has_faults {
+            true => worded(Severity::Wrong, "something is wrong"),
+            false => worded(Severity::Well, "all is well"),
+        };
+    };
+    match &rows.iter().filter(|(_, marks)| marks.contains(&worst)).collect::<Vec<_>>()[..] {
+        [] => worded(severity, text),
+        [(one, _)] => worded(severity, &format!("{text} in {}", describe_group(&one.name))),
+        several => worded(severity, &format!("{text} in {} groups", several.len())),
+    }
+}
+
+fn worded(severity: Severity, text: &str) -> Value {
+    let severity = match severity {
+        Severity::Well => "well",
+        Severity::Note => "note",
+        Severity::Wrong => "wrong",
+        Severity::Missing => "missing",
+    };
+    json!({ "severity": severity, "text": text })
+}

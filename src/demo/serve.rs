@@ -1,0 +1,124 @@
+//! Command `highlander demo --serve`: a pair and a storage to break, while the status page shows the result.
+
+use std::io;
+use std::process::ExitCode;
+use std::thread;
+
+use super::clock::DemoClock;
+use super::endpoint::{DemoEndpoint, Mood};
+use super::sender::{DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile};
+use super::{INTERVAL_MS, LEAD_MS, PROFILES, SERIES, announce, flags, print};
+use crate::cli::Cli;
+use crate::config::Config;
+use crate::server;
+
+/// Short enough to wait for: after it a storage that throttles costs samples.
+const HOLD_WINDOW: &str = "30s";
+
+const HELP: &str = "\
+Type one of these, and watch the page:
+  kill a | kill b      the replica dies; the other one takes over
+  start a | start b    it comes back
+  cut a | cut b        it can't reach one target; the other one fills in
+  mend a | mend b      it reaches the target again
+  throttle             the storage answers 429; samples wait, and are lost after 30 s
+  reject               the storage answers 400; samples are lost
+  heal                 the storage takes everything again
+  quit
+";
+
+struct Playground {
+    endpoint: DemoEndpoint,
+    plan: SenderPlan,
+    /// Each replica, with its sender while that runs.
+    replicas: [(SenderProfile, Option<DemoSender>); 2],
+}
+
+/// `admin` is the address of the page, if the user has named one.
+pub fn run(admin: Option<String>) -> ExitCode {
+    match serve(admin.unwrap_or_else(|| "127.0.0.1:0".into())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(fault) => {
+            eprintln!("highlander demo: {fault}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn serve(admin: String) -> Result<(), String> {
+    let clock = DemoClock::start();
+    let endpoint =
+        DemoEndpoint::start(clock, Mood::Takes).map_err(|error| format!("no endpoint: {error}"))?;
+    let cli = Cli {
+        admin: Some(admin),
+        hold_window: Some(HOLD_WINDOW.into()),
+        ..flags(endpoint.address())
+    };
+    let config = Config::from_cli(&cli).map_err(|all| all.join("; "))?;
+    let running = server::start(config).map_err(|error| error.to_string())?;
+    let addresses = running.addresses().first().copied().zip(running.admin_address());
+    let (proxy, page) = addresses.ok_or("the proxy listens nowhere")?;
+    let plan = SenderPlan {
+        proxy,
+        clock,
+        start_ms: clock.now_ms() + LEAD_MS,
+        interval_ms: INTERVAL_MS,
+        series: SERIES,
+    };
+    let replicas = [(PROFILES[0], "a"), (PROFILES[1], "b")].map(|(profile, name)| {
+        let profile = SenderProfile { name, reaches_distant_target: true, ..profile };
+        (profile, Some(DemoSender::start(profile, plan)))
+    });
+    let mut playground = Playground { endpoint, plan, replicas };
+    print(&format!("\nThe page is at http://{page}/\n{HELP}\n"));
+    for line in io::stdin().lines().map_while(Result::ok) {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [] => {}
+            ["quit" | "exit"] => {
+                playground
+                    .replicas
+                    .into_iter()
+                    .filter_map(|(_, it)| it)
+                    .for_each(|it| _ = it.kill());
+                running.stop();
+                return Ok(());
+            }
+            ref words => playground.obey(words).map_or_else(|| print(HELP), |done| announce(&done)),
+        }
+    }
+    // Without a terminal, as in a container, the page is still there to look at. A signal ends the process.
+    loop {
+        thread::park();
+    }
+}
+
+impl Playground {
+    /// Returns what was done, or `None` for an unknown command.
+    fn obey(&mut self, words: &[&str]) -> Option<String> {
+        let (mood, done) = match words {
+            ["throttle"] => (Mood::Throttles, "answers 429"),
+            ["reject"] => (Mood::Rejects, "answers 400"),
+            ["heal"] => (Mood::Takes, "takes everything"),
+            [verb, name] => return self.change_replica(verb, name),
+            _ => return None,
+        };
+        self.endpoint.set_mood(mood);
+        Some(format!("demo: the storage {done}"))
+    }
+
+    fn change_replica(&mut self, verb: &str, name: &str) -> Option<String> {
+        let (profile, sender) = self.replicas.iter_mut().find(|(it, _)| it.name == name)?;
+        match verb {
+            "kill" => sender.take().into_iter().for_each(|it| _ = it.kill()),
+            "start" => _ = sender.get_or_insert_with(|| DemoSender::start(*profile, self.plan)),
+            "cut" | "mend" => profile.reaches_distant_target = verb == "mend",
+            _ => return None,
+        }
+        sender.iter().for_each(|it| it.set_reaches_distant_target(profile.reaches_distant_target));
+        Some(match (sender, profile.reaches_distant_target) {
+            (None, _) => format!("demo: '{name}' is dead"),
+            (Some(_), true) => format!("demo: '{name}' runs, and reaches all targets"),
+            (Some(_), false) => format!("demo: '{name}' runs, and cannot reach '{DISTANT_TARGET}'"),
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! The ledger's answers to operators. Nothing here decides about a sample.
+
+use std::collections::BTreeMap;
+
+use super::Ledger;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
+use crate::ledger::held::State;
+use crate::ledger::link::Link;
+use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::rule::{Duty, Next};
+use crate::ledger::series::{Flight, Stamp};
+use crate::ledger::survey::SourceSurvey;
+use crate::ledger::targets::Scope;
+use crate::wire::remote_write::series::SeriesId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SampleFacts {
+    pub source: SourceId,
+    pub time: UnixMillis,
+    pub is_marker: bool,
+}
+
+/// The state of one series.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SeriesFacts {
+    pub step: Option<Millis>,
+    /// The newest sample of each source.
+    pub sent: Vec<SampleFacts>,
+    pub stored: Option<SampleFacts>,
+    /// The samples that have not ended, the oldest first.
+    pub waiting: Vec<SampleFacts>,
+    pub awaited: Awaited,
+}
+
+/// The party that the oldest waiting sample waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    Nobody,
+    Endpoints,
+    /// The node that leads the group.
+    Leader,
+    /// This source, until this time at most.
+    Source(SourceId, Millis),
+}
+
+impl Ledger {
+    /// To be called once a second.
+    pub fn survey(&mut self) -> &BTreeMap<SourceId, SourceSurvey> {
+        self.survey.step(&self.table, &mut self.targets, &self.sources);
+        &self.survey.sources
+    }
+
+    /// Returns the places of the last request's samples whose targets need a name.
+    pub fn take_unnamed(&mut self) -> Vec<(u32, Scope)> {
+        std::mem::take(&mut self.unnamed)
+    }
+
+    pub fn set_target_name(&mut self, target: Scope, name: &str) {
+        self.targets.set_name(target, name);
+    }
+
+    /// Returns the samples that were given up since the last call. To be called before requests are released.
+    pub fn take_missed(&mut self, miss: Miss) -> Option<Missed> {
+        self.missed[miss as usize].take()
+    }
+
+    /// Ends a sample that the storage lacks.
+    pub(super) fn give_up(&mut self, link: Link, miss: Miss) {
+        let (time, example) = (self.held[link].time, (self.held[link.request].id, link.place));
+        if self.duty != Duty::Follows {
+            let none = Missed { samples: 0, from: time, to: time, example };
+            let missed = self.missed[miss as usize].get_or_insert(none);
+            (missed.from, missed.to) = (missed.from.min(time), missed.to.max(time));
+            missed.samples += 1;
+        }
+        self.end(link, |counts| match miss {
+            Miss::Late => counts.late += 1,
+            Miss::Throttled => counts.throttled += 1,
+        });
+    }
+
+    /// Returns `None` for a series that no source has sent in the last minutes.
+    pub fn explain(&self, id: SeriesId, now: Millis) -> Option<SeriesFacts> {
+        let index = self.table.find(id)?;
+        let series = &self.table[index];
+        let facts = |it: Stamp| SampleFacts {
+            source: self.sources[it.source()].id,
+            time: UnixMillis(it.time()),
+            is_marker: it.is_marker(),
+        };
+        let is_refused = |link: Link| self.held[link].state == State::Refused;
+        let awaited = match series.held.some() {
+            None => Awaited::Nobody,
+            Some(_) if self.duty == Duty::Follows => Awaited::Leader,
+            Some(first) if series.flight == Flight::UnderWay || is_refused(first) => {
+                Awaited::Endpoints
+            }
+            Some(first) => match self.rule(index, series.stored()).next(first, now) {
+                Next::Waits { awaited: Some((source, _)), due, .. } => {
+                    Awaited::Source(self.sources[source].id, due)
+                }
+                Next::Goes(..) => Awaited::Endpoints,
+                Next::Waits { .. } | Next::Withheld(_) | Next::Nothing => Awaited::Nobody,
+            },
+        };
+        Some(SeriesFacts {
+            step: series.steps.pace().unpack().map(|pace| Millis(pace.step.unsigned_abs())),
+            sent: series.newest().map(facts).collect(),
+            stored: series.stored().newest.map(facts),
+            waiting: self.held.chain(series.held).map(|it| facts(self.held.stamp(it))).collect(),
+            awaited,
+        })
+    }
+}

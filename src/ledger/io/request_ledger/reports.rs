@@ -1,0 +1,165 @@
+//! Reports of a ledger to operators: losses, the last hour, names of targets, and the state of one series.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Reports, RequestLedger};
+use crate::base::time::{Millis, UnixMillis};
+use crate::ledger::group_ledger::inspection::SeriesFacts;
+use crate::ledger::io::context::Moment;
+use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::rule::Duty;
+use crate::ledger::timeline::Activity;
+use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
+use crate::wire::remote_write::encoding::Decoder;
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::samples::{LabelSet, SampleReader};
+use crate::wire::remote_write::selection::{Selection, select, stale_markers};
+use crate::wire::remote_write::series_labels::each_series;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+impl RequestLedger {
+    /// To be called once a second.
+    pub(super) fn report(&mut self, at: Moment) {
+        let is_read = self.reads_since.is_some() && self.ledger.duty() != Duty::Follows;
+        let none = BTreeMap::new();
+        let survey = if is_read { self.ledger.survey() } else { &none };
+        if *self.reports.survey != *survey {
+            self.reports.survey = Arc::new(survey.clone());
+        }
+        self.report_activity(at.unix_now);
+        self.report_silence(at);
+        for loss in std::mem::take(&mut self.reports.losses).into_iter().flatten() {
+            let (from, to, words) = (loss.from.0, loss.to.0, loss.words);
+            let new = Loss::new(loss.cause, words, at.unix_now).between(from, to);
+            let (group, samples) = (Some(self.group_labels()), loss.samples);
+            self.context.losses.add(Loss { group, samples, examples: loss.examples, ..new });
+        }
+    }
+
+    fn report_activity(&mut self, now: UnixMillis) {
+        let Reports { timeline, last, .. } = &mut self.reports;
+        let (leads, is_unread) = (self.ledger.duty() != Duty::Follows, self.reads_since.is_none());
+        last.retain(|source, _| self.ranking.find(*source).is_some());
+        for (seat, source) in &self.ranking.sources {
+            let (requests, counts) =
+                (source.requests(), self.ledger.counts(source.id).unwrap_or_default());
+            let before = last.insert(source.id, (requests, counts)).unwrap_or_default();
+            let activity = match requests > before.0 {
+                _ if !leads => Activity::Silent,
+                _ if counts.filled > before.1.filled => Activity::Filled,
+                _ if counts.stored > before.1.stored => Activity::Stored,
+                true if is_unread
+                    && seat.view().is_promoted(source.id)
+                    && !source.presence().refused =>
+                {
+                    Activity::Stored
+                }
+                true => Activity::Standby,
+                false => Activity::Silent,
+            };
+            if !timeline.has(&source.name_without_port, activity, now) {
+                Arc::make_mut(timeline).add(&source.name_without_port, activity, now);
+            }
+        }
+    }
+
+    /// Only the leader hears all sources of a group.
+    fn report_silence(&mut self, at: Moment) {
+        let sources = || self.ranking.sources.iter().map(|(_, source)| source);
+        let Some(heard) =
+            sources().map(|it| it.presence().last_heard).max().filter(|it| *it > Millis(0))
+        else {
+            return;
+        };
+        let is_silent =
+            self.ledger.duty() != Duty::Follows && sources().all(|it| !self.ranking.is_live(it.id));
+        match (self.reports.is_silent.replace(is_silent), is_silent) {
+            (Some(true), true) | (Some(false), false) => {}
+            (_, true) => self.context.losses.begin_silence(self.group_labels(), at.unix_at(heard)),
+            (_, false) => self.context.losses.end_silence(&self.group_labels(), at.unix_now),
+        }
+    }
+
+    fn group_labels(&self) -> GroupLabels {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        (text(&self.group.name.tenant), text(&self.group.name.group))
+    }
+
+    /// Notes the samples that have just been given up, while their bodies are still there.
+    pub(super) fn note_missed(&mut self) {
+        for miss in [Miss::Late, Miss::Throttled] {
+            let Some(Missed { samples, from, to, example }) = self.ledger.take_missed(miss) else {
+                continue;
+            };
+            let mut loss = self.reports.losses[miss as usize].take().unwrap_or_else(|| {
+                let body = self.bodies.get(&example.0);
+                let labels =
+                    body.map(|it| self.labels_at(&it.request, &[example.1])).unwrap_or_default();
+                let (cause, words) = match miss {
+                    Miss::Late => (
+                        LossCause::Late,
+                        "they came after newer samples of their series were stored",
+                    ),
+                    Miss::Throttled => (
+                        LossCause::Throttled,
+                        "an endpoint answered 429 for longer than --hold-window",
+                    ),
+                };
+                let examples = labels.iter().map(LabelSet::describe).collect();
+                Loss { examples, ..Loss::new(cause, words.into(), UnixMillis(from)) }
+            });
+            (loss.from, loss.to) = (loss.from.min(UnixMillis(from)), loss.to.max(UnixMillis(to)));
+            loss.samples += samples;
+            self.reports.losses[miss as usize] = Some(loss);
+        }
+    }
+
+    /// Names the odd targets whose `up` is in the request that has just come.
+    pub(super) fn name_targets(&mut self, request: &WriteRequest) {
+        let mut unnamed = self.ledger.take_unnamed();
+        // A series entry may have several samples.
+        unnamed.dedup_by_key(|(_, target)| *target);
+        if unnamed.is_empty() {
+            return;
+        }
+        let places: Vec<u32> = unnamed.iter().map(|(place, _)| *place).collect();
+        for ((_, target), labels) in unnamed.into_iter().zip(self.labels_at(request, &places)) {
+            let value = |name: &[u8]| {
+                String::from_utf8_lossy(labels.iter().find(|it| it.0 == name).unwrap_or_default().1)
+            };
+            self.ledger
+                .set_target_name(target, &format!("{} / {}", value(b"job"), value(b"instance")));
+        }
+    }
+
+    /// Returns the labels of the samples at these places, which ascend. Two of one series entry get one.
+    pub(super) fn labels_at(&self, request: &WriteRequest, samples: &[u32]) -> Vec<LabelSet> {
+        let (mut decoder, mut all) = (Decoder::default(), Vec::new());
+        let selection = Selection { samples, exemplar_series: &[], has_metadata: false };
+        let message = request.message(&mut decoder, self.context.settings.load().decoded_bytes_max);
+        // The body was read when it came. Should it fail now, a report lacks a name.
+        let _ = message
+            .and_then(|message| select(request.protocol(), &message, selection))
+            .and_then(|series| {
+                each_series(request.protocol(), &series, |labels, _| {
+                    all.push(LabelSet::of(labels.iter().copied()))
+                })
+            });
+        all
+    }
+
+    /// Returns the state of the series with exactly these labels.
+    pub fn explain(
+        &self,
+        reader: &mut SampleReader,
+        labels: &LabelSet,
+        now: Millis,
+    ) -> Option<SeriesFacts> {
+        // Read as a request is, so that the aliases count.
+        let message = stale_markers([(labels, UnixMillis(0))].into_iter());
+        let bytes_max = self.context.settings.load().decoded_bytes_max;
+        let reading = reader.read(Protocol::V1, &message, self.labels.aliases(), bytes_max).ok()?;
+        self.ledger.explain(reading.samples.first()?.series, now)
+    }
+}

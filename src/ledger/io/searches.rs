@@ -1,0 +1,160 @@
+//! Searches for the series that an operator asks about, in the requests that pass.
+//!
+//! The ledger knows a series by a hash of all its labels, and an operator knows three of fifteen. Keeping
+//! all labels would take ten times the memory. So while somebody asks, each request is decoded once more and
+//! compared, and the series is found with its next scrape.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::ArcSwap;
+
+use crate::base::limits::SERIES_SEARCH_MAX;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::GroupState;
+use crate::election::source::GroupName;
+use crate::election::source_state::SourceState;
+use crate::wire::remote_write::encoding::Decoder;
+use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::selector::Selector;
+use crate::wire::remote_write::series_labels::{Label, each_series};
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Searches at one time. They share one pass over each request.
+const SEARCHES_MAX: usize = 8;
+/// Series that one search finds.
+pub const FOUND_MAX: usize = 10;
+/// A longer series is not kept.
+const FOUND_BYTES_MAX: usize = 64 << 10;
+/// A search ends when nobody has asked about it for so long. Page and terminal ask each second.
+const ABANDONED_AFTER: Millis = Millis(5_000);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Question {
+    pub selector: Selector,
+    /// `None`: any.
+    pub tenant: Option<Box<[u8]>>,
+    pub group: Option<Box<[u8]>>,
+}
+
+impl Question {
+    pub fn is_about(&self, GroupName { tenant, group }: &GroupName) -> bool {
+        self.tenant.as_ref().is_none_or(|it| it == tenant)
+            && self.group.as_ref().is_none_or(|it| it == group)
+    }
+}
+
+/// A series, with the source and the time of the last sample that the search has seen.
+#[derive(Clone, Debug)]
+pub struct Found {
+    pub group: GroupName,
+    pub labels: LabelSet,
+    pub source: String,
+    pub time: UnixMillis,
+}
+
+#[derive(Debug)]
+struct Search {
+    question: Question,
+    began: Millis,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    asked: Millis,
+    found: Vec<Found>,
+}
+
+#[derive(Debug, Default)]
+pub struct Searches(ArcSwap<Vec<Arc<Search>>>);
+
+impl Searches {
+    /// Begins a search, or keeps it alive. Returns its finds, and whether it goes on. `None`: there are too many.
+    pub fn ask(&self, question: &Question, now: Millis) -> Option<(Vec<Found>, bool)> {
+        self.forget_abandoned(now);
+        self.0.rcu(|all| {
+            let is_new = all.len() < SEARCHES_MAX && all.iter().all(|it| it.question != *question);
+            let progress = Mutex::new(Progress { asked: now, found: Vec::new() });
+            let new = is_new
+                .then(|| Arc::new(Search { question: question.clone(), began: now, progress }));
+            all.iter().cloned().chain(new).collect::<Vec<_>>()
+        });
+        let search = self.0.load().iter().find(|it| it.question == *question)?.clone();
+        search.progress().asked = now;
+        let found = search.progress().found.clone();
+        Some((found, search.goes_on(now)))
+    }
+
+    /// Returns whether requests have to be shown to [`Searches::on_request`].
+    #[inline]
+    pub fn is_any(&self) -> bool {
+        !self.0.load().is_empty()
+    }
+
+    #[cold]
+    pub fn on_request(
+        &self,
+        (seat, source): (&GroupState, &SourceState),
+        request: &WriteRequest,
+        decoded_bytes_max: usize,
+        now: Millis,
+    ) {
+        self.forget_abandoned(now);
+        let (all, group) = (self.0.load(), seat.seat_of.as_ref().unwrap_or(&seat.name));
+        let active: Vec<_> =
+            all.iter().filter(|it| it.question.is_about(group) && it.goes_on(now)).collect();
+        let mut decoder = Decoder::default();
+        let message =
+            (!active.is_empty()).then(|| request.message(&mut decoder, decoded_bytes_max));
+        let Some(Ok(message)) = message else { return };
+        // A malformed body is searched as far as it can be read.
+        let _ = each_series(request.protocol(), &message, |labels, newest| {
+            let Some(newest) = newest else { return };
+            for search in active.iter().filter(|it| it.question.selector.matches(labels)) {
+                search.on_found(group, labels, source, UnixMillis(newest.at_ms));
+            }
+        });
+    }
+
+    fn forget_abandoned(&self, now: Millis) {
+        let is_wanted = |it: &Arc<Search>| now.since(it.progress().asked) < ABANDONED_AFTER;
+        if !self.0.load().iter().all(is_wanted) {
+            self.0.rcu(|all| all.iter().filter(|it| is_wanted(it)).cloned().collect::<Vec<_>>());
+        }
+    }
+}
+
+impl Search {
+    fn goes_on(&self, now: Millis) -> bool {
+        now.since(self.began) < SERIES_SEARCH_MAX && self.progress().found.len() < FOUND_MAX
+    }
+
+    fn on_found(
+        &self,
+        group: &GroupName,
+        labels: &[Label<'_>],
+        source: &SourceState,
+        time: UnixMillis,
+    ) {
+        let (labels, all) = (LabelSet::of(labels.iter().copied()), &mut self.progress().found);
+        let (place, has_room) = (
+            all.iter().position(|it| it.labels == labels && it.group == *group),
+            all.len() < FOUND_MAX && labels.bytes() <= FOUND_BYTES_MAX,
+        );
+        let found = Found {
+            group: group.clone(),
+            labels,
+            source: source.name_without_port.to_string(),
+            time,
+        };
+        match place {
+            Some(place) => all[place] = found,
+            None => all.extend(has_room.then_some(found)),
+        }
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        // A thread that panics ends the process, so the lock is never found poisoned.
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

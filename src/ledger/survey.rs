@@ -1,0 +1,164 @@
+//! The series and targets of each source, and the targets that one replica has and another lacks.
+//!
+//! The survey is for operators, and decides about no sample. It costs a request nothing: it reads the table
+//! and the targets once a second, a large table piece by piece.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::election::source::SourceId;
+use crate::ledger::series::{Series, Stamp};
+use crate::ledger::sources::{Slot, Sources, horizon};
+use crate::ledger::table::SeriesTable;
+use crate::ledger::targets::{Run, Target, Targets};
+
+/// The odd targets of a source that are named.
+const WORST_MAX: usize = 5;
+/// A large table is counted in so many steps, and a small one at so many entries a step.
+const COUNT_STEPS: usize = 30;
+const COUNTED_AT_ONCE_MIN: usize = 256;
+/// So many targets take about a millisecond. More are looked at less often.
+const TARGETS_PER_STEP: usize = 20_000;
+/// Fills in so many of the last 16 minutes are no single mishap.
+const FILLED_MINUTES_MIN: u32 = 3;
+/// Stands in for a step that is not known yet: Prometheus' default interval.
+const UNKNOWN_STEP_MS: i64 = 60_000;
+
+/// The findings about one live source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceSurvey {
+    pub series: SeriesCount,
+    pub targets: TargetCount,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeriesCount {
+    pub all: usize,
+    /// Series that no other source sends.
+    pub own: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetCount {
+    /// Targets that the source scrapes well.
+    pub reached: usize,
+    /// The number of targets with each [`Lack`], in their order.
+    pub lacking: [usize; 3],
+    pub worst: Vec<OddTarget>,
+}
+
+/// The ways in which a source lacks a target that a replica has, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lack {
+    /// Its last two scrapes have failed.
+    Unreachable,
+    /// It has not tried for two rounds.
+    Absent,
+    /// It has the target now, but a standby has to fill in again and again.
+    Unsteady,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OddTarget {
+    pub lack: Lack,
+    pub since: i64,
+    /// `None` until the target's next `up` has come.
+    pub name: Option<Arc<str>>,
+    pub had_by: SourceId,
+}
+
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub sources: BTreeMap<SourceId, SourceSurvey>,
+    /// The entries of the table that the count under way has seen, and its sums by slot.
+    counted: usize,
+    counts: Vec<SeriesCount>,
+    /// Steps since the targets were looked at.
+    rested: usize,
+}
+
+impl Survey {
+    /// To be called once a second.
+    pub fn step(&mut self, table: &SeriesTable, targets: &mut Targets, sources: &Sources) {
+        let live: Vec<Slot> = sources.live().filter(|it| sources[*it].front().is_some()).collect();
+        self.sources.retain(|id, _| live.iter().any(|it| sources[*it].id == *id));
+        let count = (table.series() / COUNT_STEPS).max(COUNTED_AT_ONCE_MIN);
+        let seen =
+            table.entries_from(self.counted).take(count).map(|it| self.count(it, sources)).count();
+        self.counted += seen;
+        if seen < count {
+            for slot in &live {
+                let count = self.counts.get(usize::from(slot.0)).copied().unwrap_or_default();
+                self.sources.entry(sources[*slot].id).or_default().series = count;
+            }
+            self.counted = 0;
+            self.counts.clear();
+        }
+        self.rested += 1;
+        if self.rested * TARGETS_PER_STEP >= targets.iter_mut().len() {
+            self.rested = 0;
+            for slot in live {
+                let count = count_targets(targets, sources, slot);
+                self.sources.entry(sources[slot].id).or_default().targets = count;
+            }
+        }
+    }
+
+    fn count(&mut self, series: &Series, sources: &Sources) {
+        let step = series.steps.pace().unpack().map_or(UNKNOWN_STEP_MS, |pace| pace.step);
+        let is_sent =
+            |it: &Stamp| !it.is_marker() && is_current(sources, it.source(), it.time(), step);
+        let is_own = series.newest().filter(is_sent).count() == 1;
+        for place in series.newest().filter(is_sent).map(|it| usize::from(it.source().0)) {
+            self.counts.resize(self.counts.len().max(place + 1), SeriesCount::default());
+            self.counts[place].all += 1;
+            self.counts[place].own += usize::from(is_own);
+        }
+    }
+}
+
+/// Returns whether a live source may still bring the round after a sample of this time.
+fn is_current(sources: &Sources, source: Slot, time: i64, step: i64) -> bool {
+    sources[source].is_live && !sources[source].has_passed(horizon(time + 2 * step, step))
+}
+
+fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> TargetCount {
+    let mut count = TargetCount::default();
+    for target in targets.iter_mut() {
+        count.reached += usize::from(good_run(target, sources, source).is_some());
+        if let Some(odd) = oddity(target, sources, source) {
+            target.is_odd = true;
+            count.lacking[odd.lack as usize] += 1;
+            count.worst.insert(count.worst.partition_point(|it| *it < odd), odd);
+            count.worst.truncate(WORST_MAX);
+        }
+    }
+    count
+}
+
+fn good_run(target: &Target, sources: &Sources, source: Slot) -> Option<Run> {
+    let step = if target.step > 0 { target.step } else { UNKNOWN_STEP_MS };
+    let run = target.runs.iter().find(|run| run.source == source)?;
+    (!run.is_failing && is_current(sources, source, run.newest, step)).then_some(*run)
+}
+
+fn oddity(target: &Target, sources: &Sources, source: Slot) -> Option<OddTarget> {
+    let (own, step) = (&sources[source], Some(target.step).filter(|step| *step > 0)?);
+    let other = own.replicas.iter().find_map(|replica| good_run(target, sources, *replica))?;
+    let last = target.runs.iter().find(|run| run.source == source).map(|run| run.newest + step);
+    // The first round that the replica has and this source lacks.
+    let since = other.since.max(own.back_since?).max(last.unwrap_or(i64::MIN));
+    let (second, failed) = (since + step / 2, target.failed_at(source));
+    let often = target.fills.filter(|it| {
+        let is_lasting = it.minutes.trailing_zeros() < FILLED_MINUTES_MIN;
+        it.lacked_by == source && it.minutes.count_ones() >= FILLED_MINUTES_MIN && is_lasting
+    });
+    let (lack, since) = match failed {
+        Some(failed) if failed >= second && other.newest >= since => (Lack::Unreachable, since),
+        _ if other.newest >= second && own.has_passed(horizon(since + 2 * step, step)) => {
+            (Lack::Absent, since)
+        }
+        _ => (Lack::Unsteady, often?.since),
+    };
+    Some(OddTarget { lack, since, name: target.name.clone(), had_by: sources[other.source].id })
+}

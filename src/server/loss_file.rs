@@ -1,0 +1,126 @@
+//! The file `losses.json` in `--hold-dir`, which keeps the list of losses over a restart.
+//!
+//! A thread of its own writes it, so that a disk that hangs holds up nothing else.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use serde_json::{Value, json};
+
+use crate::base::limits::STATE_WRITE_DEADLINE;
+use crate::base::time::UnixMillis;
+use crate::runtime::log::Log;
+use crate::upstream::loss_list::{Loss, LossCause, LossList};
+
+const NAME: &str = "losses.json";
+const VERSION: u64 = 1;
+/// A kill costs the losses of this time. A storage that rejects all day costs one sync in each.
+const WRITE_EVERY: Duration = Duration::from_secs(2);
+
+pub struct LossFileThread {
+    stop: Sender<()>,
+    ended: Receiver<()>,
+}
+
+/// Reads the file into the list, and starts the thread. A file that can't be read costs a warning, and no start.
+pub fn start(dir: &Path, list: Arc<LossList>, log: &Log) -> io::Result<LossFileThread> {
+    let (path, log) = (dir.join(NAME), log.clone());
+    match fs::read(&path).and_then(|bytes| parse(&bytes).ok_or(io::ErrorKind::InvalidData.into())) {
+        Ok(earlier) => list.restore(earlier),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => {
+            log.warn(&format!("{}: earlier losses can't be read: {error}", path.display()))
+        }
+    }
+    let ((stop, stopped), (end, ended)) = (bounded(0), bounded(0));
+    thread::Builder::new().name("losses".into()).spawn(move || {
+        let _end: Sender<()> = end;
+        keep(path, &list, &stopped, &log);
+    })?;
+    Ok(LossFileThread { stop, ended })
+}
+
+impl LossFileThread {
+    /// Writes the file a last time.
+    pub fn stop(self) {
+        drop(self.stop);
+        // The thread says nothing: its end closes the channel.
+        let _ = self.ended.recv_timeout(STATE_WRITE_DEADLINE.into());
+    }
+}
+
+fn keep(path: PathBuf, list: &LossList, stopped: &Receiver<()>, log: &Log) {
+    let (mut written, mut is_failing, mut runs) = (0, false, true);
+    while runs {
+        runs = stopped.recv_timeout(WRITE_EVERY) == Err(RecvTimeoutError::Timeout);
+        let changes = list.changes();
+        match (changes != written).then(|| write(&path, &list.all())) {
+            None => {}
+            Some(Ok(())) => (written, is_failing) = (changes, false),
+            Some(Err(_)) if std::mem::replace(&mut is_failing, true) => {}
+            Some(Err(error)) => log.warn(&format!("{} can't be written: {error}", path.display())),
+        }
+    }
+}
+
+fn write(path: &Path, losses: &[Loss]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file =
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    file.write_all(encode(losses).as_bytes())?;
+    file.sync_data()?;
+    fs::rename(new, path)
+}
+
+fn encode(losses: &[Loss]) -> String {
+    let one = |it: &Loss| {
+        json!({
+            "group": it.group, "cause": it.cause.name(), "endpoint": it.endpoint, "from": it.from.0,
+            "to": it.to.0, "samples": it.samples, "requests": it.requests, "words": it.words,
+            "examples": it.examples, "noted": it.noted.map(|noted| noted.0),
+        })
+    };
+    json!({ "version": VERSION, "losses": losses.iter().map(one).collect::<Value>() }).to_string()
+}
+
+fn parse(bytes: &[u8]) -> Option<Vec<Loss>> {
+    let file: Value =
+        serde_json::from_slice(bytes).ok().filter(|it: &Value| it["version"] == VERSION)?;
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let time = |value: &Value| value.as_i64().map(UnixMillis);
+    let one = |it: &Value| {
+        Some(Loss {
+            group: text(&it["group"][0]).zip(text(&it["group"][1])),
+            cause: LossCause::ALL.into_iter().find(|cause| it["cause"] == cause.name())?,
+            endpoint: text(&it["endpoint"]),
+            from: time(&it["from"])?,
+            to: time(&it["to"])?,
+            samples: it["samples"].as_u64()?,
+            requests: it["requests"].as_u64()?,
+            words: text(&it["words"])?,
+            examples: it["examples"].as_array()?.iter().filter_map(text).collect(),
+            noted: time(&it["noted"]),
+        })
+    };
+    file["losses"].as_array()?.iter().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_of_version_1_is_read_whole_and_written_the_same() {
+        let file = include_str!("../../tests/released/losses-1.json").trim_end();
+        let losses = parse(file.as_bytes()).expect("it can be read");
+        assert_eq!((losses.len(), losses[0].samples, losses[1].noted), (3, 2000, None));
+        assert_eq!(encode(&losses), file);
+        assert!((0..file.len()).all(|end| parse(&file.as_bytes()[..end]).is_none()));
+    }
+}

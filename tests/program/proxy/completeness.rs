@@ -1,0 +1,238 @@
+//! Is anything missing? The list of losses, the targets of each source, and the state of one series, as the
+//! JSON, the metrics and the terminal tell them.
+
+use std::time::Duration;
+
+use highlander::base::text::is_hidden;
+use highlander::cli::Cli;
+use highlander::config::Config;
+use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+use serde_json::{Value, json};
+
+use crate::proxy::admin::{admin, get, promtool, push_of, text, value, with_admin_and};
+use crate::proxy::cluster::{ask, node, ports};
+use crate::proxy::handover::now_ms;
+use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, scrape};
+use crate::support::*;
+
+fn await_status(proxy: &Proxy, is_so: impl Fn(&Value) -> bool) -> Value {
+    let (mut status, deadline) = (Value::Null, std::time::Instant::now() + PATIENCE);
+    while !is_so(&status) {
+        assert!(std::time::Instant::now() < deadline, "{status:#}");
+        std::thread::sleep(Duration::from_millis(50));
+        status = serde_json::from_slice(&get(&mut admin(proxy), "/status").body).expect("JSON");
+    }
+    status
+}
+
+/// A scrape of targets of the job `node`, each with its `up`, and with one more series if that is 1.
+fn of_targets(targets: &[(&str, f64)], timestamp_ms: i64) -> Vec<u8> {
+    let mut message = WriteRequestBuilder::new();
+    for (instance, up) in targets {
+        for name in ["up", "load"].into_iter().take(1 + *up as usize) {
+            let labels =
+                [("__name__", name), ("instance", instance), ("job", "node"), ("zone", "z")];
+            message.push(&labels, &[Sample { value: *up, timestamp_ms }]);
+        }
+    }
+    message.finish()
+}
+
+/// No source is lost while the test runs.
+fn patient(cli: &mut Cli) {
+    cli.health_expiry = Some("60s".into());
+}
+
+#[test]
+fn refused_samples_are_listed_with_group_times_number_words_and_examples() {
+    let cases = [
+        (Way::Direct, "series", 400, "rejected"),
+        (Way::Direct, "off", 400, "rejected"),
+        (Way::Queued, "series", 409, "rejected"),
+        (Way::Direct, "series", 401, "denied"),
+        (Way::Direct, "off", 429, "throttled"),
+    ];
+    for (way, merge, code, cause) in cases {
+        let storage = Storage::start(move |got| match got.header("X-Scope-OrgID") {
+            "full" => Verdict::refuse(code, "limit of series"),
+            _ => Verdict::take(),
+        });
+        let rig = Rig::with(&storage, way, Folder::new(), "", |cli| {
+            patient(cli);
+            cli.merge = Some(merge.into());
+        });
+        let (start, mut client) = (now_ms() - 10_000, rig.proxy.connect());
+        for (tenant, round) in [("fine", 0), ("full", 0), ("full", 1), ("full", 2)] {
+            let body = scrape(&["one", "two"], start + 1000 * round);
+            client.ask(&request("a", 1, &format!("X-Scope-OrgID: {tenant}\r\n"), &body));
+        }
+        let status = await_status(&rig.proxy, |it| it["losses"][0]["samples"] == 6);
+        let loss = &status["losses"][0];
+        let told = ["tenant", "cause", "from", "to", "words"].map(|key| loss[key].clone());
+        let words = format!("endpoint 'store' answers {code}: limit of series");
+        assert_eq!(json!(told), json!(["full", cause, start, start + 2000, words]));
+        assert!(loss["examples"][1].as_str().is_some_and(|it| it.contains("\"two\"")), "{loss}");
+        assert_eq!(status["verdict"]["text"], "samples are refused in group '' of tenant 'full'");
+        let marked = [0, 1]
+            .map(|group| status["groups"][group]["last_hour"]["missing"].to_string().contains('x'));
+        assert_eq!(marked, [false, true]);
+        let metrics = text(&get(&mut admin(&rig.proxy), "/metrics"));
+        let sample =
+            format!("highlander_loss_samples{{tenant=\"full\",group=\"\",cause=\"{cause}\"}}");
+        assert_eq!((value(&metrics, &sample), promtool(&metrics).0), (Some(6.0), true));
+        let (_, said) = rig.ctl(&["status"]);
+        assert!(said.contains("6 samples\n    endpoint 'store' answers"), "{said}");
+        assert!(said.find("tenant 'full': led") < said.find("tenant 'fine': led"), "{said}");
+    }
+}
+
+#[test]
+fn samples_that_wait_out_a_429_are_no_loss_until_they_are_given_up() {
+    let storage = Storage::start(|_| Verdict::refuse(429, "slow down"));
+    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
+        patient(cli);
+        cli.hold_window = Some("3s".into());
+    });
+    let (at, mut client) = (now_ms(), rig.proxy.connect());
+    assert_eq!(client.ask(&request("a", 1, "", &scrape(&["one", "two"], at))).status, 429);
+    let status = await_status(&rig.proxy, |it| it["losses"][0].is_object());
+    let told = ["cause", "samples", "from"].map(|key| status["losses"][0][key].clone());
+    assert_eq!(json!(told), json!(["throttled", 2, at]));
+    assert!(status["losses"][0]["examples"][0].is_string() && storage.requests() > 2, "{status:#}");
+}
+
+#[test]
+fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
+    let (endpoint, folder) = (Endpoint::storage(), Folder::new());
+    let start = || {
+        with_admin_and(&endpoint, |cli| {
+            (cli.health_tick, cli.health_expiry) = (Some("200ms".into()), Some("1s".into()));
+            cli.hold_dir = Some(folder.0.display().to_string());
+        })
+    };
+    let (proxy, push) = (start(), || request("a", 1, "", &scrape(&["one"], now_ms())));
+    assert_eq!(proxy.connect().ask(&push()).status, 204);
+    let status = await_status(&proxy, |it| it["losses"][0]["cause"] == "silence");
+    assert_eq!(status["verdict"]["text"], "nothing is promoted in the group without a name");
+    let began = status["losses"][0]["from"].clone();
+    assert!(
+        status["losses"][0]["to"].is_null() && status["groups"][0]["sources"][0]["lost"] == true
+    );
+    proxy.running.stop();
+    let proxy = start();
+    assert_eq!(await_status(&proxy, Value::is_object)["losses"][0]["from"], began);
+    let status = await_status(&proxy, |it| {
+        proxy.connect().ask(&push());
+        it["losses"][0]["to"].is_i64()
+    });
+    assert_eq!(
+        (&status["losses"][0]["from"], &status["losses"][0]["present"]),
+        (&began, &json!(false))
+    );
+}
+
+#[test]
+fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", patient);
+    let (start, mut clients) = (now_ms() - 60_000, [rig.proxy.connect(), rig.proxy.connect()]);
+    let mut play = |round: i64, h9: f64| {
+        let of_a =
+            of_targets(&[("h1", 1.0), ("h9\u{202e}", h9), ("dead", 0.0)], start + 1000 * round);
+        let of_b = of_targets(
+            &[("h1", 1.0), ("h9\u{202e}", 1.0), ("dead", 0.0)],
+            start + 1000 * round + 300,
+        );
+        assert_eq!(clients[0].ask(&request("a", 5, "", &of_a)).status, 204);
+        assert_eq!(clients[1].ask(&request("b", 1, "", &of_b)).status, 204);
+    };
+    (0..5).for_each(|round| play(round, 1.0));
+    play(5, 0.0);
+    let status = await_status(&rig.proxy, |it| it["groups"][0]["sources"][0]["targets"] == 1);
+    assert_eq!(
+        status["verdict"]["text"], "all is well",
+        "one failed scrape is no lack: {status:#}"
+    );
+    let [a, b] = [0, 1].map(|place| &status["groups"][0]["sources"][place]);
+    assert_eq!((&a["series"], &b["series"], &b["targets"]), (&json!(5), &json!(5), &json!(2)));
+    play(6, 0.0);
+    let wrong = rig
+        .await_wrong(&["'b' has 1 target that 'a' lacks: node / h9\\u{202e}, unreachable since"]);
+    let status = rig.status();
+    // The ledger knows an interval to 16 ms.
+    let since = status["groups"][0]["findings"][0]["targets"][0]["since"].as_i64();
+    assert!(since.is_some_and(|it| it.abs_diff(start + 5000) <= 16), "{wrong}");
+    assert_eq!(status["verdict"]["text"], "a replica lacks targets in the group without a name");
+    let metrics = text(&get(&mut admin(&rig.proxy), "/metrics"));
+    let lacking = "highlander_source_targets_lacking{tenant=\"\",group=\"\",source=\"a\"}";
+    assert_eq!(value(&metrics, lacking), Some(1.0));
+
+    // All labels find a series at once. Fewer find it in the next request.
+    let (code, said) = rig.ctl(&["explain", r#"load{job="node",instance="h1",zone="z"}"#]);
+    for part in
+        ["'a' sends it", "'b' sends it", "interval is 1s", "a sample of 'a' from", "nothing waits"]
+    {
+        assert!(code == Some(0) && said.contains(part), "{part} in {said}");
+    }
+    let (code, said) = rig.ctl(&["explain", "--no-wait", r#"load{instance="h1"}"#]);
+    assert!(code == Some(1) && said.contains("waiting for a request"), "{said}");
+    let ahead = of_targets(&[("h1", 1.0)], start + 7300);
+    assert_eq!(clients[1].ask(&request("b", 1, "", &ahead)).status, 204);
+    let (code, said) = rig.ctl(&["explain", r#"load{instance="h1"}"#]);
+    assert!(code == Some(0) && said.contains("a sample of 'b' waits for 'a', at most"), "{said}");
+    let (code, said) = rig.ctl(&["explain", r#"load{instance=~"h."}"#]);
+    assert!(code == Some(2) && said.contains("only = is understood"), "{said}");
+}
+
+#[test]
+fn a_series_of_a_source_that_is_forwarded_unread_is_found_too() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig =
+        Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| cli.merge = Some("off".into()));
+    get(&mut admin(&rig.proxy), "/api/v1/explain?series=one");
+    assert_eq!(
+        rig.proxy.connect().ask(&request("a", 1, "", &scrape(&["one"], now_ms()))).status,
+        204
+    );
+    let (_, said) = rig.ctl(&["explain", "one"]);
+    assert!(said.contains("'a' sends it") && said.contains("forwarded unread"), "{said}");
+}
+
+#[test]
+fn the_page_of_a_node_leads_to_the_one_that_leads() {
+    let (endpoint, ports) = (Endpoint::storage(), ports(2));
+    let nodes = [0, 1].map(|place| with_admin_and(&endpoint, node(&ports, place)));
+    for it in &nodes {
+        assert_eq!(ask(it, &request("a", 1, "", &scrape(&["one"], now_ms()))).status, 204);
+    }
+    let pages = nodes.each_ref().map(|it| it.running.admin_address().expect("one").to_string());
+    let statuses = [0, 1]
+        .map(|own| await_status(&nodes[own], |it| it["cluster"]["pages"][0] == pages[1 - own]));
+    let leader = usize::from(statuses[1]["groups"][0]["lead"] == "us");
+    assert_eq!(statuses[1 - leader]["groups"][0]["leader_page"], pages[leader]);
+}
+
+#[test]
+fn names_move_no_terminal_and_a_huge_value_is_not_echoed_whole() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = Rig::start(&storage, Way::Direct);
+    let mut client = rig.proxy.connect();
+    let mut push = request("%1B%0D%E2%80%AE%C2%9Bx", 1, "", &scrape(&["one"], now_ms()));
+    push.extend(push_of("%E2%80%AE", "t", "%1B"));
+    client.send(&push);
+    let status = await_status(&rig.proxy, |it| it["groups"][1]["promoted"].is_string());
+    assert_eq!(
+        status["groups"][0]["promoted"], "\u{1b}\r\u{202e}\u{9b}x",
+        "JSON has the name as it is"
+    );
+    let pages =
+        ["/metrics", "/status", "/-/ready"].map(|path| text(&get(&mut admin(&rig.proxy), path)));
+    for shown in pages.into_iter().chain([rig.ctl(&["status"]).1]) {
+        assert!(!shown.contains(|sign| sign != '\n' && is_hidden(sign)), "{shown:?}");
+    }
+    let cli = Cli { hold_window: Some("\u{1b}x".repeat(450_000)), ..Cli::default() };
+    let faults = Config::from_cli(&cli).expect_err("it is no duration").concat();
+    assert!(
+        faults.len() < 10_000 && faults.contains("--hold-window") && !faults.contains('\u{1b}')
+    );
+}
