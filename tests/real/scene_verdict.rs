@@ -282,12 +282,13 @@ impl<'w> Witness<'w> {
         near.map(|it| (for_judge(it), is_resumed.then_some(it.answered_ms))).collect()
     }
 
-    /// Returns whether a replica's first value after a pause could still be in its batch at this time.
+    /// Returns whether a replica's first value after a pause had not been acknowledged yet at this time.
     fn is_resumed_near(&self, time: i64) -> bool {
         let (values, interval) =
             (self.acknowledged.iter().filter(|it| !it.is_marker()), self.interval_ms());
-        let recent = time - BATCH_WAIT_MS - 2 * interval..=time + interval;
-        values.clone().filter(|it| recent.contains(&it.time)).any(|value| {
+        let is_under_way =
+            |it: &&Recorded| (it.time - interval..=it.answered_ms + 2 * interval).contains(&time);
+        values.clone().filter(is_under_way).any(|value| {
             let round_before = value.time - interval * 3 / 2..value.time;
             !values.clone().any(|it| it.replica == value.replica && round_before.contains(&it.time))
         })
