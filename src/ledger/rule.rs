@@ -103,7 +103,7 @@ impl Rule<'_> {
         };
         if self.stored.is_past(sample) {
             // The storage decides about a source's own older samples, as it would without this program.
-            // Those that were held for another leader have come in order, and that leader has passed them.
+            // Samples held for another leader have come in order, and that leader has passed them.
             let is_own = newest.source() == sample.source()
                 && self.held[link.request].arrived >= self.leads_since;
             let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
