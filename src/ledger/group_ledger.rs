@@ -22,13 +22,13 @@ use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Stamp, Stored};
 use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
 use crate::ledger::survey::Survey;
 use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
 use crate::ledger::targets::{Scope, Targets};
-use crate::ledger::word::Doubt;
 use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::samples::{Kind, Sample};
 use crate::wire::remote_write::series::SeriesId;
@@ -75,8 +75,8 @@ pub struct Batch {
     /// Places of the samples in their request, ascending.
     pub places: Vec<u32>,
     index: RequestIndex,
-    /// The oldest sample of the request, if its source waits for the answer.
-    forwarded: Option<i64>,
+    /// The whole request, if its source waits for the answer.
+    forwarded: Option<Fingerprint>,
 }
 
 /// The answer of all endpoints together.
@@ -111,7 +111,8 @@ pub struct Ledger {
     pub settings: LedgerSettings,
     duty: Duty,
     floor: Floor,
-    doubt: Doubt,
+    /// The last time at which throttled samples were dropped.
+    given_up: Option<i64>,
     /// The time on the wall clock, as of the last tick.
     present: i64,
     /// The end of the last time in which another process led.
@@ -144,7 +145,7 @@ impl Ledger {
             settings,
             duty: Duty::Leads,
             floor: Floor::NONE,
-            doubt: Doubt::default(),
+            given_up: None,
             present: Stamp::TIME_MAX,
             leads_since: Millis(0),
             table,
@@ -226,7 +227,7 @@ impl Ledger {
             gaps,
             targets,
             floor: self.floor,
-            doubt: self.doubt,
+            given_up: self.given_up,
             duty: self.duty,
             hold_window,
             trouble: self.backoff.trouble(),

@@ -54,6 +54,7 @@ pub mod io;
 pub mod label_watch;
 pub mod link;
 pub mod missed;
+pub mod retries;
 pub mod rule;
 pub mod series;
 pub mod sources;

@@ -26,7 +26,7 @@ use crate::ledger::series::{Flight, Series, Stamp, Stored};
 use crate::ledger::sources::{Slot, Sources, horizon};
 use crate::ledger::steps::{Pace, PackedPace};
 use crate::ledger::targets::Targets;
-use crate::ledger::word::{Doubt, Word, WordRule};
+use crate::ledger::word::{Word, WordRule};
 use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::samples::Kind;
 
@@ -84,7 +84,7 @@ pub struct Rule<'r> {
     pub gaps: &'r Gaps,
     pub targets: &'r Targets,
     pub floor: Floor,
-    pub doubt: Doubt,
+    pub given_up: Option<i64>,
     pub duty: Duty,
     pub hold_window: Millis,
     /// All time in which the endpoints have refused. It does not count as waiting: sources were held up too.
@@ -126,8 +126,8 @@ impl Rule<'_> {
     }
 
     fn word(&self) -> WordRule<'_> {
-        let Rule { series, stored, held, sources, targets, doubt, .. } = *self;
-        WordRule { doubt, series, stored, held, sources, targets }
+        let Rule { series, stored, held, sources, targets, given_up, .. } = *self;
+        WordRule { given_up, series, stored, held, sources, targets }
     }
 
     /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the

@@ -9,6 +9,7 @@ use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
+use crate::ledger::retries::Retries;
 
 /// A sender keeps a sample for 5 s before it sends a batch that is not full.
 const BATCH_WAIT_MS: i64 = 6_000;
@@ -55,6 +56,7 @@ pub struct Source {
     unanswered: Vec<i64>,
     /// The oldest of both.
     oldest: i64,
+    pub retries: Retries,
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
@@ -80,6 +82,7 @@ impl Source {
         self.pushed.push_back((now, oldest));
         self.back_since.get_or_insert(oldest);
         self.oldest = self.unanswered.iter().fold(self.pushed[0].1, |all, one| all.min(*one));
+        self.retries.on_front(self.oldest, self.newest);
     }
 
     pub fn on_forwarded(&mut self, oldest: i64) {
@@ -162,6 +165,7 @@ impl Sources {
             pushed,
             unanswered,
             oldest: i64::MIN,
+            retries: Retries::default(),
             held_requests: 0,
             counts,
         };

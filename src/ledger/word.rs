@@ -6,7 +6,8 @@
 //! in the rounds in which the promoted source has scraped that [well](super::targets).
 //!
 //! A gap in a series that the promoted source sends before and after is filled in any case: it was away.
-//! And a source has no word where the endpoints may be the cause of its lack: they deny it, or see [`Doubt`].
+//! And a source has no word where the endpoints may be the cause of its lack: they deny it, throttled
+//! samples were dropped, or a shard that they have held up has [died with its process](super::retries).
 
 use crate::ledger::held::{HeldRequests, HeldSample};
 use crate::ledger::link::Link;
@@ -25,17 +26,9 @@ pub enum Word {
     Final,
 }
 
-/// The times up to which a source's samples may have got lost before the ledger could count on them.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Doubt {
-    /// The last refusal. A shard that it has held up may have died with its process, while `up` came by another.
-    pub refused: Option<i64>,
+pub struct WordRule<'r> {
     /// The last time at which throttled samples were dropped.
     pub given_up: Option<i64>,
-}
-
-pub struct WordRule<'r> {
-    pub doubt: Doubt,
     pub series: &'r Series,
     pub stored: Stored,
     pub held: &'r HeldRequests,
@@ -58,9 +51,10 @@ impl WordRule<'_> {
         if speaker == own || self.sources[speaker].is_denied {
             return Word::None;
         }
+        let retries = &self.sources[speaker].retries;
         let run = match self.targets.run(scope, speaker) {
             _ if self.is_always_final(link) => None,
-            _ if Some(time) <= self.doubt.given_up => return Word::None,
+            _ if Some(time) <= self.given_up.max(retries.lost_until) => return Word::None,
             Some(run) if run.since <= time + pace.half() => Some(run),
             Some(_) | None => return Word::None,
         };
@@ -70,8 +64,12 @@ impl WordRule<'_> {
         if has_spoken && !self.begins_later(link, speaker, run) {
             return Word::None;
         }
-        let has_broken_off = !has_spoken && said.is_some_and(|it| !it.is_marker());
-        let is_in_doubt = run.is_some() && has_broken_off && Some(time) <= self.doubt.refused;
+        if let Some(owed) = retries
+            .oldest_owed()
+            .filter(|it| run.is_some() && has_spoken && *it <= time + pace.half())
+        {
+            return Word::Open(speaker, owed);
+        }
         // A later scrape too: the samples of one alone may have died with their process.
         let is_bound = run.is_none_or(|run| run.newest >= time + pace.half());
         // A failed scrape is filled at once. But a series that begins for one round would never be marked stale.
@@ -82,7 +80,7 @@ impl WordRule<'_> {
             !(it.is_failing && is_open || has_passed(it.newest + pace.gap + pace.step))
         });
         let known_at = time + 2 * pace.step;
-        if is_bound && (has_spoken || has_passed(known_at) && !is_in_doubt) {
+        if is_bound && (has_spoken || has_passed(known_at)) {
             Word::Final
         } else if !has_passed(known_at) && (is_bound || may_bind) {
             Word::Open(speaker, horizon(known_at, pace.step))
@@ -123,8 +121,10 @@ impl WordRule<'_> {
         // The scrape may have been left out, or its `up` may come in another shard's request. If it has failed,
         // the series comes back with the next one.
         let is_back = self.series.newest_of(own).is_some_and(|it| it.time() > time);
+        let may_be_lost = Some(time) <= self.sources[own].retries.lost_until;
         let is_bound = run.newest >= time;
-        let Some(pace) = pace.filter(|_| !is_back && (is_bound || !run.is_failing)) else {
+        let Some(pace) = pace.filter(|_| !is_back && !may_be_lost && (is_bound || !run.is_failing))
+        else {
             return Word::None;
         };
         let horizon = horizon(time + pace.gap, pace.step);

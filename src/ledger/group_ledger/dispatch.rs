@@ -6,6 +6,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::missed::Miss;
+use crate::ledger::retries::Refusal;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::Flight;
 use crate::ledger::table::SeriesIndex;
@@ -137,8 +138,16 @@ impl Ledger {
 
     pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
         let Batch { index: request, places, forwarded, .. } = batch;
-        if let Some(oldest) = forwarded {
-            self.sources[self.held[request].source].on_answered(oldest, now);
+        if let Some(fingerprint) = forwarded {
+            let source = &mut self.sources[self.held[request].source];
+            source.on_answered(fingerprint.oldest, now);
+            match answer {
+                Answer::Failed { .. } => source.retries.on_refused(fingerprint, Refusal::Failed),
+                Answer::Throttled { .. } => {
+                    source.retries.on_refused(fingerprint, Refusal::Throttled)
+                }
+                Answer::Stored | Answer::Rejected | Answer::Denied => {}
+            }
         }
         let mut gives_up = false;
         match answer {
@@ -155,9 +164,6 @@ impl Ledger {
             Answer::Throttled { retry_after } => {
                 gives_up = self.backoff.on_throttled(retry_after, now) >= self.settings.hold_window;
             }
-        }
-        if self.backoff.is_failing() {
-            self.doubt.refused = Some(self.present);
         }
         let calm = self.calm(request).filter(|calm| answer == Answer::Stored && calm.is_of_best());
         let (mut links, mut steady, minute) = (Vec::new(), 0, minute_of(now));
@@ -186,7 +192,7 @@ impl Ledger {
             }
         }
         if gives_up {
-            self.doubt.given_up = Some(self.present);
+            self.given_up = Some(self.present);
             for link in self.waiting_before(i64::MAX, |_| true) {
                 self.give_up(link, Miss::Throttled);
             }

@@ -8,6 +8,7 @@ use crate::election::source::SourceId;
 use crate::ledger::census::Census;
 use crate::ledger::held::{HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::retries::{Fingerprint, Refusal};
 use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
@@ -29,11 +30,13 @@ impl Ledger {
         let source = self.slot(source);
         let times = samples.iter().map(|it| (time_of(it), time_of(it)));
         let span = times.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
-        let oldest = span.map(|(oldest, _)| oldest);
-        if let Some((oldest, newest)) = span {
+        let fingerprint =
+            span.map(|(oldest, _)| Fingerprint { oldest, first_series: samples[0].series });
+        if let Some(((oldest, newest), fingerprint)) = span.zip(fingerprint) {
             let known = &mut self.sources[source];
-            known.on_push(oldest, now);
             (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
+            known.retries.on_request(fingerprint);
+            known.on_push(oldest, now);
         }
         let may_be_behind = match self.duty {
             Duty::Leads => self.refused > 0 || self.backoff.is_failing(),
@@ -41,12 +44,15 @@ impl Ledger {
             Duty::Follows => false,
         };
         if may_be_behind && self.sources.is_promoted(source) && self.is_behind(source, samples) {
+            if let Some(fingerprint) = fingerprint {
+                self.sources[source].retries.on_refused(fingerprint, Refusal::Failed);
+            }
             return Admission::Behind;
         }
         let (index, untracked) = self.take_in(source, samples, now);
         let batch = self.batch_of(index, untracked, now);
-        let batch = batch.map(|batch| Batch { forwarded: oldest, ..batch });
-        if let Some(oldest) = oldest.filter(|_| batch.is_some()) {
+        let batch = batch.map(|batch| Batch { forwarded: fingerprint, ..batch });
+        if let Some(Fingerprint { oldest, .. }) = fingerprint.filter(|_| batch.is_some()) {
             self.sources[source].on_forwarded(oldest);
         }
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused);

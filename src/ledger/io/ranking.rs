@@ -25,6 +25,8 @@ pub struct Ranking {
     pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
     /// The number of sources that are expected back, and since when.
     expected: Option<(usize, Millis)>,
+    /// The number of sources in the last progress that was known, of this leader or an earlier one.
+    last_count: usize,
     was_led: bool,
 }
 
@@ -66,9 +68,11 @@ impl Ranking {
         let mut ranked: Vec<RankedSource> = self.sources.iter().map(rank).collect();
         let live = ranked.iter().filter(|it| it.is_live).count();
         let is_led = live > 0 && group.view().role == NodeRole::Leader;
+        let told = group.progress().map(|it| it.sources);
+        self.last_count = told.unwrap_or(self.last_count);
         if is_led && !self.was_led {
             // The last leader may have told nothing.
-            let count = group.progress().map_or(self.sources.len(), |it| it.sources);
+            let count = told.unwrap_or(self.last_count.max(self.sources.len()));
             self.expected = Some((count, now));
         }
         self.was_led = is_led;
