@@ -11,7 +11,7 @@ pub struct SampleCounts {
     pub denied: u64,
     /// The only sample of a round in a gap, which the endpoints can't take any more.
     pub late: u64,
-    /// Dropped after `--hold-window` of 429.
+    /// The first sample of a round that was dropped after `--hold-window` of 429, and never stored.
     pub throttled: u64,
     /// Older than anything that the ledger knows of the series: the storage may or may not have the round.
     pub before_first: u64,

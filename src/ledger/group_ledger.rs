@@ -11,6 +11,7 @@ mod dispatch;
 mod following;
 pub mod inspection;
 mod intake;
+mod losses;
 mod steady;
 
 use crate::base::time::{Millis, UnixMillis};
@@ -18,10 +19,11 @@ use crate::election::source::SourceId;
 use crate::ledger::backoff::Backoff;
 use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
+use crate::ledger::dropped::DroppedRounds;
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::missed::Missed;
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Stamp, Stored};
@@ -122,12 +124,13 @@ pub struct Ledger {
     sources: Sources,
     held: HeldRequests,
     gaps: Gaps,
+    dropped: DroppedRounds,
     backoff: Backoff,
     newest_stored: Option<UnixMillis>,
     last_withheld: Option<(RequestId, u32)>,
     survey: Survey,
-    /// By [`Miss`].
-    missed: [Option<Missed>; 2],
+    /// By [`Miss`](crate::ledger::missed::Miss).
+    missed: [Missed; 2],
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
@@ -153,11 +156,12 @@ impl Ledger {
             sources,
             held,
             gaps,
+            dropped: DroppedRounds::default(),
             backoff,
             newest_stored: None,
             last_withheld: None,
             survey: Survey::default(),
-            missed: [None; 2],
+            missed: Default::default(),
             unnamed: Vec::new(),
             refused: 0,
             swept: 0,
@@ -209,6 +213,8 @@ impl Ledger {
     /// Forgets all series, and frees their memory. No request may be held.
     pub fn forget_series(&mut self) {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
+        self.count_dropped(|_, _| true);
+        self.dropped = DroppedRounds::default();
         (self.table, self.targets, self.gaps, self.survey) = Default::default();
     }
 
@@ -259,9 +265,7 @@ impl Ledger {
         let HeldSample { series, time, kind, .. } = self.held[link];
         let rule = self.rule(series, self.table[series].stored());
         if let Some(pace) = rule.pace(link).filter(|_| rule.is_in_lacking_round(link)) {
-            // A round is missed once, however many sources bring it.
-            self.gaps.fill(series, time, pace, now);
-            self.give_up(link, Miss::Late);
+            self.drop_late(link, pace, now);
         } else if kind != Kind::StaleMarker && time > self.floor.time && rule.is_before_first(link)
         {
             self.end(link, |counts| counts.before_first += 1);
@@ -304,6 +308,7 @@ impl Ledger {
         self.held.set_ready_where(|request| {
             now >= request.due || request.awaited.iter().any(has_passed)
         });
+        self.count_settled_drops(now);
         self.gaps.forget_before(now.since(MINUTE.times(FORGOTTEN_AFTER_MINUTES.into())));
         let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
         let due = now.0 / SWEEP_EVERY.0;
@@ -455,7 +460,7 @@ impl Ledger {
 
     /// Memory of the ledger, without the bodies that its caller keeps.
     pub fn bytes(&self) -> usize {
-        self.table_bytes() + self.held.bytes()
+        self.table_bytes() + self.held.bytes() + self.dropped.bytes()
     }
 }
 

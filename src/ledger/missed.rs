@@ -10,11 +10,18 @@ pub enum Miss {
 }
 
 /// The samples that were given up for one reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missed {
     pub samples: u64,
-    pub from: i64,
-    pub to: i64,
-    /// The request and the place of one of them.
-    pub example: (RequestId, u32),
+    /// The times of the oldest and the newest.
+    pub span: Option<(i64, i64)>,
+    /// The request and the place of a sample that is given up. It may be counted only later.
+    pub example: Option<(RequestId, u32)>,
+}
+
+impl Missed {
+    pub fn add(&mut self, time: i64) {
+        let (from, to) = self.span.unwrap_or((time, time));
+        (self.samples, self.span) = (self.samples + 1, Some((from.min(time), to.max(time))));
+    }
 }

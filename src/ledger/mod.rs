@@ -45,6 +45,7 @@ pub mod backoff;
 pub mod census;
 pub mod clocks;
 pub mod counts;
+pub mod dropped;
 pub mod gaps;
 pub mod group_ledger;
 #[cfg(test)]

@@ -4,8 +4,6 @@
 //! shows that the source has restarted, and has lost the samples that waited behind it. Another shard may have
 //! brought `up` for those rounds, so their lack must not count as the source's [word](super::word).
 
-use crate::wire::remote_write::series::SeriesId;
-
 /// More shards than a sender has. Further refusals are not followed.
 const OWED_MAX: usize = 4096;
 
@@ -13,7 +11,8 @@ const OWED_MAX: usize = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     pub oldest: i64,
-    pub first_series: SeriesId,
+    /// A part of the first sample's series, and its time. No other request has that sample.
+    pub first: (u64, i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

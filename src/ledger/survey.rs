@@ -139,7 +139,7 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
 fn good_run(target: &Target, sources: &Sources, source: Slot) -> Option<Run> {
     let step = if target.step > 0 { target.step } else { UNKNOWN_STEP_MS };
     let run = target.runs.iter().find(|run| run.source == source)?;
-    (!run.is_failing && is_current(sources, source, run.newest, step)).then_some(*run)
+    (run.failed.is_none() && is_current(sources, source, run.newest, step)).then_some(*run)
 }
 
 fn oddity(target: &Target, sources: &Sources, source: Slot) -> Option<OddTarget> {

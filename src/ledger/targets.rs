@@ -41,8 +41,16 @@ pub struct Run {
     /// Each scrape from this one to the newest has succeeded.
     pub whole_since: i64,
     pub newest: i64,
-    /// A later scrape has failed.
-    pub is_failing: bool,
+    /// The newest of the later scrapes, which have all failed.
+    pub failed: Option<i64>,
+}
+
+impl Run {
+    /// Returns whether a scrape is known to have failed at this time or later. An earlier failure says nothing:
+    /// the shard with `up` may be behind.
+    pub fn has_failed_since(&self, time: i64) -> bool {
+        self.failed >= Some(time)
+    }
 }
 
 /// The samples of a target that a standby has filled in lately.
@@ -125,13 +133,13 @@ impl Targets {
             target.on_failed(sample);
         }
         let (runs, source, time) = (&mut target.runs, sample.source(), sample.time());
-        let begun = Run { source, since: time, whole_since: time, newest: time, is_failing: false };
+        let begun = Run { source, since: time, whole_since: time, newest: time, failed: None };
         match (runs.iter_mut().find(|run| run.source == source), kind) {
             (Some(run), _) if time <= run.newest => {}
             (Some(run), Kind::Value) => {
                 let distance = time - run.newest;
                 *run = match pace {
-                    _ if !run.is_failing && pace.is_none_or(|it| distance <= it.gap) => {
+                    _ if run.failed.is_none() && pace.is_none_or(|it| distance <= it.gap) => {
                         Run { newest: time, ..*run }
                     }
                     Some(pace) if distance <= pace.gap + pace.step => {
@@ -140,7 +148,7 @@ impl Targets {
                     Some(_) | None => begun,
                 };
             }
-            (Some(run), Kind::Down | Kind::StaleMarker) => run.is_failing = true,
+            (Some(run), Kind::Down | Kind::StaleMarker) => run.failed = run.failed.max(Some(time)),
             (None, Kind::Value) => runs.push(begun),
             (None, Kind::Down | Kind::StaleMarker) => {}
         }

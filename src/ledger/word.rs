@@ -77,7 +77,8 @@ impl WordRule<'_> {
         let has_passed = |time: i64| self.sources[speaker].has_passed(horizon(time, pace.step));
         // The shard with the target's `up` may be far behind the others.
         let may_bind = run.is_some_and(|it| {
-            !(it.is_failing && is_open || has_passed(it.newest + pace.gap + pace.step))
+            !(it.has_failed_since(time - pace.half()) && is_open
+                || has_passed(it.newest + pace.gap + pace.step))
         });
         let known_at = time + 2 * pace.step;
         if is_bound && (has_spoken || has_passed(known_at)) {
@@ -123,7 +124,8 @@ impl WordRule<'_> {
         let is_back = self.series.newest_of(own).is_some_and(|it| it.time() > time);
         let may_be_lost = Some(time) <= self.sources[own].retries.lost_until;
         let is_bound = run.newest >= time;
-        let Some(pace) = pace.filter(|_| !is_back && !may_be_lost && (is_bound || !run.is_failing))
+        let Some(pace) =
+            pace.filter(|_| !is_back && !may_be_lost && (is_bound || !run.has_failed_since(time)))
         else {
             return Word::None;
         };

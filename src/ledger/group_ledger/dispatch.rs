@@ -5,7 +5,6 @@ use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::missed::Miss;
 use crate::ledger::retries::Refusal;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::Flight;
@@ -192,10 +191,7 @@ impl Ledger {
             }
         }
         if gives_up {
-            self.given_up = Some(self.present);
-            for link in self.waiting_before(i64::MAX, |_| true) {
-                self.give_up(link, Miss::Throttled);
-            }
+            self.drop_throttled(now);
         }
         for index in links.into_iter().map(|link| self.held[link].series).collect::<Vec<_>>() {
             let series = &mut self.table[index];

@@ -61,23 +61,8 @@ impl Ledger {
     }
 
     /// Returns the samples that were given up since the last call. To be called before requests are released.
-    pub fn take_missed(&mut self, miss: Miss) -> Option<Missed> {
-        self.missed[miss as usize].take()
-    }
-
-    /// Ends a sample that the storage lacks.
-    pub(super) fn give_up(&mut self, link: Link, miss: Miss) {
-        let (time, example) = (self.held[link].time, (self.held[link.request].id, link.place));
-        if self.duty != Duty::Follows {
-            let none = Missed { samples: 0, from: time, to: time, example };
-            let missed = self.missed[miss as usize].get_or_insert(none);
-            (missed.from, missed.to) = (missed.from.min(time), missed.to.max(time));
-            missed.samples += 1;
-        }
-        self.end(link, |counts| match miss {
-            Miss::Late => counts.late += 1,
-            Miss::Throttled => counts.throttled += 1,
-        });
+    pub fn take_missed(&mut self, miss: Miss) -> Missed {
+        std::mem::take(&mut self.missed[miss as usize])
     }
 
     /// Returns `None` for a series that no source has sent in the last minutes.

@@ -30,8 +30,10 @@ impl Ledger {
         let source = self.slot(source);
         let times = samples.iter().map(|it| (time_of(it), time_of(it)));
         let span = times.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
-        let fingerprint =
-            span.map(|(oldest, _)| Fingerprint { oldest, first_series: samples[0].series });
+        let fingerprint = span.map(|(oldest, _)| Fingerprint {
+            oldest,
+            first: (samples[0].series.0 as u64, time_of(&samples[0])),
+        });
         if let Some(((oldest, newest), fingerprint)) = span.zip(fingerprint) {
             let known = &mut self.sources[source];
             (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));

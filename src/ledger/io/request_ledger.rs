@@ -75,6 +75,10 @@ pub struct LedgerStatus {
 
 /// The fate of a request that has come.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large one is the usual one, and lives on the stack"
+)]
 pub enum Intake {
     /// The source gets the answer to `outgoing`, or 204 if there is none. The request has to be written to the
     /// journal before, if it is held.
@@ -129,6 +133,8 @@ struct Reports {
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// Losses since the last report, by [`Miss`](crate::ledger::missed::Miss).
     losses: [Option<Loss>; 2],
+    /// A series that was given up lately, for each of these.
+    examples: [Vec<String>; 2],
     /// `None` until the list of losses has been told either.
     is_silent: Option<bool>,
 }

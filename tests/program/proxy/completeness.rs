@@ -15,7 +15,7 @@ use crate::proxy::handover::now_ms;
 use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, scrape};
 use crate::support::*;
 
-fn await_status(proxy: &Proxy, is_so: impl Fn(&Value) -> bool) -> Value {
+pub fn await_status(proxy: &Proxy, is_so: impl Fn(&Value) -> bool) -> Value {
     let (mut status, deadline) = (Value::Null, std::time::Instant::now() + PATIENCE);
     while !is_so(&status) {
         assert!(std::time::Instant::now() < deadline, "{status:#}");
@@ -87,18 +87,28 @@ fn refused_samples_are_listed_with_group_times_number_words_and_examples() {
 }
 
 #[test]
-fn samples_that_wait_out_a_429_are_no_loss_until_they_are_given_up() {
+fn samples_that_wait_out_a_429_are_no_loss_until_nobody_can_bring_them_again() {
     let storage = Storage::start(|_| Verdict::refuse(429, "slow down"));
     let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
-        patient(cli);
-        cli.hold_window = Some("3s".into());
+        (cli.health_expiry, cli.hold_window) = (Some("1s".into()), Some("3s".into()));
     });
-    let (at, mut client) = (now_ms(), rig.proxy.connect());
-    assert_eq!(client.ask(&request("a", 1, "", &scrape(&["one", "two"], at))).status, 429);
-    let status = await_status(&rig.proxy, |it| it["losses"][0].is_object());
-    let told = ["cause", "samples", "from"].map(|key| status["losses"][0][key].clone());
-    assert_eq!(json!(told), json!(["throttled", 2, at]));
-    assert!(status["losses"][0]["examples"][0].is_string() && storage.requests() > 2, "{status:#}");
+    let (at, mut clients) = (now_ms() - 10_000, [rig.proxy.connect(), rig.proxy.connect()]);
+    // As two vmagents do, for longer than the window. Each round counts once, when they are gone.
+    for _ in 0..25 {
+        for (client, (name, later)) in clients.iter_mut().zip([("a", 0), ("b", 300)]) {
+            let rounds = [0, 1000].map(|round| scrape(&["one"], at + round + later));
+            client.ask(&request(name, 1, "", &rounds.concat()));
+        }
+        assert_eq!(rig.status()["losses"], json!([]));
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    drop(clients);
+    let loss = |status: &Value| {
+        status["losses"].as_array()?.iter().find(|it| it["cause"] == "throttled").cloned()
+    };
+    let loss = loss(&await_status(&rig.proxy, |it| loss(it).is_some())).expect("it is there");
+    assert_eq!(json!([loss["samples"], loss["from"]]), json!([2, at]));
+    assert!(loss["examples"][0].is_string(), "{loss}");
 }
 
 #[test]

@@ -218,6 +218,8 @@ fn with_drop_oldest_a_denied_source_loses_its_own_oldest_requests_only() {
     let dropped = rig.count("queue_requests_dropped") as i64;
     assert!(dropped > 10, "{dropped}");
     assert_eq!(storage.times("bad"), Vec::from_iter(dropped..=30));
+    let loss = &rig.status()["losses"][0];
+    assert!(loss["cause"] == "dropped" && loss["requests"] == dropped, "{loss}");
     rig.stop();
 }
 

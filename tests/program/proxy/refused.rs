@@ -7,10 +7,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::proxy::admin::{admin, get, text, with_admin};
+use crate::proxy::completeness::await_status;
 use crate::proxy::fan::before_all;
 use crate::proxy::handover::{await_hand_overs, now_ms, quick};
 use crate::proxy::storage::*;
 use crate::support::*;
+use serde_json::json;
 
 /// Longer than a search for refused series would take to give them up.
 const OUTAGE: Duration = Duration::from_secs(9);
@@ -130,6 +132,10 @@ fn assert_only_the_invalid_series_is_lost(storage: &Storage, rig: &Rig, at: i64)
     until("it is counted", || rig.count("samples_refused") == 1);
     let times = ["before", "twice", "unsorted", "behind"].map(|name| storage.times(name));
     assert_eq!(times, [vec![at], vec![], vec![at], vec![at]]);
+    let loss = &await_status(&rig.proxy, |it| it["losses"][0].is_object())["losses"][0];
+    let told = ["cause", "samples", "words"].map(|key| loss[key].clone());
+    assert_eq!(json!(told), json!(["invalid", 1, "endpoint 'store' answers 500: invalid labels"]));
+    assert!(loss["examples"][0].as_str().is_some_and(|it| it.contains("twice")), "{loss}");
 }
 
 #[test]
@@ -328,6 +334,11 @@ fn an_operator_skips_the_request_that_blocks_a_queue_and_is_told_what_it_held() 
         }
         until("the queue goes on", || storage.times("behind") == [1]);
         assert_eq!((rig.count("queue_requests_skipped"), storage.points().len()), (1, 1));
+        let loss = &rig.status()["losses"][0];
+        assert_eq!(
+            json!([loss["cause"], loss["samples"], loss["group"]]),
+            json!(["dropped", 2, ""])
+        );
         rig.stop();
     }
 }

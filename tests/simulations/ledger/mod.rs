@@ -126,14 +126,19 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
         let filled = record.series.iter().map(filled).sum::<usize>() as u64;
         // Under the other limits the ledger can't know that a round is missing.
         let is_late = |it: &Limit| {
-            matches!(it, Limit::LateOfLostSource | Limit::LateBeyondWindow | Limit::LateBehindFront)
+            use Limit::*;
+            matches!(it, LateOfLostSource | LateBeyondWindow | LateBehindFront | Throttled)
         };
         let is_strict = plan.out_of_order == OutOfOrder::Refused;
-        let late = (has_rounds && is_strict && verdict(&plan, &record)?.iter().all(is_late))
-            .then(|| verdict::missing_rounds(&plan, &record));
+        // Nor can it know of a sample that the storage has taken without an answer, and throttled later.
+        let is_sure =
+            record.series.iter().flat_map(|it| it.taken.values()).all(|it| !it.is_in_doubt);
+        let late =
+            (has_rounds && is_strict && is_sure && verdict(&plan, &record)?.iter().all(is_late))
+                .then(|| verdict::missing_rounds(&plan, &record));
         let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
         let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
-        let reported = (sum(|it| it.filled), refused, sum(|it| it.late));
+        let reported = (sum(|it| it.filled), refused, sum(|it| it.late + it.throttled));
         let is_late_right = late.as_ref().is_none_or(|late| late.contains(&reported.2));
         match (reported.0, reported.1) == (filled, record.refused) && is_late_right {
             true => Ok(late),

@@ -89,13 +89,17 @@ impl RequestLedger {
     /// Notes the samples that have just been given up, while their bodies are still there.
     pub(super) fn note_missed(&mut self) {
         for miss in [Miss::Late, Miss::Throttled] {
-            let Some(Missed { samples, from, to, example }) = self.ledger.take_missed(miss) else {
-                continue;
-            };
-            let mut loss = self.reports.losses[miss as usize].take().unwrap_or_else(|| {
-                let body = self.bodies.get(&example.0);
-                let labels =
-                    body.map(|it| self.labels_at(&it.request, &[example.1])).unwrap_or_default();
+            let (Missed { samples, span, example }, place) =
+                (self.ledger.take_missed(miss), miss as usize);
+            if let Some((request, sample)) = example
+                && self.reports.losses[place].is_none()
+                && let Some(body) = self.bodies.get(&request)
+            {
+                let labels = self.labels_at(&body.request, &[sample]);
+                self.reports.examples[place] = labels.iter().map(LabelSet::describe).collect();
+            }
+            let Some((from, to)) = span else { continue };
+            let mut loss = self.reports.losses[place].take().unwrap_or_else(|| {
                 let (cause, words) = match miss {
                     Miss::Late => (
                         LossCause::Late,
@@ -106,12 +110,12 @@ impl RequestLedger {
                         "an endpoint answered 429 for longer than --hold-window",
                     ),
                 };
-                let examples = labels.iter().map(LabelSet::describe).collect();
+                let examples = self.reports.examples[place].clone();
                 Loss { examples, ..Loss::new(cause, words.into(), UnixMillis(from)) }
             });
             (loss.from, loss.to) = (loss.from.min(UnixMillis(from)), loss.to.max(UnixMillis(to)));
             loss.samples += samples;
-            self.reports.losses[miss as usize] = Some(loss);
+            self.reports.losses[place] = Some(loss);
         }
     }
 
