@@ -176,14 +176,7 @@ impl Run {
         endpoint: SocketAddr,
     ) -> Result<Recipe, Fault> {
         let (binary, flags) = if self.name == VMAGENT {
-            let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/vmagent");
-            // Snappy, as Highlander sends it: zstd would cost the vmagent more.
-            let flags = format!(
-                "-httpListenAddr={listen} -remoteWrite.url=http://{endpoint}/api/v1/write \
-                 -remoteWrite.forcePromProto -remoteWrite.tmpDataPath=queue -loggerLevel=ERROR \
-                 -streamAggr.dedupInterval={INTERVAL_MS}ms -streamAggr.dropInputLabels=prometheus_replica"
-            );
-            (Some(options.vmagent.clone().unwrap_or(installed)), flags)
+            (Some(vmagent_binary(options.vmagent.clone())), vmagent_flags(listen, endpoint))
         } else {
             let mut flags = format!("-l {listen} -r http://{endpoint}");
             if self.is_labelled {
@@ -198,6 +191,19 @@ impl Run {
         argv.extend(flags.split(' ').map(str::to_owned));
         Ok(Recipe { name: self.name.to_owned(), argv, cores: programs::all_cores()? })
     }
+}
+
+pub fn vmagent_binary(named: Option<PathBuf>) -> PathBuf {
+    named.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/vmagent"))
+}
+
+pub fn vmagent_flags(listen: SocketAddr, endpoint: SocketAddr) -> String {
+    // Snappy, as Highlander sends it: zstd would cost the vmagent more.
+    format!(
+        "-httpListenAddr={listen} -remoteWrite.url=http://{endpoint}/api/v1/write \
+         -remoteWrite.forcePromProto -remoteWrite.tmpDataPath=queue -loggerLevel=ERROR \
+         -streamAggr.dedupInterval={INTERVAL_MS}ms -streamAggr.dropInputLabels=prometheus_replica"
+    )
 }
 
 fn table(options: &Options, all: &[(Run, Vec<Figures>)]) -> String {

@@ -12,6 +12,7 @@ mod fleet;
 mod framer;
 mod gossip;
 mod histogram;
+mod large;
 mod load;
 mod pair;
 mod programs;
@@ -49,6 +50,7 @@ enum Part {
     Runner(Box<runner::Options>),
     Dedup(dedup::Options),
     Rate(rate::Options),
+    Large(large::Options),
     Gossip(gossip::Options),
     Queues(queues::Options),
     Pair(pair::Options),
@@ -63,6 +65,7 @@ fn main() -> ExitCode {
         Part::Runner(options) => runner::run(*options),
         Part::Dedup(options) => dedup::run(&options),
         Part::Rate(options) => rate::run(&options),
+        Part::Large(options) => large::run(&options),
         Part::Gossip(options) => gossip::run(&options),
         Part::Queues(options) => queues::run(&options),
         Part::Pair(options) => pair::run(&options),

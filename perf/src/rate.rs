@@ -39,6 +39,9 @@ pub struct Options {
     /// series of the pair (default 1500000); each takes 82 bytes of memory for each scrape
     #[argh(option, default = "SERIES_OF_DEFAULT")]
     series: usize,
+    /// pairs among which the series are divided, each a group of its own (default 1)
+    #[argh(option, default = "1")]
+    groups: usize,
     /// timed scrapes of each series (default 4)
     #[argh(option, default = "4")]
     scrapes: i64,
@@ -56,17 +59,18 @@ pub struct Options {
     out: Option<PathBuf>,
 }
 
-/// The target of a shard, and its bodies with their times since the first round.
-type Shard = (String, Vec<(i64, Vec<u8>)>);
+/// The replica of a shard, and its bodies with their times since the first round. All groups send the same.
+type Shard = (Arc<Round>, Vec<(i64, Vec<u8>)>);
 
 pub fn run(options: &Options) -> Result<(), Fault> {
-    let series = options.series.next_multiple_of(TARGET_SERIES);
+    let groups = options.groups.max(1);
+    let series = (options.series / groups).next_multiple_of(TARGET_SERIES);
     let (fleet, rounds) = (Arc::new(Fleet::new(series)), WARM_UP_ROUNDS + options.scrapes);
     let began_ms = now_ms()?.cast_signed() - rounds * INTERVAL_MS;
     let replicas = [0, 1].map(|number| {
         Round::of(&fleet, Replica { number, shards: SHARDS, is_labelled: options.labels })
     });
-    let make = |round: &Round, shard: usize| {
+    let make = |round: &Arc<Round>, shard: usize| {
         let own = || round.batches.iter().filter(|batch| batch.shard == shard);
         let all =
             (0..rounds).flat_map(|number| own().map(move |batch| (number * INTERVAL_MS, batch)));
@@ -74,7 +78,7 @@ pub fn run(options: &Options) -> Result<(), Fault> {
             let due_ms = round_ms + (batch.due() * INTERVAL_MS as f64) as i64;
             (due_ms, body_of(&fleet, round.replica, batch, began_ms + round_ms))
         });
-        (round.path(0), bodies.collect())
+        (round.clone(), bodies.collect())
     };
     let shards: Vec<Shard> = thread::scope(|scope| {
         let all = replicas.iter().flat_map(|round| (0..SHARDS).map(move |shard| (round, shard)));
@@ -85,11 +89,11 @@ pub fn run(options: &Options) -> Result<(), Fault> {
     let mut text = machine::describe("The highest rate of a pair", &[])?;
     let _ = writeln!(
         text,
-        "\n{series} series. Medians of {} rounds.\n\n| cores | samples a second | ns of CPU a sample | peak MiB |\n\
+        "\n{groups} × {series} series. Medians of {} rounds.\n\n| cores | samples a second | ns of CPU a sample | peak MiB |\n\
          |--:|--:|--:|--:|",
         options.rounds
     );
-    let samples = (2 * series as i64 * options.scrapes) as f64;
+    let samples = (2 * (groups * series) as i64 * options.scrapes) as f64;
     for cores in [1, 2] {
         let all = (0..options.rounds.max(1)).map(|_| measure(options, cores, &shards));
         let all = all.collect::<Result<Vec<[f64; 3]>, Fault>>()?;
@@ -121,7 +125,8 @@ fn measure(options: &Options, cores: usize, shards: &[Shard]) -> Result<[f64; 3]
     let recipe = Recipe { name: "highlander".into(), argv, cores: programs::all_cores()? };
     let mut child = Child::start(&recipe, &folder.0, Pipes::None)?;
     wait_until_ready(&mut child, || TcpStream::connect(address).map(drop).during(address))?;
-    let clients = shards.iter().map(|_| Client::open_with_timeout(address, ANSWER_TIMEOUT));
+    let clients = (0..shards.len() * options.groups.max(1))
+        .map(|_| Client::open_with_timeout(address, ANSWER_TIMEOUT));
     let mut clients = clients.collect::<Result<Vec<Client>, Fault>>()?;
     let timed_ms = WARM_UP_ROUNDS * INTERVAL_MS;
     push_all(&mut clients, shards, 0..timed_ms)?;
@@ -137,18 +142,22 @@ fn push_all(
     shards: &[Shard],
     times: std::ops::Range<i64>,
 ) -> Result<(), Fault> {
-    let (fronts, moved) = (Mutex::new(vec![times.start; shards.len()]), Condvar::new());
+    let fronts = Mutex::new(vec![times.start; clients.len()]);
+    let moved = Vec::from_iter(clients.chunks(shards.len()).map(|_| Condvar::new()));
     let go_to = |number: usize, due_ms: i64| {
         let mut fronts = fronts.lock().expect("nobody panics with it");
         fronts[number] = due_ms;
+        let (group, moved) = (number / shards.len() * shards.len(), &moved[number / shards.len()]);
         moved.notify_all();
         let is_ahead = |all: &mut Vec<i64>| {
-            due_ms < i64::MAX && all.iter().any(|it| due_ms - AHEAD_MS_MAX > *it)
+            due_ms < i64::MAX
+                && all[group..][..shards.len()].iter().any(|it| due_ms - AHEAD_MS_MAX > *it)
         };
         drop(moved.wait_while(fronts, is_ahead));
     };
     let push = |number: usize, client: &mut Client| {
-        let (path, bodies) = &shards[number];
+        let (round, bodies) = &shards[number % shards.len()];
+        let path = &round.path(number / shards.len());
         let result = bodies.iter().filter(|(due_ms, _)| times.contains(due_ms)).try_for_each(
             |(due_ms, body)| {
                 go_to(number, *due_ms);

@@ -37,6 +37,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
+use crate::proxy::side_reader::{ReaderPlace, SideReader};
 use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
@@ -95,6 +96,7 @@ pub struct Core {
     /// Nodes of an earlier release, which can't read zstd, and when they have said so.
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
     pub body_scratch: RefCell<BodyReader>,
+    pub side_reader: SideReader,
     /// The core only finishes what is in flight.
     pub draining: Cell<bool>,
     /// See [`Core::just_now`].
@@ -142,11 +144,22 @@ impl Core {
         self.config.replace(Rc::new(settings));
     }
 
+    /// Runs `work` with this core's reader, or with its [side reader](crate::proxy::side_reader).
+    pub async fn with_reader<T: Send + 'static>(
+        &self,
+        place: ReaderPlace,
+        work: impl FnOnce(&mut BodyReader) -> T + Send + 'static,
+    ) -> T {
+        self.side_reader.run((place, &self.body_scratch), work).await
+    }
+
     /// Samples and more in a request. `None`: it can't be read.
-    pub fn counts_of(&self, request: &WriteRequest) -> Option<Counts> {
-        let limit = self.config().decoded_bytes_max;
-        let decoder = &mut self.body_scratch.borrow_mut().decoder;
-        Counts::of_block(request.protocol(), request.body(), limit, decoder).ok()
+    pub async fn counts_of(&self, request: &WriteRequest) -> Option<Counts> {
+        let (limit, request) = (self.config().decoded_bytes_max, request.clone());
+        self.with_reader(ReaderPlace::of(request.body()), move |reader| {
+            Counts::of_block(request.protocol(), request.body(), limit, &mut reader.decoder).ok()
+        })
+        .await
     }
 
     pub fn send_context<'o>(&'o self, config: &'o ConfigSnapshot) -> SendContext<'o> {

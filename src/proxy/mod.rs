@@ -10,7 +10,8 @@
 //!    to the leader, or waits for one ([`parking`]).
 //! 5. `conn/answer.rs` sends the answer back.
 //!
-//! Samples that have waited are sent by [`replay`], on their group's home core. With `--hold-dir`, and in a
+//! A large body is read and written by the core's [`side_reader`]. Samples that have waited are
+//! sent by [`replay`], on their group's home core. With `--hold-dir`, and in a
 //! cluster, [`journaling`] records each request that is held or sent.
 //!
 //! A request reads the group's published [view](crate::election::group_view) without a lock. It takes two
@@ -31,6 +32,7 @@ pub mod journaling;
 pub mod parking;
 mod queueing;
 pub mod replay;
+pub mod side_reader;
 mod source_keys;
 pub mod source_resolver;
 pub mod source_stream;

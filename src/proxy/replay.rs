@@ -20,6 +20,7 @@ use crate::proxy::fan_out::{
 };
 use crate::proxy::journaling;
 use crate::proxy::queueing::{Origin, Queueing};
+use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::recipient::Recipient;
@@ -30,7 +31,10 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 pub fn on_beat(core: &Rc<Core>) {
     for shared in core.ledgers.all().values().filter(|it| is_home(core, it)) {
-        let mut ledger = shared.lock();
+        // A large request may have the ledger for longer than other groups should wait.
+        let locked =
+            if core.side_reader.is_busy() { shared.try_lock() } else { Some(shared.lock()) };
+        let Some(mut ledger) = locked else { continue };
         // With a journal on disk, the next process goes on waiting.
         if core.draining.get() && core.journal.hold_dir.is_none() {
             ledger.on_stopping();
@@ -72,8 +76,10 @@ fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
 async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
     // The configuration of now: the request may have been held for long.
     let config = core.config();
+    let (held, part) = (outgoing.request.clone(), outgoing.part.clone());
+    let place = ReaderPlace::of(held.body());
     let written =
-        core.body_scratch.borrow_mut().write(&outgoing.request, None, outgoing.part.as_ref());
+        core.with_reader(place, move |reader| reader.write(&held, None, part.as_ref())).await;
     // It was read when it came, and no head of ours is unreadable.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
         return Answer::Rejected;

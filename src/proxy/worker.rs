@@ -24,6 +24,7 @@ use crate::proxy::conn;
 use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
+use crate::proxy::side_reader::SideReader;
 use crate::proxy::{journaling, replay};
 use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::PendingAppends;
@@ -129,6 +130,7 @@ fn new_core(
     };
     let appends = PendingAppends::new(wake());
     let password_checks = PendingChecks::new(wake());
+    let side_reader = SideReader::new(start.ledgers.context.hasher.clone(), Arc::new(wake()));
     let reader =
         BodyReader::new(start.ledgers.context.hasher.clone(), start.settings.decoded_bytes_max);
     Core {
@@ -153,6 +155,7 @@ fn new_core(
         conn_pool: ConnPool::default(),
         name: format!("core {}", handle.index),
         body_scratch: RefCell::new(reader),
+        side_reader,
         handle,
         config: RefCell::new(Rc::new(start.settings)),
         groups: start.groups,
@@ -193,6 +196,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         }
         core.appends.on_wake();
         core.password_checks.on_woken();
+        core.side_reader.on_woken();
         core.deadlines.resume_yielded();
         core.parked.wake_all();
         let now = core.now();

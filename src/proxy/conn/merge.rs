@@ -4,17 +4,26 @@
 //! endpoint's answer. If a part goes, that is written anew, and a 2xx of the endpoint becomes one of our own
 //! with the counts of the whole.
 
+use std::sync::Arc;
+
 use crate::base::limits::SAMPLE_EVERY;
 use crate::base::time::UnixMillis;
 use crate::cluster::io::cluster_sync::ClusterMode;
+use crate::election::group_state::GroupState;
+use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::has_lone_source;
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::body_reader::Opened;
+use crate::ledger::io::body_reader::{BodyReader, Opened};
+use crate::ledger::io::context::Moment;
 use crate::ledger::io::request_ledger::{Intake, Outgoing};
+use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{RequestError, SourceConn};
+use crate::proxy::core::CoreHandle;
 use crate::proxy::fan_out::{self, FanOutResult, Keeper, SourceAnswer};
 use crate::proxy::journaling;
+use crate::proxy::side_reader::ReaderPlace;
+use crate::runtime::clock::Clock;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::exchange;
 use crate::wire::http::head::Persistence;
@@ -22,6 +31,18 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::points::{Counts, first_timestamp};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
+
+/// A request on its way to the ledger, in a form that the [side reader](crate::proxy::side_reader) can take.
+struct Arrival {
+    request: WriteRequest,
+    opened: Option<Opened>,
+    ledger: Arc<SharedLedger>,
+    seat: Arc<GroupState>,
+    source: Arc<SourceState>,
+    core: Arc<CoreHandle>,
+    clock: Clock,
+    decoded_bytes_max: usize,
+}
 
 /// A request that the ledger has taken.
 struct Taken {
@@ -33,8 +54,20 @@ struct Taken {
 
 impl WriteRequestHandler<'_> {
     pub(super) async fn merge(&mut self) -> Result<Persistence, RequestError> {
-        let Taken { goes, is_held, counts } = self.ask_ledger()?;
         let (core, in_flight) = (self.conn.core.clone(), self.conn.resolver.in_flight());
+        let arrival = Arrival {
+            request: self.request.clone(),
+            opened: self.opened.take(),
+            ledger: self.conn.resolver.ledger().clone(),
+            seat: self.conn.resolver.group().clone(),
+            source: self.conn.resolver.source().clone(),
+            core: core.handle.clone(),
+            clock: core.clock,
+            decoded_bytes_max: core.config().decoded_bytes_max,
+        };
+        let place = ReaderPlace::of(self.request.body());
+        let Taken { goes, is_held, counts } =
+            core.with_reader(place, |reader| arrival.ask_ledger(reader)).await?;
         let (seat, source) = (self.conn.resolver.group(), self.conn.resolver.source());
         let recorded = match is_held && core.journal.is_on() {
             true => journaling::on_held(&core, seat, source, &self.request),
@@ -58,40 +91,6 @@ impl WriteRequestHandler<'_> {
         core.handle.counters.add(Counter::Covered, u64::from(!is_held));
         self.accept(counts, if is_held { RequestOutcome::Held } else { RequestOutcome::Covered })
             .await
-    }
-
-    fn ask_ledger(&mut self) -> Result<Taken, Refusal> {
-        let SourceConn { core, resolver, .. } = &*self.conn;
-        let (ledger, source, at) = (resolver.ledger(), resolver.source(), core.moment());
-        let (request, mut reader) = (&self.request, core.body_scratch.borrow_mut());
-        reader.decoded_bytes_max = core.config().decoded_bytes_max;
-        let (message, reading) = match reader.read(request, self.opened.take(), &ledger.aliases()) {
-            Ok(Opened { message, reading }) => (Some(message), reading),
-            Err(_) => (None, None),
-        };
-        let counts = reading.as_ref().map(|reading| reading.counts);
-        match &reading {
-            // One target with times of its own must not speak for the source's clock.
-            Some(reading) => (reading.samples.get(reading.samples.len() / 2).iter())
-                .for_each(|middle| source.on_sample(core.handle.index, middle.time, at.unix_now)),
-            None => core.handle.counters.add(Counter::Unreadable, 1),
-        }
-        let intake = ledger.lock().on_request((resolver.group(), source), request, reading, at);
-        let (outgoing, is_held) = match intake {
-            Intake::Taken { outgoing, is_held } => (outgoing, is_held),
-            Intake::Behind => return Err(Refusal::Behind),
-            Intake::Full => {
-                core.handle.counters.add(Counter::HoldRefused, 1);
-                return Err(Refusal::HoldFull);
-            }
-        };
-        let goes = outgoing.map(|outgoing| {
-            // A message that was read can be written. One that can't be read goes as it is.
-            let written = reader.write(request, message.as_ref(), outgoing.part.as_ref());
-            let written = written.unwrap_or_else(|_| request.clone());
-            (outgoing, written)
-        });
-        Ok(Taken { goes, is_held, counts })
     }
 
     /// Sends the samples that go now, and tells the ledger what has become of them.
@@ -121,6 +120,42 @@ impl WriteRequestHandler<'_> {
             }
             answer => answer,
         }
+    }
+}
+
+impl Arrival {
+    fn ask_ledger(mut self, reader: &mut BodyReader) -> Result<Taken, Refusal> {
+        let opened = self.opened.take();
+        let Arrival { request, ledger, seat, source, core, .. } = &self;
+        reader.decoded_bytes_max = self.decoded_bytes_max;
+        let (message, reading) = match reader.read(request, opened, &ledger.aliases()) {
+            Ok(Opened { message, reading }) => (Some(message), reading),
+            Err(_) => (None, None),
+        };
+        let at = Moment { now: self.clock.now(), unix_now: self.clock.unix_now() };
+        let counts = reading.as_ref().map(|reading| reading.counts);
+        match &reading {
+            // One target with times of its own must not speak for the source's clock.
+            Some(reading) => (reading.samples.get(reading.samples.len() / 2).iter())
+                .for_each(|middle| source.on_sample(core.index, middle.time, at.unix_now)),
+            None => core.counters.add(Counter::Unreadable, 1),
+        }
+        let intake = ledger.lock().on_request((seat, source), request, reading, at);
+        let (outgoing, is_held) = match intake {
+            Intake::Taken { outgoing, is_held } => (outgoing, is_held),
+            Intake::Behind => return Err(Refusal::Behind),
+            Intake::Full => {
+                core.counters.add(Counter::HoldRefused, 1);
+                return Err(Refusal::HoldFull);
+            }
+        };
+        let goes = outgoing.map(|outgoing| {
+            // A message that was read can be written. One that can't be read goes as it is.
+            let written = reader.write(request, message.as_ref(), outgoing.part.as_ref());
+            let written = written.unwrap_or_else(|_| request.clone());
+            (outgoing, written)
+        });
+        Ok(Taken { goes, is_held, counts })
     }
 }
 

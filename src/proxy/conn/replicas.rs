@@ -11,13 +11,14 @@ use crate::base::limits::ANSWERS_CAPTURED_BYTES_MAX;
 use crate::election::replica_values::Sender;
 use crate::ledger::io::body_reader::{BodyReader, Message, Opened};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
+use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::RequestOutcome;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::{self, Refusal};
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
-use crate::wire::remote_write::replica_labels::ReplicaValue;
+use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue, Tally};
 use crate::wire::remote_write::write_request::{digest_of, head_for_block};
 
 /// A request, read for its senders.
@@ -27,6 +28,8 @@ enum Parted {
     /// A label stays, or there are several senders. Counts are those of the whole request.
     Anew(Vec<ReplicaBody>, Counts),
 }
+
+type MessageAndBlock = [Vec<u8>; 2];
 
 /// All of one sender in a request, ready to go on.
 struct ReplicaBody {
@@ -49,7 +52,7 @@ impl SourceConn {
         if self.resolver.is_stripped() {
             return self.follow_route(request, body).await;
         }
-        let (mut parts, counts) = match self.part_by_sender(request, &body, protocol) {
+        let (mut parts, counts) = match self.part_by_sender(request, &body, protocol).await {
             Ok(Parted::Anew(parts, counts)) => (parts, counts),
             Ok(Parted::Whole { sender, opened, has_labels }) => {
                 if !self.resolver.on_replica(sender) {
@@ -120,41 +123,44 @@ impl SourceConn {
         Ok(persistence)
     }
 
-    fn part_by_sender(
+    async fn part_by_sender(
         &mut self,
         request: &InboundRequest,
         body: &ReceivedBody,
         protocol: Protocol,
     ) -> Result<Parted, BodyError> {
-        let (core, config) = (self.core.clone(), &request.config);
-        let labels = &config.identity_config.replica_labels;
-        let mut scratch = core.body_scratch.borrow_mut();
-        scratch.decoded_bytes_max = config.decoded_bytes_max;
-        let (opened, tallies) = scratch.open((protocol, self.content(body)), labels, &[])?;
-        let BodyReader { decoder, encoder, .. } = &mut *scratch;
-        let decoded = decoder.again(decoder.last()).expect("it is the last");
+        let (core, labels) = (self.core.clone(), &request.config.identity_config.replica_labels);
+        let (place, limit) =
+            (ReaderPlace::of(self.content(body)), request.config.decoded_bytes_max);
+        let (opened, tallies, has_labels) = match place {
+            ReaderPlace::Core => open(
+                &mut core.body_scratch.borrow_mut(),
+                (protocol, self.content(body)),
+                labels,
+                limit,
+            ),
+            ReaderPlace::Side => {
+                let (block, labels) = (self.content(body).to_vec(), labels.clone());
+                core.with_reader(place, move |it| open(it, (protocol, &block), &labels, limit))
+                    .await
+            }
+        }?;
         let mut senders = self.resolver.find_senders(&tallies);
         let values: Vec<ReplicaValue> =
             senders.iter().map(|sender| sender.value().cloned().unwrap_or_default()).collect();
         let main = values.first().cloned().unwrap_or_default();
         if tallies.iter().all(|tally| tally.value.is_within(&main)) {
-            let has_labels = match &opened.message {
-                Message::InDecoder(_, edits) => !edits.is_empty(),
-                Message::Whole(message) => message.len() != decoded.len(),
-            };
             return Ok(Parted::Whole { sender: senders.pop(), opened, has_labels });
         }
-        let counts = match (senders.len(), protocol) {
-            (2.., Protocol::V2) => Counts::of(protocol, decoded)?,
-            _ => Counts::default(),
-        };
+        let labels = labels.clone();
+        let cut =
+            core.with_reader(place, move |reader| cut_last(reader, protocol, &labels, &values));
+        let (parts, counts) = cut.await?;
         let digest = digest_of(self.content(body)) as u64;
-        let parts = senders.into_iter().zip(labels.part(protocol, decoded, &values)?);
-        let parts = parts.map(|(sender, message)| {
-            let block = encoder.encode(&message)?;
-            Ok::<_, BodyError>(ReplicaBody { sender, digest, message, block })
-        });
-        Ok(Parted::Anew(parts.collect::<Result<_, _>>()?, counts))
+        let parts = senders.into_iter().zip(parts);
+        let parts =
+            parts.map(|(sender, [message, block])| ReplicaBody { sender, digest, message, block });
+        Ok(Parted::Anew(parts.collect(), counts))
     }
 
     async fn follow_part(
@@ -178,6 +184,41 @@ impl SourceConn {
         };
         self.follow_route(request, body).await
     }
+}
+
+/// Reads a body, and returns whether it has replica labels too.
+fn open(
+    reader: &mut BodyReader,
+    body: (Protocol, &[u8]),
+    labels: &ReplicaLabels,
+    decoded_bytes_max: usize,
+) -> Result<(Opened, Vec<Tally>, bool), BodyError> {
+    reader.decoded_bytes_max = decoded_bytes_max;
+    let (opened, tallies) = reader.open(body, labels, &[])?;
+    let has_labels = match &opened.message {
+        Message::InDecoder(_, edits) => !edits.is_empty(),
+        Message::Whole(message) => message.len() != reader.decoder.last_message().len(),
+    };
+    Ok((opened, tallies, has_labels))
+}
+
+/// Cuts the message that the reader has opened last into a message and a block for each sender.
+fn cut_last(
+    BodyReader { decoder, encoder, .. }: &mut BodyReader,
+    protocol: Protocol,
+    labels: &ReplicaLabels,
+    senders: &[ReplicaValue],
+) -> Result<(Vec<MessageAndBlock>, Counts), BodyError> {
+    let counts = match (senders.len(), protocol) {
+        (2.., Protocol::V2) => Counts::of(protocol, decoder.last_message())?,
+        _ => Counts::default(),
+    };
+    let parts =
+        labels.part(protocol, decoder.last_message(), senders)?.into_iter().map(|message| {
+            let block = encoder.encode(&message)?;
+            Ok::<_, BodyError>([message, block])
+        });
+    Ok((parts.collect::<Result<_, _>>()?, counts))
 }
 
 /// Status of a written answer. One that was too long to be captured is no success.

@@ -12,6 +12,7 @@ use crate::ledger::io::body_reader::Opened;
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::fan_out::{self, EndpointResult, Keeper};
+use crate::proxy::side_reader::ReaderPlace;
 use crate::proxy::source_keys;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::{EndpointId, UpstreamConn};
@@ -125,7 +126,7 @@ impl<'c> WriteRequestHandler<'c> {
                 }
                 RouteDecision::Park => self.park(due).await?,
                 RouteDecision::Relay(to) => {
-                    self.take_out_replica_labels();
+                    self.take_out_replica_labels().await;
                     if let Some(persistence) = self.relay(to).await? {
                         return Ok(persistence);
                     }
@@ -147,18 +148,22 @@ impl<'c> WriteRequestHandler<'c> {
     }
 
     /// To be called before the whole request is sent past the ledger.
-    fn take_out_replica_labels(&mut self) {
-        let message = self.opened.as_ref().map(|it| &it.message);
+    async fn take_out_replica_labels(&mut self) {
+        if self.request.replica_labels().is_none() {
+            return;
+        }
+        let (request, opened) = (self.request.clone(), self.opened.take());
+        let written = self.conn.core.with_reader(ReaderPlace::of(request.body()), move |reader| {
+            reader.write(&request, opened.as_ref().map(|it| &it.message), None)
+        });
         // Its labels were found in it, so it can be written.
-        if let Ok(request) =
-            self.conn.core.body_scratch.borrow_mut().write(&self.request, message, None)
-        {
+        if let Ok(request) = written.await {
             self.request = request;
         }
     }
 
     async fn forward_unread(&mut self) -> Result<Persistence, RequestError> {
-        self.take_out_replica_labels();
+        self.take_out_replica_labels().await;
         if self.conn.is_sampling_due() {
             self.conn.sample_unread(self.request.protocol(), self.request.body());
         }
@@ -217,7 +222,8 @@ impl<'c> WriteRequestHandler<'c> {
     ) -> Result<Persistence, RequestError> {
         let counts = match self.request.protocol() {
             Protocol::V1 => None,
-            Protocol::V2 => counts.or_else(|| self.conn.core.counts_of(&self.request)),
+            Protocol::V2 if counts.is_none() => self.conn.core.counts_of(&self.request).await,
+            Protocol::V2 => counts,
         };
         self.conn.answer_accepted(self.inbound, counts, outcome).await
     }

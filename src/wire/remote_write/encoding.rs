@@ -31,6 +31,14 @@ pub fn decode(body: &[u8], decoded_bytes_max: usize) -> Result<Vec<u8>, BodyErro
     }
 }
 
+/// Returns the memory that it takes to decode a body, without decoding it.
+pub fn room_for(body: &[u8], decoded_bytes_max: usize) -> Result<usize, BodyError> {
+    match Encoding::of(body) {
+        Encoding::Snappy => Ok(snappy::room_for(body, decoded_bytes_max)?),
+        Encoding::Zstd => Ok(zstd::room_for(body, decoded_bytes_max)?),
+    }
+}
+
 /// Memory that a [`Decoder`] keeps between two bodies: many times a batch of 2000 samples. One
 /// giant body must not occupy its memory for good.
 const DECODER_BYTES_KEPT_MAX: usize = 4 << 20;
@@ -45,29 +53,34 @@ pub struct Decoder {
 /// Names a message for as long as it lies in its decoder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decoded {
+    generation: u64,
     number: u64,
     bytes: usize,
 }
 
 impl Decoder {
+    /// Decoders of different generations never take each other's [`Decoded`] for their own.
+    pub fn of_generation(generation: u64) -> Decoder {
+        Decoder { buffer: Vec::new(), last: Decoded { generation, ..Decoded::default() } }
+    }
+
     /// Decodes a body as [`decode`] does. The result lies in the decoder until the next call.
     pub fn decode(&mut self, body: &[u8], decoded_bytes_max: usize) -> Result<&[u8], BodyError> {
-        self.last = Decoded { number: self.last.number + 1, bytes: 0 };
+        self.last = Decoded { number: self.last.number + 1, bytes: 0, ..self.last };
+        let room = self.room(room_for(body, decoded_bytes_max)?);
         self.last.bytes = match Encoding::of(body) {
-            Encoding::Snappy => {
-                let bytes = snappy::room_for(body, decoded_bytes_max)?;
-                snappy::decode_into(body, self.room(bytes))?
-            }
-            Encoding::Zstd => {
-                let bytes = zstd::room_for(body, decoded_bytes_max)?;
-                zstd::decode_into(body, self.room(bytes))?
-            }
+            Encoding::Snappy => snappy::decode_into(body, room)?,
+            Encoding::Zstd => zstd::decode_into(body, room)?,
         };
         Ok(&self.buffer[..self.last.bytes])
     }
 
     pub fn last(&self) -> Decoded {
         self.last
+    }
+
+    pub fn last_message(&self) -> &[u8] {
+        &self.buffer[..self.last.bytes]
     }
 
     /// Returns a message again, unless another body has been decoded since.

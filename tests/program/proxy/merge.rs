@@ -14,6 +14,7 @@ use highlander::wire::remote_write::v2::RequestBuilder;
 
 use crate::proxy::admin::{admin, get, text, value, with_admin_and};
 use crate::proxy::handover::{await_hand_overs, now_ms};
+use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, series};
 use crate::support::*;
 
 const STALE: f64 = f64::from_bits(STALE_MARKER);
@@ -251,4 +252,50 @@ fn two_senders_that_nothing_tells_apart_are_named() {
         }
         pair.page("/status").contains("sends each series twice")
     });
+}
+
+/// Such a body is read on a thread beside the core, whose decoder must never be taken for the core's.
+#[test]
+fn large_requests_are_merged_like_small_ones_while_others_come_between_them() {
+    const SERIES: usize = 30_000;
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
+        cli.health_expiry = Some("60s".into());
+        cli.replica_labels = vec!["replica".into()];
+    });
+    let start = now_ms() - 60_000;
+    let scrape = |tenant: &str, replica: &str, count: usize, at: i64| -> Vec<u8> {
+        let of = |number| {
+            let name = format!("{tenant}_{number}_of_a_name_that_is_as_long_as_a_real_one");
+            series(&[("__name__", &name), ("replica", replica)], at)
+        };
+        (0..count).flat_map(of).collect()
+    };
+    assert!(scrape("x", "a", SERIES, start).len() > 2 << 20);
+    let push =
+        |client: &mut Client, (tenant, source, weight): (&str, &str, u64), message: &[u8]| {
+            let lines = format!("X-Scope-OrgID: {tenant}\r\n");
+            assert_eq!(client.ask(&request(source, weight, &lines, message)).status, 204);
+        };
+    // Round 3 of `a` lacks half of the series.
+    let pair = |tenant: &str, count: usize| {
+        let mut clients = [rig.proxy.connect(), rig.proxy.connect()];
+        for (round, at) in (0..6).map(|round| (round, start + 1000 * round)) {
+            let of_a = if round == 3 { count / 2 } else { count };
+            push(&mut clients[0], (tenant, "a", 5), &scrape(tenant, "a", of_a, at));
+            push(&mut clients[1], (tenant, "b", 1), &scrape(tenant, "b", count, at + LATER_MS));
+        }
+    };
+    let sizes = [("x", SERIES), ("y", SERIES), ("z", 10)];
+    std::thread::scope(|scope| {
+        sizes.into_iter().for_each(|(tenant, count)| _ = scope.spawn(move || pair(tenant, count)));
+    });
+    let all = 6 * (2 * SERIES + 10);
+    until("all is stored", || storage.points().len() >= all);
+    let stored = storage.stored_with_credentials();
+    let filled = stored.iter().filter(|((_, at), _)| (at - start) % 1000 == LATER_MS);
+    assert_eq!((stored.len(), filled.count()), (all, SERIES + 5));
+    assert!(storage.endpoint.got().iter().all(|it| {
+        find(&encoding::decode(&it.body, 8 << 20).expect("a block"), b"replica").is_none()
+    }));
 }
