@@ -60,6 +60,14 @@ impl BodyReader {
         }
     }
 
+    /// Runs `work` under the limit for new requests. Held ones may have come under a higher one, before a reload.
+    pub fn limited<T>(&mut self, bytes_max: usize, work: impl FnOnce(&mut BodyReader) -> T) -> T {
+        let for_held = std::mem::replace(&mut self.decoded_bytes_max, bytes_max);
+        let result = work(self);
+        self.decoded_bytes_max = for_held.max(bytes_max);
+        result
+    }
+
     /// Decodes and reads a body without its replica labels, and counts their values.
     pub fn open(
         &mut self,
@@ -164,5 +172,20 @@ impl BodyReader {
             self.edited = Vec::new();
         }
         Ok(request.with_body(&block))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::remote_write::snappy;
+
+    #[test]
+    fn a_lower_limit_for_new_requests_leaves_held_ones_readable() {
+        let (mut reader, body) =
+            (BodyReader::new(SeriesHasher::new(1), 1000), snappy::encode(&[0; 500]));
+        let body = body.expect("it is small");
+        let is_taken = |it: &mut BodyReader| it.decoder.decode(&body, it.decoded_bytes_max).is_ok();
+        assert!(!reader.limited(100, is_taken) && is_taken(&mut reader));
     }
 }

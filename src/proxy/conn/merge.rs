@@ -127,8 +127,9 @@ impl Arrival {
     fn ask_ledger(mut self, reader: &mut BodyReader) -> Result<Taken, Refusal> {
         let opened = self.opened.take();
         let Arrival { request, ledger, seat, source, core, .. } = &self;
-        reader.decoded_bytes_max = self.decoded_bytes_max;
-        let (message, reading) = match reader.read(request, opened, &ledger.aliases()) {
+        let read = reader
+            .limited(self.decoded_bytes_max, |it| it.read(request, opened, &ledger.aliases()));
+        let (message, reading) = match read {
             Ok(Opened { message, reading }) => (Some(message), reading),
             Err(_) => (None, None),
         };

@@ -193,8 +193,7 @@ fn open(
     labels: &ReplicaLabels,
     decoded_bytes_max: usize,
 ) -> Result<(Opened, Vec<Tally>, bool), BodyError> {
-    reader.decoded_bytes_max = decoded_bytes_max;
-    let (opened, tallies) = reader.open(body, labels, &[])?;
+    let (opened, tallies) = reader.limited(decoded_bytes_max, |it| it.open(body, labels, &[]))?;
     let has_labels = match &opened.message {
         Message::InDecoder(_, edits) => !edits.is_empty(),
         Message::Whole(message) => message.len() != reader.decoder.last_message().len(),
