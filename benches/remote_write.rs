@@ -1,6 +1,6 @@
-//! Costs of one body: decoding and reading it, and writing it without a label or without some series.
+//! Costs of one body: decoding and reading it, writing it without a label or without some series, and signing it.
 //!
-//! Each figure includes the decoding. Throughput is in samples, but for the first timestamp, which is read once
+//! Reading and writing include the decoding. Throughput is in samples, but for the first timestamp, which is read once
 //! a request.
 
 mod bodies;
@@ -8,6 +8,11 @@ mod bodies;
 use bodies::fleet::{Batch, Fleet, Replica, SAMPLES};
 use bodies::{DECODED_BYTES_MAX, PROTOCOLS, round};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use highlander::base::secret::Secret;
+use highlander::base::time::UnixMillis;
+use highlander::credentials::credential::Credential;
+use highlander::credentials::issued;
+use highlander::credentials::sigv4::Signer;
 use highlander::ledger::io::body_reader::{BodyReader, Part};
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
@@ -22,6 +27,22 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SERIES: usize = if cfg!(debug_assertions) { 8_000 } else { 200_000 };
 
 const HEAD: &[u8] = b"POST / HTTP/1.1\r\nContent-Length: 0\r\n\r\n";
+
+const HEAD_OF_PROMETHEUS: &[u8] =
+    b"POST /workspaces/ws-1/api/v1/remote_write HTTP/1.1\r\nHost: storage\r\n\
+    User-Agent: Prometheus/3.5.0\r\nContent-Length: 82000\r\nContent-Encoding: snappy\r\n\
+    Content-Type: application/x-protobuf\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n\r\n";
+
+/// With tokens of the usual lengths.
+fn credentials() -> [(&'static str, Credential); 2] {
+    let keys = issued::keys(&"A".repeat(20), &"s".repeat(40), Some(&"t".repeat(1000)))
+        .expect("plain words");
+    let signer = Signer { keys, region: "eu-west-1".into(), service: "aps".into() };
+    [
+        ("sign", Credential::Aws(signer)),
+        ("add a token", Credential::Token(Secret("t".repeat(1500)))),
+    ]
+}
 
 fn one_body(criterion: &mut Criterion) {
     let labels = std::sync::Arc::new(ReplicaLabels::new(&["prometheus_replica".to_owned()]));
@@ -71,6 +92,15 @@ fn one_body(criterion: &mut Criterion) {
             time(name, &mut |reader, both| {
                 let opened = reader.read(&both[place], None, &[]).ok()?;
                 Some(reader.write(&both[place], Some(&opened.message), part).ok()?.body().len())
+            });
+        }
+        // The hash of the body is the least that a signature can cost.
+        time("sha256", &mut |_, [plain, _]| {
+            Some(ring::digest::digest(&ring::digest::SHA256, plain.body()).as_ref()[0].into())
+        });
+        for (name, credential) in credentials() {
+            time(name, &mut |_, [plain, _]| {
+                Some(credential.head_for(HEAD_OF_PROMETHEUS, plain.body(), UnixMillis(0)).len())
             });
         }
         time("first timestamp", &mut |_, [plain, _]| {

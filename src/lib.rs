@@ -61,6 +61,7 @@
 //! | low mark | time before which nothing is held, and no promoted source has anything to bring |
 //! | journal, copy, inherited | records of held and sent requests for another process; those sent to the next leader; those taken in |
 //! | endpoint, edition | a remote write receiver; one version of its configuration |
+//! | issuer, credential | a server that gives out tokens or keys for an endpoint; one of those ([`credentials`]) |
 //! | queue, segment, record | an endpoint's backlog on disk; one of its files; one request in it |
 //! | denied, set aside | a request that is answered 401, 403 or 404; such a record, moved out of its queue's way ([`queue::set_aside`]) |
 //! | mark | position up to which a queue has been sent |
@@ -104,6 +105,7 @@ pub mod base;
 pub mod cli;
 pub mod cluster;
 pub mod config;
+pub mod credentials;
 pub mod ctl;
 pub mod demo;
 pub mod election;

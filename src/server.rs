@@ -139,7 +139,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     }
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: Default::default(), relaying };
-    let registry = EndpointRegistry::default().updated(&config, &log)?;
+    let registry = EndpointRegistry::default().updated(&config, clock, &log)?;
     let opened = queues::open(config.endpoints.iter())?;
     let handles = opened.iter().map(|it| it.handle(registry.endpoints())).collect();
     let settings = Arc::new(registry.core_settings(&config, &shared, handles));

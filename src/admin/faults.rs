@@ -219,7 +219,9 @@ impl AdminState {
         let (name, all) = (&endpoint.name, waiting::of_endpoint(self, endpoint));
         let trouble = endpoint.trouble.recent(self.clock.now());
         let trouble = trouble.filter(|words| all.iter().all(|it| it.words != *words));
-        let texts = trouble.map(|words| format!("endpoint '{name}' {words}")).into_iter();
+        let of_issuer = endpoint.credentials.as_ref().and_then(|it| it.trouble(self.clock.now()));
+        let texts =
+            of_issuer.into_iter().chain(trouble).map(|words| format!("endpoint '{name}' {words}"));
         let texts = texts.chain(all.iter().map(|it| waiting::sentence(self, name, it)));
         texts.map(|text| FaultKind::Endpoint.fault(text)).collect()
     }
@@ -249,8 +251,7 @@ impl AdminState {
             self.groups.replica_values.kept_label_note(&it.name, now)
         }));
         let upstreams = self.upstreams.load();
-        let is_passed_on =
-            |name: &str| upstreams.endpoints.iter().any(|it| !it.route.replaces(name));
+        let is_passed_on = |name: &str| upstreams.endpoints.iter().any(|it| !it.replaces(name));
         faults.extend(each(&groups, OtherCredentials, |it| {
             group_faults::other_credentials(it, is_passed_on, now)
         }));

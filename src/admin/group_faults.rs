@@ -284,6 +284,7 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         | Refusal::EndpointUnreadable
         | Refusal::EndpointTimedOut
         | Refusal::EndpointRedirects
+        | Refusal::EndpointLacksCredentials
         | Refusal::NotLeader => None,
     }
 }

@@ -1,9 +1,11 @@
 //! Settings of one endpoint.
 
+use super::issuer::IssuerSetting;
 use super::queue::{Delivery, OutOfOrder};
 use super::tls::TlsSetting;
 use crate::base::secret::Secret;
 use crate::base::time::Millis;
+use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::rewrite::{AddedHeaders, Route};
 use crate::wire::http::target::{EndpointPath, TargetMapping};
 use crate::wire::http::url::{Scheme, Url, redacted};
@@ -21,6 +23,9 @@ pub struct EndpointSetting {
     pub authority: String,
     pub mount: TargetMapping,
     pub authorization: Option<Secret>,
+    /// The issuer of credentials that take the place of `authorization`.
+    pub issuer: Option<IssuerSetting>,
+    pub proxies: ProxyRules,
     /// Further headers, which replace the source's own.
     pub headers: Vec<(String, Secret)>,
     /// `Some` if and only if the URL is https.
@@ -56,6 +61,8 @@ impl EndpointSetting {
             authority: String::new(),
             mount: TargetMapping::default(),
             authorization: None,
+            issuer: None,
+            proxies: ProxyRules::default(),
             headers: Vec::new(),
             tls: None,
             redirect_tls: TlsSetting::default(),

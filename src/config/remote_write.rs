@@ -3,7 +3,6 @@
 //! Prometheus settings that this program can't honour are refused with a reason, so that a copied
 //! section never does less than it says.
 
-use super::authorization;
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;
 use super::headers::headers;
@@ -12,6 +11,7 @@ use super::queue::{Delivery, delivery};
 use super::section::{RefusedKey, Section};
 use super::tls::{TlsSetting, needs_tls, tls};
 use super::yaml::YamlNode;
+use super::{authorization, forward_proxy, issuer};
 use crate::base::limits::ENDPOINTS_MAX;
 use crate::base::time::Millis;
 use crate::wire::http::target::EndpointPath;
@@ -33,8 +33,6 @@ const KEYS: &[&str] = &[
 
 const AS_SENT: &str = "can't be honoured: requests go on as they were sent. Set it in the \
                        Prometheus that sends";
-const UNSIGNED: &str = "is not supported: put a proxy that signs requests before the endpoint";
-const NO_PROXY: &str = "is not supported: endpoints are reached directly";
 
 /// Settings that say what happens anyway.
 const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
@@ -43,7 +41,6 @@ const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
     ("send_native_histograms", &["true"]),
     ("failed_request_logging", &["false"]),
     ("convert_nhcb_to_classic", &["false"]),
-    ("proxy_from_environment", &["false"]),
     // Servers that speak HTTP/2 speak HTTP/1.1 too.
     ("enable_http2", &["true", "false"]),
     ("round_robin_dns", &["false"]),
@@ -61,17 +58,10 @@ const REFUSED: &[RefusedKey] = &[
         "is about the log of Prometheus: the log here names what an endpoint refuses",
     ),
     ("queue_config", "is about the queue in Prometheus: use delivery: queued and queue"),
-    ("sigv4", UNSIGNED),
-    ("azuread", UNSIGNED),
-    ("google_iam", UNSIGNED),
-    ("oauth2", "is not supported: use authorization with a credentials_file"),
+    ("google_iam", "is not supported: Google Cloud takes no remote write"),
     ("bearer_token", "is not supported: use authorization with credentials"),
     ("bearer_token_file", "is not supported: use authorization with a credentials_file"),
     ("http_headers", "is not supported: use headers"),
-    ("proxy_url", NO_PROXY),
-    ("no_proxy", NO_PROXY),
-    ("proxy_from_environment", NO_PROXY),
-    ("proxy_connect_header", NO_PROXY),
     ("enable_http2", "is neither true nor false"),
     ("round_robin_dns", "can't be set: all addresses of a name are tried in turn"),
 ];
@@ -117,7 +107,9 @@ fn endpoint(
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> EndpointSetting {
-    let known = [KEYS, &section.keys_without_effect(WITHOUT_EFFECT)].concat();
+    let known =
+        [KEYS, issuer::KEYS, forward_proxy::KEYS, &section.keys_without_effect(WITHOUT_EFFECT)]
+            .concat();
     section.refuse_others(&known, REFUSED, faults);
     let at = located(section, faults);
     let (delivery, out_of_order) = delivery(section, named, faults);
@@ -140,6 +132,8 @@ fn endpoint(
             &[("true", true), ("false", false)],
         ),
         authorization,
+        issuer: issuer::of_section(section, named, faults),
+        proxies: forward_proxy::of_section(section, faults),
         headers,
         remote_timeout,
         delivery,

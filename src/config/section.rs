@@ -78,6 +78,38 @@ impl<'n> Section<'n> {
         text(self.node(key)?, &self.path(key), faults)
     }
 
+    /// Returns whether a key has a value. Prometheus takes an empty one for none.
+    pub fn has(&self, key: &str) -> bool {
+        self.node(key).is_some_and(|node| match &node.value {
+            YamlValue::Null => false,
+            YamlValue::Text(text) => !text.is_empty(),
+            YamlValue::List(_) | YamlValue::Map(_) => true,
+        })
+    }
+
+    /// Returns the text at a key that may be empty or missing.
+    pub fn optional(&self, key: &str, faults: &mut Faults) -> Option<String> {
+        self.has(key).then(|| self.text(key, faults))?
+    }
+
+    /// Returns the text at a key, and adds a fault if there is none.
+    pub fn required(&self, key: &str, faults: &mut Faults) -> String {
+        if !self.has(key) {
+            self.fault(key, "is missing", faults);
+        }
+        self.optional(key, faults).unwrap_or_default()
+    }
+
+    pub fn is_true(&self, key: &str, faults: &mut Faults) -> bool {
+        let text = self.optional(key, faults);
+        faults.choice(&self.path(key), &text, &[("false", false), ("true", true)])
+    }
+
+    /// Returns the map at a key that may be empty or missing.
+    pub fn optional_section(&self, key: &str, faults: &mut Faults) -> Option<Section<'n>> {
+        self.has(key).then(|| self.section(key, faults))?
+    }
+
     /// Returns the map at a key. Adds a fault if something else is there.
     pub fn section(&self, key: &str, faults: &mut Faults) -> Option<Section<'n>> {
         Section::open(self.node(key)?, self.path(key), faults)
@@ -131,6 +163,15 @@ impl<'n> Section<'n> {
 /// secret.
 pub fn text(node: &YamlNode, path: &str, faults: &mut Faults) -> Option<String> {
     text_of(node).map(str::to_owned).map_err(|why| faults.add(path, why)).ok()
+}
+
+/// Returns the texts of a list. A lone text is its only one.
+pub fn texts(node: &YamlNode, path: &str, faults: &mut Faults) -> Vec<String> {
+    match &node.value {
+        YamlValue::List(items) => items.iter().filter_map(|it| text(it, path, faults)).collect(),
+        YamlValue::Null => Vec::new(),
+        YamlValue::Text(_) | YamlValue::Map(_) => text(node, path, faults).into_iter().collect(),
+    }
 }
 
 /// Returns the text of a node, or why it has none.

@@ -233,7 +233,10 @@ fn discard(context: &SendContext<'_>, answer: SourceAnswer) {
 /// The refusal for a source whose endpoint did not answer.
 pub fn refusal_of(error: SendError) -> Refusal {
     match error {
-        SendError::Unreachable | SendError::Tls(_) => Refusal::EndpointUnreachable,
+        SendError::Unreachable | SendError::Tls(_) | SendError::Proxy(_) => {
+            Refusal::EndpointUnreachable
+        }
+        SendError::NoCredentials => Refusal::EndpointLacksCredentials,
         SendError::Unreadable => Refusal::EndpointUnreadable,
         SendError::TimedOut => Refusal::EndpointTimedOut,
         SendError::NotLeading => Refusal::NoLeader,

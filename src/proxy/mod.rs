@@ -16,7 +16,8 @@
 //!
 //! A request reads the group's published [view](crate::election::group_view) without a lock. It takes two
 //! kinds of short ones, never across a wait: that of its own group's ledger, and that of a queue's inbox.
-//! With `--replica-labels` it also looks up their values, under a lock of the process.
+//! With `--replica-labels` it also looks up their values, under a lock of the process. While an endpoint denies a
+//! token, its answers take a lock of that endpoint.
 //!
 //! Beside the cores runs the [`ticker`]. At every beat it wakes them, and has the election check each group
 //! with what its [`group_monitor`] remembers.

@@ -6,17 +6,24 @@ use std::sync::Arc;
 use super::start_error::StartError;
 use crate::base::limits::ENDPOINTS_EVER_MAX;
 use crate::config::endpoint::EndpointSetting as Setting;
+use crate::config::issuer::IssuerSetting;
 use crate::config::queue::Delivery;
+use crate::config::tls::TlsSetting;
 use crate::config::{Config, TlsSettingFault};
+use crate::credentials::io::keeper::CredentialKeeper;
 use crate::proxy::core::{CoreSettings, RelaySettings, RouteTable};
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::buffers::LargeBodyBudget;
+use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
+use crate::tls::TlsForHost;
 use crate::upstream::conn::{Edition, EndpointId};
 use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LatestTrouble};
 use crate::upstream::redirect_servers::Redirects;
+use crate::upstream::way_out::WayOut;
 use crate::wire::http::rewrite::{RELAY_LINES_BYTES_MAX, Route};
+use crate::wire::http::url::Scheme;
 
 /// All endpoints since the start of the process.
 #[derive(Clone, Default)]
@@ -60,13 +67,18 @@ impl From<EndpointError> for StartError {
 impl EndpointRegistry {
     /// Returns the registry for a new configuration. Unchanged endpoints keep their connections,
     /// except with TLS, whose files may have changed.
-    pub fn updated(&self, config: &Config, log: &Log) -> Result<EndpointRegistry, EndpointError> {
+    pub fn updated(
+        &self,
+        config: &Config,
+        clock: Clock,
+        log: &Log,
+    ) -> Result<EndpointRegistry, EndpointError> {
         let mut next = EndpointRegistry { current: Vec::new(), ..self.clone() };
         for setting in &config.endpoints {
             let before = self.current.iter().find(|(_, it)| it.name == setting.name);
             let endpoint = match before {
                 Some((was, endpoint)) if is_same(was, setting) => endpoint.clone(),
-                before => Arc::new(next.make_endpoint(setting, config, before, log)?),
+                before => Arc::new(next.make_endpoint(setting, config, before, (clock, log))?),
             };
             next.current.push((setting.clone(), endpoint));
         }
@@ -121,16 +133,28 @@ impl EndpointRegistry {
         setting: &Setting,
         config: &Config,
         before: Option<&(Setting, Arc<Endpoint>)>,
-        log: &Log,
+        (clock, log): (Clock, &Log),
     ) -> Result<Endpoint, EndpointError> {
         let tls = setting.tls.as_ref().map(|tls| tls.client(&setting.host)).transpose();
         // The error of `client` holds one fault at least.
         let tls = tls.map_err(|mut faults| EndpointError::Tls(faults.swap_remove(0)))?;
-        let place = |it: &Setting| (it.host.clone(), it.port);
+        let scheme = if tls.is_some() { Scheme::Https } else { Scheme::Http };
+        let way_out = WayOut::to(scheme, &setting.host, setting.port, &setting.proxies);
+        let (host, port) = way_out.first_host((&setting.host, setting.port));
         let addresses = match before {
             // The old endpoint's resolver goes on.
-            Some((was, it)) if place(was) == place(setting) => Ok(it.addresses.clone()),
-            _ => ResolvedAddresses::start("endpoint", &setting.host, setting.port, log),
+            Some((was, it)) if it.way_out.first_host((&was.host, was.port)) == (host, port) => {
+                Ok(it.addresses.clone())
+            }
+            _ => ResolvedAddresses::start("endpoint", host, port, log),
+        };
+        let start = |IssuerSetting { issuer, tls, proxies }| {
+            CredentialKeeper::start(&setting.name, (issuer, tls_for_host(tls), proxies), clock, log)
+        };
+        let credentials = match before {
+            // A reload must not need the issuer.
+            Some((was, it)) if was.issuer == setting.issuer => it.credentials.clone(),
+            _ => setting.issuer.clone().map(start).transpose().map_err(EndpointError::Thread)?,
         };
         self.editions += 1;
         Ok(Endpoint {
@@ -138,6 +162,8 @@ impl EndpointRegistry {
             edition: Edition(self.editions),
             name: setting.name.clone(),
             route: Arc::new(setting.route(&config.instance_id)),
+            credentials,
+            way_out,
             addresses: addresses.map_err(EndpointError::Thread)?,
             tls,
             remote_timeout: setting.remote_timeout,
@@ -168,13 +194,17 @@ fn redirects(setting: &Setting) -> Redirects {
         return Redirects::default();
     }
     let tls = setting.tls.clone().unwrap_or_else(|| setting.redirect_tls.clone());
-    Redirects::followed(Arc::new(move |host| {
+    Redirects::followed(tls_for_host(tls), setting.proxies.clone())
+}
+
+fn tls_for_host(tls: TlsSetting) -> TlsForHost {
+    Arc::new(move |host| {
         tls.client(host).map_err(|faults| {
             let faults =
                 faults.iter().map(|fault| format!("tls_config.{} {}", fault.key, fault.what));
             faults.collect::<Vec<_>>().join("; ")
         })
-    }))
+    })
 }
 
 /// Returns whether nothing has changed for those who send to the endpoint.
@@ -216,7 +246,7 @@ mod tests {
             registry.endpoints().map(|it| (it.id.0, it.edition.0)).collect()
         };
         let with = |registry: &EndpointRegistry, urls: &[(&str, &str)]| {
-            registry.updated(&config(urls), &log).ok().expect("there is room")
+            registry.updated(&config(urls), Clock::start(), &log).ok().expect("there is room")
         };
         let (one, two) = (("a", "http://127.0.0.1:1"), ("b", "http://127.0.0.1:2"));
         let start = with(&EndpointRegistry::default(), &[one, two]);
@@ -236,7 +266,11 @@ mod tests {
         for name in &names {
             registry = with(&registry, &[(name, "http://127.0.0.1:1")]);
         }
-        assert!(registry.updated(&config(&[("one more", "http://127.0.0.1:1")]), &log).is_err());
+        assert!(
+            registry
+                .updated(&config(&[("one more", "http://127.0.0.1:1")]), Clock::start(), &log)
+                .is_err()
+        );
         assert_eq!(of(&with(&registry, &[(&names[7], "http://127.0.0.1:1")]))[0].0, 7);
     }
 

@@ -201,7 +201,7 @@ impl Reloader {
         let retiring = state.retiring.iter();
         faults.extend(retiring.flat_map(|it| config.endpoints.iter().filter_map(|e| it.fault(e))));
         let admin_state = &self.0.admin_state;
-        let registry = match state.registry.updated(&config, &admin_state.log) {
+        let registry = match state.registry.updated(&config, admin_state.clock, &admin_state.log) {
             Ok(registry) => registry,
             Err(error) => {
                 faults.push(describe(error));

@@ -21,6 +21,9 @@ use rustls::pki_types::ServerName;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::TlsSession;
 
+/// Makes the TLS of one `tls_config` for a host. It reads files.
+pub type TlsForHost = Arc<dyn Fn(&str) -> Result<ClientTls, String> + Send + Sync>;
+
 /// TLS to one server. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls {
@@ -37,6 +40,11 @@ impl fmt::Debug for ClientTls {
 impl ClientTls {
     pub fn new(config: ClientConfig, name: ServerName<'static>) -> ClientTls {
         ClientTls { config: Arc::new(config), name }
+    }
+
+    /// Starts TLS for a thread that may block.
+    pub fn blocking(&self) -> Result<rustls::ClientConnection, rustls::Error> {
+        rustls::ClientConnection::new(self.config.clone(), self.name.clone())
     }
 
     /// Starts the TLS session of a new connection.

@@ -7,6 +7,7 @@ use arc_swap::ArcSwapOption;
 
 use crate::base::limits::{FORMAT_REFUSAL_REMEMBERED, TROUBLE_SHOWN};
 use crate::base::time::Millis;
+use crate::credentials::io::keeper::CredentialKeeper;
 use crate::runtime::clock::Clock;
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
@@ -18,6 +19,7 @@ use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::LossList;
 use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::waiting::WaitingRequests;
+use crate::upstream::way_out::WayOut;
 use crate::wire::http::rewrite::Route;
 
 /// One endpoint, shared by all threads. A reload that changes it makes a new one.
@@ -29,6 +31,9 @@ pub struct Endpoint {
     pub name: String,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
+    pub credentials: Option<CredentialKeeper>,
+    pub way_out: WayOut,
+    /// The addresses of the proxy, if there is one.
     pub addresses: ResolvedAddresses,
     pub tls: Option<ClientTls>,
     /// Longest wait for the endpoint to connect, to take a request and to answer, each.
@@ -107,6 +112,12 @@ impl FormatRefusal {
 }
 
 impl Endpoint {
+    /// Returns whether the endpoint gets a header of this name from us, in place of the source's.
+    pub fn replaces(&self, name: &str) -> bool {
+        self.route.replaces(name)
+            || self.credentials.is_some() && name.eq_ignore_ascii_case("authorization")
+    }
+
     /// Tells whether both lead to the same address. Then the same server answers, though perhaps by
     /// other rules.
     pub fn has_same_address(&self, other: &Endpoint) -> bool {
@@ -220,6 +231,8 @@ mod tests {
                 route: Arc::default(),
                 addresses: ResolvedAddresses::start("endpoint", "127.0.0.1", 1, &log)
                     .expect("an address"),
+                credentials: None,
+                way_out: WayOut::Direct,
                 tls: None,
                 remote_timeout: Millis(seconds * 1000),
                 history: AnswerHistory::default(),

@@ -12,7 +12,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use crate::base::limits::{ERROR_BODY_DEADLINE, PARK_MAX};
+use monoio::io::{AsyncReadRent as _, AsyncWriteRentExt as _};
+use monoio::net::TcpStream;
+
+use crate::base::limits::{ERROR_BODY_DEADLINE, FIRST_READ_BYTES, PARK_MAX};
 use crate::base::time::Millis;
 use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
 use crate::runtime::metrics::{AnswerClass, Counter};
@@ -21,6 +24,7 @@ use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn, dial};
 use crate::upstream::endpoint::{Endpoint, SendContext};
+use crate::upstream::way_out::WayOut;
 use crate::wire::http::answer::{self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{HeadError, Persistence};
@@ -33,6 +37,10 @@ pub enum SendError {
     /// No address accepted a connection, or it broke off before an answer.
     Unreachable,
     Tls(TlsFault),
+    /// The proxy on the way has refused with this status.
+    Proxy(u16),
+    /// The issuer has given none, or the endpoint has denied one that is being replaced.
+    NoCredentials,
     /// The answer is not HTTP.
     Unreadable,
     /// The endpoint did not connect, read or answer in time.
@@ -60,6 +68,8 @@ impl fmt::Display for SendError {
         match self {
             SendError::Unreachable => f.write_str("can't be reached"),
             SendError::Tls(fault) => write!(f, "fails: {fault}"),
+            SendError::Proxy(status) => write!(f, "can't be reached: its proxy answers {status}"),
+            SendError::NoCredentials => f.write_str("waits for new credentials"),
             SendError::Unreadable => f.write_str("answers something that is not HTTP"),
             SendError::TimedOut => f.write_str("does not answer in time"),
             SendError::NotLeading => f.write_str("was not asked, as this node has lost the lead"),
@@ -116,6 +126,10 @@ impl OutgoingRequest {
         }
     }
 
+    pub(super) fn body(&self) -> &[u8] {
+        &self.bytes[self.body_start()..self.range.end]
+    }
+
     /// Puts the body behind another head.
     pub(super) fn with_other_head(&self, head: Vec<u8>) -> OutgoingRequest {
         let range = self.body_start()..self.range.end;
@@ -163,18 +177,6 @@ const EARLY_READS_MAX: u32 = 64;
 /// Time for an endpoint that has answered early to read the rest of the request.
 const EARLY_ANSWER_PATIENCE: Millis = Millis(2000);
 
-/// Sends any request to an endpoint and waits for the head of its answer.
-pub async fn send(
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-    endpoint: EndpointId,
-    may_send: impl Fn() -> bool,
-    outgoing: &OutgoingRequest,
-) -> SendResult {
-    let to = Destination::Endpoint(endpoint, context.endpoints.of(endpoint).edition);
-    send_to(context, slot, (to, endpoint), may_send, outgoing).await
-}
-
 /// Sends a request to an endpoint, or to a server to which it has redirected.
 ///
 /// Much time may pass between a reused connection that turns out dead and a fresh one. So
@@ -203,12 +205,13 @@ pub(super) async fn send_to(
 fn answer_class(result: &SendResult) -> Option<AnswerClass> {
     match result {
         Ok((_, answer)) => Some(AnswerClass::of_status(answer.status)),
-        Err(SendError::Unreachable) => Some(AnswerClass::Unreachable),
+        Err(SendError::Unreachable | SendError::Proxy(_)) => Some(AnswerClass::Unreachable),
         Err(SendError::Tls(_)) => Some(AnswerClass::Tls),
         Err(SendError::Unreadable) => Some(AnswerClass::Unreadable),
         Err(SendError::TimedOut) => Some(AnswerClass::Timeout),
         Err(
             SendError::NotLeading
+            | SendError::NoCredentials
             | SendError::Redirected
             | SendError::Head(_)
             | SendError::NotConvertible,
@@ -270,8 +273,8 @@ async fn try_send(
     let layout = outgoing.layout();
     let mut conn = match to {
         Destination::Endpoint(id, _) => {
-            let Endpoint { addresses, tls, .. } = context.endpoints.of(id);
-            connect_to_any(context, slot, to, (addresses, tls.as_ref()), layout).await?
+            let Endpoint { addresses, tls, way_out, .. } = context.endpoints.of(id);
+            connect_to_any(context, slot, to, (addresses, tls.as_ref(), way_out), layout).await?
         }
         Destination::Redirected(id, _, number) => {
             let server = context.endpoints.of(id).redirects.server(number);
@@ -280,7 +283,8 @@ async fn try_send(
         }
         Destination::Node(node, _) => {
             let tls = context.nodes_tls;
-            connect(context, slot, to, (node, tls), layout, NODE_CONNECTS_MAX).await?
+            connect(context, slot, to, (node, tls, &WayOut::Direct), layout, NODE_CONNECTS_MAX)
+                .await?
         }
     };
     if !may_send() {
@@ -322,6 +326,9 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         Some(SendError::Unreachable) => {
             context.log.warn(&format!("endpoint can't be reached ({place})"));
         }
+        Some(error @ SendError::Proxy(_)) => {
+            context.log.warn(&format!("endpoint {error} ({place})"))
+        }
         Some(SendError::Tls(fault)) => context.log.warn(&format!("{fault} ({place})")),
         Some(SendError::Unreadable) => {
             context.log.warn(&format!("endpoint's answer is not HTTP ({place})"));
@@ -332,6 +339,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         // A redirect is logged by itself, and the others say nothing about the endpoint.
         Some(
             SendError::NotLeading
+            | SendError::NoCredentials
             | SendError::Redirected
             | SendError::Head(_)
             | SendError::NotConvertible,
@@ -357,7 +365,7 @@ async fn connect_to_any(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
     to: Destination,
-    (resolved, tls): (&ResolvedAddresses, Option<&ClientTls>),
+    (resolved, tls, way_out): (&ResolvedAddresses, Option<&ClientTls>, &WayOut),
     layout: Layout,
 ) -> Result<UpstreamConn, SendError> {
     let addresses = resolved.now();
@@ -366,7 +374,7 @@ async fn connect_to_any(
     let each = context.remote_timeout(to).0 / addresses.len().max(1) as u64;
     for address in addresses.iter() {
         let patience = Millis(each.max(1000));
-        match connect(context, slot, to, (*address, tls), layout, patience).await {
+        match connect(context, slot, to, (*address, tls, way_out), layout, patience).await {
             Ok(conn) => {
                 context.counters.add(Counter::EndpointConnections, 1);
                 return Ok(conn);
@@ -384,13 +392,13 @@ async fn connect(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
     to: Destination,
-    (address, tls): (SocketAddr, Option<&ClientTls>),
+    (address, tls, way_out): (SocketAddr, Option<&ClientTls>, &WayOut),
     layout: Layout,
     patience: Millis,
 ) -> Result<UpstreamConn, SendError> {
     let due = context.now().after(patience);
     let dialled = slot.within(due, WaitKind::Busy, dial(address, context.driver)).await;
-    let (stream, second) = match dialled {
+    let (mut stream, second) = match dialled {
         Ok(Ok(both)) => both,
         Ok(Err(_)) => return Err(SendError::Unreachable),
         Err(Elapsed) => return Err(SendError::TimedOut),
@@ -400,9 +408,35 @@ async fn connect(
     };
     // The second handle is only for connections without TLS.
     drop(second);
+    if let WayOut::Tunnel(proxy, host, port) = way_out {
+        let opened = Box::pin(open_tunnel(&mut stream, proxy.connect_head(host, *port)));
+        slot.within(due, WaitKind::Busy, opened).await.map_err(|Elapsed| SendError::TimedOut)??;
+    }
     let session = tls.session().map_err(SendError::Tls)?;
     // Boxed, because a handshake is rare and would enlarge the future of every request.
     Box::pin(shake_hands(slot, due, UpstreamConn::over_tls(to, stream, session))).await
+}
+
+/// In TLS the client speaks first, so nothing may follow the proxy's answer.
+async fn open_tunnel(stream: &mut TcpStream, connect: Vec<u8>) -> Result<(), SendError> {
+    stream.write_all(connect).await.0.map_err(|_| SendError::Unreachable)?;
+    let mut came = Vec::new();
+    loop {
+        let (Ok(1..), more) = stream.read(Vec::with_capacity(FIRST_READ_BYTES)).await else {
+            return Err(SendError::Unreachable);
+        };
+        came.extend(more);
+        match answer::parse(&came, RequestMethod::Head) {
+            Ok(ParsedAnswer::Partial) => {}
+            Ok(ParsedAnswer::Final(head)) if head.status >= 300 => {
+                return Err(SendError::Proxy(head.status));
+            }
+            Ok(ParsedAnswer::Final(head)) if head.bytes == came.len() => return Ok(()),
+            Ok(ParsedAnswer::Final(_) | ParsedAnswer::Interim(_)) | Err(_) => {
+                return Err(SendError::Unreadable);
+            }
+        }
+    }
 }
 
 async fn shake_hands(

@@ -8,6 +8,7 @@
 //! | [`delivery`] | any request: invalid series are taken out after a 5xx |
 //! | [`formats`] | snappy in place of zstd, and 1.0 in place of 2.0 |
 //! | [`redirect`] | 307 and 308 |
+//! | [`hop`] | the credential of the moment, and the form for a proxy |
 //! | [`exchange`] | one request and the head of its answer, over a pooled [`conn`] |
 
 pub mod conn;
@@ -15,6 +16,7 @@ pub mod delivery;
 pub mod endpoint;
 pub mod exchange;
 pub mod formats;
+pub mod hop;
 pub mod known_sources;
 pub mod loss_list;
 pub mod recipient;
@@ -22,3 +24,4 @@ pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;
 pub mod waiting;
+pub mod way_out;

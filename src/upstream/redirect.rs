@@ -11,8 +11,9 @@ use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn};
 use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{
-    self, OutgoingRequest, SendError, SendResult, answer_words, await_words, send, send_to,
+    self, OutgoingRequest, SendError, SendResult, answer_words, await_words,
 };
+use crate::upstream::hop::{Hop, send};
 use crate::upstream::redirect_servers::RedirectServer;
 use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::redirect::{
@@ -80,6 +81,9 @@ async fn follow(
         let Some(tls_for_host) = &endpoint.redirects.tls else {
             return Err(give_up("follow_redirects is false"));
         };
+        if endpoint.credentials.is_some() && scheme == Scheme::Https && url.scheme == Scheme::Http {
+            return Err(give_up("the credentials would go without TLS"));
+        }
         // As in Go, they stay away once the request has left their host.
         if !may_know_credentials(&first_host, &url.host) {
             credentials = Credentials::Removed;
@@ -104,7 +108,10 @@ async fn follow(
         }
         let to = Destination::Redirected(id, endpoint.edition, server.number);
         let outgoing = outgoing.with_other_head(redirected_head(head, &url, credentials));
-        (conn, answer) = send_to(context, slot, (to, id), &may_send, &outgoing).await?;
+        let credentials =
+            endpoint.credentials.as_ref().filter(|_| credentials == Credentials::Kept);
+        let hop = Hop { endpoint: id, to, credentials, proxy: server.way_out.plain_proxy() };
+        (conn, answer) = hop.send(context, slot, &may_send, &outgoing).await?;
         if answer.status < 300 {
             endpoint.trouble.note(context.now(), advice);
         }

@@ -9,25 +9,26 @@ use arc_swap::ArcSwap;
 use crate::base::limits::REDIRECT_SERVERS_MAX;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
-use crate::tls::ClientTls;
+use crate::tls::{ClientTls, TlsForHost};
+use crate::upstream::way_out::WayOut;
+use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::url::{Scheme, Url};
-
-/// Makes the TLS of an endpoint for another host. It reads files.
-pub type TlsForHost = Arc<dyn Fn(&str) -> Result<ClientTls, String> + Send + Sync>;
 
 /// Servers to which an endpoint has redirected, shared by all threads.
 #[derive(Default)]
 pub struct Redirects {
     /// `None`: redirects are not followed.
     pub(super) tls: Option<TlsForHost>,
+    proxies: ProxyRules,
     servers: ArcSwap<Vec<Arc<RedirectServer>>>,
 }
 
 /// A server that is no endpoint itself.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RedirectServer {
     pub(super) number: u32,
     place: (Scheme, String, u16),
+    pub(super) way_out: WayOut,
     pub(super) addresses: ResolvedAddresses,
     /// Filled by a thread, because it reads files. An error names what is wrong with them.
     pub(super) tls: Arc<OnceLock<Result<Option<ClientTls>, String>>>,
@@ -40,17 +41,17 @@ impl fmt::Debug for Redirects {
 }
 
 impl RedirectServer {
-    /// Addresses to connect to, and the TLS to use there.
-    pub fn address(&self) -> (&ResolvedAddresses, Option<&ClientTls>) {
+    /// Addresses to connect to, the TLS to use, and the way.
+    pub fn address(&self) -> (&ResolvedAddresses, Option<&ClientTls>, &WayOut) {
         let tls = self.tls.get().and_then(|tls| tls.as_ref().ok());
-        (&self.addresses, tls.and_then(Option::as_ref))
+        (&self.addresses, tls.and_then(Option::as_ref), &self.way_out)
     }
 }
 
 impl Redirects {
     /// Redirects that are followed, with this TLS where they lead to https.
-    pub fn followed(tls: TlsForHost) -> Redirects {
-        Redirects { tls: Some(tls), servers: ArcSwap::default() }
+    pub fn followed(tls: TlsForHost, proxies: ProxyRules) -> Redirects {
+        Redirects { tls: Some(tls), proxies, servers: ArcSwap::default() }
     }
 
     pub fn server(&self, number: u32) -> Option<Arc<RedirectServer>> {
@@ -69,7 +70,9 @@ impl Redirects {
         if let Some(server) = known(&self.servers.load()) {
             return Ok((server, false));
         }
-        let addresses = ResolvedAddresses::start("redirected", &url.host, url.port, log)?;
+        let way_out = WayOut::to(url.scheme, &url.host, url.port, &self.proxies);
+        let (host, port) = way_out.first_host((&url.host, url.port));
+        let addresses = ResolvedAddresses::start("redirected", host, port, log)?;
         let tls = Arc::new(OnceLock::new());
         match url.scheme {
             Scheme::Http => _ = tls.set(Ok(None)),
@@ -80,7 +83,7 @@ impl Redirects {
                     .spawn(move || tls.set(make(&host).map(Some)))?;
             }
         }
-        let made = RedirectServer { number: 0, place: place.clone(), addresses, tls };
+        let made = RedirectServer { number: 0, place: place.clone(), way_out, addresses, tls };
         let before = self.servers.rcu(|servers| {
             // Another core may have been quicker.
             if known(servers).is_some() {
@@ -89,9 +92,7 @@ impl Redirects {
             let number = servers.last().map_or(0, |last| last.number.wrapping_add(1));
             let surplus = (servers.len() + 1).saturating_sub(REDIRECT_SERVERS_MAX);
             let mut next = servers[surplus..].to_vec();
-            let RedirectServer { place, addresses, tls, .. } = &made;
-            let (place, addresses, tls) = (place.clone(), addresses.clone(), tls.clone());
-            next.push(Arc::new(RedirectServer { number, place, addresses, tls }));
+            next.push(Arc::new(RedirectServer { number, ..made.clone() }));
             Arc::new(next)
         });
         let server = known(&self.servers.load()).ok_or(std::io::ErrorKind::NotFound)?;

@@ -17,6 +17,7 @@
 //! test together need a fifth of a core, and most of its time is waiting.
 
 mod balancer;
+mod cloud;
 mod cluster;
 mod cluster_cut;
 mod cluster_freeze;
@@ -32,6 +33,7 @@ mod json;
 #[path = "../judge/mod.rs"]
 mod judge;
 mod listener;
+mod managed;
 mod merge;
 mod namespaces;
 mod operator;

@@ -15,7 +15,8 @@ use crate::runtime::buffers::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
-use crate::upstream::exchange::{self, OutgoingRequest, SendResult};
+use crate::upstream::exchange::{OutgoingRequest, SendResult};
+use crate::upstream::hop;
 use crate::upstream::redirect;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
@@ -146,9 +147,7 @@ impl SourceConn {
         let context = self.core.send_context(&request.config);
         let sent = match request.announcement {
             // A browser follows its redirects itself.
-            Announcement::Other => {
-                exchange::send(&context, &self.slot, to, may_send, &outgoing).await
-            }
+            Announcement::Other => hop::send(&context, &self.slot, to, may_send, &outgoing).await,
             Announcement::Write(_) | Announcement::UnknownWrite => {
                 redirect::send_write(&context, &self.slot, to, may_send, outgoing).await
             }

@@ -1,4 +1,4 @@
-//! The `Date` of our own answers.
+//! Times as text: the `Date` of our own answers, and the forms that AWS uses.
 
 use std::fmt;
 
@@ -60,6 +60,35 @@ impl HttpDate {
     pub fn as_bytes(&self) -> &[u8; 29] {
         &self.0
     }
+
+    /// Returns it as `19941115T081231Z`.
+    pub fn compact(&self) -> String {
+        let text = self.to_string();
+        let month = MONTHS.iter().position(|it| *it.0 == self.0[8..11]).unwrap_or_default() + 1;
+        format!("{}{month:02}{}T{}Z", &text[12..16], &text[5..7], text[17..25].replace(':', ""))
+    }
+}
+
+/// Reads a time of RFC 3339 from 1970 on, without the fraction of its second.
+pub fn parse_rfc3339(text: &str) -> Option<UnixMillis> {
+    let number =
+        |text: &str, at: usize, digits: usize| text.get(at..at + digits)?.parse::<u64>().ok();
+    let (year, month, day) = (number(text, 0, 4)?, number(text, 5, 2)?, number(text, 8, 2)?);
+    let months = MONTHS.get(..(month as usize).checked_sub(1)?)?.iter().map(|it| it.1).sum::<u64>();
+    let years = (1970..year).map(|it| 365 + leap_days(it)).sum::<u64>();
+    let days = years + months + if month > 2 { leap_days(year) } else { 0 } + day.checked_sub(1)?;
+    let minutes =
+        |text: &str, at| Some((number(text, at, 2)? * 60 + number(text, at + 3, 2)?) as i64);
+    let zone = text.get(19..)?.trim_start_matches(|it: char| it == '.' || it.is_ascii_digit());
+    let offset = match zone.chars().next()? {
+        'Z' => 0,
+        '+' => minutes(zone, 1)?,
+        '-' => -minutes(zone, 1)?,
+        _ => return None,
+    };
+    let seconds =
+        (days as i64 * 1440 + minutes(text, 11)? - offset) * 60 + number(text, 17, 2)? as i64;
+    Some(UnixMillis(seconds * 1000))
 }
 
 fn leap_days(year: u64) -> u64 {
@@ -76,6 +105,24 @@ impl fmt::Display for HttpDate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_forms_of_aws_agree_with_chrono() {
+        let zone = chrono::FixedOffset::west_opt(5400).expect("an offset");
+        for seconds in (86_400..5_000_000_000).step_by(999_983) {
+            let (time, ours) = (
+                chrono::DateTime::from_timestamp(seconds, 5_000_000).expect("a time"),
+                UnixMillis(seconds * 1000),
+            );
+            assert_eq!(HttpDate::at(ours).compact(), time.format("%Y%m%dT%H%M%SZ").to_string());
+            let texts = [time.with_timezone(&zone).to_rfc3339(), time.format("%FT%TZ").to_string()];
+            assert_eq!(texts.map(|it| parse_rfc3339(&it)), [Some(ours); 2]);
+        }
+        assert_eq!(
+            ["", "2026-00-01T00:00:00Z", "2026-01-01T00:00:00"].map(parse_rfc3339),
+            [None; 3]
+        );
+    }
 
     #[test]
     fn dates_are_those_of_the_calendar() {

@@ -9,6 +9,8 @@ pub mod answer;
 pub mod body;
 pub mod credentials;
 pub mod date;
+pub mod form;
+pub mod forward_proxy;
 pub mod forwarded;
 pub mod head;
 pub mod page;

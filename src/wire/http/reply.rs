@@ -46,6 +46,8 @@ pub enum Refusal {
     EndpointTimedOut,
     /// The endpoint redirects, and that can't be followed.
     EndpointRedirects,
+    /// The endpoint needs a token or keys, and their issuer has given none.
+    EndpointLacksCredentials,
     /// One endpoint has failed, and another asks for a pause of so many seconds.
     EndpointPauses(u32),
     /// The endpoint takes only remote write 1.0, and the request can't be read to write it in that.
@@ -121,6 +123,7 @@ impl Refusal {
             Refusal::EndpointUnreadable => (502, "the endpoint's answer is not HTTP"),
             Refusal::EndpointTimedOut => (504, "the endpoint did not answer in time"),
             Refusal::EndpointRedirects => (502, "the endpoint redirects: its url must be the last"),
+            Refusal::EndpointLacksCredentials => (503, "there are no credentials for the endpoint"),
             Refusal::EndpointPauses(_) => (503, "one endpoint fails, and another asks for a pause"),
             Refusal::EndpointTakesVersion1 => (
                 415,
@@ -178,6 +181,7 @@ impl Refusal {
             | Refusal::EndpointUnreadable
             | Refusal::EndpointTimedOut
             | Refusal::EndpointRedirects
+            | Refusal::EndpointLacksCredentials
             | Refusal::EndpointPauses(_)
             | Refusal::EndpointTakesVersion1
             | Refusal::PromotionChanged

@@ -5,17 +5,10 @@ remote_write:
     send_exemplars: false
     send_native_histograms: false
     protobuf_message: io.prometheus.write.v2.Request
-    sigv4: {region: eu}
-    azuread: {}
     google_iam: {}
-    oauth2: {client_secret: geheim}
     bearer_token: geheim
     bearer_token_file: token
     http_headers: {X-A: {values: [geheim]}}
-    proxy_url: http://proxy
-    no_proxy: a
-    proxy_from_environment: true
-    proxy_connect_header: {}
     follow_redirects: perhaps
     enable_http2: perhaps
     failed_request_logging: true

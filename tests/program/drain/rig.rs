@@ -251,6 +251,8 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
         tls: setting.tls.as_ref().map(|tls| tls.client(&setting.host).expect("good files")),
         remote_timeout: setting.remote_timeout,
         history: AnswerHistory::default(),
+        credentials: None,
+        way_out: Default::default(),
         redirects: Redirects::default(),
         trouble: LatestTrouble::default(),
     }

@@ -1,0 +1,97 @@
+//! Tells a credential that has ended early from one that lacks a permission.
+//!
+//! Both get 401 or 403, and a Prometheus drops a request after these. So the first denial becomes a 503 and
+//! brings a new credential. Only if that is denied too does the source hear of it. Each tenant and path is judged
+//! by itself: one that lacks a permission must neither hide the end of a credential, nor bring new ones for ever.
+
+use std::collections::BTreeMap;
+
+use twox_hash::XxHash3_64;
+
+use crate::base::time::Millis;
+
+/// More tenants than are denied at once. Beyond, each gets one more 503.
+const PLACES_MAX: usize = 4096;
+
+/// Digest of the target and the tenant of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place(u64);
+
+impl Place {
+    pub fn of(head: &[u8]) -> Place {
+        let text = String::from_utf8_lossy(head).to_ascii_lowercase();
+        let names_tenant = |line: &&str| {
+            let name = line.split(':').next().unwrap_or_default();
+            name.contains("tenant") || name.contains("orgid")
+        };
+        let lines = text.lines().take(1).chain(text.lines().filter(names_tenant));
+        Place(XxHash3_64::oneshot(lines.collect::<String>().as_bytes()))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// A new credential is needed.
+    First,
+    /// The credential is older than the first denial.
+    Outdated,
+    Final,
+}
+
+/// The time of the first denial at each place that has not taken a request since.
+#[derive(Debug, Default)]
+pub struct Denials(BTreeMap<Place, Millis>);
+
+impl Denials {
+    /// `fetched` is the time at which the issuer was asked for the denied credential.
+    pub fn on_denied(&mut self, place: Place, fetched: Millis, now: Millis) -> Denial {
+        match self.0.get(&place) {
+            Some(first) if fetched >= *first => Denial::Final,
+            Some(_) => Denial::Outdated,
+            None => {
+                if self.0.len() == PLACES_MAX {
+                    self.0.pop_first();
+                }
+                self.0.insert(place, now);
+                Denial::First
+            }
+        }
+    }
+
+    pub fn on_taken(&mut self, place: Place) {
+        self.0.remove(&place);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_is_final_only_for_a_credential_that_was_fetched_after_the_first_of_its_tenant() {
+        let place = |tenant, length| {
+            Place::of(format!("POST /w HTTP/1.1\r\nX-Scope-OrgID: {tenant}\r\nContent-Length: {length}\r\n\r\n").as_bytes())
+        };
+        let mut denials = Denials::default();
+        let mut deny = |tenant, fetched, now| {
+            denials.on_denied(place(tenant, now), Millis(fetched), Millis(now))
+        };
+        let all = [
+            deny("a", 0, 10),
+            deny("a", 0, 11),
+            deny("a", 12, 13),
+            deny("a", 12, 999_999),
+            deny("b", 12, 14),
+        ];
+        assert_eq!(
+            all,
+            [Denial::First, Denial::Outdated, Denial::Final, Denial::Final, Denial::First]
+        );
+        denials.on_taken(place("a", 0));
+        assert_eq!(denials.on_denied(place("a", 1), Millis(12), Millis(20)), Denial::First);
+    }
+}

@@ -1,0 +1,7 @@
+//! The requests to each kind of issuer, and the thread that makes them.
+
+mod aws;
+mod azure;
+mod client;
+pub mod keeper;
+mod oauth2;

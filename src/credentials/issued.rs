@@ -1,0 +1,124 @@
+//! Reads the answers of issuers. A fault never quotes an answer that may hold a credential.
+
+use serde_json::{Map, Value};
+
+use crate::base::secret::Secret;
+use crate::base::time::{Millis, UnixMillis};
+use crate::credentials::sigv4::AwsKeys;
+use crate::wire::http::date::parse_rfc3339;
+use crate::wire::http::form;
+
+/// Azure's tokens have 2 KiB, and servers refuse heads of 16 or 32.
+const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Issued<T> {
+    pub value: T,
+    /// `None`: it has no end.
+    pub lifetime: Option<Millis>,
+}
+
+impl<T> Issued<T> {
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Issued<U> {
+        Issued { value: change(self.value), lifetime: self.lifetime }
+    }
+}
+
+/// Reads a token of OAuth 2 or of Azure, in JSON or as a form, into the value of `Authorization`.
+pub fn token(body: &str, now: UnixMillis) -> Result<Issued<Secret>, &'static str> {
+    let fields: Map<String, Value> = serde_json::from_str(body).unwrap_or_else(|_| {
+        let texts = form::decode(body.trim())
+            .map(|it| it.map(|it| String::from_utf8_lossy(&it).into_owned()));
+        texts.map(|[name, value]| (name, value.into())).collect()
+    });
+    let text = |name: &str| fields.get(name).and_then(Value::as_str).filter(|it| !it.is_empty());
+    // Azure's metadata service writes numbers as texts.
+    let seconds = |name: &str| fields.get(name)?.as_f64().or_else(|| text(name)?.parse().ok());
+    let token = text("access_token").ok_or("answers without an access_token")?;
+    let kind =
+        text("token_type").filter(|it| !it.eq_ignore_ascii_case("bearer")).unwrap_or("Bearer");
+    let left = seconds("expires_in").filter(|it| *it != 0.0);
+    let left = left.or_else(|| Some(seconds("expires_on")? - now.0 as f64 / 1000.0));
+    let value = Secret(format!("{} {}", for_header(kind)?, for_header(token)?));
+    Ok(Issued { value, lifetime: left.map(|it| Millis((it * 1000.0) as u64)) })
+}
+
+/// Reads the XML of STS, or the JSON of a container's or an instance's endpoint.
+pub fn aws_keys(body: &str, now: UnixMillis) -> Result<Issued<AwsKeys>, &'static str> {
+    let json: Value = serde_json::from_str(body).unwrap_or_default();
+    let text = |name: &str| {
+        let element = || Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim());
+        json[name].as_str().or_else(element).filter(|it| !it.is_empty())
+    };
+    let both = text("AccessKeyId").zip(text("SecretAccessKey"));
+    let (access_key, secret_key) = both.ok_or("answers without keys")?;
+    let value = keys(access_key, secret_key, text("SessionToken").or(text("Token")))?;
+    let end = text("Expiration")
+        .map(|it| parse_rfc3339(it).ok_or("answers with an Expiration that is no time"))
+        .transpose()?;
+    let left = |end: UnixMillis| Millis((end.0 - now.0).try_into().unwrap_or(0));
+    Ok(Issued { value, lifetime: end.map(left) })
+}
+
+pub fn keys(
+    access_key: &str,
+    secret_key: &str,
+    token: Option<&str>,
+) -> Result<AwsKeys, &'static str> {
+    Ok(AwsKeys {
+        access_key: for_header(access_key)?.to_owned(),
+        secret_key: Secret(secret_key.to_owned()),
+        session_token: token.map(for_header).transpose()?.map(|it| Secret(it.to_owned())),
+    })
+}
+
+/// A line break would let an issuer write headers.
+pub fn for_header(text: &str) -> Result<&str, &'static str> {
+    let is_good = text.len() <= CREDENTIAL_BYTES_MAX
+        && text.bytes().all(|it| it.is_ascii_graphic() || it == b' ');
+    is_good.then_some(text).ok_or("has a credential that a header can't carry")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_read_in_each_form_that_issuers_use() {
+        let cases = [
+            (
+                r#"{"access_token":"t","token_type":"bearer","expires_in":10}"#,
+                Ok(("Bearer t", Some(10))),
+            ),
+            (r#"{"access_token":"t","token_type":"MAC"}"#, Ok(("MAC t", None))),
+            (
+                r#"{"access_token":"t","expires_in":"10","expires_on":"5"}"#,
+                Ok(("Bearer t", Some(10))),
+            ),
+            (r#"{"access_token":"t","expires_on":"107"}"#, Ok(("Bearer t", Some(7)))),
+            (r#"{"access_token":"t","expires_in":-1}"#, Ok(("Bearer t", Some(0)))),
+            ("access_token=t%2B&expires_in=3\n", Ok(("Bearer t+", Some(3)))),
+            (r#"{"error":"invalid_scope"}"#, Err("answers without an access_token")),
+            (r#"{"access_token":"t\r\nX: 1"}"#, Err("has a credential that a header can't carry")),
+        ];
+        for (body, expected) in cases {
+            let read = token(body, UnixMillis(100_000))
+                .map(|it| (it.value.0, it.lifetime.map(|it| it.0 / 1000)));
+            assert_eq!(read, expected.map(|(value, left)| (value.to_owned(), left)), "{body}");
+        }
+    }
+
+    #[test]
+    fn keys_are_read_from_xml_and_json() {
+        let xml = "<C><AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+                   <SessionToken>\n t </SessionToken><Expiration>1970-01-01T00:01:00.5Z</Expiration></C>";
+        let json = r#"{"AccessKeyId":"a","SecretAccessKey":"s","Token":"t","Expiration":"1970-01-01T00:01:00.5Z"}"#;
+        let expected =
+            keys("a", "s", Some("t")).map(|value| Issued { value, lifetime: Some(Millis(59_500)) });
+        assert_eq!(
+            [xml, json].map(|it| aws_keys(it, UnixMillis(500))),
+            [expected.clone(), expected]
+        );
+        assert_eq!(aws_keys(r#"{"Code":"Failure"}"#, UnixMillis(0)), Err("answers without keys"));
+    }
+}

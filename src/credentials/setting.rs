@@ -1,0 +1,85 @@
+//! The settings of `sigv4`, `oauth2` and `azuread`, with the variables of the environment that they follow.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use crate::base::secret::Secret;
+use crate::wire::http::url::Url;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Issuer {
+    Aws(Aws),
+    OAuth2(OAuth2),
+    Azure(Azure),
+}
+
+/// Variables of the process. An empty one counts as unset.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Environment(pub BTreeMap<String, Secret>);
+
+impl Environment {
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|it| it.0.as_str()).filter(|it| !it.is_empty())
+    }
+
+    /// Returns the first of these that is set.
+    pub fn first(&self, names: &[&str]) -> Option<&str> {
+        names.iter().find_map(|name| self.get(name))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Aws {
+    pub region: Option<String>,
+    /// Access key and secret key.
+    pub keys: Option<(String, Secret)>,
+    pub profile: Option<String>,
+    pub role_arn: Option<String>,
+    pub external_id: Option<Secret>,
+    pub uses_fips: bool,
+    pub service: String,
+    pub environment: Environment,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OAuth2 {
+    pub client_id: String,
+    pub client_secret: ClientSecret,
+    pub token_url: Url,
+    /// The fields of the request's form, but for the client's own.
+    pub fields: Vec<(String, Secret)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientSecret {
+    Given(Secret),
+    /// Read anew for each token.
+    File(PathBuf),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Azure {
+    pub identity: AzureIdentity,
+    /// URL of the cloud's login server.
+    pub authority: String,
+    pub scope: String,
+    pub environment: Environment,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AzureIdentity {
+    Application {
+        tenant_id: String,
+        client_id: String,
+        secret: Secret,
+    },
+    Workload {
+        tenant_id: String,
+        client_id: String,
+        token_file: PathBuf,
+    },
+    /// Without an id it is the machine's own identity.
+    Managed {
+        client_id: Option<String>,
+    },
+}

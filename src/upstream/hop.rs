@@ -1,0 +1,118 @@
+//! One request to one server, with the credential of that moment and in the form that a proxy needs.
+//!
+//! Both go into a copy of the head, which lives for this attempt alone. Most endpoints have neither, and their
+//! requests pass untouched.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use crate::base::time::Millis;
+use crate::credentials::io::keeper::{CredentialKeeper, Lease};
+use crate::runtime::clock::{DeadlineSlot, WaitKind};
+use crate::upstream::conn::{Destination, EndpointId};
+use crate::upstream::endpoint::SendContext;
+use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
+use crate::wire::http::forward_proxy::{ForwardProxy, PROXY_AUTHENTICATION_REQUIRED};
+
+/// A request waits so long for the first credential after a start.
+const FIRST_CREDENTIAL_MAX: Millis = Millis(2_000);
+
+/// The server of one attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Hop<'h> {
+    pub endpoint: EndpointId,
+    pub to: Destination,
+    pub credentials: Option<&'h CredentialKeeper>,
+    /// The proxy that gets the request itself. A tunnel needs no other head.
+    pub proxy: Option<&'h ForwardProxy>,
+}
+
+/// Sends any request to an endpoint and waits for the head of its answer.
+pub async fn send(
+    context: &SendContext<'_>,
+    slot: &DeadlineSlot,
+    id: EndpointId,
+    may_send: impl Fn() -> bool,
+    outgoing: &OutgoingRequest,
+) -> SendResult {
+    let endpoint = context.endpoints.of(id);
+    let to = Destination::Endpoint(id, endpoint.edition);
+    let hop = Hop {
+        endpoint: id,
+        to,
+        credentials: endpoint.credentials.as_ref(),
+        proxy: endpoint.way_out.plain_proxy(),
+    };
+    if hop.credentials.is_none() && hop.proxy.is_none() {
+        return exchange::send_to(context, slot, (to, id), may_send, outgoing).await;
+    }
+    // Boxed: the usual way must not get longer for it.
+    Box::pin(hop.send(context, slot, may_send, outgoing)).await
+}
+
+impl Hop<'_> {
+    pub async fn send(
+        self,
+        context: &SendContext<'_>,
+        slot: &DeadlineSlot,
+        may_send: impl Fn() -> bool,
+        outgoing: &OutgoingRequest,
+    ) -> SendResult {
+        let lease = match self.credentials {
+            Some(keeper) => {
+                Some(lease_of(keeper, context, slot).await.ok_or(SendError::NoCredentials)?)
+            }
+            None => None,
+        };
+        if !may_send() {
+            return Err(SendError::NotLeading);
+        }
+        let head = match &lease {
+            Some(lease) => lease.credential.head_for(
+                outgoing.head(),
+                outgoing.body(),
+                context.clock.unix_now(),
+            ),
+            None => outgoing.head().to_vec(),
+        };
+        let outgoing =
+            outgoing.with_other_head(self.proxy.map(|it| it.plain_head(&head)).unwrap_or(head));
+        let (mut conn, answer) =
+            exchange::send_to(context, slot, (self.to, self.endpoint), may_send, &outgoing).await?;
+        let trouble = &context.endpoints.of(self.endpoint).trouble;
+        // As a 4xx of the storage it would drop the data.
+        if self.proxy.is_some() && answer.status == PROXY_AUTHENTICATION_REQUIRED {
+            let error = SendError::Proxy(answer.status);
+            trouble.note(context.now(), || error.to_string());
+            return Err(error);
+        }
+        if let Some(keeper) = self.credentials.filter(|_| answer.status < 300) {
+            keeper.on_taken(outgoing.head());
+        }
+        if let Some((keeper, lease)) = self.credentials.zip(lease).filter(|_| answer.status >= 400)
+        {
+            exchange::await_words(context, slot, &mut conn, &answer).await;
+            lease.credential.hide_in(&mut conn.reader.bytes[answer.bytes..]);
+            if matches!(answer.status, 401 | 403)
+                && !keeper.is_denial_final(outgoing.head(), &lease, context.now())
+            {
+                trouble.note(context.now(), || exchange::answer_words(&conn, &answer));
+                exchange::discard(context, conn, &answer);
+                return Err(SendError::NoCredentials);
+            }
+        }
+        Ok((conn, answer))
+    }
+}
+
+async fn lease_of(
+    keeper: &CredentialKeeper,
+    context: &SendContext<'_>,
+    slot: &DeadlineSlot,
+) -> Option<Arc<Lease>> {
+    let due = context.now().after(FIRST_CREDENTIAL_MAX);
+    while keeper.is_starting() && context.now() < due {
+        let _ = slot.within(context.now().after(Millis(10)), WaitKind::Busy, pending::<()>()).await;
+    }
+    keeper.lease(context.now())
+}
