@@ -168,6 +168,11 @@ spec:
             - {name: admin, containerPort: 9092}
             - {name: gossip, containerPort: 6746, protocol: UDP}
           # Fails if an event loop has not moved for five seconds.
+          # The admin listener answers only when the held requests have been read. This allows ten minutes.
+          startupProbe:
+            httpGet: {path: /-/healthy, port: admin}
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /-/healthy, port: admin}
             periodSeconds: 5
@@ -182,7 +187,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           resources:
-            requests: {cpu: 500m, memory: 256Mi}
+            requests: {cpu: 500m, memory: 256Mi, ephemeral-storage: 2Gi}
             limits: {cpu: "2", memory: 1Gi}
           volumeMounts:
             - {name: config, mountPath: /etc/highlander, readOnly: true}

@@ -35,6 +35,8 @@ resources:
 
 # Further keys of highlander.yml, or other values for those that the chart sets.
 config: {}
+# Puts that file into a Secret, as a password or a client's secret in `remoteWrite` needs.
+configInSecret: false
 
 # The key that the nodes share. Without a Secret of yours, the chart makes a key and keeps it. Tools that only
 # render charts, such as Argo CD, can't keep it: give them a Secret with the key under `keys`.
@@ -46,6 +48,8 @@ clusterKey:
 persistence:
   size: ""
   storageClass: ""
+  # Without a disk, each pod requests so much ephemeral storage for them. Empty: none.
+  ephemeralSize: 2Gi
 
 podDisruptionBudget:
   enabled: true
@@ -67,8 +71,30 @@ prometheusRule:
 podAnnotations:
   prometheus.io/scrape: "true"
   prometheus.io/port: "9092"
+# Azure's workload identity needs `azure.workload.identity/use: "true"`.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
+
+# Each pod needs a machine of its own (hard), should have one (soft), or goes anywhere (none).
+podAntiAffinity: hard
+
+# The pods' account. The chart makes it if `create` is true or there are annotations, as for a role in AWS or Azure.
+# Else `name` is that of an account of yours.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
+
+# OpenShift gives each namespace its own users, so the chart names none there. `auto` asks the cluster.
+openShift: auto
+
+# IPv4 or IPv6: the family of the pods' first address.
+ipFamily: IPv4
+
+# Variables for the program, such as AWS_REGION or HTTPS_PROXY, and containers beside it.
+extraEnv: []
+sidecars: []
 # Files for the configuration, such as passwords of endpoints.
 extraVolumes: []
 extraVolumeMounts: []

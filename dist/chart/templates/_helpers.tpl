@@ -23,13 +23,21 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- .Values.clusterKey.existingSecret | default (printf "%s-keys" (include "highlander.name" .)) -}}
 {{- end -}}
 
+{{/* Name of the pods' account; empty for the namespace's default. An upgrade may reuse values without the key. */}}
+{{- define "highlander.account" -}}
+{{- with .Values.serviceAccount -}}
+{{- .name | default (ternary (include "highlander.name" $) "" (not (empty (or .create .annotations)))) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The program's configuration. What the values say under `config` comes last. */}}
 {{- define "highlander.config" -}}
 {{- $name := include "highlander.name" . -}}
+{{- $any := ternary "[::]" "0.0.0.0" (eq (toString .Values.ipFamily) "IPv6") -}}
 {{- $config := dict
   "remote_write" .Values.remoteWrite
-  "listen" "0.0.0.0:9091"
-  "admin" "0.0.0.0:9092"
+  "listen" (print $any ":9091")
+  "admin" (print $any ":9092")
   "hold_memory" .Values.holdMemory
   "hold_dir" "/var/lib/highlander/hold"
   "shutdown_timeout" "30s" -}}
@@ -48,7 +56,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- range $number := until $replicas -}}
 {{- $nodes = append $nodes (printf "%s-%d.%s-nodes:6746" $name $number $name) -}}
 {{- end -}}
-{{- $_ := set $config "cluster_bind" "0.0.0.0:6746" -}}
+{{- $_ := set $config "cluster_bind" (print $any ":6746") -}}
 {{- $_ := set $config "cluster_connect" $nodes -}}
 {{- $_ := set $config "cluster_key_file" "/etc/highlander-keys/keys" -}}
 {{- end -}}

@@ -1,8 +1,8 @@
 apiVersion: v1
-kind: ConfigMap
+kind: {{ if .Values.configInSecret }}Secret{{ else }}ConfigMap{{ end }}
 metadata:
   name: {{ include "highlander.name" . }}
   labels: {{- include "highlander.labels" . | nindent 4 }}
-data:
+{{ if .Values.configInSecret }}stringData{{ else }}data{{ end }}:
   highlander.yml: |
     {{- include "highlander.config" . | nindent 4 }}

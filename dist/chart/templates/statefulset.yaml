@@ -1,5 +1,13 @@
 {{- $name := include "highlander.name" . }}
 {{- $is_cluster := gt (int .Values.replicas) 1 }}
+{{- $is_open_shift := eq (toString .Values.openShift) "true" }}
+{{- if eq (toString .Values.openShift) "auto" }}
+{{- $is_open_shift = .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- end }}
+{{- $resources := deepCopy (.Values.resources | default dict) }}
+{{- if and (not .Values.persistence.size) .Values.persistence.ephemeralSize (not (dig "limits" "ephemeral-storage" "" $resources)) }}
+{{- $resources = merge $resources (dict "requests" (dict "ephemeral-storage" .Values.persistence.ephemeralSize)) }}
+{{- end }}
 # A StatefulSet gives pods names that stay, and replaces them one after the other, each when the one before is
 # ready.
 apiVersion: apps/v1
@@ -17,7 +25,11 @@ spec:
     matchLabels: {{- include "highlander.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "highlander.selector" . | nindent 8 }}
+      labels:
+        {{- include "highlander.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # Another configuration replaces the pods.
         checksum/config: {{ include "highlander.config" . | sha256sum }}
@@ -28,6 +40,9 @@ spec:
       # More than the process needs to end: 10 s for held samples, 3 s to give its groups away, and
       # shutdown_timeout.
       terminationGracePeriodSeconds: 60
+      {{- with include "highlander.account" . }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
@@ -35,9 +50,11 @@ spec:
       {{- end }}
       securityContext:
         runAsNonRoot: true
+        {{- if not $is_open_shift }}
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        {{- end }}
         seccompProfile: {type: RuntimeDefault}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
@@ -45,12 +62,16 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "highlander.selector" . | fromYaml)) }}
+      {{- if ne (toString .Values.podAntiAffinity) "none" }}
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "highlander.selector" . | nindent 18 }}
+          {{- if eq (toString .Values.podAntiAffinity) "soft" }}
+          preferredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list (dict "weight" 100 "podAffinityTerm" $apart)) | nindent 12 }}
+          {{- else }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list $apart) | nindent 12 }}
+          {{- end }}
+      {{- end }}
       containers:
         - name: highlander
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
@@ -70,10 +91,18 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: data, containerPort: 9091}
             - {name: admin, containerPort: 9092}
             - {name: gossip, containerPort: 6746, protocol: UDP}
+          # The admin listener answers only when the held requests have been read. This allows ten minutes.
+          startupProbe:
+            httpGet: {path: /-/healthy, port: admin}
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /-/healthy, port: admin}
             periodSeconds: 5
@@ -86,7 +115,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/highlander, readOnly: true}
             {{- if $is_cluster }}
@@ -100,9 +129,16 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+        {{- with .Values.sidecars }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
+          {{- if .Values.configInSecret }}
+          secret: {secretName: {{ $name }}, defaultMode: 0440}
+          {{- else }}
           configMap: {name: {{ $name }}}
+          {{- end }}
         {{- if $is_cluster }}
         - name: keys
           secret: {secretName: {{ include "highlander.secret" . }}, defaultMode: 0440}

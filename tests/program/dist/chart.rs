@@ -107,6 +107,91 @@ fn the_program_starts_with_the_configuration_of_the_chart() {
     Pod::new(&rendered(&[]), "chart-start", &key()).start();
 }
 
+fn pod_of(all: &[Value]) -> &Value {
+    &one_of(all, "StatefulSet", "highlander")["spec"]["template"]["spec"]
+}
+
+#[test]
+fn a_pod_gets_an_account_with_a_role_variables_and_sidecars() {
+    let values = [
+        "serviceAccount.annotations.role=writer",
+        "podLabels.identity=yes",
+        "extraEnv[0].name=AWS_REGION,extraEnv[0].value=eu-west-1",
+        "sidecars[0].name=beside",
+        "remoteWrite[0].url=http://a/w,remoteWrite[0].sigv4.region=eu-west-1",
+    ];
+    let all = rendered(&values);
+    let (pod, account) = (pod_of(&all), one_of(&all, "ServiceAccount", "highlander"));
+    assert_eq!(account["metadata"]["annotations"]["role"], "writer");
+    let labels =
+        &one_of(&all, "StatefulSet", "highlander")["spec"]["template"]["metadata"]["labels"];
+    let told = [
+        &pod["serviceAccountName"],
+        &pod["containers"][0]["env"][1]["name"],
+        &pod["containers"][1]["name"],
+        &labels["identity"],
+    ];
+    assert_eq!(told, ["highlander", "AWS_REGION", "beside", "yes"]);
+    assert_eq!(Pod::new(&all, "chart-role", &key()).check().0, Some(0));
+    let own = rendered(&["serviceAccount.name=own"]);
+    assert!(
+        pod_of(&own)["serviceAccountName"] == "own"
+            && own.iter().all(|it| it["kind"] != "ServiceAccount")
+    );
+}
+
+#[test]
+fn pods_may_share_a_machine_and_a_disk_needs_no_ephemeral_storage() {
+    let soft = rendered(&["podAntiAffinity=soft", "persistence.size=5Gi"]);
+    let rules = pod_of(&soft)["affinity"]["podAntiAffinity"].as_object().expect("rules");
+    assert_eq!(Vec::from_iter(rules.keys()), ["preferredDuringSchedulingIgnoredDuringExecution"]);
+    assert!(pod_of(&rendered(&["podAntiAffinity=none"]))["affinity"].is_null());
+    let request = |all: &[Value]| {
+        pod_of(all)["containers"][0]["resources"]["requests"]["ephemeral-storage"].clone()
+    };
+    // A request above a limit would be refused.
+    let others = [
+        "cores=1",
+        "resources.requests.ephemeral-storage=3Gi",
+        "resources.limits.ephemeral-storage=1Gi",
+    ];
+    assert_eq!(
+        json!([request(&soft), others.map(|it| request(&rendered(&[it])))]),
+        json!([null, ["2Gi", "3Gi", null]])
+    );
+}
+
+#[test]
+fn a_configuration_with_secrets_can_be_kept_out_of_config_maps() {
+    let all = rendered(&["configInSecret=true"]);
+    assert!(all.iter().all(|it| it["kind"] != "ConfigMap"));
+    assert!(one_of(&all, "Secret", "highlander")["stringData"]["highlander.yml"].is_string());
+    assert_eq!(pod_of(&all)["volumes"][0]["secret"]["secretName"], "highlander");
+}
+
+#[test]
+fn on_open_shift_the_chart_names_no_user() {
+    let (_, text) =
+        helm(&["template", "highlander", "--api-versions", "security.openshift.io/v1"], &[]);
+    for all in [documents(&text), rendered(&["openShift=true"])] {
+        let context = pod_of(&all)["securityContext"].as_object().expect("a map");
+        assert_eq!(Vec::from_iter(context.keys()), ["runAsNonRoot", "seccompProfile"]);
+    }
+}
+
+#[test]
+fn a_pod_that_has_only_ipv6_listens_and_is_advertised_there() {
+    let all = rendered(&["ipFamily=IPv6"]);
+    let config = configuration_of(&all);
+    assert_eq!(
+        ["listen", "admin", "cluster_bind"].map(|key| &config[key]),
+        ["[::]:9091", "[::]:9092", "[::]:6746"]
+    );
+    let mut pod = Pod::new(&all, "chart-ipv6", &key());
+    pod.args.iter_mut().filter(|it| *it == "10.0.0.1").for_each(|it| *it = "fd00::1".into());
+    pod.start_at("::1");
+}
+
 #[test]
 fn three_nodes_know_each_other_and_need_a_majority() {
     let all = rendered(&["replicas=3"]);

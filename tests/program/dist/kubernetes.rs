@@ -73,12 +73,16 @@ impl Pod {
 
     /// Starts the program in a network of its own, where all ports are free, and asks whether it is healthy.
     pub fn start(&self) {
+        self.start_at("127.0.0.1");
+    }
+
+    pub fn start_at(&self, address: &str) {
         let script = r#"
             ip link set lo up
             "$@" & program=$!
             for try in $(seq 100); do
                 sleep 0.1
-                if { exec 3<>/dev/tcp/127.0.0.1/9092; } 2>/dev/null; then
+                if { exec 3<>/dev/tcp/$0/9092; } 2>/dev/null; then
                     printf 'GET /-/healthy HTTP/1.0\r\n\r\n' >&3
                     head -n 1 <&3
                     break
@@ -87,7 +91,7 @@ impl Pod {
             kill $program
             wait $program"#;
         let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--net", "bash", "-c", script, "pod"]);
+        command.args(["--map-root-user", "--net", "bash", "-c", script, address]);
         command.args([env!("CARGO_BIN_EXE_highlander"), "--config"]).arg(&self.file);
         let output = command.args(&self.args).output().expect("it is a part of util-linux");
         let answer = String::from_utf8_lossy(&output.stdout).into_owned();
