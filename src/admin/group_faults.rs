@@ -267,9 +267,9 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
         Refusal::EndpointPauses(_) | Refusal::Behind => Some("see what the endpoints answer"),
-        // These end by themselves.
+        // These refusals end by themselves.
         Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
-        // These are not answered 503.
+        // These refusals are no 503.
         Refusal::Head(_)
         | Refusal::EndpointTakesVersion1
         | Refusal::ProxyHeader(_)

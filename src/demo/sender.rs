@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `instance` of the target that the heaviest sender cannot reach.
 pub const DISTANT_TARGET: &str = "distant-target";
-/// Its series, besides `up`.
+/// Series of the distant target, besides `up`.
 pub const DISTANT_SERIES: usize = 10;
 
 /// Scrapes that are kept while the proxy refuses them: two hours, as in a Prometheus.

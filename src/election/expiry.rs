@@ -40,7 +40,7 @@ pub struct Presence {
     /// The source holds a connection, or may: behind a balancer this is not known, nor after an
     /// answer that ended the connection, nor when an idle one was closed.
     pub connected: bool,
-    /// Its connections usually end soon after its requests, so the lack of one says nothing.
+    /// The source usually closes its connections soon after a request, so having none says nothing.
     pub ends_connections: bool,
     /// The connections may have gone with a node that relayed them, so the lack of one says
     /// nothing.
@@ -155,7 +155,7 @@ impl PauseHistory {
     /// To be called at every beat. Returns the presence with what is known of its connections.
     pub fn on_presence(&mut self, now: Millis, presence: Presence) -> Presence {
         match presence.refused {
-            // It tries again and again, whatever its rhythm is.
+            // The source retries again and again, whatever its rhythm is.
             true => self.skip(presence.last_heard),
             false => self.on_look(now, presence.last_heard),
         }
@@ -242,7 +242,7 @@ impl PauseHistory {
         let limit = match (is_there || presence.ends_connections, presence.refused) {
             (true, true) => expiry.expiry_max.max(expiry.expiry),
             (true, false) if is_there => self.lost_after_connected(expiry),
-            // It has come back after a pause, so that one is known. An unusual one may have been a
+            // The source is back, so its pause is known. An unusual pause may have been a
             // restart.
             (true, false) => self.usual().times(2).min(self.limit_max(expiry)).max(expiry.expiry),
             (false, true) => expiry.expiry.after(SENDER_BACKOFF_MAX),

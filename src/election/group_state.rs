@@ -593,7 +593,7 @@ impl GroupRegistry {
             let name = name.expect("there are fewer groups than numbers");
             // Relaxed: see `group`.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
-            // Its first promotion is a hand-over, unlike that of a group.
+            // A seat's first promotion is a hand-over, unlike that of a group.
             let view = GroupView { epoch: Epoch(1), role, ..GroupView::EMPTY };
             let seat = Arc::new(GroupState {
                 seat_of: Some(group.name.clone()),
@@ -622,7 +622,7 @@ impl GroupRegistry {
         }
         let groups = self.groups.load();
         match &to.seat_of {
-            // Its name may be that of a new source by now, which has a place of its own.
+            // A new source may have this name by now, and has a place of its own.
             _ if source.is_forgotten() => {}
             Some(name) => {
                 let group = groups.get(name);

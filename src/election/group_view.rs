@@ -15,7 +15,7 @@ use crate::election::source::{Payload, SourceId, Weight};
 pub struct HeardSource {
     pub source: SourceId,
     pub weight: Weight,
-    /// One of its many connections, for the log.
+    /// One of the source's connections, for the log.
     pub address: SocketAddr,
     pub payload: Payload,
 }
@@ -301,7 +301,7 @@ impl GroupView {
             epoch: Epoch(self.epoch.0 + u64::from(self.role == NodeRole::Leader)),
             promoted: None,
             role,
-            // It ends when another node leads.
+            // A pin ends when another node leads.
             pin: if role.is_leaderless() { self.pin } else { PinState::Unpinned },
             handover: None,
         })

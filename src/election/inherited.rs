@@ -5,7 +5,7 @@ use crate::election::group_view::Epoch;
 use crate::election::progress::GroupProgress;
 use crate::election::source::SourceName;
 
-/// All that it takes to go on with a source, as of one of its requests.
+/// The state of a source at one of its requests, from which another process goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceSummary {
     /// Silence after which the source is lost.

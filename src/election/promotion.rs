@@ -18,11 +18,11 @@ pub struct Candidate {
     pub presence: Presence,
     pub pauses: PauseHistory,
     pub newest_sample: Option<UnixMillis>,
-    /// It lacks too many series of a replica, `--min-coverage`.
+    /// The source lacks too many series of a replica, `--min-coverage`.
     pub lacks_series: bool,
     /// The last census has found that for the first time, and the next one tells.
     pub may_lack_series: bool,
-    /// It is known to belong to this seat.
+    /// The source is known to belong to this seat.
     pub is_placed: bool,
 }
 

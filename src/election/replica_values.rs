@@ -47,7 +47,7 @@ pub struct ReplicaValues {
     swept_at: Millis,
 }
 
-/// All that is known of a request besides its series.
+/// Facts about a request, besides its series.
 #[derive(Clone, Copy, Debug)]
 pub struct SenderContext<'c> {
     pub labels: &'c ReplicaLabels,

@@ -35,7 +35,7 @@ pub struct SourceState {
     pub name: SourceName,
     /// See [`SourceName::without_port`]. Each tick asks for it.
     pub name_without_port: Arc<str>,
-    /// Its requests that were answered 503.
+    /// The source's requests that were answered 503.
     pub refusals: RefusalLog,
     pub credentials: CredentialLog,
     /// Number of its connections, over all cores; or [`FORGOTTEN`].
@@ -59,7 +59,7 @@ pub struct SourceState {
     inherited: ArcSwapOption<InheritedSource>,
     /// The time of its last request when the ticker found it lost.
     lost_at: AtomicU64,
-    /// Its shortest scrape interval; 0: not known.
+    /// The source's shortest scrape interval; 0: not known.
     interval: AtomicU64,
     is_placed: AtomicBool,
     /// Number of the group in which it has its seat; 0 as long as it never had another one.
@@ -245,7 +245,7 @@ impl SourceState {
         self.is_placed.store(true, Ordering::Relaxed);
     }
 
-    /// Its place must be found again: another node leads, and has seats of its own.
+    /// The source needs a seat again: another node leads, and has seats of its own.
     pub fn on_place_lost(&self) {
         // Relaxed: see `is_placed`.
         self.is_placed.store(false, Ordering::Relaxed);
@@ -262,7 +262,7 @@ impl SourceState {
         self.seat.store(to.0, Ordering::Relaxed);
     }
 
-    /// It lacks too many series of a replica. Once may be by chance: a source that has just started has
+    /// The source lacks too many series of a replica. Once may be by chance: a source that has just started has
     /// not scraped all of its targets.
     pub fn lacks_series(&self) -> bool {
         // Relaxed: see `is_placed`.

@@ -3,7 +3,7 @@
 //! A sample that is dropped after a long 429 is no loss yet. Each replica brings the round, a vmagent brings it
 //! again and again, and any of these may be stored in the end. Nor is one behind a stale marker, if the series
 //! goes on soon. So a round is noted once, and counted when nobody can bring it any more.
-//! It is remembered beyond that, for a source that comes back with a backlog.
+//! The round is remembered beyond that, for a source that comes back with a backlog.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -101,7 +101,7 @@ pub enum Answer {
 /// The state of an alert's series at the endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlertState {
-    /// It has a stale marker, or nothing was stored.
+    /// The series has a stale marker, or nothing was stored.
     Ended,
     Open,
     /// The promoted source has pushed for two steps without it, and owes it a stale marker of this time.

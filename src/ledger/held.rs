@@ -41,7 +41,7 @@ pub struct HeldSample {
     pub scope: Scope,
     pub kind: Kind,
     pub state: State,
-    /// Its source has sent it out of order, and no other has a part in the series.
+    /// The source has sent the sample out of order, and no other source has a part in the series.
     pub is_backfill: bool,
     /// The rule has seen it and chosen a newer sample, so it fills no gap.
     pub is_passed_over: bool,
@@ -61,7 +61,7 @@ pub struct HeldRequest {
     unsettled: usize,
     /// The oldest of its samples.
     pub oldest: i64,
-    /// Its source has got a 5xx, and is expected to send it again itself until then.
+    /// The source has got a 5xx, and is expected to retry the request until then.
     pub retried_until: Millis,
     /// The sources that its samples wait for, each with the earliest [horizon](super::sources::horizon).
     pub awaited: Vec<(Slot, i64)>,

@@ -44,7 +44,7 @@ impl Retries {
         }
     }
 
-    /// All that the source has pushed lately lies between these two times.
+    /// The source's recent samples lie between these two times.
     pub fn on_front(&mut self, front: i64, newest: i64) {
         if self.oldest_owed().is_some_and(|oldest| oldest < front) {
             self.lost_until = Some(newest);

@@ -146,7 +146,7 @@ impl Rule<'_> {
 
     fn is_below_floor_and_sent(&self, link: Link) -> bool {
         let promoted = || self.sources[self.held[link.request].source].replicas[0];
-        // One that has ended without being stored, as after a 401, covers nothing.
+        // A sample that has ended without being stored, as after a 401, covers nothing.
         let is_promoted = |it: Link| self.held[it.request].source == promoted();
         self.is_below_floor(link)
             && self.series.newest_of(promoted()).is_some()

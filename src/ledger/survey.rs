@@ -50,11 +50,11 @@ pub struct TargetCount {
 /// The ways in which a source lacks a target that a replica has, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lack {
-    /// Its last two scrapes have failed.
+    /// The source's last two scrapes have failed.
     Unreachable,
-    /// It has not tried for two rounds.
+    /// The source has not tried for two rounds.
     Absent,
-    /// It has the target now, but a standby has to fill in again and again.
+    /// The source has the target now, but a standby has to fill in again and again.
     Unsteady,
 }
 

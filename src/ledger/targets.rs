@@ -33,7 +33,7 @@ impl Scope {
 
 /// A source's latest scrapes of a target, of which no two in a row are missing or have failed.
 ///
-/// One may be: the reload that brings a relabelling can cost a scrape.
+/// A single scrape may be missing: the reload that brings a relabelling can cost a scrape.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
     pub source: Slot,

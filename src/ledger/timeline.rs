@@ -11,7 +11,7 @@ const ROWS_MAX: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
     Silent,
-    /// It pushed, and nothing of that was needed.
+    /// The source pushed, and all of its samples were covered.
     Standby,
     Stored,
     Filled,

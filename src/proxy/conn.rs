@@ -163,7 +163,7 @@ impl ReceivedBody {
 #[derive(Debug)]
 enum RequestError {
     Refused(Refusal),
-    /// Nobody is there to be answered.
+    /// The source is gone, and gets no answer.
     Gone,
 }
 

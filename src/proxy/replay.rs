@@ -80,7 +80,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let place = ReaderPlace::of(held.body());
     let written =
         core.with_reader(place, move |reader| reader.write(&held, None, part.as_ref())).await;
-    // It was read when it came, and no head of ours is unreadable.
+    // The request was read when it came, and no head of ours is unreadable.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
         return Answer::Rejected;
     };

@@ -59,7 +59,7 @@ pub enum Turn {
     Send,
     /// Earlier records of its source are set aside.
     SetAside,
-    /// It would be the first of its source to overtake others, whose denial may have ended.
+    /// The record would be the first of its source to overtake others, whose denial may have ended.
     AfterRound,
 }
 

@@ -174,7 +174,7 @@ impl Endpoints {
     }
 }
 
-/// Everything that it takes to send a request. A core, or the sender of a queue, lends it while the
+/// The context for sending a request. A core, or the sender of a queue, lends it while the
 /// request is under way; its requests share one pool of connections.
 #[derive(Clone, Copy)]
 pub struct SendContext<'o> {

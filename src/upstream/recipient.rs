@@ -13,7 +13,7 @@ use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::rewrite::HeadForm;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// One endpoint, and all that it takes to send to it.
+/// One endpoint, with the context and the deadline for a request to it.
 #[derive(Clone, Copy)]
 pub struct Recipient<'r> {
     pub context: &'r SendContext<'r>,

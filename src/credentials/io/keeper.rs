@@ -27,7 +27,7 @@ const PAUSE_MIN: Millis = Millis(1_000);
 const PAUSE_MAX: Millis = Millis(8_000);
 /// A credential is not sent in the last fifth of its life, or so long before its end. The request takes time.
 const MARGIN_MAX: Millis = Millis(10_000);
-/// One without an end is fetched again after this time: it may be in a file that somebody replaces.
+/// A credential without an end is fetched again after this time: it may be in a file that somebody replaces.
 const RENEWED_AT_LEAST_EVERY: Millis = Millis(3_600_000);
 
 /// The thread ends with the last clone.

@@ -267,7 +267,7 @@ impl<D: Disk> HoldDir<D> {
                 self.write(&record, key, self.space.bytes_max)?;
             }
         }
-        // It may have been released meanwhile, and have made room for a new one.
+        // The segment may have been released meanwhile, and its place taken by a new one.
         if self.segments[0].number == number { self.retire_oldest() } else { Ok(()) }
     }
 

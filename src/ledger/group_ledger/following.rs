@@ -1,6 +1,6 @@
 //! Takes in what another process has sent and stored: the leader, or the one before a restart.
 //!
-//! Its held requests come by [`Ledger::on_request`] like any others. Once this process leads, it sends
+//! The other process' held requests come by [`Ledger::on_request`]. Once this process leads, it sends
 //! whatever these inputs have not covered.
 
 use super::{Ledger, time_of};

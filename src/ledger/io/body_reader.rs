@@ -25,7 +25,7 @@ pub struct Part {
 /// The message of a request without its replica labels, so that its body is not decoded a second time.
 #[derive(Debug)]
 pub enum Message {
-    /// It lies in the reader's decoder, unless another request has come between, and needs these edits.
+    /// The message lies in the decoder until the next request, and needs these edits.
     InDecoder(Decoded, Vec<Edit>),
     Whole(Vec<u8>),
 }

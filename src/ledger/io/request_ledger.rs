@@ -104,7 +104,7 @@ pub struct Outgoing {
 
 #[derive(Debug)]
 enum Ticket {
-    /// Its source waits for the answer.
+    /// The source waits for the answer.
     Forwarded(Option<Batch>),
     Held(Batch),
     /// A standby's exemplars are tried once.
@@ -118,7 +118,7 @@ struct HeldBody {
     source: Arc<SourceState>,
     request: WriteRequest,
     arrived: Millis,
-    /// Its arrival on the wall clock, at this process or an earlier one.
+    /// The request's arrival on the wall clock, at this process or an earlier one.
     recorded: UnixMillis,
     /// The number of its samples, if it has nothing else.
     only_samples: Option<usize>,
@@ -239,7 +239,7 @@ impl RequestLedger {
         if !is_promoted && self.context.memory.is_full() {
             return Intake::Full;
         }
-        // Its rounds count as stored. But a sender that tries again after a 4xx has its reasons, and one of
+        // Rejected rounds count as stored. But a sender that tries again after a 4xx has its reasons, and one of
         // several endpoints may still lack them.
         let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
         let intake = self.take_in(source, request, reading, is_promoted, at);

@@ -141,7 +141,7 @@ impl<'c> WriteRequestHandler<'c> {
             if core.handle.stops_at().is_some_and(|end| core.now().after(BEAT.times(2)) >= end) {
                 return Err(Refusal::ShuttingDown.into());
             }
-            // It may have got another seat meanwhile.
+            // The source may have got another seat meanwhile.
             self.conn.resolver.attach()?;
             route = self.conn.resolver.decide(self.inbound.payload())?;
         }
@@ -156,7 +156,7 @@ impl<'c> WriteRequestHandler<'c> {
         let written = self.conn.core.with_reader(ReaderPlace::of(request.body()), move |reader| {
             reader.write(&request, opened.as_ref().map(|it| &it.message), None)
         });
-        // Its labels were found in it, so it can be written.
+        // The body was read when its labels were found, so writing it does not fail.
         if let Ok(request) = written.await {
             self.request = request;
         }
