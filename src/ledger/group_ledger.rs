@@ -297,7 +297,8 @@ impl Ledger {
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
             waiting.extend(places.map(|(place, _)| Link { request, place }));
         }
-        waiting.sort_by_key(|link| self.held[*link].time);
+        // The places of requests are reused, so only their ids give samples of one time a fixed order.
+        waiting.sort_by_key(|link| (self.held[*link].time, self.held[link.request].id));
         waiting
     }
 
