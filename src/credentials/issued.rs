@@ -7,6 +7,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::credentials::sigv4::AwsKeys;
 use crate::wire::http::date::parse_rfc3339;
 use crate::wire::http::form;
+use crate::wire::http::url::{Scheme, Url};
 
 /// Azure's tokens have 2 KiB, and servers refuse heads of 16 or 32.
 const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
@@ -41,6 +42,15 @@ pub fn token(body: &str, now: UnixMillis) -> Result<Issued<Secret>, &'static str
     let left = left.or_else(|| Some(seconds("expires_on")? - now.0 as f64 / 1000.0));
     let value = Secret(format!("{} {}", for_header(kind)?, for_header(token)?));
     Ok(Issued { value, lifetime: left.map(|it| Millis((it * 1000.0) as u64)) })
+}
+
+/// Reads the token endpoint from an OpenID configuration of Azure. Secrets go there, so it needs TLS.
+pub fn token_endpoint(body: &str, tenant_id: &str) -> Result<String, &'static str> {
+    let json: Value = serde_json::from_str(body).unwrap_or_default();
+    let url = json["token_endpoint"].as_str().ok_or("answers without a token_endpoint")?;
+    let url = url.replace("{tenant}", tenant_id);
+    let is_https = Url::parse(&url).is_ok_and(|it| it.scheme == Scheme::Https);
+    is_https.then_some(url).ok_or("names a token_endpoint that is no https URL")
 }
 
 /// Reads the XML of STS, or the JSON of a container's or an instance's endpoint.
@@ -106,6 +116,19 @@ mod tests {
                 .map(|it| (it.value.0, it.lifetime.map(|it| it.0 / 1000)));
             assert_eq!(read, expected.map(|(value, left)| (value.to_owned(), left)), "{body}");
         }
+    }
+
+    #[test]
+    fn a_discovered_token_endpoint_must_be_an_https_url() {
+        let read = |url: &str| token_endpoint(&format!(r#"{{"token_endpoint":"{url}"}}"#), "t");
+        assert_eq!(
+            read("https://login.test/{tenant}/token"),
+            Ok("https://login.test/t/token".into())
+        );
+        for url in ["http://login.test/token", "/token", r"https://login.test/a\r\nX:1"] {
+            assert_eq!(read(url), Err("names a token_endpoint that is no https URL"), "{url}");
+        }
+        assert_eq!(token_endpoint("<html>", "t"), Err("answers without a token_endpoint"));
     }
 
     #[test]

@@ -34,6 +34,7 @@ from werkzeug.serving import make_server
 PORT, TLS_PORT, TUNNEL_PORT, STORAGE_PORT = map(int, sys.argv[1:])
 SECRET = "s3cret +/&= of the client"
 WORKLOAD_TOKEN = "the.token.of-the-workload"
+TENANT = "11111111-1111-1111-1111-111111111111"
 SHORT_LIFE = 10
 
 app, request, lock = flask.Flask(__name__), flask.request, threading.Lock()
@@ -119,9 +120,17 @@ def token(tenant=None):
     return issuer.create_token_response()
 
 
+@app.get("/common/discovery/instance")
+def aliases():
+    tenant = request.args["authorization_endpoint"].removesuffix("/oauth2/v2.0/authorize")
+    names = {"preferred_network": request.host, "preferred_cache": request.host, "aliases": [request.host]}
+    return {"tenant_discovery_endpoint": f"{tenant}/v2.0/.well-known/openid-configuration", "metadata": [names]}
+
+
 @app.get("/<tenant>/v2.0/.well-known/openid-configuration")
 def discovery(tenant):
-    base = f"https://{request.host}/{tenant}"
+    # As Entra ID does, it names a tenant by its id also when asked by its domain.
+    base = f"https://{request.host}/{TENANT if '.' in tenant else tenant}"
     paths = {"token_endpoint": "oauth2/v2.0/token", "authorization_endpoint": "authorize", "issuer": "v2.0"}
     return {name: f"{base}/{path}" for name, path in paths.items()}
 

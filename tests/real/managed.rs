@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cloud::Cloud;
+use crate::cloud::{Cloud, SECRET, WORKLOAD_TOKEN};
 use crate::http;
 use crate::pair::{HEAVY, LIGHT, Pair};
 use crate::program::{Program, START_MAX, free_port, fresh_dir};
@@ -298,18 +298,25 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
     cloud.assert_no_secret_in(&proxy, &node, &words);
 }
 
-/// Debian builds Prometheus without `azuread`, so the requests are compared with those that its source describes.
+/// Returns a request without the headers that name the server, the client or the length.
+fn at_azure(request: &Value) -> Value {
+    let mut headers = request["headers"].as_object().expect("a map").clone();
+    headers.retain(|name, _| !["host", "user-agent", "content-length"].contains(&name.as_str()));
+    json!([request["method"], request["path"], request["query"], request["form"], headers])
+}
+
+/// Debian builds Prometheus without `azuread`. The expected requests are those that Prometheus 3.12.0, with
+/// azidentity 1.13.1 and MSAL 1.6.0, sent to these stand-ins for such stanzas.
 #[test]
 fn each_identity_of_azure_gets_its_token() {
     let cloud = Cloud::start(&fresh_dir("managed-azure"), 0);
-    let application = format!(
-        "azuread: {{oauth: {{client_id: app, client_secret: '$SECRET', tenant_id: {TENANT}}}}}"
-    );
+    let application =
+        "azuread: {oauth: {client_id: app, client_secret: '$SECRET', tenant_id: Tenant.Example}}";
     let workload = format!(
         "azuread: {{cloud: AzureChina, workload_identity: {{client_id: pod, tenant_id: {TENANT}}}}}"
     );
     let stanzas = [
-        (STORE, application.as_str(), "app"),
+        (STORE, application, "app"),
         (STORE, &workload, "pod"),
         (STORE, "azuread: {managed_identity: {client_id: user}}", "user"),
         (
@@ -318,37 +325,50 @@ fn each_identity_of_azure_gets_its_token() {
             "machine",
         ),
     ];
-    let mut requests = write_by(
-        &cloud,
-        "azure",
-        &stanzas,
-        &["AZURE_FEDERATED_TOKEN_FILE=$DIR/workload-token"],
-        false,
-    );
+    let variables = ["AZURE_FEDERATED_TOKEN_FILE=$DIR/workload-token"];
+    let mut requests = write_by(&cloud, "azure", &stanzas, &variables, false);
     let variables = ["IDENTITY_ENDPOINT=http://$PLAIN/app-service", "IDENTITY_HEADER=$SECRET"];
     requests.extend(write_by(&cloud, "app-service", &stanzas[2..3], &variables, false));
-    let asked = requests.iter().filter(|it| it["issued"][0].is_string()).map(|it| {
-        let parts = [
-            &it["path"],
-            &it["form"]["scope"],
-            &it["query"]["resource"],
-            &it["query"]["api-version"],
-        ];
-        Vec::from_iter(parts.into_iter().filter_map(Value::as_str)).join(" ")
-    });
-    let login = |host| {
-        format!(
-            "/{TENANT}/oauth2/v2.0/token https://monitor.azure.{host}//.default openid offline_access profile"
-        )
+    let get = |path: &str, query: Value, headers: Value| json!(["GET", path, query, {}, headers]);
+    let discovery = |tenant: &str| {
+        let authorize = format!("https://$TLS/{}/oauth2/v2.0/authorize", tenant.to_lowercase());
+        let query = json!({"api-version": "1.1", "authorization_endpoint": cloud.fill(&authorize)});
+        [
+            get("/common/discovery/instance", query, json!({})),
+            get(&format!("/{tenant}/v2.0/.well-known/openid-configuration"), json!({}), json!({})),
+        ]
     };
-    let expected = [
-        &*login("cn"),
-        &*login("com"),
-        "/app-service https://monitor.azure.com/ 2019-08-01",
-        "/metadata/identity/oauth2/token api://own 2018-02-01",
-        "/metadata/identity/oauth2/token https://monitor.azure.com/ 2018-02-01",
+    let login = |domain: &str, mut form: Value| {
+        form["grant_type"] = "client_credentials".into();
+        form["scope"] =
+            format!("https://monitor.azure.{domain}//.default openid offline_access profile")
+                .into();
+        let headers = json!({"content-type": "application/x-www-form-urlencoded; charset=utf-8"});
+        json!(["POST", format!("/{TENANT}/oauth2/v2.0/token"), {}, form, headers])
+    };
+    let of_workload = json!({
+        "client_id": "pod",
+        "client_assertion": WORKLOAD_TOKEN,
+        "client_assertion_type": "urn:ietf:params:oauth:client-assertion-type:jwt-bearer",
+        "client_info": "1",
+    });
+    let of_user = |version: &str| json!({"api-version": version, "client_id": "user", "resource": "https://monitor.azure.com/"});
+    let of_machine =
+        |query| get("/metadata/identity/oauth2/token", query, json!({"metadata": "true"}));
+    let tokens = [
+        login("com", json!({"client_id": "app", "client_secret": SECRET})),
+        login("cn", of_workload),
+        of_machine(of_user("2018-02-01")),
+        of_machine(json!({"api-version": "2018-02-01", "resource": "api://own"})),
+        get("/app-service", of_user("2019-08-01"), json!({"x-identity-header": SECRET})),
     ];
-    assert_eq!(Vec::from_iter(BTreeSet::from_iter(asked)), expected);
+    let discoveries = [discovery("Tenant.Example"), discovery(TENANT)].concat();
+    let is_to_issuer = |it: &&Value| !it["path"].to_string().contains("a b:");
+    let asked = Vec::from_iter(requests.iter().filter(is_to_issuer).map(at_azure));
+    let texts = |all: &[Value]| BTreeSet::from_iter(all.iter().map(Value::to_string));
+    assert_eq!(texts(&asked), texts(&[&discoveries[..], &tokens].concat()));
+    let count = asked.iter().filter(|it| discoveries.contains(it)).count();
+    assert_eq!(count, discoveries.len(), "a renewal needs no discovery");
     let before = cloud.requests().len();
     let command = cloud.environment(&[]);
     let mut check = Command::new(&command[0]);

@@ -9,18 +9,25 @@ use crate::wire::http::form;
 const METADATA_SERVICE: &str = "http://169.254.169.254";
 const JWT_BEARER: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-pub fn fetch(setting: &Azure, client: &IssuerClient) -> Result<Issued<Secret>, IssuerFault> {
-    let login = |tenant_id: &str, client_id: &str, secret: &str, proof: &[(&str, &str)]| {
+/// `token_url` caches the result of the discovery from one token to the next.
+pub fn fetch(
+    setting: &Azure,
+    client: &IssuerClient,
+    token_url: &mut Option<String>,
+) -> Result<Issued<Secret>, IssuerFault> {
+    let mut login = |tenant_id: &str, client_id: &str, secret: &str, proof: &[(&str, &str)]| {
+        let url = match token_url {
+            Some(url) => url,
+            None => token_url.insert(discover(&setting.authority, tenant_id, client)?),
+        };
         // Microsoft's library adds these scopes to each request.
         let scope = format!("{} openid offline_access profile", setting.scope);
         let common =
             [("client_id", client_id), ("grant_type", "client_credentials"), ("scope", &scope)];
         let question = Question {
             method: "POST",
-            url: &format!(
-                "{}/{tenant_id}/oauth2/v2.0/token",
-                setting.authority.trim_end_matches('/')
-            ),
+            url,
+            headers: &[("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")],
             form: &[&common, proof].concat(),
             secrets: &[secret],
             ..Question::default()
@@ -42,6 +49,23 @@ pub fn fetch(setting: &Azure, client: &IssuerClient) -> Result<Issued<Secret>, I
         }
         AzureIdentity::Managed { client_id } => managed(setting, client_id.as_deref(), client),
     }
+}
+
+/// Asks the login server for a tenant's token endpoint, with the two requests of Microsoft's library.
+fn discover(
+    authority: &str,
+    tenant_id: &str,
+    client: &IssuerClient,
+) -> Result<String, IssuerFault> {
+    let authority = authority.trim_end_matches('/');
+    let authorize = format!("{authority}/{}/oauth2/v2.0/authorize", tenant_id.to_lowercase());
+    let query = form::encode(&[("api-version", "1.1"), ("authorization_endpoint", &authorize)]);
+    let url = &format!("{authority}/common/discovery/instance?{query}");
+    // Only the library's token cache needs the aliases in the answer, and it goes on without them too.
+    let _ = client.ask(&Question { method: "GET", url, ..Question::default() }, |_, _| Ok(()));
+    let url = &format!("{authority}/{tenant_id}/v2.0/.well-known/openid-configuration");
+    let question = Question { method: "GET", url, ..Question::default() };
+    client.ask(&question, |body, _| issued::token_endpoint(body, tenant_id))
 }
 
 /// The variables of the environment tell the kind of host, as for Azure's SDK.

@@ -172,7 +172,7 @@ fn head_of(question: &Question<'_>, url: &Url, body: &[u8]) -> io::Result<Vec<u8
         }
         head += &format!("{name}: {value}\r\n");
     }
-    if !body.is_empty() {
+    if !body.is_empty() && question.headers.iter().all(|it| it.0 != "Content-Type") {
         head += "Content-Type: application/x-www-form-urlencoded\r\n";
     }
     if method != "GET" {

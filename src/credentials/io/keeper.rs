@@ -59,6 +59,7 @@ struct Fetcher {
     issuer: Issuer,
     client: IssuerClient,
     secret_place: Option<oauth2::SecretPlace>,
+    azure_token_url: Option<String>,
     shared: Arc<Shared>,
     clock: Clock,
     log: Log,
@@ -77,6 +78,7 @@ impl CredentialKeeper {
             issuer,
             client: IssuerClient { tls, proxies },
             secret_place: None,
+            azure_token_url: None,
             shared: shared.clone(),
             clock,
             log: log.clone(),
@@ -191,7 +193,10 @@ impl Fetcher {
     fn fetch(&mut self) -> Result<Issued<Credential>, IssuerFault> {
         Ok(match &self.issuer {
             Issuer::Aws(setting) => aws::fetch(setting, &self.client)?.map(Credential::Aws),
-            Issuer::Azure(setting) => azure::fetch(setting, &self.client)?.map(Credential::Token),
+            Issuer::Azure(setting) => {
+                azure::fetch(setting, &self.client, &mut self.azure_token_url)?
+                    .map(Credential::Token)
+            }
             Issuer::OAuth2(setting) => {
                 oauth2::fetch(setting, &self.client, &mut self.secret_place)?.map(Credential::Token)
             }
