@@ -1,5 +1,6 @@
 //! The stand-ins of `cloud.py`, and an environment in which every address of a cloud leads to them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -109,8 +110,8 @@ impl Cloud {
         if is_on { fs::write(path, "") } else { fs::remove_file(path) }.expect("a file of ours");
     }
 
-    /// Searches files, log, status and metrics for all that was configured or issued as a secret.
-    pub fn assert_no_secret_in(&self, proxy: &Proxy, node: &Node, seen_before: &str) {
+    /// Returns all that was configured or issued as a secret.
+    pub fn secrets(&self) -> Secrets {
         let requests = self.requests();
         let issued = requests.iter().filter_map(|it| it["issued"].as_array()).flatten();
         let logins = requests.iter().flat_map(|it| {
@@ -118,31 +119,54 @@ impl Cloud {
         });
         let logins = logins.filter_map(|it| it.as_str()?.strip_prefix("Basic "));
         let known = [SECRET, "s3cret", WORKLOAD_TOKEN, "secret/of+"];
-        let secrets: std::collections::BTreeSet<&str> =
-            issued.filter_map(Value::as_str).chain(logins).chain(known).collect();
-        let mut texts = vec![("the log".to_owned(), (proxy.log() + seen_before).into_bytes())];
+        Secrets(
+            issued.filter_map(Value::as_str).chain(logins).chain(known).map(String::from).collect(),
+        )
+    }
+
+    /// Searches files, log, status and metrics for secrets.
+    pub fn assert_no_secret_in(&self, proxy: &Proxy, node: &Node, seen_before: &str) {
+        let mut texts = node.files();
+        assert!(!texts.is_empty(), "the proxy has written no file");
+        texts.push(("the log".to_owned(), (proxy.log() + seen_before).into_bytes()));
         texts
             .extend(["/status", "/metrics"].map(|it| {
                 (it.to_owned(), http::get(node.admin, it).expect("a page").into_bytes())
             }));
-        let mut folders = vec![node.written.clone()];
+        let secrets = self.secrets();
+        for (place, text) in &texts {
+            assert_eq!(secrets.first_in(text), None, "in {place}");
+        }
+    }
+}
+
+impl Node {
+    /// Returns the path and the bytes of each file that the node has written.
+    pub fn files(&self) -> Vec<(String, Vec<u8>)> {
+        let (mut files, mut folders) = (Vec::new(), vec![self.written.clone()]);
         while let Some(folder) = folders.pop() {
             for path in fs::read_dir(folder).expect("a folder").flatten().map(|it| it.path()) {
                 match path.is_dir() {
                     true => folders.push(path),
                     // The proxy deletes files while this looks.
                     false => {
-                        texts.push((path.display().to_string(), fs::read(path).unwrap_or_default()))
+                        files.push((path.display().to_string(), fs::read(path).unwrap_or_default()))
                     }
                 }
             }
         }
-        assert!(texts.len() > 3, "the proxy has written no file");
-        for (place, text) in &texts {
-            let is_in = |secret: &&&str| {
-                memchr::memmem::find(text, &secret.as_bytes()[..secret.len().min(24)]).is_some()
-            };
-            assert_eq!(secrets.iter().find(is_in), None, "in {place}");
-        }
+        files
+    }
+}
+
+pub struct Secrets(BTreeSet<String>);
+
+impl Secrets {
+    /// Returns a secret whose beginning is in the text.
+    pub fn first_in(&self, text: &[u8]) -> Option<&String> {
+        let is_in = |secret: &&String| {
+            memchr::memmem::find(text, &secret.as_bytes()[..secret.len().min(24)]).is_some()
+        };
+        self.0.iter().find(is_in)
     }
 }

@@ -17,6 +17,7 @@
 //! test together need a fifth of a core, and most of its time is waiting.
 
 mod balancer;
+mod capture;
 mod cloud;
 mod cluster;
 mod cluster_cut;

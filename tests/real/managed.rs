@@ -10,11 +10,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cloud::{Cloud, SECRET, WORKLOAD_TOKEN};
+use crate::capture::Capture;
+use crate::cloud::{Cloud, Node, SECRET, WORKLOAD_TOKEN};
 use crate::http;
+use crate::namespaces::Network;
 use crate::pair::{HEAVY, LIGHT, Pair};
 use crate::program::{Program, START_MAX, free_port, fresh_dir};
-use crate::prometheus::{Batches, Edition, Setup, peer};
+use crate::prometheus::{Batches, Edition, Prometheus, Setup, peer};
+use crate::proxy::Proxy;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 use crate::target::Target;
@@ -296,6 +299,91 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
     assert!(words.starts_with("status 403: not with Bearer ****"), "{words}");
     assert!(cloud.requests().iter().filter(|it| it["issued"][0].is_string()).count() > 1);
     cloud.assert_no_secret_in(&proxy, &node, &words);
+}
+
+/// Starts a replica that writes to a proxy with these parameters.
+fn replica(
+    cloud: &Cloud,
+    number: u64,
+    parameters: &'static str,
+    target: &Target,
+    to: &Proxy,
+) -> Prometheus {
+    let setup = Setup { batches: Batches::EachScrape, ..Setup::new(number, parameters) };
+    Prometheus::start(&cloud.dir, &setup, target, &[to.address()])
+}
+
+fn await_that(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + START_MAX;
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[test]
+fn copies_for_the_next_leader_carry_no_secret() {
+    Network::within("managed-copies", 0, |_| {
+        let capture = Capture::start();
+        let (cloud, target) = (Cloud::start(&fresh_dir("managed-copies"), 0), Target::start(10));
+        let peers = [free_port(), free_port()];
+        // Without a key and without TLS, the bytes between the nodes can be read.
+        let nodes = peers.map(|own| {
+            let config = format!(
+                "- {{name: token, url: '{STORE}/token', {OAUTH2}}}\n\
+                 - {{name: keys, url: '{STORE}/keys', sigv4: {{region: eu-west-1}}}}\n\
+                 cluster_bind: 127.0.0.1:{own}\ncluster_connect: [127.0.0.1:{}, 127.0.0.1:{}]",
+                peers[0], peers[1]
+            );
+            cloud.proxy(&format!("node-{own}"), &config, &[])
+        });
+        // One of the two replicas writes to the follower, which relays its requests.
+        let _replicas = [
+            replica(
+                &cloud,
+                HEAVY,
+                "highlander_source=heavy&highlander_weight=50",
+                &target,
+                &nodes[0].0,
+            ),
+            replica(&cloud, LIGHT, "highlander_source=light", &target, &nodes[1].0),
+        ];
+        let has = |bytes: &[u8], text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+        let sources = ["heavy", "light"];
+        let holds = |node: &Node, source| {
+            node.files().iter().any(|it| has(&it.1, source) && has(&it.1, "__name__"))
+        };
+        await_that("leader and follower have samples of both replicas in their files", || {
+            nodes.iter().all(|(_, node)| sources.iter().all(|source| holds(node, source)))
+        });
+        let before = cloud.requests().len();
+        await_that("both endpoints store some more requests", || {
+            let requests = cloud.requests().split_off(before);
+            let stored = |path| {
+                requests.iter().filter(|it| it["path"] == path && it["status"] == 204).count()
+            };
+            stored("/store/token").min(stored("/store/keys")) >= 3
+        });
+        nodes.iter().for_each(|(proxy, node)| cloud.assert_no_secret_in(proxy, node, ""));
+        let ports = [peers, nodes.each_ref().map(|it| it.0.address().port())].concat();
+        let (of_nodes, others): (Vec<_>, Vec<_>) = capture
+            .flows()
+            .into_iter()
+            .partition(|(ends, _)| ends.iter().any(|it| ports.contains(it)));
+        let copies = Vec::from_iter(of_nodes.iter().filter(|it| has(&it.1, "POST /copies")));
+        for source in sources {
+            assert!(copies.iter().any(|it| has(&it.1, source)), "no copy of a request of {source}");
+        }
+        let secrets = cloud.secrets();
+        for (ends, bytes) in &of_nodes {
+            assert_eq!(secrets.first_in(bytes), None, "between the ports {ends:?}");
+        }
+        for path in ["POST /store/token", "POST /store/keys"] {
+            let is_found =
+                others.iter().any(|it| has(&it.1, path) && secrets.first_in(&it.1).is_some());
+            assert!(is_found, "the search misses the credential of {path}");
+        }
+    });
 }
 
 /// Returns a request without the headers that name the server, the client or the length.
