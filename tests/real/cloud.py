@@ -208,6 +208,11 @@ def moved(name):
     return flask.redirect(f"/store/{name}", 307)
 
 
+@app.post("/moved-to-http/<path:name>")
+def moved_to_http(name):
+    return flask.redirect(f"http://127.0.0.1:{PORT}/store/{name}", 307)
+
+
 @app.post("/moved-token")
 def moved_token():
     return flask.redirect("/token", 308)

@@ -322,6 +322,28 @@ fn await_that(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[test]
+fn a_redirect_from_https_to_http_is_followed_only_without_credentials() {
+    let (cloud, target) = (Cloud::start(&fresh_dir("managed-to-http"), 0), Target::start(10));
+    let [(open, _), (guarded, node)] = [("open", ""), ("guarded", OAUTH2)].map(|(name, keys)| {
+        cloud.proxy(name, &format!("- {{url: 'https://$TLS/moved-to-http/{name}', {keys}}}"), &[])
+    });
+    let [_first, second] = [(HEAVY, &open), (LIGHT, &guarded)]
+        .map(|(number, to)| replica(&cloud, number, "highlander_source=a", &target, to));
+    let at =
+        |path: &str| Vec::from_iter(cloud.requests().into_iter().filter(|it| it["path"] == path));
+    await_that("the endpoint without credentials follows", || !at("/store/open").is_empty());
+    await_that("the endpoint with credentials is redirected twice", || {
+        at("/moved-to-http/guarded").len() > 1
+    });
+    assert_eq!(at("/store/guarded"), [] as [Value; 0]);
+    let redirected = at("/moved-to-http/guarded");
+    assert!(redirected.iter().all(|it| it["headers"]["authorization"].is_string()));
+    await_that("the source tries again", || second.samples_retried() > 0.0);
+    let status = http::get(node.admin, "/status").expect("a page");
+    assert!(status.contains("not followed: the credentials would go without TLS"), "{status}");
+}
+
+#[test]
 fn copies_for_the_next_leader_carry_no_secret() {
     Network::within("managed-copies", 0, |_| {
         let capture = Capture::start();
