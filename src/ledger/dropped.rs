@@ -1,11 +1,18 @@
-//! The rounds whose samples were dropped, until it is known whether they are lost.
+//! Dropped samples, and the number of rounds that are lost with them.
 //!
-//! A sample that is dropped after a long 429 is no loss yet. Each replica brings the round, a vmagent brings it
-//! again and again, and any of these may be stored in the end. Nor is one behind a stale marker, if the series
-//! goes on soon. So a round is noted once, and counted when nobody can bring it any more.
-//! The round is remembered beyond that, for a source that comes back with a backlog.
+//! A dropped sample is no loss yet. Each replica brings its round, a vmagent brings it again and again, and any
+//! of these may be stored in the end. So a sample is settled only when nobody can bring its round any more.
+//!
+//! A stretch without a stored sample has no rounds of its own: replicas that scrape at 0, 10, 20 and at 6, 16, 26
+//! can be paired in two ways. Counting from whichever sample came first gives a number that depends on the
+//! network. Instead, the number of lost rounds is *the greatest number of lost samples that lie a scrape apart*
+//! ([`Pace::soonest`]). One source's samples each count, and a replica adds only the scrapes that the others lack.
+//!
+//! Taking the oldest sample, and then always the next that is far enough, gives that number. It never falls when
+//! a sample is added, so it can be a counter. Lost samples are remembered for a source that brings a backlog.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use crate::base::time::Millis;
 use crate::ledger::missed::Miss;
@@ -13,111 +20,147 @@ use crate::ledger::sources::Slot;
 use crate::ledger::steps::{Pace, PackedPace};
 use crate::ledger::table::SeriesIndex;
 
-/// Memory of a round in both collections, with the unused room in them.
-const ROUND_BYTES: usize = 88;
+/// Memory of an unsettled or a lost sample, with the unused room in the collections.
+const SAMPLE_BYTES: usize = 72;
+/// Bounds the work for one sample. Three replicas have fewer samples of a series in an hour, at 15 s.
+const NEIGHBOURS_MAX: usize = 1024;
 
-#[derive(Clone, Copy, Debug)]
-pub struct DroppedRound {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SampleKey {
     pub series: SeriesIndex,
-    /// Time, source and pace of the round's first dropped sample.
     pub time: i64,
     pub source: Slot,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Dropping {
+    pub at: Millis,
     pub pace: PackedPace,
-    pub dropped: Millis,
     pub cause: Miss,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Entry {
-    /// The time of the round's last dropped sample. A stored sample may be near only one of the two.
-    last: i64,
-    source: Slot,
-    is_lost: bool,
-}
-
+/// The dropped samples whose rounds may still be stored.
 #[derive(Debug, Default)]
-pub struct DroppedRounds {
-    times: BTreeMap<(SeriesIndex, i64), Entry>,
-    /// The oldest first. The first `settled` ones are settled.
-    order: VecDeque<DroppedRound>,
-    settled: usize,
+pub struct UnsettledSamples {
+    samples: BTreeMap<SampleKey, Dropping>,
+    last_visited: Option<SampleKey>,
 }
 
-impl DroppedRounds {
-    /// Returns whether a late sample is of a dropped round, or between two that leave no gap.
-    pub fn covers(&self, series: SeriesIndex, time: i64, pace: Pace) -> bool {
-        let before = self.times.range((series, time - pace.gap)..=(series, time)).next_back();
-        let after = self.times.range((series, time)..=(series, time + pace.gap)).next();
-        let both = [before, after].map(|it| Some(it?.0.1));
-        both.iter().flatten().any(|it| (it - time).abs() <= pace.half())
-            || both[0].zip(both[1]).is_some_and(|(before, after)| after - before <= pace.gap)
+impl UnsettledSamples {
+    /// A sample that is dropped again keeps its first entry.
+    pub fn add(&mut self, sample: SampleKey, dropping: Dropping) {
+        self.samples.entry(sample).or_insert(dropping);
     }
 
-    /// Returns false if the round is noted already.
-    pub fn add(&mut self, round: DroppedRound) -> bool {
-        let DroppedRound { series, time, source, .. } = round;
-        let half = round.pace.unpack().map_or(0, Pace::half);
-        let known = self.times.range_mut((series, time - half)..=(series, time + half)).next();
-        if let Some((_, entry)) = known {
-            entry.last = entry.last.max(time);
+    pub fn remove(&mut self, sample: SampleKey) {
+        self.samples.remove(&sample);
+    }
+
+    /// Returns the samples in turn, so that one that stays unsettled holds up no other.
+    pub fn visit_next(&mut self) -> Option<(SampleKey, Dropping)> {
+        let after = self.last_visited.map_or(Bound::Unbounded, Bound::Excluded);
+        let next = self.samples.range((after, Bound::Unbounded)).next();
+        let (sample, dropping) = next.or_else(|| self.samples.first_key_value())?;
+        self.last_visited = Some(*sample);
+        Some((*sample, *dropping))
+    }
+
+    pub fn count(&self) -> usize {
+        self.samples.len()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.count() * SAMPLE_BYTES
+    }
+}
+
+/// The samples of rounds that the storage lacks for good.
+#[derive(Debug, Default)]
+pub struct LostSamples {
+    begins_round: BTreeMap<(SeriesIndex, i64), bool>,
+    /// The keys of `begins_round`, each with the time at which it was added.
+    order: VecDeque<(Millis, SeriesIndex, i64)>,
+}
+
+impl LostSamples {
+    /// Returns whether one more round is lost with this sample.
+    pub fn add(&mut self, sample: SampleKey, pace: Option<Pace>, now: Millis) -> bool {
+        let SampleKey { series, time, .. } = sample;
+        self.begins_round.entry((series, time)).or_insert_with(|| {
+            self.order.push_back((now, series, time));
+            false
+        });
+        let scrape = pace.map_or(1, Pace::soonest);
+        let before = self.begins_round.range((series, time - scrape + 1)..=(series, time));
+        if before.rev().take(NEIGHBOURS_MAX).any(|(_, begins)| *begins) {
             return false;
         }
-        self.times.insert((series, time), Entry { last: time, source, is_lost: false });
-        self.order.push_back(round);
-        true
+        // The later rounds may begin with other samples now, up to the first that begins as before.
+        let (mut next, mut added) = (time, 0);
+        let after = self.begins_round.range_mut((series, time)..=(series, i64::MAX));
+        for (&(_, time), begins) in after.take(NEIGHBOURS_MAX) {
+            match (std::mem::replace(begins, time >= next), time >= next) {
+                (true, true) => break,
+                (true, false) => added -= 1,
+                (false, true) => (next, added) = (time + scrape, added + 1),
+                (false, false) => {}
+            }
+        }
+        added > 0
     }
 
-    pub fn last_time_of(&self, round: DroppedRound) -> i64 {
-        self.times.get(&(round.series, round.time)).map_or(round.time, |it| it.last)
-    }
-
-    /// Returns time and source of the series' round before this one, if that is lost.
-    pub fn lost_before(
-        &self,
-        DroppedRound { series, time, .. }: DroppedRound,
-    ) -> Option<(i64, Slot)> {
-        let ((_, time), entry) =
-            self.times.range((series, i64::MIN)..(series, time)).next_back()?;
-        entry.is_lost.then_some((*time, entry.source))
-    }
-
-    pub fn next_after(&self, DroppedRound { series, time, .. }: DroppedRound) -> Option<i64> {
-        Some(self.times.range((series, time + 1)..=(series, i64::MAX)).next()?.0.1)
-    }
-
-    pub fn first_unsettled(&self) -> Option<DroppedRound> {
-        self.order.get(self.settled).copied()
-    }
-
-    pub fn on_lost(&mut self, round: DroppedRound) {
-        self.times.entry((round.series, round.time)).and_modify(|it| it.is_lost = true);
-        self.settled += 1;
-    }
-
-    pub fn on_covered(&mut self, round: DroppedRound) {
-        self.times.remove(&(round.series, round.time));
-        self.settled += 1;
-    }
-
-    /// Forgets the oldest settled rounds, while `is_due` says so of their age and the number of all.
+    /// Forgets the oldest samples, while `is_due` says so of the time at which one was added and the number of all.
     pub fn forget_while(&mut self, is_due: impl Fn(Millis, usize) -> bool) {
-        while let Some(round) = self.order.front().filter(|_| self.settled > 0)
-            && is_due(round.dropped, self.order.len())
+        while let Some(&(added, series, time)) = self.order.front()
+            && is_due(added, self.order.len())
         {
-            self.times.remove(&(round.series, round.time));
+            self.begins_round.remove(&(series, time));
             self.order.pop_front();
-            self.settled -= 1;
         }
         if self.order.is_empty() {
             self.order.shrink_to_fit();
         }
     }
 
-    pub fn unsettled(&self) -> usize {
-        self.order.len() - self.settled
+    pub fn bytes(&self) -> usize {
+        self.order.len() * SAMPLE_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the rounds that samples at these seconds count as, at an interval of 10 s.
+    fn rounds(seconds: &[i64]) -> usize {
+        let (mut lost, pace) = (LostSamples::default(), Some(Pace { step: 10_000, gap: 15_000 }));
+        let key =
+            |it: i64| SampleKey { series: SeriesIndex::NONE, time: it * 1000, source: Slot(0) };
+        seconds.iter().filter(|it| lost.add(key(**it), pace, Millis(0))).count()
     }
 
-    pub fn bytes(&self) -> usize {
-        self.order.len() * ROUND_BYTES
+    #[test]
+    fn the_number_of_lost_rounds_is_the_same_in_whatever_order_the_samples_come() {
+        let cases: [(&[i64], usize); 5] = [
+            (&[0, 10, 20, 20], 3),
+            (&[0, 5, 10, 15, 20, 25], 3),
+            (&[0, 3, 7, 10, 13, 17], 2),
+            // Each replica has missed scrapes that the other has.
+            (&[0, 10, 16, 26, 36, 50], 5),
+            (&[6, 10, 16, 20, 26], 3),
+        ];
+        for (seconds, expected) in cases {
+            let count = seconds.len();
+            for number in 0..(1..=count).product() {
+                let (mut rest, mut digits) = (seconds.to_vec(), number);
+                let pick = |left: usize| {
+                    let place = digits % left;
+                    digits /= left;
+                    rest.remove(place)
+                };
+                let order = Vec::from_iter((1..=count).rev().map(pick));
+                assert_eq!(rounds(&order), expected, "{order:?}");
+            }
+        }
     }
 }

@@ -46,7 +46,7 @@ impl Gaps {
         (time - begin > pace.half() && end - time > pace.half()).then_some([begin, end])
     }
 
-    /// The round of a late sample is settled.
+    /// A late sample is stored.
     pub fn fill(&mut self, series: SeriesIndex, time: i64, pace: Pace, now: Millis) {
         if let Some([begin, end]) = self.around(series, time, pace) {
             self.begins.remove(&(series, end));

@@ -19,11 +19,11 @@ use crate::election::source::SourceId;
 use crate::ledger::backoff::Backoff;
 use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::dropped::DroppedRounds;
+use crate::ledger::dropped::{LostSamples, UnsettledSamples};
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::missed::Missed;
+use crate::ledger::missed::{Miss, Missed};
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Stamp, Stored};
@@ -124,12 +124,13 @@ pub struct Ledger {
     sources: Sources,
     held: HeldRequests,
     gaps: Gaps,
-    dropped: DroppedRounds,
+    unsettled: UnsettledSamples,
+    lost: LostSamples,
     backoff: Backoff,
     newest_stored: Option<UnixMillis>,
     last_withheld: Option<(RequestId, u32)>,
     survey: Survey,
-    /// By [`Miss`](crate::ledger::missed::Miss).
+    /// By [`Miss`].
     missed: [Missed; 2],
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
@@ -156,7 +157,8 @@ impl Ledger {
             sources,
             held,
             gaps,
-            dropped: DroppedRounds::default(),
+            unsettled: UnsettledSamples::default(),
+            lost: LostSamples::default(),
             backoff,
             newest_stored: None,
             last_withheld: None,
@@ -211,10 +213,9 @@ impl Ledger {
     }
 
     /// Forgets all series, and frees their memory. No request may be held.
-    pub fn forget_series(&mut self) {
+    pub fn forget_series(&mut self, now: Millis) {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
-        self.count_dropped(|_, _| true);
-        self.dropped = DroppedRounds::default();
+        self.count_all_drops(now);
         (self.table, self.targets, self.gaps, self.survey) = Default::default();
     }
 
@@ -264,8 +265,8 @@ impl Ledger {
     fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
         let rule = self.rule(series, self.table[series].stored());
-        if let Some(pace) = rule.pace(link).filter(|_| rule.is_in_lacking_round(link)) {
-            self.drop_late(link, pace, now);
+        if self.duty != Duty::Follows && rule.is_in_lacking_round(link) {
+            self.drop_sample(link, Miss::Late, now);
         } else if kind != Kind::StaleMarker && time > self.floor.time && rule.is_before_first(link)
         {
             self.end(link, |counts| counts.before_first += 1);
@@ -461,7 +462,7 @@ impl Ledger {
 
     /// Memory of the ledger, without the bodies that its caller keeps.
     pub fn bytes(&self) -> usize {
-        self.table_bytes() + self.held.bytes() + self.dropped.bytes()
+        self.table_bytes() + self.held.bytes() + self.unsettled.bytes() + self.lost.bytes()
     }
 }
 

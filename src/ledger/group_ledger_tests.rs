@@ -160,11 +160,51 @@ fn a_late_sample_fills_its_gap_once_it_is_acknowledged_or_is_counted() {
         for answer in [Answer::Denied, Answer::Stored] {
             scene.push(B, 52).into_iter().for_each(|batch| scene.answer(batch, answer));
         }
-        assert!(scene.push(B, 52).is_none());
+        assert!(scene.push(B, 52).is_none() && scene.poll_at(0).is_none());
         let SampleCounts { denied, filled, late, .. } = scene.counts(B);
         let expected = if out_of_order == OutOfOrder::Allowed { (1, 1, 0) } else { (0, 0, 1) };
         assert_eq!((denied, filled, late), expected);
     }
+}
+
+/// `b` is lost. The storage has throttled `a`'s rounds 48 to 80, and the only sample of another series, until they
+/// were dropped.
+fn throttled_while_alone() -> Scene {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([true, false]);
+    let samples = [sample(7, 48), sample(7, 64), sample(7, 80), sample(8, 80)];
+    scene.now = Millis(80_000);
+    let Admission::Taken { mut batch, .. } = scene.ledger.on_request(A, &samples, scene.now) else {
+        panic!("the request is refused");
+    };
+    for second in 81..=160 {
+        let throttled = Answer::Throttled { retry_after: None };
+        batch.into_iter().for_each(|batch| scene.answer(batch, throttled));
+        batch = scene.poll_at(second);
+    }
+    assert!(batch.is_none() && scene.ledger.holds_nothing());
+    scene
+}
+
+#[test]
+fn throttled_rounds_that_a_lost_source_brings_in_the_end_are_no_loss() {
+    let mut scene = throttled_while_alone();
+    scene.deliver(A, &[sample(9, 160)]);
+    assert!(scene.poll_at(161).is_none());
+    scene.elect([true, true]);
+    scene.deliver(B, &[sample(7, 52), sample(7, 68), sample(7, 84)]);
+    assert!(scene.poll_at(1_000).is_none());
+    assert_eq!((scene.counts(B).stored, scene.counts(A).throttled), (3, 1), "the other series");
+}
+
+#[test]
+fn throttled_rounds_count_when_their_series_goes_on_while_another_series_stays_undecided() {
+    let mut scene = throttled_while_alone();
+    assert_eq!(scene.counts(A).throttled, 0);
+    scene.deliver(A, &[sample(7, 160)]);
+    assert_eq!(scene.counts(A).throttled, 3);
+    assert!(scene.poll_at(1_000).is_none());
+    assert_eq!(scene.counts(A).throttled, 4);
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub struct RankedSource {
 }
 
 /// Number of a source in one ledger, of 15 bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(pub u16);
 
 const SLOTS_MAX: usize = 1 << 15;
@@ -190,6 +190,11 @@ impl Sources {
     /// Returns a greater number for a worse source, and the greatest for one that is not live.
     pub fn rank_of(&self, slot: Slot) -> usize {
         self.0.get(usize::from(slot.0)).filter(|it| it.is_live).map_or(usize::MAX, |it| it.rank)
+    }
+
+    /// Returns the live and the lost sources, without those that the election has forgotten.
+    pub fn known(&self) -> impl Iterator<Item = &Source> {
+        self.0.iter().filter(|source| source.rank != usize::MAX)
     }
 
     pub fn live(&self) -> impl Iterator<Item = Slot> {

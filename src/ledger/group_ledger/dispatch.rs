@@ -186,7 +186,7 @@ impl Ledger {
         for link in links.iter().copied() {
             match answer {
                 Answer::Stored | Answer::Rejected => self.on_decided(link, answer, now),
-                Answer::Denied => self.end(link, |counts| counts.denied += 1),
+                Answer::Denied => self.on_denied(link),
                 Answer::Throttled { .. } | Answer::Failed { .. } => self.on_refused(link),
             }
         }

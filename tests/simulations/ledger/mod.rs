@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 
 use highlander::ledger::counts::SampleCounts;
 use highlander::ledger::group_ledger::Ledger;
-use highlander::queue::settings::OutOfOrder;
 
 use crate::seeds::Seeds;
 use mutation::Mutation;
@@ -129,17 +128,16 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
             use Limit::*;
             matches!(it, LateOfLostSource | LateBeyondWindow | LateBehindFront | Throttled)
         };
-        let is_strict = plan.out_of_order == OutOfOrder::Refused;
-        // Nor can it know of a sample that the storage has taken without an answer, and throttled later.
-        let is_sure =
-            record.series.iter().flat_map(|it| it.taken.values()).all(|it| !it.is_in_doubt);
-        let late =
-            (has_rounds && is_strict && is_sure && verdict(&plan, &record)?.iter().all(is_late))
-                .then(|| verdict::missing_rounds(&plan, &record));
+        let late = (has_rounds && verdict(&plan, &record)?.iter().all(is_late))
+            .then(|| verdict::missing_rounds(&plan, &record));
         let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
         let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
         let reported = (sum(|it| it.filled), refused, sum(|it| it.late + it.throttled));
-        let is_late_right = late.as_ref().is_none_or(|late| late.contains(&reported.2));
+        // A withheld sample is reported under its own cause, whether or not its round is missing.
+        let all_causes = reported.2 + sum(|it| it.withheld);
+        let is_late_right = late
+            .as_ref()
+            .is_none_or(|late| *late.start() <= all_causes && reported.2 <= *late.end());
         match (reported.0, reported.1) == (filled, record.refused) && is_late_right {
             true => Ok(late),
             false => {

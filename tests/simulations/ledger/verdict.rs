@@ -69,10 +69,10 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
     Ok(limits)
 }
 
-/// Counts the rounds that the storage lacks although a replica was acknowledged for them.
+/// Counts the rounds that the storage has not acknowledged, although a replica was acknowledged for them.
 ///
-/// A sample that lies half an interval from a stored one, within the jitter, may count as of its round or of the
-/// next. So there are two numbers, which differ only then.
+/// The jitter may decide whether a sample is of a stored one's round, or a scrape apart from another. So there
+/// are two numbers, which differ only then.
 pub fn missing_rounds(plan: &Plan, record: &Record) -> RangeInclusive<u64> {
     let count = |sign: i64| {
         let of_series = |(number, series): (usize, &SeriesRecord)| {
@@ -81,30 +81,16 @@ pub fn missing_rounds(plan: &Plan, record: &Record) -> RangeInclusive<u64> {
                 let usual = target.interval_for_judge(time, number % SERIES_OF_TARGET == 0);
                 Interval { jitter: sign * usual.jitter, ..usual }
             };
-            missing_rounds_of(series, &interval)
+            // A sender that has not heard the denial sends the sample again.
+            let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
+            let acknowledged = &Vec::from_iter(kept.map(|(sample, _)| *sample));
+            let answered = series.stored.iter().filter(|it| !series.taken[it].is_in_doubt);
+            let stored = &Vec::from_iter(answered.copied());
+            Case { acknowledged, stored, interval: &interval }.missing_rounds()
         };
         record.series.iter().enumerate().map(of_series).sum()
     };
     count(1)..=count(-1)
-}
-
-fn missing_rounds_of(series: &SeriesRecord, interval: &dyn Fn(i64) -> Interval) -> u64 {
-    // A sender that has not heard the denial sends the sample again.
-    let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
-    let acknowledged: Vec<Sample> = kept.map(|(sample, _)| *sample).collect();
-    let mut stored = series.stored.clone();
-    // Each round is missing once: the sample that came first for it would have settled it.
-    loop {
-        let findings = Case { acknowledged: &acknowledged, stored: &stored, interval }.findings();
-        let missing = findings.into_iter().filter_map(|it| match it {
-            Finding::Missing { sample, .. } => Some(sample),
-            _ => None,
-        });
-        match missing.min_by_key(|it| series.taken[it].taken) {
-            Some(first) => stored.push(first),
-            None => return (stored.len() - series.stored.len()) as u64,
-        }
-    }
 }
 
 /// Counts the stored samples `up` = 0 of which the round has another replica's `up` = 1. The round lies a half to
@@ -158,7 +144,12 @@ impl Witness<'_> {
         match finding {
             Finding::Missing { sample, before, after } => (self.at_begin(sample))
                 .or_else(|| self.throttled(sample))
-                .or_else(|| self.late(sample).filter(|_| is_strict || self.is_time_taken(sample)))
+                .or_else(|| {
+                    let late =
+                        self.late(sample).filter(|_| is_strict || self.is_time_taken(sample))?;
+                    // A gap that is left while nobody knows the interval goes unseen.
+                    self.step_unknown_at(sample, self.waited_until(sample)).or(Some(late))
+                })
                 .or_else(|| self.step_unknown(sample))
                 .or_else(|| self.step_changed(sample))
                 .or_else(|| self.uneven(sample, before?, after?)),
@@ -214,11 +205,13 @@ impl Witness<'_> {
 
     fn step_unknown(&self, sample: Sample) -> Option<Limit> {
         let way = self.series.taken[&sample];
+        self.step_unknown_at(sample, way.sent.unwrap_or(way.taken))
+    }
+
+    fn step_unknown_at(&self, sample: Sample, now: u64) -> Option<Limit> {
         let in_a_row =
             (self.target.interval_at(sample.time as u64) + self.unevenness() + JITTER) as i64;
-        let shows_step = |replica| {
-            self.distances(replica, way.sent.unwrap_or(way.taken)).iter().any(|it| *it <= in_a_row)
-        };
+        let shows_step = |replica| self.distances(replica, now).iter().any(|it| *it <= in_a_row);
         (!(0..self.plan.senders.len()).any(shows_step)).then_some(Limit::StepUnknown)
     }
 

@@ -84,6 +84,8 @@ impl World<'_> {
             world.on(happens);
             world.poll();
         }
+        // The ledger counts a dropped round when no source may bring it any more, or after ten minutes.
+        world.ledger.on_tick(Millis(world.now + 600_000));
         let sources = (0..plan.senders.len() as u64).map(SourceId);
         world.record.counts =
             sources.map(|it| world.ledger.counts(it).unwrap_or_default()).collect();

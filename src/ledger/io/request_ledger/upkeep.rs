@@ -221,7 +221,7 @@ impl RequestLedger {
         if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
             (self.alerts, self.reads_since) = Default::default();
             if self.ledger.series() > 0 {
-                self.ledger.forget_series();
+                self.ledger.forget_series(now);
             }
         }
     }
