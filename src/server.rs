@@ -340,6 +340,8 @@ impl RunningServer {
         }
         self.ticker.stop();
         self.reloader.stop(deadline);
+        let at = Moment { now: self.clock.now(), unix_now: self.clock.unix_now() };
+        self.admin_state.ledgers.all().values().for_each(|it| it.lock().on_stopped(at));
         self.loss_file.into_iter().for_each(loss_file::LossFileThread::stop);
         // The admin listener goes last, so that the shutdown can be watched.
         if let Some(admin) = self.admin {

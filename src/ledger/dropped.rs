@@ -122,8 +122,12 @@ impl LostSamples {
         }
     }
 
+    pub fn count(&self) -> usize {
+        self.order.len()
+    }
+
     pub fn bytes(&self) -> usize {
-        self.order.len() * SAMPLE_BYTES
+        self.count() * SAMPLE_BYTES
     }
 }
 

@@ -198,6 +198,7 @@ impl Ledger {
             (Duty::Leads, Duty::Hurries) => {
                 self.held.set_ready_where(|request| self.sources.is_promoted(request.source));
             }
+            (Duty::Leads | Duty::Hurries, Duty::Follows) => self.count_all_drops(now),
             (Duty::Leads | Duty::Hurries, _) => {}
         }
     }
@@ -216,7 +217,7 @@ impl Ledger {
     pub fn forget_series(&mut self, now: Millis) {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
         self.count_all_drops(now);
-        (self.table, self.targets, self.gaps, self.survey) = Default::default();
+        (self.table, self.targets, self.gaps, self.lost, self.survey) = Default::default();
     }
 
     fn slot(&self, source: SourceId) -> Slot {

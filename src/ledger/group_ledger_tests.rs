@@ -198,6 +198,26 @@ fn throttled_rounds_that_a_lost_source_brings_in_the_end_are_no_loss() {
 }
 
 #[test]
+fn throttled_rounds_count_when_the_lead_is_lost() {
+    let mut scene = throttled_while_alone();
+    scene.ledger.set_duty(Duty::Follows, scene.now);
+    assert_eq!(scene.counts(A).throttled, 4);
+}
+
+#[test]
+fn throttled_rounds_of_a_forgotten_source_count_for_its_replica() {
+    let mut scene = throttled_while_alone();
+    scene.ledger.on_election(&[RankedSource {
+        id: B,
+        seat: 0,
+        is_live: true,
+        is_word_final: false,
+    }]);
+    assert!(scene.poll_at(1_000).is_none());
+    assert_eq!(scene.counts(B).throttled, 4);
+}
+
+#[test]
 fn throttled_rounds_count_when_their_series_goes_on_while_another_series_stays_undecided() {
     let mut scene = throttled_while_alone();
     assert_eq!(scene.counts(A).throttled, 0);

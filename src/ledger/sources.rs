@@ -219,6 +219,11 @@ impl Sources {
         self.promoted_in(self[slot].seat)
     }
 
+    /// Returns the source itself, or the promoted one of its seat if it is forgotten and has no metrics any more.
+    pub fn heir_of(&self, slot: Slot) -> Slot {
+        self.promoted_beside(slot).filter(|_| self[slot].rank == usize::MAX).unwrap_or(slot)
+    }
+
     /// Returns the source that speaks for this one's seat about a time: the one that was promoted then.
     pub fn speaker(&self, slot: Slot, time: i64) -> Slot {
         let promoted = if self.is_promoted(slot) { slot } else { self[slot].replicas[0] };

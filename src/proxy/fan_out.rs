@@ -270,9 +270,11 @@ impl EndpointResult {
             (Some(WriteStatus::Throttled), _) if keeper == Keeper::Source => {
                 Some(LossCause::Throttled)
             }
-            (Some(WriteStatus::Taken | WriteStatus::Throttled | WriteStatus::Failed) | None, _) => {
+            (Some(WriteStatus::Throttled), _) => {
+                to.on_throttling(request, delivery.words());
                 None
             }
+            (Some(WriteStatus::Taken | WriteStatus::Failed) | None, _) => None,
         };
         if let Some(cause) = cause {
             to.on_lost(request, cause, delivery.words());

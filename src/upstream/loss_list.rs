@@ -3,7 +3,7 @@
 //! The list lies this low because a queue's sender adds to it, as well as the ledger. All share one lock,
 //! which no request takes unless it has lost something.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::base::limits::{LOSS_PRESENT, LOSSES_MAX};
@@ -137,6 +137,8 @@ struct Stretches {
     /// The one that has grown last is at the front.
     all: VecDeque<Loss>,
     changes: u64,
+    /// The last 429 of each group whose samples wait in a ledger, as a loss without samples.
+    throttlings: BTreeMap<GroupLabels, Loss>,
 }
 
 impl LossList {
@@ -161,6 +163,20 @@ impl LossList {
         list.all.truncate(LOSSES_MAX - 1);
         list.all.push_front(loss);
         list.changes += 1;
+    }
+
+    /// Keeps an endpoint's words for the loss that a ledger reports if the throttling lasts.
+    pub fn on_throttling(&self, loss: Loss) {
+        let Some(group) = loss.group.clone() else { return };
+        let throttlings = &mut self.lock().throttlings;
+        if throttlings.len() >= LOSSES_MAX && !throttlings.contains_key(&group) {
+            throttlings.pop_first();
+        }
+        throttlings.insert(group, loss);
+    }
+
+    pub fn last_throttling(&self, group: &GroupLabels) -> Option<Loss> {
+        self.lock().throttlings.get(group).cloned()
     }
 
     pub fn begin_silence(&self, group: GroupLabels, since: UnixMillis) {

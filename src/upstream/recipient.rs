@@ -73,6 +73,12 @@ impl Recipient<'_> {
         self.context.losses.add(loss.of_request(request, self.context.decoded_bytes_max));
     }
 
+    /// The endpoint has answered 429 to samples that go on waiting in a ledger.
+    #[cold]
+    pub fn on_throttling(self, request: &WriteRequest, words: String) {
+        self.context.losses.on_throttling(self.loss_in(request, LossCause::Throttled, words));
+    }
+
     /// Returns an empty loss of a request's group at this endpoint.
     pub(super) fn loss_in(self, request: &WriteRequest, cause: LossCause, words: String) -> Loss {
         Loss {

@@ -16,9 +16,10 @@ use crate::wire::remote_write::samples::Kind;
 /// A round of both replicas of a usual group. Beyond, a dropped sample is settled at once, and the oldest lost
 /// one is forgotten.
 const DROPPED_SAMPLES_MAX: usize = 3_000_000;
-/// A sample is settled after this time at the latest, and forgotten as long after that, while its series is still
-/// in the table.
-const DROPPED_WAIT_MAX: Millis = Millis(MINUTE.0 * (FORGOTTEN_AFTER_MINUTES as u64 - 1));
+/// A lost sample is remembered as long as its gap, and its series is in the table for that time.
+const LOST_KEPT: Millis = Millis(MINUTE.0 * FORGOTTEN_AFTER_MINUTES as u64);
+/// A sample is settled after this time at the latest, while its gap is still known.
+const DROPPED_WAIT_MAX: Millis = Millis(LOST_KEPT.0 - MINUTE.0);
 /// A tick visits one in so many unsettled samples, so each is visited within seconds.
 const VISITED_PARTS: usize = 64;
 /// So many take a tick less than a millisecond.
@@ -63,26 +64,30 @@ impl Ledger {
 
     /// Counts the dropped samples whose rounds no source may still bring.
     pub(super) fn count_settled_drops(&mut self, now: Millis) {
-        if self.duty == Duty::Hurries {
-            return self.count_all_drops(now);
-        }
-        let (is_over, count) = (|at| now.since(at) >= DROPPED_WAIT_MAX, self.unsettled.count());
-        for _ in 0..(count / VISITED_PARTS).max(VISITED_MIN).min(count) {
+        let share = |count: usize| (count / VISITED_PARTS).max(VISITED_MIN).min(count);
+        let needs_room = self.duty == Duty::Hurries;
+        for _ in 0..share(self.unsettled.count()) {
             if let Some((sample, dropping)) = self.unsettled.visit_next()
-                && (is_over(dropping.at) || !self.may_get_round_of(sample, dropping))
+                && (needs_room
+                    || now.since(dropping.at) >= DROPPED_WAIT_MAX
+                    || !self.may_get_round_of(sample, dropping))
             {
                 self.settle(sample, dropping, now);
             }
         }
-        self.lost.forget_while(|added, _| is_over(added));
+        let kept = self.lost.count() - if needs_room { share(self.lost.count()) } else { 0 };
+        self.lost.forget_while(|added, all| all > kept || now.since(added) >= LOST_KEPT);
     }
 
-    /// Counts all dropped samples, and frees their memory.
-    pub(super) fn count_all_drops(&mut self, now: Millis) {
+    /// Counts all dropped samples at once, since this ledger will not learn who fills their rounds.
+    pub fn count_all_drops(&mut self, now: Millis) {
         while let Some((sample, dropping)) = self.unsettled.visit_next() {
             self.settle(sample, dropping, now);
         }
-        self.lost.forget_while(|_, _| true);
+    }
+
+    pub fn has_uncounted_drops(&self) -> bool {
+        self.unsettled.count() > 0
     }
 
     fn may_get_round_of(&self, sample: SampleKey, dropping: Dropping) -> bool {
@@ -102,7 +107,8 @@ impl Ledger {
             self.lost.add(sample, self.pace_of(sample, dropping), now)
         };
         self.lost.forget_while(|_, all| all > DROPPED_SAMPLES_MAX);
-        let counts = &mut self.sources[sample.source].counts;
+        let source = self.sources.heir_of(sample.source);
+        let counts = &mut self.sources[source].counts;
         match dropping.cause {
             _ if !is_missed => return counts.covered += 1,
             Miss::Late => counts.late += 1,

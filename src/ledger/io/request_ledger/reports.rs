@@ -29,11 +29,24 @@ impl RequestLedger {
         }
         self.report_activity(at.unix_now);
         self.report_silence(at);
+        self.report_losses(at.unix_now);
+    }
+
+    /// The cores have ended: lists the losses that were still undecided.
+    pub fn on_stopped(&mut self, at: Moment) {
+        self.ledger.count_all_drops(at.now);
+        self.note_missed();
+        self.report_losses(at.unix_now);
+    }
+
+    fn report_losses(&mut self, now: UnixMillis) {
         for loss in std::mem::take(&mut self.reports.losses).into_iter().flatten() {
-            let (from, to, words) = (loss.from.0, loss.to.0, loss.words);
-            let new = Loss::new(loss.cause, words, at.unix_now).between(from, to);
-            let (group, samples) = (Some(self.group_labels()), loss.samples);
-            self.context.losses.add(Loss { group, samples, examples: loss.examples, ..new });
+            let (group, list) = (self.group_labels(), &self.context.losses);
+            let said = list.last_throttling(&group).filter(|_| loss.cause == LossCause::Throttled);
+            let (endpoint, words) = said.map_or((None, loss.words), |it| (it.endpoint, it.words));
+            let new = Loss::new(loss.cause, words, now).between(loss.from.0, loss.to.0);
+            let (group, samples) = (Some(group), loss.samples);
+            list.add(Loss { group, endpoint, samples, examples: loss.examples, ..new });
         }
     }
 

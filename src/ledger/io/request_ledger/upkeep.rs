@@ -266,7 +266,11 @@ impl RequestLedger {
         marks.recorded_since.set(since.min(at.unix_now.before(self.ledger.settings.hold_window)));
         let leads = self.ledger.duty() != Duty::Follows;
         let under_way = self.handovers.under_way();
-        self.group.set_holds_requests(leads && (held_since.is_some() || !under_way.is_empty()));
+        // A forgotten group would take its losses with it.
+        let has_losses =
+            self.ledger.has_uncounted_drops() || self.reports.losses.iter().any(Option::is_some);
+        let holds = leads && (held_since.is_some() || !under_way.is_empty());
+        self.group.set_holds_requests(holds || has_losses);
         let (low, newest) = match self.reads_since {
             _ if !leads => (None, None),
             Some(_) => (self.ledger.low_mark(), self.ledger.newest_stored()),
