@@ -22,7 +22,7 @@ const LOST_KEPT: Millis = Millis(MINUTE.0 * FORGOTTEN_AFTER_MINUTES as u64);
 const DROPPED_WAIT_MAX: Millis = Millis(LOST_KEPT.0 - MINUTE.0);
 /// A tick visits one in so many unsettled samples, so each is visited within seconds.
 const VISITED_PARTS: usize = 64;
-/// So many take a tick less than a millisecond.
+/// Up to so many are all visited at each tick, so that a small loss is reported at once.
 const VISITED_MIN: usize = 4096;
 
 impl Ledger {
