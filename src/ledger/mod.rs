@@ -28,7 +28,7 @@
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series goes next? | [`rule`] |
 //! | When does a standby not fill in? | [`word`], [`targets`] |
-//! | What is known of a series, and how is it found? | [`series`], [`table`] |
+//! | What is known of a series, and how is it found? | [`series`], [`past`], [`table`] |
 //! | What is the interval of a series? | [`steps`] |
 //! | How far has a source come? | [`sources`], [`clocks`] |
 //! | Where do samples wait? | [`held`], [`link`] |
@@ -55,6 +55,7 @@ pub mod io;
 pub mod label_watch;
 pub mod link;
 pub mod missed;
+pub mod past;
 pub mod retries;
 pub mod rule;
 pub mod series;

@@ -4,8 +4,9 @@
 //! the retry after a 5xx would look covered, and be dropped.
 
 use crate::ledger::link::Link;
+use crate::ledger::past::{PackedPast, Past};
 use crate::ledger::sources::Slot;
-use crate::ledger::steps::{Pace, Span, Steps};
+use crate::ledger::steps::{Pace, Steps};
 use crate::wire::remote_write::samples::Kind;
 
 /// Time and source of a sample, and whether it is a stale marker, in 64 bits.
@@ -84,13 +85,8 @@ pub struct Series {
     pub steps: Steps,
     /// The minute of the last sample or answer, wrapping.
     pub minute: u8,
-    /// Distance from a stored marker back to the value before it.
-    value_before: Span,
-    /// Seconds from the first stored sample to the newest, rounded up; at most 18 hours.
-    known_seconds: u16,
+    past: PackedPast,
     pub flight: Flight,
-    /// More than one source, or another process, has stored samples of the series.
-    pub is_mixed: bool,
 }
 
 /// Sums up the states of a series' held samples, so that nobody has to walk along them.
@@ -114,19 +110,33 @@ impl Series {
             newest: [Stamp::NONE; SENDERS_MAX],
             steps: Steps::default(),
             minute: 0,
-            value_before: Span::default(),
-            known_seconds: 0,
+            past: PackedPast::default(),
             flight: Flight::Idle,
-            is_mixed: false,
         }
     }
 
     pub fn stored(&self) -> Stored {
         let value_time = self.stored.some().and_then(|newest| match newest.is_marker() {
-            true => Some(newest.time() - self.value_before.ms()?),
+            true => self.value_before(),
             false => Some(newest.time()),
         });
         Stored { newest: self.stored.some(), value_time, filled: None }
+    }
+
+    /// Returns the time of the last stored value before the newest sample.
+    fn value_before(&self) -> Option<i64> {
+        let distance = self.past.unpack().value_before;
+        (distance > 0).then(|| self.stored.time() - distance)
+    }
+
+    /// Returns the times of the last two stored values, unless a stale marker has followed.
+    pub fn last_values(&self) -> Option<[i64; 2]> {
+        Some([self.value_before().filter(|_| !self.stored.is_marker())?, self.stored.time()])
+    }
+
+    /// Returns whether more than one source, or another process, has stored samples of the series.
+    pub fn is_mixed(&self) -> bool {
+        self.past.unpack().is_mixed
     }
 
     /// Returns the time of the newest stored sample, if that is a value of this source.
@@ -138,29 +148,37 @@ impl Series {
     /// The endpoints have acknowledged a sample. A late one leaves the newest as it is.
     #[inline(always)]
     pub fn on_stored(&mut self, sample: Stamp) {
-        let (before, after) = (self.stored(), self.stored().with(sample));
-        if let Some(newest) = before.newest.filter(|_| !before.is_past(sample)) {
-            let seconds = sample.time().div_euclid(1000) - newest.time().div_euclid(1000);
-            self.known_seconds =
-                self.known_seconds.saturating_add(u16::try_from(seconds).unwrap_or(u16::MAX));
+        let Some(newest) = self.stored.some() else { return self.stored = sample };
+        let (mut past, ahead) = (self.past.unpack(), sample.time() - newest.time());
+        past.is_mixed |= newest.source() != sample.source();
+        if ahead > 0 {
+            let value_time = self.stored().value_time;
+            past.value_before = value_time.map_or(0, |time| sample.time() - time);
+            (past.known, self.stored) = (past.known + ahead, sample);
+        } else if ahead < 0 && !sample.is_marker() && Some(sample.time()) > self.value_before() {
+            past.value_before = -ahead;
         }
-        self.is_mixed |= before.newest.is_some_and(|it| it.source() != sample.source());
-        self.stored = after.newest.unwrap_or(sample);
-        self.value_before =
-            after.value_time.map_or(Span::default(), |time| Span::of(self.stored.time() - time));
+        self.past = past.pack();
+    }
+
+    /// The endpoints have acknowledged a sample to another process.
+    pub fn on_stored_elsewhere(&mut self, sample: Stamp) {
+        self.on_stored(sample);
+        self.past = Past { is_mixed: true, ..self.past.unpack() }.pack();
     }
 
     /// Forgets the samples after `time`: their source's clock was wrong.
     pub fn forget_after(&mut self, time: i64) {
         if self.stored.time() > time {
-            (self.stored, self.known_seconds) = (Stamp::NONE, 0);
+            self.stored = Stamp::NONE;
+            self.past = Past { is_mixed: self.is_mixed(), ..Past::default() }.pack();
         }
         self.newest.iter_mut().filter(|it| it.time() > time).for_each(|it| *it = Stamp::NONE);
     }
 
-    /// Returns the whole second before which the ledger does not know what is stored.
+    /// Returns the time before which the ledger does not know what is stored.
     pub fn known_since(&self) -> Option<i64> {
-        Some((self.stored.some()?.time().div_euclid(1000) - i64::from(self.known_seconds)) * 1000)
+        Some(self.stored.some()?.time() - self.past.unpack().known)
     }
 
     /// The newest samples of the sources that are remembered.

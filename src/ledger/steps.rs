@@ -6,8 +6,16 @@
 //! Some exporters, such as cAdvisor, give each sample a time of its own. Such a series is *uneven*: its
 //! distances are no multiples of each other, as they are where scrapes were missed.
 
-/// Distances are kept in 16 bits of this many milliseconds: up to 17 minutes, to a hundredth of a second.
-const UNIT_MS: i64 = 16;
+/// Distances are kept in [`DISTANCE_BITS`] of this many milliseconds: up to 13 minutes. A whole number of seconds,
+/// and one and a half times that, are exact.
+const UNIT_MS: i64 = 25;
+const DISTANCE_BITS: usize = 15;
+const DISTANCE_MAX: u16 = (1 << DISTANCE_BITS) - 1;
+const UNEVENNESS_SHIFT: usize = 4 * DISTANCE_BITS;
+
+/// A distance that is off a whole number of seconds by at most a hundredth is that number. Intervals are set in
+/// seconds, and the bounds of a round should not move with the jitter of the last scrapes.
+const ALIGNED_PARTS: i64 = 100;
 
 /// A distance that is off by at most a tenth of the step is regular.
 const JITTER_PARTS: i64 = 10;
@@ -21,12 +29,16 @@ const UNEVENNESS_MAX: u8 = 3 * IRREGULAR;
 
 /// A span of time in 16 bits. Zero stands for one that is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Span(u16);
+struct Span(u16);
 
 impl Span {
-    /// Rounds to the nearest span that is known.
-    pub fn of(ms: i64) -> Span {
-        Span((ms.saturating_add(UNIT_MS / 2) / UNIT_MS).clamp(1, u16::MAX.into()) as u16)
+    /// Rounds a distance to the nearest span that is known.
+    #[inline(always)]
+    fn of(ms: i64) -> Span {
+        let ms = ms.clamp(UNIT_MS, i64::from(DISTANCE_MAX) * UNIT_MS);
+        let whole = (ms + 500) / 1000 * 1000;
+        let ms = if (ms - whole).abs() * ALIGNED_PARTS <= whole { whole } else { ms };
+        Span(((ms + UNIT_MS / 2) / UNIT_MS) as u16)
     }
 
     fn min_known(self, other: Span) -> Span {
@@ -34,18 +46,14 @@ impl Span {
         Span(self.0.wrapping_sub(1).min(other.0.wrapping_sub(1)).wrapping_add(1))
     }
 
-    pub fn ms(self) -> Option<i64> {
+    fn ms(self) -> Option<i64> {
         (self.0 > 0).then(|| i64::from(self.0) * UNIT_MS)
     }
 }
 
+/// Four distances, the newest in the lowest bits, and the unevenness above them.
 #[derive(Clone, Copy, Debug, Default)]
-#[repr(C, packed)]
-pub struct Steps {
-    /// The newest first.
-    distances: [Span; 4],
-    unevenness: u8,
-}
+pub struct Steps(u64);
 
 /// The measures by which the rule judges the samples of a series, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,29 +95,43 @@ impl PackedPace {
 
 impl Steps {
     pub fn on_distance(&mut self, ms: i64) {
-        if let Some(step) = self.step().ms() {
-            self.unevenness = match are_multiples(step, ms) {
-                true => self.unevenness.saturating_sub(1),
-                false => (self.unevenness + IRREGULAR).min(UNEVENNESS_MAX),
-            };
-        }
-        let [last, second, third, _] = self.distances;
-        self.distances = [Span::of(ms), last, second, third];
+        let unevenness = match self.step().ms() {
+            Some(step) if !are_multiples(step, ms) => self.unevenness() + IRREGULAR,
+            Some(_) | None => self.unevenness().saturating_sub(1),
+        };
+        *self = self.with(Span::of(ms), unevenness.min(UNEVENNESS_MAX));
+    }
+
+    /// Returns the steps with a new distance in place of the oldest.
+    #[inline(always)]
+    fn with(self, distance: Span, unevenness: u8) -> Steps {
+        let older = self.0 << DISTANCE_BITS & ((1 << UNEVENNESS_SHIFT) - 1);
+        Steps(u64::from(unevenness) << UNEVENNESS_SHIFT | older | u64::from(distance.0))
     }
 
     #[inline(always)]
-    fn step(&self) -> Span {
-        { self.distances }.into_iter().fold(Span::default(), Span::min_known)
+    fn distances(self) -> [Span; 4] {
+        std::array::from_fn(|age| Span((self.0 >> (age * DISTANCE_BITS)) as u16 & DISTANCE_MAX))
+    }
+
+    #[inline(always)]
+    fn unevenness(self) -> u8 {
+        (self.0 >> UNEVENNESS_SHIFT) as u8
+    }
+
+    #[inline(always)]
+    fn step(self) -> Span {
+        self.distances().into_iter().fold(Span::default(), Span::min_known)
     }
 
     pub fn is_uneven(&self) -> bool {
-        self.unevenness >= IRREGULAR
+        self.unevenness() >= IRREGULAR
     }
 
     /// Returns whether the distances take turns, as those of two senders with one interval do. A federation
     /// that leaves out every third sample makes them multiples.
     pub fn is_alternating(&self) -> bool {
-        let [Some(a), Some(b), Some(c), Some(d)] = { self.distances }.map(Span::ms) else {
+        let [Some(a), Some(b), Some(c), Some(d)] = self.distances().map(Span::ms) else {
             return false;
         };
         let is_same = |one: i64, other: i64| (one - other).abs() <= (a + b) / (5 * JITTER_PARTS);
@@ -121,17 +143,17 @@ impl Steps {
     pub fn even_pace(&self) -> Option<PackedPace> {
         let step = self.step();
         let gap = Span(step.0.saturating_add(step.0 / 2));
-        (self.unevenness == 0 && step.0 > 0).then_some(PackedPace { step, gap })
+        (self.unevenness() == 0 && step.0 > 0).then_some(PackedPace { step, gap })
     }
 
     /// Takes a distance of an even series that leaves its step as it is. Returns false for any other.
     #[inline(always)]
     pub fn on_usual_distance(&mut self, ms: i64, step: i64) -> bool {
-        let ([last, second, third, _], span) = (self.distances, Span::of(ms));
-        let is_usual = span.min_known(last).min_known(second.min_known(third)).ms() == Some(step)
-            && (ms - step).abs() * JITTER_PARTS <= ms.min(step);
+        let next = self.with(Span::of(ms), 0);
+        let is_usual =
+            next.step().ms() == Some(step) && (ms - step).abs() * JITTER_PARTS <= ms.min(step);
         if is_usual {
-            self.distances = [span, last, second, third];
+            *self = next;
         }
         is_usual
     }
@@ -139,7 +161,7 @@ impl Steps {
     /// Unknown until a source has sent two samples.
     pub fn pace(&self) -> PackedPace {
         let (step, longest) =
-            (self.step(), { self.distances }.into_iter().max().unwrap_or_default());
+            (self.step(), self.distances().into_iter().max().unwrap_or_default());
         let gap = match self.is_uneven() {
             // A distance may be a gap itself, and must not make every shorter gap look usual.
             true => longest.0.saturating_mul(2).min(step.0.saturating_mul(3)),
@@ -172,6 +194,14 @@ mod tests {
         assert_eq!(pace_after(&[]), None);
         let pace = Some(Pace { step: 16_000, gap: 24_000 });
         assert_eq!(pace_after(&[16_000, 32_010, 48_100, 160_000]), pace);
+    }
+
+    #[test]
+    fn an_interval_of_whole_seconds_is_known_exactly_and_any_other_to_a_unit() {
+        assert_eq!(pace_after(&[4_960, 5_040]), Some(Pace { step: 5_000, gap: 7_500 }));
+        assert_eq!(pace_after(&[600_300]), Some(Pace { step: 600_000, gap: 900_000 }));
+        let step = |ms| pace_after(&[ms]).map(|pace| pace.step);
+        assert_eq!([1, 252, 7_490, i64::MAX].map(step), [25, 250, 7_500, 819_000].map(Some));
     }
 
     #[test]

@@ -41,8 +41,7 @@ impl Ledger {
         for sample in samples {
             let Some(index) = self.table.find(sample.series) else { continue };
             let (series, time) = (&mut self.table[index], time_of(sample));
-            series.on_stored(Stamp::new(time, source, sample.kind));
-            series.is_mixed = true;
+            series.on_stored_elsewhere(Stamp::new(time, source, sample.kind));
             self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
             self.drop_covered(index, now);
         }

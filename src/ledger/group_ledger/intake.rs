@@ -221,7 +221,7 @@ impl Ledger {
         let before = series.steps.pace();
         series.on_sample(stamp, |source| self.sources.rank_of(source));
         self.held[link].pace = series.steps.pace().min(before);
-        self.held[link].is_backfill = is_older && !is_retry && !series.is_mixed;
+        self.held[link].is_backfill = is_older && !is_retry && !series.is_mixed();
         let twin = self.held.twin_of(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {
             None => self.held.link(&mut series.held, link),
@@ -259,7 +259,7 @@ impl Ledger {
         };
         census.on_sample(pace, series.newest().filter(sends).map(Stamp::source), weight.into());
         let is_alone = series.newest().nth(1).is_none();
-        if is_alone && series.steps.is_alternating() || is_older && !series.is_mixed {
+        if is_alone && series.steps.is_alternating() || is_older && !series.is_mixed() {
             census.on_sent_twice(weight.into());
         }
         self.sources[own].census = Some(census);
