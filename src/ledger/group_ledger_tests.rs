@@ -67,6 +67,13 @@ impl Scene {
         at_once
     }
 
+    /// Delivers one sample after the other.
+    fn play(&mut self, samples: &[(SourceId, i64)]) {
+        for (source, second) in samples {
+            self.deliver(*source, &[sample(7, *second)]);
+        }
+    }
+
     fn elect(&mut self, [a, b]: [bool; 2]) {
         let source = |id, is_live| RankedSource { id, seat: 0, is_live, is_word_final: false };
         self.ledger.on_election(&[source(A, a), source(B, b)]);
@@ -225,6 +232,25 @@ fn throttled_rounds_count_when_their_series_goes_on_while_another_series_stays_u
     assert_eq!(scene.counts(A).throttled, 3);
     assert!(scene.poll_at(1_000).is_none());
     assert_eq!(scene.counts(A).throttled, 4);
+}
+
+#[test]
+fn the_first_round_of_a_series_is_filled_if_the_promoted_source_was_denied_it() {
+    let mut scene = Scene::empty();
+    for second in (0..160).step_by(16) {
+        match second {
+            ..64 => {}
+            64 => {
+                let batch = scene.push(A, 64).expect("it goes");
+                scene.answer(batch, Answer::Denied);
+            }
+            _ => scene.play(&[(A, second)]),
+        }
+        scene.deliver(A, &[up(second)]);
+        let new = (second >= 64).then_some(sample(7, second + 4));
+        scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(new)));
+    }
+    assert_eq!((scene.counts(B).filled, scene.counts(B).withheld), (1, 0));
 }
 
 #[test]

@@ -45,6 +45,8 @@ pub struct Source {
     pub is_word_final: bool,
     /// The last answer for good to its samples was 401 or 403.
     pub is_denied: bool,
+    /// The time of its newest sample that was denied.
+    pub denied_until: Option<i64>,
     /// 0 is the best. `usize::MAX`: the election has forgotten the source.
     pub rank: usize,
     pub is_live: bool,
@@ -154,6 +156,7 @@ impl Sources {
             seat: 0,
             is_word_final: false,
             is_denied: false,
+            denied_until: None,
             first: None,
             back_since: None,
             newest: i64::MIN,

@@ -160,8 +160,7 @@ impl Steps {
 
     /// Unknown until a source has sent two samples.
     pub fn pace(&self) -> PackedPace {
-        let (step, longest) =
-            (self.step(), self.distances().into_iter().max().unwrap_or_default());
+        let (step, longest) = (self.step(), self.distances().into_iter().max().unwrap_or_default());
         let gap = match self.is_uneven() {
             // A distance may be a gap itself, and must not make every shorter gap look usual.
             true => longest.0.saturating_mul(2).min(step.0.saturating_mul(3)),

@@ -12,7 +12,7 @@
 use crate::ledger::held::{HeldRequests, HeldSample};
 use crate::ledger::link::Link;
 use crate::ledger::series::{Series, Stamp, Stored};
-use crate::ledger::sources::{Slot, Sources, horizon};
+use crate::ledger::sources::{Slot, Source, Sources, horizon};
 use crate::ledger::steps::Pace;
 use crate::ledger::targets::{Run, Scope, Targets};
 
@@ -51,10 +51,11 @@ impl WordRule<'_> {
         if speaker == own || self.sources[speaker].is_denied {
             return Word::None;
         }
-        let retries = &self.sources[speaker].retries;
+        let Source { retries, denied_until, .. } = &self.sources[speaker];
+        let hindered_until = self.given_up.max(retries.lost_until).max(*denied_until);
         let run = match self.targets.run(scope, speaker) {
             _ if self.is_always_final(link) => None,
-            _ if Some(time) <= self.given_up.max(retries.lost_until) => return Word::None,
+            _ if Some(time - pace.half()) <= hindered_until => return Word::None,
             Some(run) if run.since <= time + pace.half() => Some(run),
             Some(_) | None => return Word::None,
         };

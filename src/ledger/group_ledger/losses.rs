@@ -53,7 +53,10 @@ impl Ledger {
 
     /// A sample that was dropped, and sent again by its source, counts under the denial alone.
     pub(super) fn on_denied(&mut self, link: Link) {
-        self.unsettled.remove(self.key_of(link));
+        let sample = self.key_of(link);
+        let source = &mut self.sources[sample.source];
+        source.denied_until = source.denied_until.max(Some(sample.time.min(self.present)));
+        self.unsettled.remove(sample);
         self.end(link, |counts| counts.denied += 1);
     }
 
