@@ -12,7 +12,7 @@
 //! a sample is added, so it can be a counter. Lost samples are remembered for a source that brings a backlog.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use crate::base::time::Millis;
 use crate::ledger::missed::Miss;
@@ -54,6 +54,15 @@ impl UnsettledSamples {
 
     pub fn remove(&mut self, sample: SampleKey) {
         self.samples.remove(&sample);
+    }
+
+    pub fn within(
+        &self,
+        series: SeriesIndex,
+        times: RangeInclusive<i64>,
+    ) -> impl Iterator<Item = SampleKey> {
+        let key = |time: &i64, source| SampleKey { series, time: *time, source: Slot(source) };
+        self.samples.range(key(times.start(), 0)..=key(times.end(), u16::MAX)).map(|(it, _)| *it)
     }
 
     /// Returns the samples in turn, so that one that stays unsettled holds up no other.

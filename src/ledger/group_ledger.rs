@@ -225,7 +225,7 @@ impl Ledger {
     }
 
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
-        let Ledger { table, held, sources, gaps, targets, .. } = self;
+        let Ledger { table, held, sources, gaps, unsettled, targets, .. } = self;
         let LedgerSettings { hold_window, out_of_order } = self.settings;
         Rule {
             series: &table[index],
@@ -233,6 +233,7 @@ impl Ledger {
             held,
             sources,
             gaps,
+            unsettled,
             targets,
             floor: self.floor,
             given_up: self.given_up,

@@ -74,6 +74,16 @@ impl Scene {
         }
     }
 
+    /// Answers 429 to a batch, and to all that follow until this second.
+    fn throttle(&mut self, mut batch: Option<Batch>, until: u64) {
+        for second in self.now.0 / 1000 + 1..=until {
+            let throttled = Answer::Throttled { retry_after: None };
+            batch.into_iter().for_each(|batch| self.answer(batch, throttled));
+            batch = self.poll_at(second);
+        }
+        assert!(batch.is_none() && self.ledger.holds_nothing());
+    }
+
     fn elect(&mut self, [a, b]: [bool; 2]) {
         let source = |id, is_live| RankedSource { id, seat: 0, is_live, is_word_final: false };
         self.ledger.on_election(&[source(A, a), source(B, b)]);
@@ -251,6 +261,28 @@ fn the_first_round_of_a_series_is_filled_if_the_promoted_source_was_denied_it() 
         scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(new)));
     }
     assert_eq!((scene.counts(B).filled, scene.counts(B).withheld), (1, 0));
+}
+
+#[test]
+fn a_retry_does_not_send_a_sample_out_of_order_that_was_late_at_the_first_try() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    scene.play(&[(B, 68)]);
+    scene.elect([true, true]);
+    let request = [sample(7, 48), sample(7, 80)];
+    assert_eq!([(); 2].map(|()| scene.deliver(A, &request)), [1, 0]);
+    assert_eq!(scene.counts(A).late, 1);
+}
+
+#[test]
+fn a_marker_that_comes_again_is_not_stored_although_the_values_after_it_were_dropped() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let marker = [Sample { kind: Kind::StaleMarker, ..sample(7, 48) }];
+    scene.deliver(A, &marker);
+    let [batch, ..] = [52, 68, 84].map(|second| scene.push(B, second));
+    scene.throttle(batch, 200);
+    scene.deliver(A, &marker);
+    assert_eq!(scene.counts(A).stored, 3);
 }
 
 #[test]

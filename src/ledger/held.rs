@@ -61,6 +61,8 @@ pub struct HeldRequest {
     unsettled: usize,
     /// The oldest of its samples.
     pub oldest: i64,
+    /// The source has sent these samples before.
+    pub is_retry: bool,
     /// The source has got a 5xx, and is expected to retry the request until then.
     pub retried_until: Millis,
     /// The sources that its samples wait for, each with the earliest [horizon](super::sources::horizon).
@@ -113,6 +115,7 @@ impl HeldRequests {
             awaited: Vec::new(),
             due,
             oldest: i64::MAX,
+            is_retry: false,
             retried_until: Millis(0),
         };
         let index = self.free.pop().unwrap_or_else(|| {

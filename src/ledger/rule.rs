@@ -19,6 +19,7 @@
 
 use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
+use crate::ledger::dropped::UnsettledSamples;
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequest, HeldRequests, State};
 use crate::ledger::link::Link;
@@ -82,6 +83,7 @@ pub struct Rule<'r> {
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
     pub gaps: &'r Gaps,
+    pub unsettled: &'r UnsettledSamples,
     pub targets: &'r Targets,
     pub floor: Floor,
     pub given_up: Option<i64>,
@@ -104,8 +106,11 @@ impl Rule<'_> {
         if self.stored.is_past(sample) {
             // The storage decides about a source's own older samples, as it would without this program.
             // Samples held for another leader have come in order, and that leader has passed them.
+            // A retry may bring samples that another source's had covered at the first try.
+            let request = &self.held[link.request];
             let is_own = newest.source() == sample.source()
-                && self.held[link.request].arrived >= self.leads_since;
+                && request.arrived >= self.leads_since
+                && !(request.is_retry && self.series.is_mixed());
             let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
             let is_backfill = self.held[link].is_backfill || self.is_before_first(link);
             let is_needed = may_fill && self.is_late(link) || is_own && is_backfill;
@@ -183,7 +188,8 @@ impl Rule<'_> {
     /// Returns whether a sample is of a round before all that the ledger knows of its series.
     pub fn is_before_first(&self, link: Link) -> bool {
         let half = self.pace(link).map_or(0, Pace::half);
-        self.series.known_since().is_some_and(|since| self.held[link].time + half < since)
+        let is_before = |since: i64| self.held[link].time + half < since;
+        self.series.known_since().map_or(self.series.stored().newest.is_some(), is_before)
     }
 
     /// Returns whether another source has a value in the round that this stale marker would end.
@@ -192,7 +198,10 @@ impl Rule<'_> {
         let round = marker.time()
             ..=self.pace(link).map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
         let held = self.held.chain(link).map(|it| self.held.stamp(it));
-        let mut known = self.series.newest().chain(held.take_while(|it| it.time() <= *round.end()));
+        let dropped = self.unsettled.within(self.held[link].series, round.clone());
+        let dropped = dropped.map(|it| Stamp::new(it.time, it.source, Kind::Value));
+        let held = held.take_while(|it| it.time() <= *round.end());
+        let mut known = self.series.newest().chain(held).chain(dropped);
         let is_value = |it: Stamp| it.source() != marker.source() && !it.is_marker();
         known.any(|it| round.contains(&it.time()) && is_value(it))
             && self.word().for_marker(link, self.pace(link)) == Word::None

@@ -151,6 +151,7 @@ impl Ledger {
                 }
             }
         }
+        self.held[request].is_retry = is_retry;
         let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
         let census_every = if samples.len() < CENSUS_WHOLE_MAX { 1 } else { CENSUS_EVERY };
         for link in order_of(samples).map(|place| Link { request, place }) {
