@@ -286,6 +286,17 @@ fn a_marker_that_comes_again_is_not_stored_although_the_values_after_it_were_dro
 }
 
 #[test]
+fn after_a_pause_the_first_shard_of_a_source_does_not_speak_for_the_others() {
+    let mut scene = throttled_while_alone();
+    scene.deliver(A, &[sample(9, 160)]);
+    scene.elect([true, true]);
+    scene.deliver(B, &[sample(9, 164)]);
+    assert!(scene.poll_at(165).is_none());
+    scene.deliver(B, &[sample(7, 52), sample(7, 68), sample(7, 84)]);
+    assert_eq!((scene.counts(B).stored, scene.counts(A).throttled), (3, 0));
+}
+
+#[test]
 fn an_ended_series_is_forgotten_and_each_request_is_released() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     assert_eq!(std::iter::from_fn(|| scene.ledger.poll_released()).count(), 6);

@@ -58,6 +58,8 @@ pub struct Source {
     unanswered: Vec<i64>,
     /// The oldest of both.
     oldest: i64,
+    /// The end of its last pause of more than [`LATELY`], and `oldest` before that.
+    resumed: (Millis, i64),
     pub retries: Retries,
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
@@ -77,6 +79,9 @@ impl Source {
     pub fn on_push(&mut self, oldest: i64, now: Millis) {
         while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
             self.pushed.pop_front();
+        }
+        if self.pushed.is_empty() {
+            self.resumed = (now, self.oldest);
         }
         while self.pushed.back().is_some_and(|(_, time)| *time >= oldest) {
             self.pushed.pop_back();
@@ -106,6 +111,12 @@ impl Source {
     /// Returns whether the source will bring no sample from before the time that [`horizon`] was given.
     pub fn has_passed(&self, horizon: i64) -> bool {
         self.oldest > horizon
+    }
+
+    /// Like [`Source::has_passed`], but gives all shards time to push after a pause: the first may be far ahead.
+    pub fn has_passed_with_all_shards(&self, horizon: i64, now: Millis) -> bool {
+        let (resumed, before) = self.resumed;
+        self.has_passed(horizon) && (before > horizon || now.since(resumed) > LATELY)
     }
 }
 
@@ -168,6 +179,7 @@ impl Sources {
             pushed,
             unanswered,
             oldest: i64::MIN,
+            resumed: (Millis(0), i64::MIN),
             retries: Retries::default(),
             held_requests: 0,
             counts,

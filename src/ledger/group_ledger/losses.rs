@@ -73,7 +73,7 @@ impl Ledger {
             if let Some((sample, dropping)) = self.unsettled.visit_next()
                 && (needs_room
                     || now.since(dropping.at) >= DROPPED_WAIT_MAX
-                    || !self.may_get_round_of(sample, dropping))
+                    || !self.may_get_round_of(sample, dropping, now))
             {
                 self.settle(sample, dropping, now);
             }
@@ -93,13 +93,17 @@ impl Ledger {
         self.unsettled.count() > 0
     }
 
-    fn may_get_round_of(&self, sample: SampleKey, dropping: Dropping) -> bool {
+    fn may_get_round_of(&self, sample: SampleKey, dropping: Dropping, now: Millis) -> bool {
         let Some(Pace { step, .. }) = self.pace_of(sample, dropping) else { return true };
         let (series, end) = (&self.table[sample.series], sample.time + step);
         let is_open = self.settings.out_of_order == OutOfOrder::Allowed
             || series.stored().value_time.is_none_or(|newest| newest < sample.time);
         // A lost source counts too: it may come back with a backlog.
-        is_open && self.sources.known().any(|it| !it.has_passed(horizon(end, step)))
+        is_open
+            && self
+                .sources
+                .known()
+                .any(|it| !it.has_passed_with_all_shards(horizon(end, step), now))
             || series.held.some().is_some_and(|oldest| self.held[oldest].time <= end)
     }
 
