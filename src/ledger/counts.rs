@@ -13,7 +13,7 @@ pub struct SampleCounts {
     pub late: u64,
     /// The first sample of a round that was dropped after `--hold-window` of 429, and never stored.
     pub throttled: u64,
-    /// Older than anything that the ledger knows of the series: the storage may or may not have the round.
+    /// The first sample of a round before all that the ledger has stored of the series. The storage may have it.
     pub before_first: u64,
     /// Not stored, because the promoted source scrapes the target well and lacks the series.
     pub withheld: u64,

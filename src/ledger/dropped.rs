@@ -37,6 +37,8 @@ pub struct Dropping {
     pub at: Millis,
     pub pace: PackedPace,
     pub cause: Miss,
+    /// The sample has counted as covered before.
+    pub is_counted: bool,
 }
 
 /// The dropped samples whose rounds may still be stored.

@@ -31,11 +31,10 @@ impl Gaps {
         pace: Pace,
         now: Millis,
     ) {
-        if end - begin > pace.gap {
+        if end - begin > pace.gap && self.begins.insert((series, end), begin).is_none() {
             if self.order.len() == GAPS_MAX {
                 self.forget_oldest();
             }
-            self.begins.insert((series, end), begin);
             self.order.push_back((now, series, end));
         }
     }

@@ -23,7 +23,7 @@ use crate::ledger::dropped::{LostSamples, UnsettledSamples};
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::missed::Missed;
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Stamp, Stored};
@@ -31,8 +31,9 @@ use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
 use crate::ledger::survey::Survey;
 use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
 use crate::ledger::targets::{Scope, Targets};
+use crate::ledger::tentative::TentativeSamples;
 use crate::queue::settings::OutOfOrder;
-use crate::wire::remote_write::samples::{Kind, Sample};
+use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
 
 /// A series without a sample for so many minutes has ended: longer than the longest scrape interval.
@@ -124,19 +125,22 @@ pub struct Ledger {
     sources: Sources,
     held: HeldRequests,
     gaps: Gaps,
+    tentative: TentativeSamples,
     unsettled: UnsettledSamples,
     lost: LostSamples,
     backoff: Backoff,
     newest_stored: Option<UnixMillis>,
     last_withheld: Option<(RequestId, u32)>,
     survey: Survey,
-    /// By [`Miss`].
-    missed: [Missed; 2],
+    /// By [`Miss`](crate::ledger::missed::Miss).
+    missed: [Missed; 4],
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
+    /// The last time at which dropped samples were visited.
+    visited: Millis,
     /// See [`steady`].
     takes_shortcuts: bool,
 }
@@ -157,6 +161,7 @@ impl Ledger {
             sources,
             held,
             gaps,
+            tentative: TentativeSamples::default(),
             unsettled: UnsettledSamples::default(),
             lost: LostSamples::default(),
             backoff,
@@ -167,6 +172,7 @@ impl Ledger {
             unnamed: Vec::new(),
             refused: 0,
             swept: 0,
+            visited: Millis(0),
             takes_shortcuts: true,
         }
     }
@@ -264,19 +270,6 @@ impl Ledger {
         }
     }
 
-    fn on_covered(&mut self, link: Link, now: Millis) {
-        let HeldSample { series, time, kind, .. } = self.held[link];
-        let rule = self.rule(series, self.table[series].stored());
-        if self.duty != Duty::Follows && rule.is_in_lacking_round(link) {
-            self.drop_sample(link, Miss::Late, now);
-        } else if kind != Kind::StaleMarker && time > self.floor.time && rule.is_before_first(link)
-        {
-            self.end(link, |counts| counts.before_first += 1);
-        } else {
-            self.end(link, |counts| counts.covered += 1);
-        }
-    }
-
     /// Takes a sample out of its series, and counts its end. The process that leads counts it.
     fn end(&mut self, link: Link, count: impl FnOnce(&mut SampleCounts)) {
         let HeldSample { series, state, .. } = self.held[link];
@@ -312,12 +305,14 @@ impl Ledger {
         self.held.set_ready_where(|request| {
             now >= request.due || request.awaited.iter().any(has_passed)
         });
+        let due = now.0 / SWEEP_EVERY.0;
+        let parts = self.swept.max(due.saturating_sub(PARTS as u64))..due;
+        let parts = parts.map(|part| part as usize % PARTS);
+        parts.clone().for_each(|part| self.visit_tentative(part, now));
         self.count_settled_drops(now);
         self.gaps.forget_before(now.since(MINUTE.times(FORGOTTEN_AFTER_MINUTES.into())));
         let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
-        let due = now.0 / SWEEP_EVERY.0;
-        for part in self.swept.max(due.saturating_sub(PARTS as u64))..due {
-            let part = part as usize % PARTS;
+        for part in parts {
             self.table.sweep(part, |series| has_ended(series.minute) && series.held == Link::NONE);
             // A held sample names its target.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
@@ -464,7 +459,8 @@ impl Ledger {
 
     /// Memory of the ledger, without the bodies that its caller keeps.
     pub fn bytes(&self) -> usize {
-        self.table_bytes() + self.held.bytes() + self.unsettled.bytes() + self.lost.bytes()
+        let dropped = self.tentative.bytes() + self.unsettled.bytes() + self.lost.bytes();
+        self.table_bytes() + self.held.bytes() + dropped
     }
 }
 

@@ -33,9 +33,7 @@ struct Scene {
 impl Scene {
     /// `a` has stored 0, 16 and 32, and `b` has sent 4, 20 and 36.
     fn new(out_of_order: OutOfOrder) -> Scene {
-        let ledger = Ledger::new(LedgerSettings { hold_window: WINDOW, out_of_order });
-        let mut scene = Scene { ledger, now: Millis(0) };
-        scene.elect([true, true]);
+        let mut scene = Scene::empty_with(out_of_order);
         for second in [0, 16, 32] {
             let batch = scene.push(A, second).expect("the promoted source's sample goes");
             scene.answer(batch, Answer::Stored);
@@ -46,7 +44,11 @@ impl Scene {
     }
 
     fn empty() -> Scene {
-        let settings = LedgerSettings { hold_window: WINDOW, out_of_order: OutOfOrder::Refused };
+        Scene::empty_with(OutOfOrder::Refused)
+    }
+
+    fn empty_with(out_of_order: OutOfOrder) -> Scene {
+        let settings = LedgerSettings { hold_window: WINDOW, out_of_order };
         let mut scene = Scene { ledger: Ledger::new(settings), now: Millis(0) };
         scene.elect([true, true]);
         scene
@@ -184,6 +186,122 @@ fn a_late_sample_fills_its_gap_once_it_is_acknowledged_or_is_counted() {
     }
 }
 
+#[test]
+fn a_retry_does_not_send_a_sample_out_of_order_that_was_late_at_the_first_try() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    scene.play(&[(B, 68)]);
+    scene.elect([true, true]);
+    let request = [sample(7, 48), sample(7, 80)];
+    assert_eq!([(); 2].map(|()| scene.deliver(A, &request)), [1, 0]);
+    assert_eq!(scene.counts(A).late, 1);
+}
+
+#[test]
+fn a_gap_in_the_first_distance_of_a_series_is_filled_or_counted() {
+    for (out_of_order, expected) in [(OutOfOrder::Allowed, (1, 0)), (OutOfOrder::Refused, (0, 1))] {
+        let mut scene = Scene::empty_with(out_of_order);
+        scene.elect([true, false]);
+        scene.play(&[(A, 0), (A, 32), (A, 48), (A, 64), (A, 80), (B, 20)]);
+        assert_eq!((scene.counts(B).filled, scene.counts(B).late), expected);
+    }
+}
+
+#[test]
+fn a_sample_that_a_step_too_long_has_covered_counts_as_late_when_the_step_is_confirmed() {
+    let mut scene = Scene::empty();
+    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64)]);
+    assert_eq!((scene.counts(A).stored, scene.counts(B).late), (4, 0));
+    scene.play(&[(A, 80)]);
+    assert!(scene.poll_at(140).is_none());
+    assert_eq!((scene.counts(B).stored, scene.counts(B).late), (0, 1));
+}
+
+/// Plays values, and markers at the negative seconds, in a healthy pair. Returns the number of late samples.
+fn late_of(role: Role, samples: &[(SourceId, i64)]) -> u64 {
+    let mut scene = Scene::empty();
+    for (source, second) in samples {
+        let kind = if *second < 0 { Kind::StaleMarker } else { Kind::Value };
+        scene.deliver(*source, &[Sample { role, kind, ..sample(7, second.abs()) }]);
+    }
+    assert!([200, 1_000].into_iter().all(|second| scene.poll_at(second).is_none()));
+    scene.counts(A).late + scene.counts(B).late
+}
+
+#[test]
+fn an_alert_that_lasts_a_round_longer_in_the_standby_is_no_loss() {
+    assert_eq!(late_of(Role::Alert, &[(A, 0), (B, 0), (A, -60), (B, 60), (B, -120)]), 0);
+}
+
+#[test]
+fn the_markers_of_a_vmagent_between_two_ticks_make_no_loss_of_a_short_series() {
+    assert_eq!(late_of(Role::Plain, &[(A, 0), (B, 7), (A, 16), (A, -21), (B, -22)]), 0);
+    assert_eq!(late_of(Role::Plain, &[(A, 0), (A, 16), (A, -21), (B, 7), (B, -22)]), 0);
+    let by_chance = [(A, 0), (B, 3), (A, 16), (B, 19), (A, 32), (A, -36), (B, 35), (B, -38)];
+    assert_eq!(late_of(Role::Plain, &by_chance), 0);
+}
+
+#[test]
+fn a_long_first_distance_of_an_uneven_series_is_no_loss() {
+    assert_eq!(late_of(Role::Plain, &[(A, 0), (B, 12), (A, 24), (A, 36), (A, 53), (A, 68)]), 0);
+}
+
+#[test]
+fn one_tick_after_a_long_stall_counts_all_samples_before_their_series_are_forgotten() {
+    let mut scene = Scene::empty();
+    scene.elect([true, false]);
+    for (source, second) in [(A, 20_000), (B, 0)] {
+        scene.deliver(source, &Vec::from_iter((0..5_000).map(|it| sample(it, second + it as i64))));
+    }
+    assert!(scene.poll_at(21_000).is_none());
+    assert_eq!(scene.counts(B).before_first, 5_000);
+}
+
+#[test]
+fn a_standbys_first_sample_counts_as_before_first_only_if_its_round_is_not_stored() {
+    for (first, expected) in [(12, 0), (4, 1)] {
+        let mut scene = Scene::empty();
+        for round in 0..8 {
+            scene.play(&[(B, 16 * round + first), (A, 16 * round + 16)]);
+        }
+        let (a, b) = (scene.counts(A), scene.counts(B));
+        assert_eq!((a.stored, b.before_first, b.covered), (8, expected, 8 - expected), "{first}");
+    }
+}
+
+#[test]
+fn the_first_round_of_a_series_is_filled_if_the_promoted_source_was_denied_it() {
+    let mut scene = Scene::empty();
+    for second in (0..160).step_by(16) {
+        match second {
+            ..64 => {}
+            64 => {
+                let batch = scene.push(A, 64).expect("it goes");
+                scene.answer(batch, Answer::Denied);
+            }
+            _ => scene.play(&[(A, second)]),
+        }
+        scene.deliver(A, &[up(second)]);
+        let new = (second >= 64).then_some(sample(7, second + 4));
+        scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(new)));
+    }
+    assert_eq!((scene.counts(B).filled, scene.counts(B).withheld), (1, 0));
+}
+
+#[test]
+fn the_first_samples_of_a_healthy_pair_take_a_few_bytes_each_until_the_steps_are_confirmed() {
+    let (mut scene, mut bytes) = (Scene::empty(), Vec::new());
+    for second in (0..96).step_by(16) {
+        for (source, second) in [(A, second), (B, second + 4)] {
+            scene.deliver(source, &Vec::from_iter((0..1_000).map(|it| sample(it, second))));
+        }
+        while scene.ledger.poll_released().is_some() {}
+        bytes.push((scene.ledger.bytes() - scene.ledger.table_bytes()) / 1_000);
+    }
+    assert_eq!(bytes[1..], [12, 12, 12, 0, 0]);
+    assert_eq!(scene.counts(B), SampleCounts { covered: 6_000, ..SampleCounts::default() });
+}
+
 /// `b` is lost. The storage has throttled `a`'s rounds 48 to 80, and the only sample of another series, until they
 /// were dropped.
 fn throttled_while_alone() -> Scene {
@@ -191,16 +309,33 @@ fn throttled_while_alone() -> Scene {
     scene.elect([true, false]);
     let samples = [sample(7, 48), sample(7, 64), sample(7, 80), sample(8, 80)];
     scene.now = Millis(80_000);
-    let Admission::Taken { mut batch, .. } = scene.ledger.on_request(A, &samples, scene.now) else {
+    let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &samples, scene.now) else {
         panic!("the request is refused");
     };
-    for second in 81..=160 {
-        let throttled = Answer::Throttled { retry_after: None };
-        batch.into_iter().for_each(|batch| scene.answer(batch, throttled));
-        batch = scene.poll_at(second);
-    }
-    assert!(batch.is_none() && scene.ledger.holds_nothing());
+    scene.throttle(batch, 160);
     scene
+}
+
+#[test]
+fn after_a_pause_the_first_shard_of_a_source_does_not_speak_for_the_others() {
+    let mut scene = throttled_while_alone();
+    scene.deliver(A, &[sample(9, 160)]);
+    scene.elect([true, true]);
+    scene.deliver(B, &[sample(9, 164)]);
+    assert!(scene.poll_at(165).is_none());
+    scene.deliver(B, &[sample(7, 52), sample(7, 68), sample(7, 84)]);
+    assert_eq!((scene.counts(B).stored, scene.counts(A).throttled), (3, 0));
+}
+
+#[test]
+fn a_marker_that_comes_again_is_not_stored_although_the_values_after_it_were_dropped() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let marker = [Sample { kind: Kind::StaleMarker, ..sample(7, 48) }];
+    scene.deliver(A, &marker);
+    let [batch, ..] = [52, 68, 84].map(|second| scene.push(B, second));
+    scene.throttle(batch, 200);
+    scene.deliver(A, &marker);
+    assert_eq!(scene.counts(A).stored, 3);
 }
 
 #[test]
@@ -242,58 +377,6 @@ fn throttled_rounds_count_when_their_series_goes_on_while_another_series_stays_u
     assert_eq!(scene.counts(A).throttled, 3);
     assert!(scene.poll_at(1_000).is_none());
     assert_eq!(scene.counts(A).throttled, 4);
-}
-
-#[test]
-fn the_first_round_of_a_series_is_filled_if_the_promoted_source_was_denied_it() {
-    let mut scene = Scene::empty();
-    for second in (0..160).step_by(16) {
-        match second {
-            ..64 => {}
-            64 => {
-                let batch = scene.push(A, 64).expect("it goes");
-                scene.answer(batch, Answer::Denied);
-            }
-            _ => scene.play(&[(A, second)]),
-        }
-        scene.deliver(A, &[up(second)]);
-        let new = (second >= 64).then_some(sample(7, second + 4));
-        scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(new)));
-    }
-    assert_eq!((scene.counts(B).filled, scene.counts(B).withheld), (1, 0));
-}
-
-#[test]
-fn a_retry_does_not_send_a_sample_out_of_order_that_was_late_at_the_first_try() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.elect([false, true]);
-    scene.play(&[(B, 68)]);
-    scene.elect([true, true]);
-    let request = [sample(7, 48), sample(7, 80)];
-    assert_eq!([(); 2].map(|()| scene.deliver(A, &request)), [1, 0]);
-    assert_eq!(scene.counts(A).late, 1);
-}
-
-#[test]
-fn a_marker_that_comes_again_is_not_stored_although_the_values_after_it_were_dropped() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    let marker = [Sample { kind: Kind::StaleMarker, ..sample(7, 48) }];
-    scene.deliver(A, &marker);
-    let [batch, ..] = [52, 68, 84].map(|second| scene.push(B, second));
-    scene.throttle(batch, 200);
-    scene.deliver(A, &marker);
-    assert_eq!(scene.counts(A).stored, 3);
-}
-
-#[test]
-fn after_a_pause_the_first_shard_of_a_source_does_not_speak_for_the_others() {
-    let mut scene = throttled_while_alone();
-    scene.deliver(A, &[sample(9, 160)]);
-    scene.elect([true, true]);
-    scene.deliver(B, &[sample(9, 164)]);
-    assert!(scene.poll_at(165).is_none());
-    scene.deliver(B, &[sample(7, 52), sample(7, 68), sample(7, 84)]);
-    assert_eq!((scene.counts(B).stored, scene.counts(A).throttled), (3, 0));
 }
 
 #[test]

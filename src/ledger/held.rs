@@ -37,6 +37,7 @@ pub struct HeldSample {
     pub next: Link,
     pub series: SeriesIndex,
     /// The pace of the series when the sample came. Once it has gone, the one by which it was chosen.
+    /// Unknown if the step was not confirmed then.
     pub pace: PackedPace,
     pub scope: Scope,
     pub kind: Kind,

@@ -1,4 +1,4 @@
-//! Samples that the ledger has given up, for the list of losses.
+//! Samples that the ledger has given up.
 
 use crate::ledger::held::RequestId;
 
@@ -7,6 +7,8 @@ use crate::ledger::held::RequestId;
 pub enum Miss {
     Late,
     Throttled,
+    BeforeFirst,
+    Withheld,
 }
 
 /// The samples that were given up for one reason.

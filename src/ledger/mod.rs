@@ -34,6 +34,7 @@
 //! | Where do samples wait? | [`held`], [`link`] |
 //! | What follows a 5xx or a 429? | [`backoff`] |
 //! | What becomes of a sample that comes late? | [`gaps`] |
+//! | How are lost rounds counted? | [`dropped`], [`tentative`] |
 //! | Which sources are replicas of each other? | [`census`], [`label_watch`] |
 //! | What do operators see of it? | [`survey`], [`timeline`], [`counts`], [`missed`] |
 //! | How do bodies, the election and the cores come in? | [`io`] |
@@ -64,5 +65,6 @@ pub mod steps;
 pub mod survey;
 pub mod table;
 pub mod targets;
+pub mod tentative;
 pub mod timeline;
 pub mod word;

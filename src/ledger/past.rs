@@ -12,7 +12,7 @@ const KNOWN_BITS: u32 = 26;
 pub struct Past {
     /// Milliseconds back to the last value before the newest sample; 0 if there is none.
     pub value_before: i64,
-    /// Milliseconds back to the first stored sample.
+    /// Milliseconds back to the first stored value.
     pub known: i64,
     /// More than one source, or another process, has stored samples of the series.
     pub is_mixed: bool,

@@ -152,9 +152,10 @@ impl Series {
         let (mut past, ahead) = (self.past.unpack(), sample.time() - newest.time());
         past.is_mixed |= newest.source() != sample.source();
         if ahead > 0 {
-            let value_time = self.stored().value_time;
-            past.value_before = value_time.map_or(0, |time| sample.time() - time);
-            (past.known, self.stored) = (past.known + ahead, sample);
+            if let Some(time) = self.stored().value_time {
+                (past.value_before, past.known) = (sample.time() - time, past.known + ahead);
+            }
+            self.stored = sample;
         } else if ahead < 0 && !sample.is_marker() && Some(sample.time()) > self.value_before() {
             past.value_before = -ahead;
         }
@@ -176,9 +177,9 @@ impl Series {
         self.newest.iter_mut().filter(|it| it.time() > time).for_each(|it| *it = Stamp::NONE);
     }
 
-    /// Returns the time before which the ledger does not know what is stored.
+    /// Returns the time of the first stored value. The ledger does not know what the storage has before it.
     pub fn known_since(&self) -> Option<i64> {
-        Some(self.stored.some()?.time() - self.past.unpack().known)
+        self.stored().value_time.map(|_| self.stored.time() - self.past.unpack().known)
     }
 
     /// The newest samples of the sources that are remembered.
@@ -239,5 +240,26 @@ impl Series {
         if let Some(victim) = victim.filter(|it| dispensability(**it) > dispensability(sample)) {
             *victim = sample;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_known_past_begins_at_the_first_value_and_has_exact_times() {
+        let mut series = Series::new(0);
+        let mut store = |time, kind| {
+            series.on_stored(Stamp::new(time, Slot(0), kind));
+            (series.known_since(), series.stored().value_time, series.last_values())
+        };
+        assert_eq!(store(1_001, Kind::StaleMarker), (None, None, None));
+        assert_eq!(store(16_003, Kind::Value), (Some(16_003), Some(16_003), None));
+        assert_eq!(
+            store(31_007, Kind::Value),
+            (Some(16_003), Some(31_007), Some([16_003, 31_007]))
+        );
+        assert_eq!(store(46_002, Kind::StaleMarker), (Some(16_003), Some(31_007), None));
     }
 }

@@ -124,6 +124,31 @@ impl Steps {
         self.distances().into_iter().fold(Span::default(), Span::min_known)
     }
 
+    /// Returns whether all four distances are known. Fewer may each span a missed scrape.
+    #[inline(always)]
+    pub fn is_confirmed(&self) -> bool {
+        self.distances()[3].0 > 0
+    }
+
+    /// Returns whether each distance is a whole number of steps, so that a long one proves missed scrapes. The times
+    /// of cAdvisor's samples and of vmagent's stale markers are of no scrape.
+    pub fn is_exact(&self) -> bool {
+        let step = self.step().0;
+        step > 0 && self.distances().iter().all(|it| it.0 % step == 0)
+    }
+
+    /// Returns a pace to be kept with a sample: none while the step may still turn out shorter.
+    #[inline(always)]
+    pub fn lasting(&self, pace: PackedPace) -> PackedPace {
+        if self.is_confirmed() { pace } else { PackedPace::default() }
+    }
+
+    /// Returns the pace that was kept with a sample, or else the present one.
+    #[inline(always)]
+    pub fn pace_or(&self, kept: PackedPace) -> Option<Pace> {
+        kept.unpack().or_else(|| self.pace().unpack())
+    }
+
     pub fn is_uneven(&self) -> bool {
         self.unevenness() >= IRREGULAR
     }

@@ -25,6 +25,12 @@ pub struct SeriesIndex(u32);
 impl SeriesIndex {
     /// Stands for a series that the table had no room for.
     pub const NONE: SeriesIndex = SeriesIndex(u32::MAX);
+
+    /// Returns the number of the chunk in which the entry lies. The series of a target mostly share one.
+    #[inline(always)]
+    pub fn chunk(self) -> usize {
+        self.0 as usize / CHUNK_ENTRIES
+    }
 }
 
 #[derive(Debug)]

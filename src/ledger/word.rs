@@ -37,10 +37,8 @@ pub struct WordRule<'r> {
 }
 
 impl WordRule<'_> {
-    /// Returns whether the word about a sample's series is final whatever its target does.
     pub fn is_always_final(&self, link: Link) -> bool {
-        self.held[link].scope == Scope::ALWAYS
-            || self.sources[self.held[link.request].source].is_word_final
+        is_always_final(self.held[link].scope, &self.sources[self.held[link.request].source])
     }
 
     /// [`Word::Final`]: the value is not stored, because the promoted source lacks its series.
@@ -137,4 +135,10 @@ impl WordRule<'_> {
             true => Word::None,
         }
     }
+}
+
+/// Returns whether the word about a source's series is final whatever its target does.
+#[inline(always)]
+pub fn is_always_final(scope: Scope, source: &Source) -> bool {
+    scope == Scope::ALWAYS || source.is_word_final
 }

@@ -89,8 +89,8 @@ impl Case<'_> {
             if let Finding::Missing { sample, .. } = finding
                 && sample.time >= next
             {
-                let Interval { shortest, jitter, .. } = (self.interval)(sample.time);
-                (rounds, next) = (rounds + 1, sample.time + shortest * 9 / 10 + jitter);
+                let scrape = (self.interval)(sample.time).shortest * 9 / 10;
+                (rounds, next) = (rounds + 1, sample.time + scrape);
             }
         }
         rounds

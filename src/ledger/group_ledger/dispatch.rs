@@ -5,11 +5,12 @@ use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::missed::Miss;
 use crate::ledger::retries::Refusal;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::Flight;
 use crate::ledger::table::SeriesIndex;
-use crate::ledger::targets::Scope;
+use crate::ledger::word::is_always_final;
 
 impl Ledger {
     /// Returns the next batch of held samples. To be called after each input, until there is none.
@@ -103,6 +104,7 @@ impl Ledger {
                     } else {
                         self.held.pass_over(first, link, stored.newest);
                     }
+                    let pace = self.table[index].steps.lasting(pace);
                     (self.held[link].state, self.held[link].pace) = (State::InFlight, pace);
                     places.push(link.place);
                     (first, stored) = (self.held[link].next, stored.with(self.held.stamp(link)));
@@ -112,7 +114,7 @@ impl Ledger {
                 // The answer may change that.
                 (Next::Withheld(_), _) if goes => break,
                 (Next::Withheld(link), _) => {
-                    self.withhold(link);
+                    self.withhold(link, now);
                     self.drop_covered(index, now);
                     first = self.table[index].held;
                 }
@@ -126,10 +128,16 @@ impl Ledger {
         }
     }
 
-    fn withhold(&mut self, link: Link) {
+    fn withhold(&mut self, link: Link, now: Millis) {
         let request = &self.held[link.request];
-        if self.held[link].scope == Scope::ALWAYS || self.sources[request.source].is_word_final {
+        if is_always_final(self.held[link].scope, &self.sources[request.source]) {
             return self.end(link, |counts| counts.covered += 1);
+        }
+        // Once the promoted source begins the series, its sample may be stored for this round.
+        let HeldSample { series, time, .. } = self.held[link];
+        let said = self.table[series].newest_of(self.sources.speaker(request.source, time));
+        if said.is_some_and(|it| it.time() >= time) {
+            return self.drop_sample(link, Miss::Withheld, now);
         }
         self.last_withheld = Some((request.id, link.place));
         self.end(link, |counts| counts.withheld += 1);
@@ -210,8 +218,9 @@ impl Ledger {
         let (sample, HeldSample { series: index, pace, .. }) =
             (self.held.stamp(link), self.held[link]);
         let (series, time) = (&mut self.table[index], sample.time());
+        let pace = series.steps.pace_or(pace);
         if let Some((newest, pace)) =
-            series.stored().value_time.zip(pace.unpack()).filter(|_| !sample.is_marker())
+            series.stored().value_time.zip(pace).filter(|_| !sample.is_marker())
         {
             match time > newest {
                 true => self.gaps.on_stored(index, [newest, time], pace, now),

@@ -161,7 +161,7 @@ impl Ledger {
             }
             let mut is_older = false;
             if !calm.is_some_and(|calm| self.link_steady(calm, link, minute, &mut early)) {
-                is_older = self.link_sample(link, is_retry, minute);
+                is_older = self.link_sample(link, is_retry, now);
                 unusual.push(series);
             }
             if link.place & (census_every - 1) == 0 {
@@ -170,7 +170,7 @@ impl Ledger {
         }
         // Only now: a later sample of the request may have shown a shorter step.
         for link in early {
-            if !calm.is_some_and(|calm| self.drop_steady(calm, link)) {
+            if !calm.is_some_and(|calm| self.drop_steady(calm, link, minute)) {
                 unusual.push(self.held[link].series);
             }
         }
@@ -213,15 +213,24 @@ impl Ledger {
     }
 
     /// Returns whether its source has sent a newer sample of the series before.
-    fn link_sample(&mut self, link: Link, is_retry: bool, minute: u8) -> bool {
+    fn link_sample(&mut self, link: Link, is_retry: bool, now: Millis) -> bool {
         let (index, stamp) = (self.held[link].series, self.held.stamp(link));
         let series = &mut self.table[index];
-        series.minute = minute;
+        series.minute = minute_of(now);
         let is_older = series.newest_of(stamp.source()).is_some_and(|it| it.time() > stamp.time());
         // The distance that ends a gap must not make that gap look usual.
-        let before = series.steps.pace();
+        let (before, was_confirmed) = (series.steps.pace(), series.steps.is_confirmed());
         series.on_sample(stamp, |source| self.sources.rank_of(source));
-        self.held[link].pace = series.steps.pace().min(before);
+        let pace = series.steps.pace().min(before);
+        // A series' first distance is its step, so a gap there shows only when a shorter one comes.
+        if !was_confirmed
+            && pace != before
+            && series.steps.is_exact()
+            && let Some((values, pace)) = series.last_values().zip(pace.unpack())
+        {
+            self.gaps.on_stored(index, values, pace, now);
+        }
+        self.held[link].pace = series.steps.lasting(pace);
         self.held[link].is_backfill = is_older && !is_retry && !series.is_mixed();
         let twin = self.held.twin_of(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {

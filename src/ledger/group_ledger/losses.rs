@@ -1,15 +1,19 @@
-//! Drops late samples and those that a 429 has held up for too long, and counts the
-//! [rounds](crate::ledger::dropped) that are lost by that.
+//! Ends the samples that are not sent, and counts the [rounds](crate::ledger::dropped) that are lost by that.
 
 use super::{FORGOTTEN_AFTER_MINUTES, Ledger, MINUTE, minute_of};
 use crate::base::time::Millis;
+use crate::ledger::counts::SampleCounts;
 use crate::ledger::dropped::{Dropping, SampleKey};
 use crate::ledger::held::HeldSample;
 use crate::ledger::link::Link;
 use crate::ledger::missed::Miss;
 use crate::ledger::rule::Duty;
-use crate::ledger::sources::horizon;
-use crate::ledger::steps::Pace;
+use crate::ledger::series::Stamp;
+use crate::ledger::sources::{Slot, horizon};
+use crate::ledger::steps::{Pace, PackedPace};
+use crate::ledger::table::{PARTS, SeriesIndex};
+use crate::ledger::tentative::Scrape;
+use crate::ledger::word::is_always_final;
 use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::samples::Kind;
 
@@ -20,9 +24,10 @@ const DROPPED_SAMPLES_MAX: usize = 3_000_000;
 const LOST_KEPT: Millis = Millis(MINUTE.0 * FORGOTTEN_AFTER_MINUTES as u64);
 /// A sample is settled after this time at the latest, while its gap is still known.
 const DROPPED_WAIT_MAX: Millis = Millis(LOST_KEPT.0 - MINUTE.0);
-/// A tick visits one in so many unsettled samples, so each is visited within seconds.
-const VISITED_PARTS: usize = 64;
-/// Up to so many are all visited at each tick, so that a small loss is reported at once.
+/// Each unsettled sample is visited once in this time. The sweep of ended series goes by
+/// time too, so it overtakes no visit when ticks are rare.
+const VISITED_EVERY: Millis = Millis(6_000);
+/// Up to so many unsettled samples are all visited at each tick, so that a small loss is reported at once.
 const VISITED_MIN: usize = 4096;
 
 impl Ledger {
@@ -34,20 +39,89 @@ impl Ledger {
         }
     }
 
-    /// Ends a sample that will not be sent. It is counted when it is settled.
+    /// Ends a sample that the rule does not need.
+    pub(super) fn on_covered(&mut self, link: Link, now: Millis) {
+        let HeldSample { series, time, kind, .. } = self.held[link];
+        if self.duty == Duty::Follows || kind == Kind::StaleMarker {
+            return self.end(link, |counts| counts.covered += 1);
+        }
+        let rule = self.rule(series, self.table[series].stored());
+        if rule.is_in_lacking_round(link) {
+            return self.drop_sample(link, Miss::Late, now);
+        }
+        let is_covered = time <= self.floor.time || !rule.is_before_first(link);
+        if self.note_if_tentative(link, is_covered, minute_of(now)) || is_covered {
+            self.end(link, |counts| counts.covered += u64::from(is_covered));
+        } else {
+            self.drop_sample(link, Miss::BeforeFirst, now);
+        }
+    }
+
+    /// Keeps a value that ends unsent for a second judgement, unless its step was confirmed. Returns whether it is kept.
+    /// `is_counted`: the caller counts it as covered now.
+    #[inline(always)]
+    pub(super) fn note_if_tentative(&mut self, link: Link, is_counted: bool, minute: u8) -> bool {
+        let (HeldSample { series, time, pace, scope, .. }, source) =
+            (self.held[link], self.held[link.request].source);
+        let is_tentative = pace.unpack().is_none()
+            && time > self.floor.time
+            && !is_always_final(scope, &self.sources[source])
+            && !self.tentative.is_full();
+        if is_tentative {
+            self.tentative.add(Scrape { time, source, minute, is_counted }, series);
+            self.table[series].minute = minute;
+        }
+        is_tentative
+    }
+
+    /// Ends a sample whose round may be missing. It is counted when it is settled.
     pub(super) fn drop_sample(&mut self, link: Link, cause: Miss, now: Millis) {
         let (sample, HeldSample { kind, pace, .. }) = (self.key_of(link), self.held[link]);
         let series = &mut self.table[sample.series];
         series.minute = minute_of(now);
-        let dropping = Dropping { at: now, pace: series.steps.pace().min(pace), cause };
-        if kind == Kind::StaleMarker || !self.lacks_round_of(sample, dropping) {
+        let pace = series.steps.lasting(series.steps.pace().min(pace));
+        let dropping = Dropping { at: now, pace, cause, is_counted: false };
+        let is_needless = pace.unpack().is_some() && !self.lacks_round_of(sample, dropping);
+        if kind == Kind::StaleMarker || is_needless {
             return self.end(link, |counts| counts.covered += 1);
         }
         self.missed[cause as usize].example.get_or_insert((self.held[link.request].id, link.place));
         self.end(link, |_| {});
+        self.await_settling(sample, dropping, now);
+    }
+
+    fn await_settling(&mut self, sample: SampleKey, dropping: Dropping, now: Millis) {
         match self.unsettled.count() < DROPPED_SAMPLES_MAX {
             true => self.unsettled.add(sample, dropping),
             false => self.settle(sample, dropping, now),
+        }
+    }
+
+    /// Judges the tentative samples of a part again, as far as their steps are known.
+    pub(super) fn visit_tentative(&mut self, part: usize, now: Millis) {
+        for (scrape, index) in self.tentative.take_part(part) {
+            let series = &self.table[index];
+            // One marker may lie on a tick by chance. Those of the other sources show that.
+            let is_known = series.steps.is_confirmed() && !series.newest().any(Stamp::is_marker);
+            match is_known || self.duty == Duty::Hurries || age_of(scrape, now) >= DROPPED_WAIT_MAX
+            {
+                true => self.judge_again(scrape, index, now),
+                false => self.tentative.add(scrape, index),
+            }
+        }
+    }
+
+    fn judge_again(&mut self, scrape: Scrape, series: SeriesIndex, now: Millis) {
+        let Scrape { time, source, is_counted, .. } = scrape;
+        let is_before_first = self.table[series].known_since().is_none_or(|first| time < first);
+        let cause = if is_before_first { Miss::BeforeFirst } else { Miss::Late };
+        let sample = SampleKey { series, time, source };
+        let at = now.since(age_of(scrape, now));
+        let dropping = Dropping { at, pace: PackedPace::default(), cause, is_counted };
+        let may_lack = is_before_first || self.table[series].steps.is_exact();
+        match may_lack && self.lacks_round_of(sample, dropping) {
+            true => self.await_settling(sample, dropping, now),
+            false => self.counts_of(source).covered += u64::from(!is_counted),
         }
     }
 
@@ -67,7 +141,9 @@ impl Ledger {
 
     /// Counts the dropped samples whose rounds no source may still bring.
     pub(super) fn count_settled_drops(&mut self, now: Millis) {
-        let share = |count: usize| (count / VISITED_PARTS).max(VISITED_MIN).min(count);
+        let elapsed = now.since(std::mem::replace(&mut self.visited, now)).min(VISITED_EVERY);
+        let due = |count: usize| (count as u64 * elapsed.0 / VISITED_EVERY.0) as usize;
+        let share = |count: usize| due(count).max(VISITED_MIN).min(count);
         let needs_room = self.duty == Duty::Hurries;
         for _ in 0..share(self.unsettled.count()) {
             if let Some((sample, dropping)) = self.unsettled.visit_next()
@@ -84,6 +160,11 @@ impl Ledger {
 
     /// Counts all dropped samples at once, since this ledger will not learn who fills their rounds.
     pub fn count_all_drops(&mut self, now: Millis) {
+        for part in 0..PARTS {
+            for (scrape, series) in self.tentative.take_part(part) {
+                self.judge_again(scrape, series, now);
+            }
+        }
         while let Some((sample, dropping)) = self.unsettled.visit_next() {
             self.settle(sample, dropping, now);
         }
@@ -94,7 +175,10 @@ impl Ledger {
     }
 
     fn may_get_round_of(&self, sample: SampleKey, dropping: Dropping, now: Millis) -> bool {
-        let Some(Pace { step, .. }) = self.pace_of(sample, dropping) else { return true };
+        let may_learn_step = !self.table[sample.series].steps.is_confirmed()
+            && self.sources.known().next().is_some();
+        let pace = self.pace_of(sample, dropping).filter(|_| !may_learn_step);
+        let Some(Pace { step, .. }) = pace else { return true };
         let (series, end) = (&self.table[sample.series], sample.time + step);
         let is_open = self.settings.out_of_order == OutOfOrder::Allowed
             || series.stored().value_time.is_none_or(|newest| newest < sample.time);
@@ -114,19 +198,25 @@ impl Ledger {
             self.lost.add(sample, self.pace_of(sample, dropping), now)
         };
         self.lost.forget_while(|_, all| all > DROPPED_SAMPLES_MAX);
-        let source = self.sources.heir_of(sample.source);
-        let counts = &mut self.sources[source].counts;
+        let counts = self.counts_of(sample.source);
         match dropping.cause {
-            _ if !is_missed => return counts.covered += 1,
+            _ if !is_missed => return counts.covered += u64::from(!dropping.is_counted),
             Miss::Late => counts.late += 1,
             Miss::Throttled => counts.throttled += 1,
+            Miss::Withheld => counts.withheld += 1,
+            Miss::BeforeFirst => counts.before_first += 1,
         }
         self.missed[dropping.cause as usize].add(sample.time);
     }
 
-    /// The step may have been unknown when the sample was dropped.
+    fn counts_of(&mut self, source: Slot) -> &mut SampleCounts {
+        let heir = self.sources.heir_of(source);
+        &mut self.sources[heir].counts
+    }
+
+    /// The step may not have been confirmed when the sample was dropped.
     fn pace_of(&self, sample: SampleKey, dropping: Dropping) -> Option<Pace> {
-        dropping.pace.unpack().or(self.table[sample.series].steps.pace().unpack())
+        self.table[sample.series].steps.pace_or(dropping.pace)
     }
 
     /// Returns whether a sample lies after the stored ones, before them, or in a gap between two.
@@ -137,4 +227,8 @@ impl Ledger {
             || series.known_since().is_some_and(|first| sample.time + half < first)
             || pace.is_some_and(|it| self.gaps.around(sample.series, sample.time, it).is_some())
     }
+}
+
+fn age_of(scrape: Scrape, now: Millis) -> Millis {
+    MINUTE.times(minute_of(now).wrapping_sub(scrape.minute).into())
 }

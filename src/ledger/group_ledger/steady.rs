@@ -87,7 +87,7 @@ impl Ledger {
             return false;
         }
         series.minute = minute;
-        self.held[link].pace = packed;
+        self.held[link].pace = series.steps.lasting(packed);
         match waiting {
             Some(before) => self.held[before].next = link,
             None => series.held = link,
@@ -100,12 +100,13 @@ impl Ledger {
 
     /// Does the work of `drop_covered` for an early sample, unless its series has got another since.
     #[inline(always)]
-    pub(super) fn drop_steady(&mut self, calm: Calm, link: Link) -> bool {
+    pub(super) fn drop_steady(&mut self, calm: Calm, link: Link, minute: u8) -> bool {
         let HeldSample { series, next, state, .. } = self.held[link];
         let is_alone =
             state == State::Waiting && next == Link::NONE && self.table[series].held == link;
         if is_alone {
             self.table[series].held = Link::NONE;
+            self.note_if_tentative(link, true, minute);
             self.sources[calm.source].counts.covered += 1;
             self.held.settle(link);
         }
@@ -127,7 +128,7 @@ impl Ledger {
         let is_of_round = |it: &HeldSample| {
             it.state == State::Waiting
                 && it.kind == Kind::Value
-                && it.pace == packed
+                && (it.pace == packed || it.pace == PackedPace::default())
                 && it.time > stored + pace.half()
                 && it.time <= stored + pace.gap
         };
@@ -157,7 +158,8 @@ impl Ledger {
             before.is_passed_over = true;
         }
         series.flight = Flight::UnderWay;
-        self.held[link].state = State::InFlight;
+        (self.held[link].state, self.held[link].pace) =
+            (State::InFlight, series.steps.lasting(packed));
         places.push(link.place);
         true
     }
@@ -168,7 +170,8 @@ impl Ledger {
     pub(super) fn store_steady(&mut self, calm: Calm, link: Link, minute: u8) -> bool {
         let sample = self.held[link];
         let series = &mut self.table[sample.series];
-        let Some((stored, pace)) = series.stored_value_of(calm.best).zip(sample.pace.unpack())
+        let Some((stored, pace)) =
+            series.stored_value_of(calm.best).zip(series.steps.pace_or(sample.pace))
         else {
             return false;
         };
@@ -188,6 +191,7 @@ impl Ledger {
         series.on_stored(Stamp::new(sample.time, calm.best, sample.kind));
         (series.held, series.flight, series.minute) = (Link::NONE, Flight::Idle, minute);
         if let Some(before) = before {
+            self.note_if_tentative(before, true, minute);
             self.sources[self.held[before.request].source].counts.covered += 1;
             self.held.settle(before);
         }

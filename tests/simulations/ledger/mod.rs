@@ -113,43 +113,36 @@ fn a_relabelling_that_one_replica_gets_first_doubles_no_sum() {
 
 #[test]
 fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
-    let compared = LEDGER.assert_all_hold(SEEDS, |seed| {
+    let missing = LEDGER.assert_all_hold(SEEDS, |seed| {
         // Only a series with one even interval has rounds that can be counted.
-        let (mut plan, has_rounds) = (Plan::of(seed), seed % 4 != 0);
-        for target in plan.targets.iter_mut().filter(|_| has_rounds) {
+        let mut plan = Plan::of(seed);
+        for target in plan.targets.iter_mut().filter(|_| seed % 4 != 0) {
             (target.unevenness, target.intervals[1]) = (0, target.intervals[0]);
         }
+        let has_rounds =
+            plan.targets.iter().all(|it| it.unevenness == 0 && it.intervals[0] == it.intervals[1]);
         let record = World::run(&plan, Mutation::None)?;
+        verdict(&plan, &record)?;
         let filled =
             |it: &SeriesRecord| it.stored.iter().filter(|one| it.taken[one].has_filled_in).count();
         let filled = record.series.iter().map(filled).sum::<usize>() as u64;
-        // Under the other limits the ledger can't know that a round is missing.
-        let is_late = |it: &Limit| {
-            use Limit::*;
-            matches!(it, LateOfLostSource | LateBeyondWindow | LateBehindFront | Throttled)
-        };
-        let late = (has_rounds && verdict(&plan, &record)?.iter().all(is_late))
-            .then(|| verdict::missing_rounds(&plan, &record));
+        let missing = has_rounds.then(|| verdict::missing_rounds(&plan, &record));
+        let judged = (filled, record.refused, missing);
+
         let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
+        let missed = sum(|it| it.late + it.throttled + it.withheld + it.before_first);
         let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
-        let reported = (sum(|it| it.filled), refused, sum(|it| it.late + it.throttled));
-        // A withheld sample is reported under its own cause, whether or not its round is missing.
-        let all_causes = reported.2 + sum(|it| it.withheld);
-        let is_late_right = late
-            .as_ref()
-            .is_none_or(|late| *late.start() <= all_causes && reported.2 <= *late.end());
-        match (reported.0, reported.1) == (filled, record.refused) && is_late_right {
-            true => Ok(late),
-            false => {
-                Err(format!("reported {reported:?}, judged {:?}", (filled, record.refused, late)))
-            }
+        let reported = (sum(|it| it.filled), refused, has_rounds.then_some(missed));
+        match reported == judged {
+            true => Ok(missing),
+            false => Err(format!("reported {reported:?}, judged {judged:?}")),
         }
     });
-    let late: Vec<_> = compared.iter().flatten().collect();
-    let exact = late.iter().filter(|it| it.start() == it.end());
-    let (all, some) = (exact.clone().count(), exact.filter(|it| *it.start() > 0).count());
-    println!("late samples: {} runs compared, {all} exactly, {some} of those had some", late.len());
-    assert!(some >= compared.len() / 200);
+    let compared: Vec<u64> = missing.iter().copied().flatten().collect();
+    let (some, rounds) =
+        (compared.iter().filter(|it| **it > 0).count(), compared.iter().sum::<u64>());
+    println!("{} runs compared, {some} of those with {rounds} missing rounds", compared.len());
+    assert!(some >= missing.len() / 10);
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! The judge's findings of a run, less those that the world recognises as a known limit.
 
-use std::ops::RangeInclusive;
-
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
 
@@ -70,27 +68,19 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
 }
 
 /// Counts the rounds that the storage has not acknowledged, although a replica was acknowledged for them.
-///
-/// The jitter may decide whether a sample is of a stored one's round, or a scrape apart from another. So there
-/// are two numbers, which differ only then.
-pub fn missing_rounds(plan: &Plan, record: &Record) -> RangeInclusive<u64> {
-    let count = |sign: i64| {
-        let of_series = |(number, series): (usize, &SeriesRecord)| {
-            let target = &plan.targets[number / SERIES_OF_TARGET];
-            let interval = |time| {
-                let usual = target.interval_for_judge(time, number % SERIES_OF_TARGET == 0);
-                Interval { jitter: sign * usual.jitter, ..usual }
-            };
-            // A sender that has not heard the denial sends the sample again.
-            let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
-            let acknowledged = &Vec::from_iter(kept.map(|(sample, _)| *sample));
-            let answered = series.stored.iter().filter(|it| !series.taken[it].is_in_doubt);
-            let stored = &Vec::from_iter(answered.copied());
-            Case { acknowledged, stored, interval: &interval }.missing_rounds()
-        };
-        record.series.iter().enumerate().map(of_series).sum()
+/// The count has no tolerance for jitter.
+pub fn missing_rounds(plan: &Plan, record: &Record) -> u64 {
+    let of_series = |(number, series): (usize, &SeriesRecord)| {
+        let target = &plan.targets[number / SERIES_OF_TARGET];
+        let interval = |time| Interval::even(target.interval_at(time as u64) as i64, 0);
+        // A sender that has not heard the denial sends the sample again.
+        let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
+        let acknowledged = &Vec::from_iter(kept.map(|(sample, _)| *sample));
+        let answered = series.stored.iter().filter(|it| !series.taken[it].is_in_doubt);
+        let stored = &Vec::from_iter(answered.copied());
+        Case { acknowledged, stored, interval: &interval }.missing_rounds()
     };
-    count(1)..=count(-1)
+    record.series.iter().enumerate().map(of_series).sum()
 }
 
 /// Counts the stored samples `up` = 0 of which the round has another replica's `up` = 1. The round lies a half to
@@ -144,13 +134,8 @@ impl Witness<'_> {
         match finding {
             Finding::Missing { sample, before, after } => (self.at_begin(sample))
                 .or_else(|| self.throttled(sample))
-                .or_else(|| {
-                    let late =
-                        self.late(sample).filter(|_| is_strict || self.is_time_taken(sample))?;
-                    // A gap that is left while nobody knows the interval goes unseen.
-                    self.step_unknown_at(sample, self.waited_until(sample)).or(Some(late))
-                })
-                .or_else(|| self.step_unknown(sample))
+                .or_else(|| self.late(sample).filter(|_| is_strict || self.is_time_taken(sample)))
+                .or_else(|| self.step_unknown_for_missing(sample))
                 .or_else(|| self.step_changed(sample))
                 .or_else(|| self.uneven(sample, before?, after?)),
             Finding::OutOfOrder { sample, behind } => {
@@ -159,6 +144,7 @@ impl Witness<'_> {
                     self.late(sample)
                         .or_else(|| self.throttled(sample))
                         .or_else(|| self.overtaken(sample))
+                        .or_else(|| self.step_unknown_at(sample, self.waited_until(sample)))
                         .or_else(|| self.step_changed(sample))
                 };
                 self.given_up_in_doubt(behind)
@@ -206,6 +192,16 @@ impl Witness<'_> {
     fn step_unknown(&self, sample: Sample) -> Option<Limit> {
         let way = self.series.taken[&sample];
         self.step_unknown_at(sample, way.sent.unwrap_or(way.taken))
+    }
+
+    /// Where the storage takes a late sample, one that shows the interval itself must fill its gap.
+    fn step_unknown_for_missing(&self, sample: Sample) -> Option<Limit> {
+        match self.plan.out_of_order {
+            OutOfOrder::Refused => self.step_unknown(sample),
+            OutOfOrder::Allowed => {
+                self.step_unknown_at(sample, self.series.taken[&sample].taken + 1)
+            }
+        }
     }
 
     fn step_unknown_at(&self, sample: Sample, now: u64) -> Option<Limit> {

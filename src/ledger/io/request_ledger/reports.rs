@@ -18,6 +18,16 @@ use crate::wire::remote_write::selection::{Selection, select, stale_markers};
 use crate::wire::remote_write::series_labels::each_series;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// The misses that the list of losses has. The storage may have the rounds of the others, or is meant to lack them.
+const LISTED: [(Miss, LossCause, &str); 2] = [
+    (Miss::Late, LossCause::Late, "they came after newer samples of their series were stored"),
+    (
+        Miss::Throttled,
+        LossCause::Throttled,
+        "an endpoint answered 429 for longer than --hold-window",
+    ),
+];
+
 impl RequestLedger {
     /// To be called once a second.
     pub(super) fn report(&mut self, at: Moment) {
@@ -101,11 +111,11 @@ impl RequestLedger {
 
     /// Notes the samples that have just been given up, while their bodies are still there.
     pub(super) fn note_missed(&mut self) {
-        for miss in [Miss::Late, Miss::Throttled] {
+        for (miss, cause, words) in LISTED {
             let (Missed { samples, span, example }, place) =
                 (self.ledger.take_missed(miss), miss as usize);
             if let Some((request, sample)) = example
-                && self.reports.losses[place].is_none()
+                && (self.reports.losses[place].is_none() || self.reports.examples[place].is_empty())
                 && let Some(body) = self.bodies.get(&request)
             {
                 let labels = self.labels_at(&body.request, &[sample]);
@@ -113,22 +123,16 @@ impl RequestLedger {
             }
             let Some((from, to)) = span else { continue };
             let mut loss = self.reports.losses[place].take().unwrap_or_else(|| {
-                let (cause, words) = match miss {
-                    Miss::Late => (
-                        LossCause::Late,
-                        "they came after newer samples of their series were stored",
-                    ),
-                    Miss::Throttled => (
-                        LossCause::Throttled,
-                        "an endpoint answered 429 for longer than --hold-window",
-                    ),
-                };
                 let examples = self.reports.examples[place].clone();
                 Loss { examples, ..Loss::new(cause, words.into(), UnixMillis(from)) }
             });
             (loss.from, loss.to) = (loss.from.min(UnixMillis(from)), loss.to.max(UnixMillis(to)));
             loss.samples += samples;
             self.reports.losses[place] = Some(loss);
+        }
+        // A tentative sample has no body left, and its loss must not get the example of an earlier one.
+        if !self.ledger.has_uncounted_drops() {
+            self.reports.examples = Default::default();
         }
     }
 
