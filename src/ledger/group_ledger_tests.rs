@@ -198,6 +198,16 @@ fn a_retry_does_not_send_a_sample_out_of_order_that_was_late_at_the_first_try() 
 }
 
 #[test]
+fn a_sample_that_was_passed_over_stays_so_when_its_source_sends_it_again() {
+    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+    scene.play(&[(A, 21), (B, 20), (A, 37), (B, 52)]);
+    let batch = scene.push(A, 67).expect("the series is uneven now, so it goes");
+    scene.deliver(B, &[sample(7, 52), sample(7, 68)]);
+    scene.answer(batch, Answer::Stored);
+    assert!(scene.poll_at(69).is_none());
+}
+
+#[test]
 fn a_gap_in_the_first_distance_of_a_series_is_filled_or_counted() {
     for (out_of_order, expected) in [(OutOfOrder::Allowed, (1, 0)), (OutOfOrder::Refused, (0, 1))] {
         let mut scene = Scene::empty_with(out_of_order);

@@ -238,8 +238,9 @@ impl Ledger {
             // The twin stays until it is acknowledged.
             Some((_, HeldSample { state: State::InFlight, .. })) => self.held.settle(link),
             // A retry takes over, so that its source gets the endpoints' answer.
-            Some((twin, HeldSample { state, pace, is_backfill, .. })) => {
-                self.held[link] = HeldSample { state, pace, is_backfill, ..self.held[link] };
+            Some((twin, HeldSample { state, pace, is_backfill, is_passed_over, .. })) => {
+                self.held[link] =
+                    HeldSample { state, pace, is_backfill, is_passed_over, ..self.held[link] };
                 self.held.unlink(&mut series.held, twin);
                 self.held.link(&mut series.held, link);
                 self.held.settle(twin);
