@@ -5,6 +5,7 @@
 //! sample is judged again once the step is [confirmed](super::steps::Steps::is_confirmed).
 //!
 //! Each series of a healthy pair has two such samples. They are kept by scrape, so that each needs only its series.
+//! `--hold-memory` is their bound: while it is full, a visit judges them with the steps as they are.
 
 use crate::ledger::sources::Slot;
 use crate::ledger::table::{PARTS, SeriesIndex};
@@ -12,8 +13,6 @@ use crate::ledger::table::{PARTS, SeriesIndex};
 /// Memory of a scrape and of a sample, with the unused room in the lists.
 const SCRAPE_BYTES: usize = 36;
 const SAMPLE_BYTES: usize = 6;
-/// Ten times the need of a usual pair at its start. Beyond, a sample is judged only once.
-const BYTES_MAX: usize = 200 << 20;
 
 /// All that tentative samples of one scrape have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,10 +41,6 @@ struct Chunk {
 }
 
 impl TentativeSamples {
-    pub fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
-    }
-
     #[inline]
     pub fn add(&mut self, scrape: Scrape, series: SeriesIndex) {
         if self.chunks.len() <= series.chunk() {

@@ -65,8 +65,7 @@ impl Ledger {
             (self.held[link], self.held[link.request].source);
         let is_tentative = pace.unpack().is_none()
             && time > self.floor.time
-            && !is_always_final(scope, &self.sources[source])
-            && !self.tentative.is_full();
+            && !is_always_final(scope, &self.sources[source]);
         if is_tentative {
             self.tentative.add(Scrape { time, source, minute, is_counted }, series);
             self.table[series].minute = minute;
