@@ -23,7 +23,7 @@ use crate::ledger::dropped::{LostSamples, UnsettledSamples};
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::missed::Missed;
+use crate::ledger::missed::ListedMisses;
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Stamp, Stored};
@@ -132,8 +132,7 @@ pub struct Ledger {
     newest_stored: Option<UnixMillis>,
     last_withheld: Option<(RequestId, u32)>,
     survey: Survey,
-    /// By [`Miss`](crate::ledger::missed::Miss).
-    missed: [Missed; 4],
+    missed: ListedMisses,
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
@@ -168,7 +167,7 @@ impl Ledger {
             newest_stored: None,
             last_withheld: None,
             survey: Survey::default(),
-            missed: Default::default(),
+            missed: ListedMisses::default(),
             unnamed: Vec::new(),
             refused: 0,
             swept: 0,

@@ -11,6 +11,23 @@ pub enum Miss {
     Withheld,
 }
 
+/// The misses that the list of losses has. The storage may have the rounds of the others, or is meant to lack them.
+#[derive(Debug, Default)]
+pub struct ListedMisses {
+    pub late: Missed,
+    pub throttled: Missed,
+}
+
+impl ListedMisses {
+    pub fn of(&mut self, miss: Miss) -> Option<&mut Missed> {
+        match miss {
+            Miss::Late => Some(&mut self.late),
+            Miss::Throttled => Some(&mut self.throttled),
+            Miss::BeforeFirst | Miss::Withheld => None,
+        }
+    }
+}
+
 /// The samples that were given up for one reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missed {

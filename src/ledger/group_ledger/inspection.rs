@@ -7,7 +7,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::held::State;
 use crate::ledger::link::Link;
-use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::missed::ListedMisses;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::{Flight, Stamp};
 use crate::ledger::survey::SourceSurvey;
@@ -61,8 +61,8 @@ impl Ledger {
     }
 
     /// Returns the samples that were given up since the last call. To be called before requests are released.
-    pub fn take_missed(&mut self, miss: Miss) -> Missed {
-        std::mem::take(&mut self.missed[miss as usize])
+    pub fn take_missed(&mut self) -> ListedMisses {
+        std::mem::take(&mut self.missed)
     }
 
     /// Returns `None` for a series that no source has sent in the last minutes.

@@ -84,7 +84,9 @@ impl Ledger {
         if kind == Kind::StaleMarker || is_needless {
             return self.end(link, |counts| counts.covered += 1);
         }
-        self.missed[cause as usize].example.get_or_insert((self.held[link.request].id, link.place));
+        if let Some(missed) = self.missed.of(cause) {
+            missed.example.get_or_insert((self.held[link.request].id, link.place));
+        }
         self.end(link, |_| {});
         self.await_settling(sample, dropping, now);
     }
@@ -205,7 +207,9 @@ impl Ledger {
             Miss::Withheld => counts.withheld += 1,
             Miss::BeforeFirst => counts.before_first += 1,
         }
-        self.missed[dropping.cause as usize].add(sample.time);
+        if let Some(missed) = self.missed.of(dropping.cause) {
+            missed.add(sample.time);
+        }
     }
 
     fn counts_of(&mut self, source: Slot) -> &mut SampleCounts {

@@ -131,7 +131,7 @@ struct Reports {
     timeline: Arc<Timeline>,
     /// The requests and counts of each source at the last report.
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
-    /// Losses since the last report, by [`Miss`](crate::ledger::missed::Miss).
+    /// The late and the throttled samples since the last report.
     losses: [Option<Loss>; 2],
     /// A series that was given up lately, for each of these.
     examples: [Vec<String>; 2],

@@ -7,7 +7,7 @@ use super::{Reports, RequestLedger};
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::group_ledger::inspection::SeriesFacts;
 use crate::ledger::io::context::Moment;
-use crate::ledger::missed::{Miss, Missed};
+use crate::ledger::missed::{ListedMisses, Missed};
 use crate::ledger::rule::Duty;
 use crate::ledger::timeline::Activity;
 use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
@@ -18,15 +18,8 @@ use crate::wire::remote_write::selection::{Selection, select, stale_markers};
 use crate::wire::remote_write::series_labels::each_series;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// The misses that the list of losses has. The storage may have the rounds of the others, or is meant to lack them.
-const LISTED: [(Miss, LossCause, &str); 2] = [
-    (Miss::Late, LossCause::Late, "they came after newer samples of their series were stored"),
-    (
-        Miss::Throttled,
-        LossCause::Throttled,
-        "an endpoint answered 429 for longer than --hold-window",
-    ),
-];
+const LATE_WORDS: &str = "they came after newer samples of their series were stored";
+const THROTTLED_WORDS: &str = "an endpoint answered 429 for longer than --hold-window";
 
 impl RequestLedger {
     /// To be called once a second.
@@ -111,9 +104,14 @@ impl RequestLedger {
 
     /// Notes the samples that have just been given up, while their bodies are still there.
     pub(super) fn note_missed(&mut self) {
-        for (miss, cause, words) in LISTED {
-            let (Missed { samples, span, example }, place) =
-                (self.ledger.take_missed(miss), miss as usize);
+        let ListedMisses { late, throttled } = self.ledger.take_missed();
+        let listed = [
+            (late, LossCause::Late, LATE_WORDS),
+            (throttled, LossCause::Throttled, THROTTLED_WORDS),
+        ];
+        for (place, (Missed { samples, span, example }, cause, words)) in
+            listed.into_iter().enumerate()
+        {
             if let Some((request, sample)) = example
                 && (self.reports.losses[place].is_none() || self.reports.examples[place].is_empty())
                 && let Some(body) = self.bodies.get(&request)
@@ -182,5 +180,76 @@ impl RequestLedger {
         let bytes_max = self.context.settings.load().decoded_bytes_max;
         let reading = reader.read(Protocol::V1, &message, self.labels.aliases(), bytes_max).ok()?;
         self.ledger.explain(reading.samples.first()?.series, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::group_state::GroupRegistry;
+    use crate::election::group_view::Event;
+    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::ledger::group_ledger::Answer;
+    use crate::ledger::io::body_reader::BodyReader;
+    use crate::ledger::io::context::LedgerContext;
+    use crate::ledger::io::request_ledger::Intake;
+    use crate::runtime::metrics::Counters;
+    use crate::wire::remote_write::snappy;
+    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    /// Plays samples of `a` and `b`, each at a second of the clock and with one of its own. Returns the examples of
+    /// the late losses, the newest first.
+    fn late_examples(pushes: &[(u64, &str, &str, i64)]) -> Vec<Vec<String>> {
+        let context = Arc::new(LedgerContext::for_test(GroupRegistry::new(1, 10)));
+        let [a, b] = ["a", "b"].map(|name| {
+            let (name, address) = (SourceName::Named(name.as_bytes().into()), ([10, 0, 0, 1], 1));
+            let attached =
+                context.groups.attach(&GroupName::default(), &name, Weight(0), address.into());
+            let (group, source) = attached.expect("there is room");
+            source.on_heard(0, Millis(1));
+            source.on_remote_write();
+            group.on_event(Event::Heard(source.heard()), Millis(0));
+            (group, source)
+        });
+        let mut ledger = RequestLedger::new(a.0.clone(), context.clone(), Arc::default());
+        let (mut reader, counters) =
+            (BodyReader::new(context.hasher.clone(), 1_000), Counters::of_endpoints(1));
+        for second in 0..2_000 {
+            let at =
+                Moment { now: Millis(1_000 * second), unix_now: UnixMillis(1_000 * second as i64) };
+            for (_, source, name, time) in pushes.iter().filter(|it| it.0 == second) {
+                let (mut message, (group, source)) =
+                    (WriteRequestBuilder::new(), if *source == "a" { &a } else { &b });
+                message.push(
+                    &[("__name__", name)],
+                    &[Sample { value: 1.0, timestamp_ms: 1_000 * time }],
+                );
+                let body = snappy::encode(&message.finish()).expect("it is small");
+                let request = WriteRequest::new([b"\r\n\r\n", &body[..]].concat(), 4, Protocol::V1);
+                let reading = reader.read(&request, None, &[]).expect("it is whole").reading;
+                if let Intake::Taken { outgoing: Some(outgoing), .. } =
+                    ledger.on_request((group, source), &request, reading, at)
+                {
+                    ledger.on_answer(outgoing, Answer::Stored, at);
+                }
+            }
+            ledger.on_tick(&mut reader, &counters, at);
+            while let Some(outgoing) = ledger.poll_outgoing(at) {
+                ledger.on_answer(outgoing, Answer::Stored, at);
+            }
+        }
+        let late = context.losses.all().into_iter().filter(|it| it.cause == LossCause::Late);
+        late.map(|it| it.examples).collect()
+    }
+
+    #[test]
+    fn a_loss_whose_sample_has_no_body_left_is_not_given_the_example_of_an_earlier_one() {
+        // `b` brings the round that `a` has missed long after the window.
+        let first = [16, 32, 48, 64, 80, 112].map(|second| (second, "a", "first", second as i64));
+        let late = [(20, "b", "first", 20), (600, "b", "first", 100)];
+        // The sample of `b` looks covered until the step is confirmed.
+        let second = [1_000, 1_032, 1_048, 1_064, 1_080].map(|it| (it, "a", "second", it as i64));
+        let pushes = [&first[..], &late, &second, &[(1_012, "b", "second", 1_012)]].concat();
+        assert_eq!(late_examples(&pushes), [vec![], vec![r#"{__name__="first"}"#]]);
     }
 }
