@@ -243,7 +243,7 @@ pub const WAITING_REQUESTS_MAX: usize = 256;
 pub const KNOWN_SOURCES_MAX: usize = 32 * 1024;
 /// Wait for the body of an error whose head has come. Its source gets the head only afterwards.
 pub const ERROR_BODY_DEADLINE: Millis = Millis(5_000);
-/// Time for which held requests of a promoted source are tried again after 401, 403 and 404. Its next ones
+/// Longest time for which held requests are tried again after 401, 403 and 404. Later samples of their series
 /// wait meanwhile, and wrong credentials must not stop them for good.
 pub const REPLAY_DENIED_MAX: Millis = Millis(60_000);
 /// A hand-over that takes longer is named as a fault.

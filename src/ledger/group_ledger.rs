@@ -99,6 +99,17 @@ pub enum Answer {
     },
 }
 
+/// The time for which held samples are tried again while the endpoints deny them. Their series wait meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patience {
+    /// A standby must not hold up a source whose credentials are good.
+    None,
+    /// A replica can fill in, but the promoted source's next request may bring a new token.
+    UntilNextPush,
+    /// No replica can fill in.
+    Full,
+}
+
 /// The state of an alert's series at the endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlertState {
@@ -440,6 +451,18 @@ impl Ledger {
     /// Returns whether the endpoints' last answer was a refusal.
     pub fn is_failing(&self) -> bool {
         self.backoff.is_failing()
+    }
+
+    /// Returns the patience with a denial of this batch.
+    pub fn patience(&self, batch: &Batch) -> Patience {
+        let source = self.held[batch.index].source;
+        if self.sources[source].replicas.iter().all(|it| self.sources[*it].is_denied) {
+            Patience::Full
+        } else if self.sources.is_promoted(source) {
+            Patience::UntilNextPush
+        } else {
+            Patience::None
+        }
     }
 
     /// Returns `None` for a source that the election has forgotten.

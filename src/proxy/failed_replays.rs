@@ -39,11 +39,25 @@ impl FailedReplay {
             self.denied.remove(&source);
             return Millis(0);
         }
-        // An earlier hand-over's denials say nothing about this one.
-        self.denied.retain(|_, (_, latest)| now.since(*latest) < REPLAY_DENIED_MAX);
+        self.forget_old_denials(now);
         let (first, latest) = self.denied.entry(source).or_insert((now, now));
         *latest = now;
         now.since(*first)
+    }
+
+    /// Returns the time since which all of these endpoints deny their source. `None`: one does not.
+    pub fn denied_since(
+        &mut self,
+        mut sources: impl Iterator<Item = (EndpointId, SourceKey)>,
+        now: Millis,
+    ) -> Option<Millis> {
+        self.forget_old_denials(now);
+        sources.try_fold(Millis(0), |since, it| Some(since.max(self.denied.get(&it)?.0)))
+    }
+
+    /// An earlier hand-over's denials say nothing about this one.
+    fn forget_old_denials(&mut self, now: Millis) {
+        self.denied.retain(|_, (_, latest)| now.since(*latest) < REPLAY_DENIED_MAX);
     }
 }
 
@@ -84,5 +98,18 @@ mod tests {
             replay.on_try((EndpointId(0), SourceKey(1)), is_denied, Millis(now)).0
         });
         assert_eq!(denied_for, [0, 5_000, 0, 0, 2_000, 0]);
+    }
+
+    #[test]
+    fn a_source_is_denied_everywhere_since_the_last_endpoint_has_begun_with_that() {
+        let (mut replay, both) =
+            (FailedReplay::default(), [0, 1].map(|it| (EndpointId(it), SourceKey(1))));
+        let mut since = |denying: Option<usize>, now: u64| {
+            denying.into_iter().for_each(|it| _ = replay.on_try(both[it], true, Millis(now)));
+            replay.denied_since(both.into_iter(), Millis(now)).map(|it| it.0)
+        };
+        let seen =
+            [since(Some(0), 10), since(Some(1), 20), since(Some(0), 30), since(None, 300_000)];
+        assert_eq!(seen, [None, Some(20), Some(20), None]);
     }
 }

@@ -11,7 +11,7 @@ use crate::base::limits::REPLAY_DENIED_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::ledger::group_ledger::Answer;
+use crate::ledger::group_ledger::{Answer, Patience};
 use crate::ledger::io::request_ledger::Outgoing;
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::core::Core;
@@ -88,8 +88,11 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
         return UNANSWERED;
     };
     let (context, may_send) = (core.send_context(&config), || group.may_send(|| core.now()));
-    // The samples of a standby must not hold up those of a source whose credentials are good.
-    let denied_max = if outgoing.is_promoted { REPLAY_DENIED_MAX } else { Millis(0) };
+    let denied_max = match outgoing.patience {
+        Patience::None => Millis(0),
+        Patience::UntilNextPush if has_pushed_since_denial(core, group.id, outgoing) => Millis(0),
+        Patience::UntilNextPush | Patience::Full => REPLAY_DENIED_MAX,
+    };
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
@@ -113,6 +116,16 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     }
     journaling::on_answered(core, due_answer, answer);
     answer
+}
+
+/// Returns whether a request's source has pushed since all endpoints deny it. A replica can fill only a round that
+/// no endpoint has taken.
+fn has_pushed_since_denial(core: &Core, group: GroupId, outgoing: &Outgoing) -> bool {
+    let (config, now) = (core.config(), core.now());
+    let endpoints = config.direct.iter().chain(config.queued.iter().map(|(id, _)| id));
+    let sources = endpoints.map(|id| (*id, outgoing.request.source()));
+    let since = core.failed_replays.change(group, now, |it| it.denied_since(sources, now));
+    since.is_some_and(|since| outgoing.source.presence().last_heard > since)
 }
 
 /// Returns the endpoint's answer, and the number of samples of invalid series that were taken out.

@@ -22,7 +22,7 @@ use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::clocks::Clocks;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Patience};
 use crate::ledger::held::RequestId;
 use crate::ledger::io::alerts::Alerts;
 use crate::ledger::io::body_reader::Part;
@@ -97,8 +97,7 @@ pub struct Outgoing {
     pub request: WriteRequest,
     /// `None`: all of it.
     pub part: Option<Part>,
-    /// No live source of its seat is better.
-    pub is_promoted: bool,
+    pub patience: Patience,
     ticket: Ticket,
 }
 
@@ -263,7 +262,7 @@ impl RequestLedger {
     ) -> Intake {
         let mut body = HeldBody::of(source, request, at);
         let forwarded = |body: &HeldBody, part, batch| {
-            body.outgoing(part, is_promoted, Ticket::Forwarded(batch))
+            body.outgoing(part, Patience::None, Ticket::Forwarded(batch))
         };
         let Some(mut reading) = reading else {
             let outgoing = is_promoted.then(|| forwarded(&body, None, None));
@@ -365,17 +364,17 @@ impl RequestLedger {
         let body = &self.bodies[&batch.request];
         let part = (body.only_samples != Some(batch.places.len()))
             .then(|| Part { samples: batch.places.clone(), ..Part::default() });
-        Some(body.outgoing(part, self.ranking.is_best(body.source.id), Ticket::Held(batch)))
+        Some(body.outgoing(part, self.ledger.patience(&batch), Ticket::Held(batch)))
     }
 
     fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
         if let Some((body, exemplar_series)) = self.due_exemplars.pop_front() {
             let part = Part { exemplar_series, ..Part::default() };
-            return Some(body.outgoing(Some(part), false, Ticket::Exemplars));
+            return Some(body.outgoing(Some(part), Patience::None, Ticket::Exemplars));
         }
         let first = self.first_unread().filter(|_| now >= self.unread_due)?;
         let body = self.unread.remove(first)?;
-        let outgoing = body.outgoing(None, true, Ticket::Unread);
+        let outgoing = body.outgoing(None, Patience::Full, Ticket::Unread);
         self.unread.push_front(body);
         self.unread_due = Millis(u64::MAX);
         Some(outgoing)
@@ -448,12 +447,12 @@ impl HeldBody {
         HeldBody { source, request, arrived: at.now, recorded: at.unix_now, only_samples: None }
     }
 
-    fn outgoing(&self, part: Option<Part>, is_promoted: bool, ticket: Ticket) -> Outgoing {
+    fn outgoing(&self, part: Option<Part>, patience: Patience, ticket: Ticket) -> Outgoing {
         Outgoing {
             source: self.source.clone(),
             request: self.request.clone(),
             part,
-            is_promoted,
+            patience,
             ticket,
         }
     }

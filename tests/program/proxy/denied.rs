@@ -107,6 +107,97 @@ fn a_held_request_goes_with_the_newest_token_of_its_source() {
     rig.stop();
 }
 
+/// `a` is promoted and `b` its standby. Each scrapes one series every second.
+struct Pair {
+    rig: Rig,
+    start: i64,
+    /// The time by which `b` scrapes later.
+    offset_ms: i64,
+}
+
+impl Pair {
+    /// The rounds 0 to 5 are stored with the token `good`.
+    fn start(storage: &Storage, offset_ms: i64) -> Pair {
+        let rig = Rig::with(storage, Way::Direct, Folder::new(), "", patient);
+        let pair = Pair { rig, start: now_ms() - 300_000, offset_ms };
+        for round in 0..6 {
+            assert_eq!(["a", "b"].map(|it| pair.push(it, round, "good")), [204; 2]);
+        }
+        until("they arrive", || pair.rounds(storage).len() == 6);
+        pair
+    }
+
+    fn push(&self, source: &str, round: i64, token: &str) -> u16 {
+        let (weight, later) = if source == "a" { (2, 0) } else { (1, self.offset_ms) };
+        let message = scrape(&["one"], self.start + 1000 * round + later);
+        let lines = format!("Authorization: Bearer {token}\r\n");
+        self.rig.proxy.connect().ask(&request(source, weight, &lines, &message)).status
+    }
+
+    /// Pushes as Prometheus does: again after a 503.
+    fn deliver(&self, source: &str, round: i64, token: &str) {
+        until("the source may go on", || self.push(source, round, token) != 503);
+    }
+
+    fn rounds(&self, storage: &Storage) -> Vec<i64> {
+        storage.times("one").iter().map(|time| (time - self.start) / 1000).collect()
+    }
+}
+
+#[test]
+fn a_standby_fills_in_for_a_denied_source_whose_samples_are_held() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    // At some offsets a sample of `a` comes to wait behind one of `b`. After a gap it does at each.
+    for (offset_ms, first_denied) in (0..500).step_by(50).flat_map(|it| [(it, 6), (it, 7)]) {
+        let storage = tokens.storage();
+        let pair = Pair::start(&storage, offset_ms);
+        let mut round = 6;
+        until(&format!("b fills in, {offset_ms} ms later, and a is denied {first_denied}"), || {
+            if round >= first_denied {
+                pair.deliver("a", round, "expired");
+            }
+            pair.deliver("b", round, "good");
+            std::thread::sleep(Duration::from_millis(100));
+            round += 1;
+            pair.rounds(&storage).len() >= 12
+        });
+        assert_eq!(pair.rounds(&storage)[..12], Vec::from_iter(0..12), "{offset_ms} ms");
+        pair.rig.stop();
+    }
+}
+
+#[test]
+fn a_held_sample_of_the_promoted_source_waits_for_its_next_token_although_a_standby_lives() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good", "Bearer new"]);
+    let storage = tokens.storage();
+    let pair = Pair::start(&storage, 300);
+    // Both have missed a round, which `a` can't know.
+    assert_eq!([pair.push("a", 7, "expired"), pair.push("b", 7, "good")], [204; 2]);
+    until("it is tried again and again", || storage.requests() >= 6 + 3);
+    pair.deliver("a", 8, "new");
+    until("both arrive", || pair.rounds(&storage).len() == 8);
+    assert_eq!(storage.times("one")[6..], [pair.start + 7_000, pair.start + 8_000]);
+    pair.rig.stop();
+}
+
+#[test]
+fn the_last_sample_of_a_round_outlasts_a_time_in_which_all_replicas_are_denied() {
+    let tokens = Tokens::default();
+    tokens.set(&["Bearer good"]);
+    let storage = tokens.storage();
+    let pair = Pair::start(&storage, 300);
+    tokens.set(&["Bearer of-nobody"]);
+    assert_eq!([pair.push("b", 6, "good"), pair.push("a", 6, "good")], [204, 401]);
+    until("it is tried again and again", || storage.requests() >= 7 + 3);
+    assert_eq!(pair.push("a", 7, "good"), 503);
+    tokens.set(&["Bearer good"]);
+    pair.deliver("a", 7, "good");
+    until("all arrive", || pair.rounds(&storage) == Vec::from_iter(0..8));
+    pair.rig.stop();
+}
+
 #[test]
 fn the_credentials_of_another_source_tenant_or_user_are_never_lent() {
     // The users `one` and `two`.
