@@ -227,6 +227,26 @@ fn a_sample_that_a_step_too_long_has_covered_counts_as_late_when_the_step_is_con
     assert_eq!((scene.counts(B).stored, scene.counts(B).late), (0, 1));
 }
 
+#[test]
+fn a_sample_that_has_looked_late_for_a_while_counts_as_covered_once() {
+    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64), (A, 80)]);
+    assert!(scene.poll_at(140).is_none() && scene.ledger.has_uncounted_drops());
+    scene.play(&[(A, 16)]);
+    assert!(scene.poll_at(1_000).is_none() && !scene.ledger.has_uncounted_drops());
+    assert_eq!(scene.counts(B), SampleCounts { covered: 1, ..SampleCounts::default() });
+}
+
+#[test]
+fn values_before_a_series_only_stored_marker_count_as_before_first() {
+    let mut scene = Scene::empty();
+    scene.elect([true, false]);
+    scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..sample(7, 200) }]);
+    scene.play(&[4, 20, 36, 52, 68, 84, 100].map(|second| (B, second)));
+    assert!([300, 1_000].into_iter().all(|second| scene.poll_at(second).is_none()));
+    assert_eq!(scene.counts(B), SampleCounts { before_first: 7, ..SampleCounts::default() });
+}
+
 /// Plays values, and markers at the negative seconds, in a healthy pair. Returns the number of late samples.
 fn late_of(role: Role, samples: &[(SourceId, i64)]) -> u64 {
     let mut scene = Scene::empty();
