@@ -247,6 +247,23 @@ fn values_before_a_series_only_stored_marker_count_as_before_first() {
     assert_eq!(scene.counts(B), SampleCounts { before_first: 7, ..SampleCounts::default() });
 }
 
+#[test]
+fn a_failed_scrape_gives_way_only_to_its_own_round_when_a_late_one_has_made_up_uneven() {
+    let cases = [2, 4, 10].map(|later| [(later, Kind::Down), (later, Kind::Value)]);
+    for (later, of_b) in cases.concat() {
+        let mut scene = Scene::empty();
+        for second in [0, 16, 32, 48, 68, 80, 96, 112, 128] {
+            for (source, later, kind) in [(A, 0, Kind::Down), (B, later, of_b)] {
+                let kind = if second == 96 { kind } else { Kind::Value };
+                scene.deliver(source, &[Sample { kind, ..up(second + later) }]);
+            }
+        }
+        // At 10, a good scrape of `b` lies nearer to the failed one of `a` than its failed one.
+        let of_b = u64::from(of_b == Kind::Value || later == 10);
+        assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (9 - of_b, of_b), "{later}");
+    }
+}
+
 /// Plays values, and markers at the negative seconds, in a healthy pair. Returns the number of late samples.
 fn late_of(role: Role, samples: &[(SourceId, i64)]) -> u64 {
     let mut scene = Scene::empty();

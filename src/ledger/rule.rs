@@ -236,6 +236,7 @@ impl Rule<'_> {
             Kind::StaleMarker => (oldest, self.awaited_by_marker(self.held.stamp(oldest), pace)),
             Kind::Value | Kind::Down => {
                 let end = self.round_end(self.held[oldest].time, pace);
+                let end = self.before_scrape_after_down(oldest, end, pace).unwrap_or(end);
                 let is_in_round = |link: &Link| {
                     self.held[*link].time <= end && self.held[*link].kind != Kind::StaleMarker
                 };
@@ -292,6 +293,15 @@ impl Rule<'_> {
             Some(end) if oldest <= end => end,
             Some(_) | None => oldest + pace.half(),
         }
+    }
+
+    /// Returns an earlier end for the round of an uneven `up` with a failed scrape. That round is so wide that the
+    /// same source's next scrape would hide the failure.
+    fn before_scrape_after_down(&self, oldest: Link, end: i64, pace: Option<Pace>) -> Option<i64> {
+        let pace = pace.filter(|_| self.series.steps.is_uneven())?;
+        let samples = self.held.chain(oldest).map(|link| &self.held[link]);
+        let down = samples.take_while(|it| it.time <= end).find(|it| it.kind == Kind::Down)?;
+        Some(end.min(down.time + pace.soonest() - 1))
     }
 
     fn awaited_by_value(
