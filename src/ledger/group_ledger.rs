@@ -456,9 +456,9 @@ impl Ledger {
     /// Returns the patience with a denial of this batch.
     pub fn patience(&self, batch: &Batch) -> Patience {
         let source = self.held[batch.index].source;
-        if self.sources[source].replicas.iter().all(|it| self.sources[*it].is_denied) {
+        if !self.sources.has_undenied_replica(source) {
             Patience::Full
-        } else if self.sources.is_promoted(source) {
+        } else if self.sources.promoted_beside(source) == Some(source) {
             Patience::UntilNextPush
         } else {
             Patience::None

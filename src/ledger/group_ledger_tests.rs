@@ -3,7 +3,7 @@
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Patience};
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::RankedSource;
 use crate::ledger::survey::{Lack, TargetCount};
@@ -262,6 +262,24 @@ fn a_failed_scrape_gives_way_only_to_its_own_round_when_a_late_one_has_made_up_u
         let of_b = u64::from(of_b == Kind::Value || later == 10);
         assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (9 - of_b, of_b), "{later}");
     }
+}
+
+#[test]
+fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
+    let mut scene = Scene::empty();
+    let batch = scene.push(A, 0).expect("it goes");
+    assert_eq!(scene.ledger.patience(&batch), Patience::Full);
+    assert!(scene.push(B, 4).is_none());
+    assert_eq!(scene.ledger.patience(&batch), Patience::UntilNextPush);
+    scene.elect([true, false]);
+    assert_eq!(scene.ledger.patience(&batch), Patience::Full);
+    scene.ledger.on_election(&[RankedSource {
+        id: B,
+        seat: 0,
+        is_live: true,
+        is_word_final: false,
+    }]);
+    assert_eq!(scene.ledger.patience(&batch), Patience::None);
 }
 
 /// Plays values, and markers at the negative seconds, in a healthy pair. Returns the number of late samples.

@@ -234,6 +234,13 @@ impl Sources {
         self.promoted_in(self[slot].seat)
     }
 
+    /// Returns whether another live source of the seat in which this one is, or was, may have good credentials.
+    /// A source that is only expected may never come.
+    pub fn has_undenied_replica(&self, slot: Slot) -> bool {
+        let mut others = self.live().filter(|it| *it != slot).map(|it| &self[it]);
+        others.any(|it| it.seat == self[slot].seat && it.front().is_some() && !it.is_denied)
+    }
+
     /// Returns the source itself, or the promoted one of its seat if it is forgotten and has no metrics any more.
     pub fn heir_of(&self, slot: Slot) -> Slot {
         self.promoted_beside(slot).filter(|_| self[slot].rank == usize::MAX).unwrap_or(slot)
