@@ -410,17 +410,18 @@ impl Ledger {
         };
         // Rules are evaluated once a minute by default.
         let step = series.steps.pace().unpack().map_or(MINUTE.0 as i64, |pace| pace.step);
-        let end = horizon(stored.time() + 2 * step, step);
-        let has_abandoned = |promoted: &Slot| {
-            self.sources[*promoted].has_passed(end)
-                && silence.0 >= end.abs_diff(stored.time())
-                && series.newest_of(*promoted).is_none_or(|it| it.time() <= stored.time())
+        let Some(promoted) = self.sources.promoted_beside(stored.source()) else {
+            return AlertState::Open;
         };
-        match self.sources.promoted_beside(stored.source()).filter(has_abandoned) {
-            Some(it) => {
-                AlertState::Abandoned(self.sources[it].id, UnixMillis(stored.time() + step / 2))
-            }
-            None => AlertState::Open,
+        // A marker is stored only in a time for which its source has the word.
+        let time = (stored.time() + step / 2).max(self.sources.speaks_since(promoted));
+        let end = horizon(time.max(stored.time() + 2 * step), step);
+        let has_abandoned = self.sources[promoted].has_passed(end)
+            && silence.0 >= end.abs_diff(stored.time())
+            && series.newest_of(promoted).is_none_or(|it| it.time() <= stored.time());
+        match has_abandoned {
+            true => AlertState::Abandoned(self.sources[promoted].id, UnixMillis(time)),
+            false => AlertState::Open,
         }
     }
 

@@ -3,7 +3,9 @@
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Patience};
+use crate::ledger::group_ledger::{
+    Admission, AlertState, Answer, Batch, Ledger, LedgerSettings, Patience,
+};
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::RankedSource;
 use crate::ledger::survey::{Lack, TargetCount};
@@ -280,6 +282,31 @@ fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
         is_word_final: false,
     }]);
     assert_eq!(scene.ledger.patience(&batch), Patience::None);
+}
+
+#[test]
+fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
+    let alert = |second| Sample { role: Role::Alert, ..sample(7, second) };
+    for last_scrape in 33..48 {
+        let mut scene = Scene::empty();
+        let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+        scene.ledger.on_election(&[B, A].map(source));
+        for sample in [alert(0), alert(16), alert(32), sample(8, last_scrape)] {
+            scene.deliver(B, &[sample]);
+        }
+        scene.elect([true, true]);
+        for second in (48..160).step_by(16) {
+            scene.deliver(B, &[alert(second)]);
+            scene.deliver(A, &[sample(8, second + 1)]);
+        }
+        let state = scene.ledger.alert_state(SeriesId(7), scene.now);
+        let AlertState::Abandoned(A, time) = state else { panic!("{state:?}") };
+        let marker = Sample { time, kind: Kind::StaleMarker, ..alert(0) };
+        scene.ledger.on_own_request(A, &[marker], scene.now);
+        scene.poll_at(160).into_iter().for_each(|batch| scene.answer(batch, Answer::Stored));
+        let stored = scene.ledger.explain(SeriesId(7), scene.now).and_then(|it| it.stored);
+        assert!(stored.is_some_and(|it| it.is_marker), "{last_scrape}: {stored:?}");
+    }
 }
 
 /// Plays values, and markers at the negative seconds, in a healthy pair. Returns the number of late samples.

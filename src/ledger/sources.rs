@@ -255,6 +255,12 @@ impl Sources {
         }
     }
 
+    /// Returns the first time about which a promoted source is the [speaker](Sources::speaker).
+    pub fn speaks_since(&self, promoted: Slot) -> i64 {
+        let predecessor = self[promoted].predecessor.filter(|(before, _)| self[*before].is_live);
+        predecessor.map_or(i64::MIN, |(_, until)| until + 1)
+    }
+
     /// Returns whether no live source of its seat is better.
     pub fn is_promoted(&self, slot: Slot) -> bool {
         self[slot].replicas.first().is_none_or(|best| self[*best].rank > self[slot].rank)
