@@ -454,7 +454,7 @@ impl Ledger {
         self.backoff.is_failing()
     }
 
-    /// Returns the patience with a denial of this batch.
+    /// Returns how long this batch is tried again if the endpoints answer 401, 403 or 404.
     pub fn patience(&self, batch: &Batch) -> Patience {
         let source = self.held[batch.index].source;
         if !self.sources.has_undenied_replica(source) {

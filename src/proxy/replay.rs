@@ -118,8 +118,8 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     answer
 }
 
-/// Returns whether a request's source has pushed since all endpoints deny it. A replica can fill only a round that
-/// no endpoint has taken.
+/// Returns whether a request's source has pushed after all endpoints began to deny it. All count, because a
+/// replica can fill only a round that no endpoint has taken.
 fn has_pushed_since_denial(core: &Core, group: GroupId, outgoing: &Outgoing) -> bool {
     let (config, now) = (core.config(), core.now());
     let endpoints = config.direct.iter().chain(config.queued.iter().map(|(id, _)| id));

@@ -197,8 +197,8 @@ mod tests {
     use crate::wire::remote_write::snappy;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 
-    /// Plays samples of `a` and `b`, each at a second of the clock and with one of its own. Returns the examples of
-    /// the late losses, the newest first.
+    /// Plays pushes of the sources `a` and `b`: second of arrival, source, series, and the sample's second.
+    /// Returns the example series of each late loss, the newest loss first.
     fn late_examples(pushes: &[(u64, &str, &str, i64)]) -> Vec<Vec<String>> {
         let context = Arc::new(LedgerContext::for_test(GroupRegistry::new(1, 10)));
         let [a, b] = ["a", "b"].map(|name| {
