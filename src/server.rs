@@ -24,7 +24,7 @@ use arc_swap::ArcSwap;
 use crate::admin;
 use crate::admin::reloads::ReloadHistory;
 use crate::admin::state::{AdminState, Upstreams};
-use crate::base::limits::{ENDPOINTS_EVER_MAX, PROMOTION_RESERVED};
+use crate::base::limits::{ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, PROMOTION_RESERVED};
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
@@ -35,8 +35,8 @@ use crate::election::group_view::Cause;
 use crate::election::io::state_file::StateFile;
 use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
-use crate::journal::io::hold_dir::HoldDir;
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
+use crate::journal::io::writer::WriterThread;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::history::HandoverRecord;
@@ -74,6 +74,7 @@ pub struct RunningServer {
     /// Checks passwords; ends when the last core has ended.
     password_thread: Option<JoinHandle<()>>,
     reloader: Reloader,
+    hold_dir: Option<WriterThread>,
     loss_file: Option<loss_file::LossFileThread>,
     clock: Clock,
     log: Log,
@@ -116,7 +117,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let groups = groups.with_reserved(reserved_groups(&state, clock));
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
-    let hold_dir = open_hold_dir(&config, cores, &groups, clock, &log)?;
+    let hold_dir = open_hold_dir(&config, &groups, clock, &log)?;
     let (hold_dirs, inherited, hold_dir_space) =
         hold_dir.map(|it| (it.dirs, it.records, Some(it.space))).unwrap_or_default();
     let ledgers = Arc::new(Ledgers::new(LedgerContext {
@@ -137,6 +138,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         let at = Moment { now: clock.now(), unix_now: time };
         journaling::inherit(&ledgers, &mut reader, (&seat, &source), record, at);
     }
+    // Only now do the groups know which files they still need.
+    let hold_dir = hold_dirs.into_iter().next().map(|dir| WriterThread::start(dir, clock));
+    let hold_dir = hold_dir.transpose().map_err(StartError::Thread)?;
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: Default::default(), relaying };
     let registry = EndpointRegistry::default().updated(&config, clock, &log)?;
@@ -158,8 +162,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         driver: config.driver,
         cpu: None,
         copies: config.cluster.as_ref().filter(|it| it.has_copies).map(|it| it.mode),
+        hold_dir: hold_dir.as_ref().map(|it| it.writer.clone()),
     };
-    let workers = start_cores(cores, &cpus, &worker_settings, hold_dirs, clock)?;
+    let workers = start_cores(cores, &cpus, &worker_settings, clock)?;
     if let Some(worker) = workers.first() {
         log.info(&format!("cores: {cores} on {}", worker.driver.name()));
     }
@@ -256,6 +261,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         workers,
         password_thread,
         reloader,
+        hold_dir,
         loss_file,
         clock,
         log,
@@ -333,6 +339,9 @@ impl RunningServer {
                 self.log.error(&format!("a core ended badly: {error}"));
             }
         }
+        if self.hold_dir.is_some_and(|thread| !thread.stop(HOLD_WRITE_DEADLINE)) {
+            self.log.error("--hold-dir has not taken the last records: its disk hangs");
+        }
         // The thread has no panics of its own.
         self.password_thread.into_iter().for_each(|password_thread| _ = password_thread.join());
         if let Some(gossip) = self.gossip {
@@ -378,7 +387,6 @@ fn open_state_file(config: &Config) -> Result<Option<StateFile>, StartError> {
 
 fn open_hold_dir(
     config: &Config,
-    cores: usize,
     groups: &GroupRegistry,
     clock: Clock,
     log: &Log,
@@ -387,7 +395,7 @@ fn open_hold_dir(
     let settings = HoldDirSettings {
         bytes_max: config.hold_dir_bytes_max as u64,
         memory_bytes_max: config.hold_bytes_max,
-        cores,
+        cores: 1,
         replica_labels: config.recognition.replica_labels.clone(),
     };
     let open = || {
@@ -433,17 +441,15 @@ fn start_cores(
     cores: usize,
     cpus: &[usize],
     worker_settings: &WorkerSettings,
-    hold_dirs: Vec<HoldDir<LockedDir>>,
     clock: Clock,
 ) -> Result<Vec<Worker>, StartError> {
     // Two processes with one core each should not share the first processor.
     let first = if cores < cpus.len() { std::process::id() as usize } else { 0 };
     let mut workers: Vec<Worker> = Vec::with_capacity(cores);
-    let mut hold_dirs = hold_dirs.into_iter();
     for index in 0..cores {
         let cpu = (cores <= cpus.len()).then(|| cpus[(first + index) % cpus.len()]);
         let settings = WorkerSettings { cpu, ..worker_settings.clone() };
-        match Worker::start(index, settings, hold_dirs.next()) {
+        match Worker::start(index, settings) {
             Ok(worker) => workers.push(worker),
             Err(error) => {
                 for worker in workers {

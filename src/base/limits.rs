@@ -269,11 +269,21 @@ pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// are freed whole.
 pub const HOLD_DIR_BYTES_MAX: usize = 4 * HOLD_BYTES_MAX;
 
-/// Size of a file in `--hold-dir`, unless one record is longer. A core carries one over in some milliseconds.
+/// Size of a file in `--hold-dir`, unless one record is longer. One is carried over in some milliseconds.
 pub const HOLD_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
-/// After a write to `--hold-dir` that takes this long, the disk is left alone for [`QUEUE_SLOW_FOR`].
-pub const HOLD_SLOW_WRITE: Millis = Millis(1_000);
+/// A write to `--hold-dir` that takes this long has waited for the disk. The promoted source waits no longer.
+pub const HOLD_QUICK_WRITE: Millis = Millis(10);
+
+/// The status names `--hold-dir` when slow writes in a row have taken so long. A busy machine delays one by less.
+pub const HOLD_SLOW_NAMED_AFTER: Millis = Millis(1_000);
+
+/// Longest wait of a standby for `--hold-dir`, and of a shutdown. Far below a Prometheus' `remote_timeout` of 30 s.
+pub const HOLD_WRITE_DEADLINE: Millis = Millis(5_000);
+
+/// Records that wait for a slow `--hold-dir`: more than five seconds of a pair with 1.5 million series. Standbys
+/// get 503 at half of it, and at all of it the promoted source goes on unrecorded.
+pub const HOLD_INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Copies for another node that share a request. The last one may be as long as any body.
 pub const COPIES_BATCH_BYTES: usize = 1024 * 1024;

@@ -103,6 +103,12 @@ impl<'r> RecordContent<'r> {
         }
     }
 
+    /// Points to another copy of the same head and body, without hashing the body again.
+    pub fn with_bytes<'b>(&self, head: &'b [u8], body: &'b [u8]) -> RecordContent<'b> {
+        let RecordContent { kind, protocol, id, body_digest, .. } = *self;
+        RecordContent { kind, protocol, id, head, body, body_digest }
+    }
+
     /// The answer to this sent request.
     pub fn answered(&self) -> RecordContent<'static> {
         let RecordContent { protocol, id, .. } = *self;

@@ -30,7 +30,7 @@ use crate::election::group_view::Event;
 use crate::election::identity::IdentityConfig;
 use crate::election::io::publish::publish;
 use crate::election::thread_settings::MergeMode;
-use crate::journal::io::hold_dir::HoldDir;
+use crate::journal::io::writer::HoldDirWriter;
 use crate::journal::outbox::Outbox;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::Moment;
@@ -38,7 +38,6 @@ use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::{ReaderPlace, SideReader};
-use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
 use crate::runtime::buffers::{LargeBodyBudget, ReadPool};
@@ -110,7 +109,7 @@ pub struct Core {
 /// One core's part of the journal, see [`journaling`](crate::proxy::journaling).
 #[derive(Default)]
 pub struct CoreJournal {
-    pub hold_dir: Option<RefCell<HoldDir<LockedDir>>>,
+    pub hold_dir: Option<Arc<HoldDirWriter>>,
     /// `None`: no other node gets copies.
     pub copies: Option<ClusterMode>,
     pub outboxes: RefCell<HashMap<SocketAddr, Outbox>>,

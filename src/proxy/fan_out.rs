@@ -89,8 +89,8 @@ pub async fn send(
     result
 }
 
-/// Writes to the journal that a request goes out, and waits for its copy. Fails if the lead is lost
-/// meanwhile.
+/// Writes to the journal that a request goes out, and waits for a quick disk and for its copy. Fails if
+/// the lead is lost meanwhile.
 pub async fn record_sending(
     core: &Rc<Core>,
     group: &Arc<GroupState>,
@@ -99,7 +99,8 @@ pub async fn record_sending(
 ) -> Result<Option<DueAnswer>, Refusal> {
     let source = recorded_for.filter(|_| core.journal.is_on());
     let recorded = source.and_then(|source| journaling::on_sent(core, group, source, request));
-    let Some((due_answer, copy)) = recorded else { return Ok(None) };
+    let Some((due_answer, written, copy)) = recorded else { return Ok(None) };
+    written.wait(core).await?;
     let has_copy = copy.is_some();
     if let Some(copy) = copy {
         let began = core.now();

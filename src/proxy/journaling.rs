@@ -1,19 +1,22 @@
 //! Writes the [journal](crate::journal) on the way of a request, and takes in the copies of other nodes.
 //!
-//! A standby whose request can't be written to `--hold-dir` is refused, and keeps it. Nothing else is: the data
-//! of the promoted source goes on whatever a disk or another node does, unless this node may be cut off.
+//! A standby waits until its request is in `--hold-dir`. If that fails or takes too long it is refused, and keeps
+//! the request. Nothing else is refused: the data of the promoted source goes on whatever a disk or another node
+//! does, unless this node may be cut off.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 
-use crate::base::limits::{COPIES_DEADLINE, LEASE};
+use crate::base::limits::{COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEASE};
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
-use crate::journal::io::hold_dir::HoldDirFault;
 use crate::journal::io::summaries::{inherited_of, record_of, take_in};
+use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWait};
 use crate::journal::outbox::{CopyBatch, Outbox};
 use crate::journal::record::{COPY_SALT, Record, RecordContent, Records};
 use crate::ledger::group_ledger::Answer;
@@ -39,6 +42,40 @@ const COPIES_CONNECTION: u64 = u64::MAX;
 /// Ends when the other node has a copy, or has failed.
 pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
 
+/// A record on its way to `--hold-dir`, if there is such a folder.
+#[derive(Default)]
+#[must_use]
+pub struct PendingWrite(Option<(WriteTicket, WriteWait)>);
+
+impl PendingWrite {
+    /// Waits as the record's [`WriteWait`] says. Only [`WriteWait::UntilWritten`] can fail.
+    pub async fn wait(self, core: &Core) -> Result<(), Refusal> {
+        let Some((writer, (ticket, wait))) = core.journal.hold_dir.as_ref().zip(self.0) else {
+            return Ok(());
+        };
+        let (is_needed, due) =
+            (wait == WriteWait::UntilWritten, core.now().after(HOLD_WRITE_DEADLINE));
+        poll_fn(|context| {
+            if ticket.is_written().is_some()
+                || !is_needed && writer.is_slow()
+                || core.just_now() >= due
+            {
+                return Poll::Ready(());
+            }
+            // The writer wakes the core, and so does each beat.
+            core.parked.add(context.waker());
+            Poll::Pending
+        })
+        .await;
+        if !is_needed || ticket.is_written() == Some(true) {
+            return Ok(());
+        }
+        writer.on_timeout(&ticket);
+        report_hold_dir(core);
+        Err(Refusal::HoldDirFailed)
+    }
+}
+
 /// The record that is due when the endpoints have answered a request for good.
 pub struct DueAnswer {
     seat: Arc<GroupState>,
@@ -51,18 +88,16 @@ pub fn on_held<'c>(
     seat: &Arc<GroupState>,
     source: &Arc<SourceState>,
     request: &WriteRequest,
-) -> Result<PendingCopy<'c>, Refusal> {
+    wait: WriteWait,
+) -> Result<(PendingWrite, PendingCopy<'c>), Refusal> {
     let config = core.config();
     let head = config.common_head(request).map_err(Refusal::Head)?;
-    let mut record =
+    let record =
         record_of(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
-    append(core, &mut record, seat).map_err(|_| Refusal::HoldDirFailed)?;
+    let written = append(core, &record, Some(request), seat, wait);
     // In mirror mode each node gets it from its source.
-    Ok(if core.journal.copies == Some(ClusterMode::Relay) {
-        copy(core, seat, &record)
-    } else {
-        None
-    })
+    let is_copied = core.journal.copies == Some(ClusterMode::Relay);
+    Ok((written, if is_copied { copy(core, seat, &record) } else { None }))
 }
 
 /// To be called before a request goes to the endpoints. `seat` is any of the source's group.
@@ -71,15 +106,17 @@ pub fn on_sent<'c>(
     seat: &Arc<GroupState>,
     source: &Arc<SourceState>,
     request: &WriteRequest,
-) -> Option<(DueAnswer, PendingCopy<'c>)> {
+) -> Option<(DueAnswer, PendingWrite, PendingCopy<'c>)> {
     let own = || core.groups.seats_of(seat).into_iter().find(|seat| source.is_in(seat.id));
     let seat =
         if source.is_in(seat.id) { seat.clone() } else { own().unwrap_or_else(|| seat.clone()) };
     let config = core.config();
     let head = config.common_head(request).ok()?;
     let content = RecordContent::sent(request, &head);
-    let pending = write(core, &seat, source, content);
-    Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, pending))
+    let record = record_of(&seat, source, content, core.clock.unix_now());
+    let written = append(core, &record, Some(request), &seat, WriteWait::WhileQuick);
+    let copied = copy(core, &seat, &record);
+    Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, written, copied))
 }
 
 /// Returns whether a request may go although the next leader may not know of it.
@@ -92,15 +129,18 @@ pub fn may_go_untold(core: &Core, group: &GroupState, has_copy: bool) -> bool {
     is_renewed && (has_copy || core.journal.copies.is_none() || group.is_lead_certain(core.now()))
 }
 
-/// Nobody waits for this copy: without it the request is sent again, with the same values.
+/// Nobody waits for this record: without it the request is sent again, with the same values.
 pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
     if let Some(due) = due.filter(|_| matches!(answer, Answer::Stored | Answer::Rejected)) {
-        write(core, &due.seat, &due.source, due.content);
+        let record = record_of(&due.seat, &due.source, due.content, core.clock.unix_now());
+        let _ = append(core, &record, None, &due.seat, WriteWait::None);
+        copy(core, &due.seat, &record);
     }
 }
 
-/// Takes in the records of the node that leads.
-pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
+/// Takes in the records of the node that leads. Returns the write of the last one, which ends after all others.
+pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusal> {
+    let mut written = PendingWrite::default();
     let (config, at) = (core.config(), core.moment());
     let has_room = core.ledgers.context.memory.has_room_for_copies();
     let mut records = Records::of(bytes, COPY_SALT);
@@ -119,13 +159,14 @@ pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<(), Refusal> {
             inherited,
             at,
         );
-        // After all nodes have restarted, this one may be the first to lead. A fault is told there.
-        let _ = append(core, &mut Record { time: at.unix_now, ..record }, &seat);
+        // After all nodes have restarted, this one may be the first to lead.
+        let record = Record { time: at.unix_now, ..record };
+        written = append(core, &record, None, &seat, WriteWait::WhileQuick);
     }
     if !has_room {
         return Err(Refusal::HoldFull);
     }
-    if records.rest().is_empty() { Ok(()) } else { Err(Refusal::CopiesUnreadable) }
+    if records.rest().is_empty() { Ok(written) } else { Err(Refusal::CopiesUnreadable) }
 }
 
 /// Gives a record of an earlier process, or of the node that leads, to its group's ledger.
@@ -150,33 +191,26 @@ pub fn inherit(
 
 pub fn on_beat(core: &Core) {
     core.journal.outboxes.borrow_mut().retain(|_, outbox| !outbox.is_idle(core.now()));
-    if let Some(Err(fault)) = core.journal.hold_dir.as_ref().map(|dir| dir.borrow_mut().on_beat()) {
-        tell_of_hold_dir(core, &fault);
-    }
+    report_hold_dir(core);
 }
 
-fn write<'c>(
-    core: &'c Rc<Core>,
-    seat: &Arc<GroupState>,
-    source: &Arc<SourceState>,
-    content: RecordContent<'_>,
-) -> PendingCopy<'c> {
-    let mut record = record_of(seat, source, content, core.clock.unix_now());
-    // A fault is told there.
-    let _ = append(core, &mut record, seat);
-    copy(core, seat, &record)
+/// Returns whether the next process finds all held requests that were acknowledged.
+pub fn is_held_on_disk(core: &Core) -> bool {
+    core.journal.hold_dir.as_ref().is_some_and(|writer| !writer.lacks_acknowledged())
 }
 
+/// Hands a record to the writer of `--hold-dir`. With the record's `request`, its body need not be copied.
 fn append(
     core: &Core,
-    record: &mut Record<'_>,
+    record: &Record<'_>,
+    request: Option<&WriteRequest>,
     seat: &Arc<GroupState>,
-) -> Result<(), HoldDirFault> {
-    let Some(dir) = &core.journal.hold_dir else { return Ok(()) };
-    dir.borrow_mut().append(record, &core.groups.first_seat(seat)).inspect_err(|fault| {
-        core.handle.counters.add(Counter::HoldDirUnwritten, 1);
-        tell_of_hold_dir(core, fault);
-    })
+    wait: WriteWait,
+) -> PendingWrite {
+    PendingWrite(core.journal.hold_dir.as_ref().map(|writer| {
+        let (group, waiter) = (core.groups.first_seat(seat), (wait, &core.handle.waker));
+        (writer.submit(QueuedRecord::new(record, request, group, waiter)), wait)
+    }))
 }
 
 fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> PendingCopy<'c> {
@@ -248,8 +282,14 @@ async fn send_batch(
     taken
 }
 
-fn tell_of_hold_dir(core: &Core, fault: &HoldDirFault) {
-    tell(core, &core.handle.hold_dir_trouble, format!("--hold-dir {fault}"));
+/// Counts and logs the writer's faults, on whichever core asks first.
+fn report_hold_dir(core: &Core) {
+    let Some(writer) = &core.journal.hold_dir else { return };
+    let FaultReport { fault, unwritten } = writer.take_report();
+    core.handle.counters.add(Counter::HoldDirUnwritten, unwritten);
+    if let Some(fault) = fault {
+        tell(core, &core.handle.hold_dir_trouble, format!("--hold-dir {fault}"));
+    }
 }
 
 /// Notes a fault for the status, and logs it when it begins.

@@ -12,10 +12,11 @@
 //!
 //! A large body is read and written by the core's [`side_reader`]. Samples that have waited are
 //! sent by [`replay`], on their group's home core. With `--hold-dir`, and in a
-//! cluster, [`journaling`] records each request that is held or sent.
+//! cluster, [`journaling`] records each request that is held or sent. A thread of its own
+//! [writes](crate::journal::io::writer) the files.
 //!
 //! A request reads the group's published [view](crate::election::group_view) without a lock. It takes two
-//! kinds of short ones, never across a wait: that of its own group's ledger, and that of a queue's inbox.
+//! kinds of short ones, never across a wait: that of its own group's ledger, and that of a queue's or `--hold-dir`'s inbox.
 //! With `--replica-labels` it also looks up their values, under a lock of the process. While an endpoint denies a
 //! token, its answers take a lock of that endpoint.
 //!

@@ -36,7 +36,7 @@ pub fn on_beat(core: &Rc<Core>) {
             if core.side_reader.is_busy() { shared.try_lock() } else { Some(shared.lock()) };
         let Some(mut ledger) = locked else { continue };
         // With a journal on disk, the next process goes on waiting.
-        if core.draining.get() && core.journal.hold_dir.is_none() {
+        if core.draining.get() && !journaling::is_held_on_disk(core) {
             ledger.on_stopping();
         }
         ledger.on_tick(&mut core.body_scratch.borrow_mut(), &core.handle.counters, core.moment());
@@ -52,7 +52,7 @@ pub fn is_done(core: &Core) -> bool {
     let is_sent =
         |it: &Arc<SharedLedger>| !is_home(core, it) || are_drained && !it.lock().has_unsent();
     core.replays.get() == 0
-        && (core.journal.hold_dir.is_some() || core.ledgers.all().values().all(is_sent))
+        && (journaling::is_held_on_disk(core) || core.ledgers.all().values().all(is_sent))
 }
 
 fn is_home(core: &Core, ledger: &SharedLedger) -> bool {

@@ -17,7 +17,7 @@ use crate::base::limits::BEAT;
 use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
-use crate::journal::io::hold_dir::HoldDir;
+use crate::journal::io::writer::HoldDirWriter;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::conn;
@@ -26,7 +26,6 @@ use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::SideReader;
 use crate::proxy::{journaling, replay};
-use crate::queue::io::disk::LockedDir;
 use crate::queue::io::handle::PendingAppends;
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
 use crate::runtime::buffers::ReadPool;
@@ -59,6 +58,7 @@ pub struct WorkerSettings {
     pub cpu: Option<usize>,
     /// See [`CoreJournal::copies`].
     pub copies: Option<ClusterMode>,
+    pub hold_dir: Option<Arc<HoldDirWriter>>,
 }
 
 /// A core that runs.
@@ -70,11 +70,7 @@ pub struct Worker {
 
 impl Worker {
     /// Returns when the core's loop runs.
-    pub fn start(
-        index: usize,
-        start: WorkerSettings,
-        hold_dir: Option<HoldDir<LockedDir>>,
-    ) -> io::Result<Worker> {
+    pub fn start(index: usize, start: WorkerSettings) -> io::Result<Worker> {
         let (waker, wake_reader) = UnixStream::pair()?;
         waker.set_nonblocking(true)?;
         let own_waker = waker.try_clone()?;
@@ -87,7 +83,7 @@ impl Worker {
                 driver::run(start.driver, |driver| async move {
                     wake_reader.set_nonblocking(driver.wants_nonblocking())?;
                     let wake_reader = AsyncUnixStream::from_std(wake_reader)?;
-                    let core = Rc::new(new_core(own_handle, start, hold_dir, own_waker, driver));
+                    let core = Rc::new(new_core(own_handle, start, own_waker, driver));
                     let _ = ready.send(driver);
                     run(core, wake_reader).await
                 })?
@@ -118,7 +114,6 @@ impl Worker {
 fn new_core(
     handle: Arc<CoreHandle>,
     start: WorkerSettings,
-    hold_dir: Option<HoldDir<LockedDir>>,
     waker: UnixStream,
     driver: DriverKind,
 ) -> Core {
@@ -140,7 +135,7 @@ fn new_core(
         replays: Cell::new(0),
         parked: ParkedTasks::default(),
         journal: CoreJournal {
-            hold_dir: hold_dir.map(RefCell::new),
+            hold_dir: start.hold_dir,
             copies: start.copies,
             ..CoreJournal::default()
         },

@@ -48,7 +48,7 @@ counters! {
     HeldBytes = "highlander_held_bytes_total": "Body bytes of those.",
     HoldRefused = "highlander_requests_not_held_total":
         "Remote write requests of a standby that there was no room for, answered 503.",
-    HoldDirUnwritten = "highlander_hold_dir_records_unwritten_total": "Records that --hold-dir did not take. A standby is answered 503 then.",
+    HoldDirUnwritten = "highlander_hold_dir_records_unwritten_total": "Records that --hold-dir did not take, or not in time. A standby is answered 503 then.",
     CopiesSent = "highlander_cluster_copies_sent_total": "Records of held, sent and answered requests that the next leader has taken.",
     CopiesUnsent = "highlander_cluster_copies_unsent_total": "Records that the next leader did not get.",
     Parked = "highlander_requests_parked_total":

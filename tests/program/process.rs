@@ -20,12 +20,17 @@ pub struct Program {
 impl Program {
     /// Starts the program on a free port before `remote`.
     pub fn start(remote: &str, args: &[&str]) -> (Program, SocketAddr) {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_highlander"))
+        Program::start_by(Command::new(env!("CARGO_BIN_EXE_highlander")), remote, args)
+    }
+
+    /// Like [`Program::start`], with a command that becomes the program.
+    pub fn start_by(mut command: Command, remote: &str, args: &[&str]) -> (Program, SocketAddr) {
+        let mut child = command
             .args(["-l", "127.0.0.1:0", "-r", remote])
             .args(args)
             .stderr(Stdio::piped())
             .spawn()
-            .expect("the binary was built");
+            .expect("the command is there");
         let stderr = child.stderr.take().expect("it is piped");
         let (sender, lines) = channel();
         std::thread::spawn(move || {
@@ -45,7 +50,7 @@ impl Program {
     }
 
     /// Reads the log until a line contains `what`.
-    fn line_with(&self, what: &str) -> String {
+    pub fn line_with(&self, what: &str) -> String {
         loop {
             let line = self.line();
             if line.contains(what) {

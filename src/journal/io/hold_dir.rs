@@ -1,4 +1,4 @@
-//! One core's files in `--hold-dir`: records are appended to the newest, and the oldest is deleted.
+//! The files in `--hold-dir`: records are appended to the newest, and the oldest is deleted.
 //!
 //! Nothing is synced: the page cache outlives the process. All groups share the files, so a group that is
 //! stuck would keep them all. When room gets short, its records are carried over to the newest file.
@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::limits::{HOLD_SEGMENT_BYTES, HOLD_SLOW_WRITE, QUEUE_RETRY, QUEUE_SLOW_FOR};
+use crate::base::limits::{HOLD_SEGMENT_BYTES, QUEUE_RETRY};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
@@ -31,10 +31,12 @@ pub struct HoldDir<D: Disk> {
     sources: BTreeMap<SourceKey, RecordedSource>,
     /// The last fault, and the time until which the disk is left alone.
     fault: Option<(HoldDirFault, Millis)>,
-    front: Vec<u8>,
+    /// All but the bodies of the records that are being written.
+    fronts: Vec<u8>,
+    last_sequence: u64,
 }
 
-/// Room and numbers that all cores share.
+/// Room and numbers of the folder, which the metrics read too.
 #[derive(Debug)]
 pub struct HoldDirSpace {
     pub bytes_max: u64,
@@ -64,7 +66,7 @@ struct RecordedSource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HoldDirFault {
     Full,
-    /// A write has kept the core waiting.
+    /// Writes take long, or hang.
     Slow,
     Failed(String),
 }
@@ -101,7 +103,8 @@ impl<D: Disk> HoldDir<D> {
             spare: None,
             sources: BTreeMap::new(),
             fault: None,
-            front: Vec::new(),
+            fronts: Vec::new(),
+            last_sequence: 0,
         }
     }
 
@@ -111,10 +114,35 @@ impl<D: Disk> HoldDir<D> {
         record: &mut Record<'_>,
         group: &Arc<GroupState>,
     ) -> Result<(), HoldDirFault> {
-        record.sequence = self.space.first_sequence + self.clock.nanos().0;
-        let key = record.source.key();
-        self.on_recorded(key, group, record.time);
-        self.use_disk(|dir| dir.write(record, key, dir.space.bytes_for_new_records()))
+        self.register(record, group);
+        let taken_max = self.space.bytes_for_new_records();
+        self.use_disk(|dir| dir.write([&*record], taken_max).map(drop))
+    }
+
+    /// Appends records in their order, with one write for each file. Returns the result of each.
+    pub fn append_all(
+        &mut self,
+        records: &mut [(Record<'_>, &Arc<GroupState>)],
+    ) -> Vec<Result<(), HoldDirFault>> {
+        records.iter_mut().for_each(|(record, group)| self.register(record, group));
+        let (mut results, taken_max) = (Vec::new(), self.space.bytes_for_new_records());
+        while results.len() < records.len() {
+            let rest = records[results.len()..].iter().map(|(record, _)| record);
+            match self.use_disk(|dir| dir.write(rest, taken_max)) {
+                Ok(count) => results.resize(results.len() + count, Ok(())),
+                // A smaller record may still fit.
+                Err(fault) => results.push(Err(fault)),
+            }
+        }
+        results
+    }
+
+    fn register(&mut self, record: &mut Record<'_>, group: &Arc<GroupState>) {
+        let by_clock = self.space.first_sequence + self.clock.nanos().0;
+        // A coarse clock gives two records the same time.
+        self.last_sequence = by_clock.max(self.last_sequence + 1);
+        record.sequence = self.last_sequence;
+        self.on_recorded(record.source.key(), group, record.time);
     }
 
     /// Keeps the records of a source for as long as its group needs them.
@@ -152,48 +180,63 @@ impl<D: Disk> HoldDir<D> {
         })
     }
 
-    /// Does `work`, unless the disk has failed or was slow a moment ago.
-    fn use_disk(
+    /// Does `work`, unless the disk has failed a moment ago.
+    fn use_disk<T>(
         &mut self,
-        work: impl FnOnce(&mut Self) -> Result<(), HoldDirFault>,
-    ) -> Result<(), HoldDirFault> {
-        let began = self.clock.now();
-        if let Some((fault, _)) = self.fault.as_ref().filter(|(_, until)| began < *until) {
+        work: impl FnOnce(&mut Self) -> Result<T, HoldDirFault>,
+    ) -> Result<T, HoldDirFault> {
+        let now = self.clock.now();
+        if let Some((fault, _)) = self.fault.as_ref().filter(|(_, until)| now < *until) {
             return Err(fault.clone());
         }
-        let (done, now) = (work(self), self.clock.now());
+        let done = work(self);
         self.fault = match &done {
-            Err(fault @ HoldDirFault::Failed(_)) => Some((fault.clone(), now.after(QUEUE_RETRY))),
-            _ if now.since(began) >= HOLD_SLOW_WRITE => {
-                Some((HoldDirFault::Slow, now.after(QUEUE_SLOW_FOR)))
+            Err(fault @ HoldDirFault::Failed(_)) => {
+                Some((fault.clone(), self.clock.now().after(QUEUE_RETRY)))
             }
             _ => None,
         };
         done
     }
 
+    /// Writes the first record, and as many more as fit into its file. Returns their number.
+    ///
     /// A write that fails leaves the end where it was, and the next one goes there.
-    fn write(
+    fn write<'r>(
         &mut self,
-        record: &Record<'_>,
-        key: SourceKey,
+        records: impl IntoIterator<Item = &'r Record<'r>>,
         taken_max: u64,
-    ) -> Result<(), HoldDirFault> {
-        let body = record.content.body;
-        loop {
-            let segment = self.segments.back_mut();
-            self.front.clear();
-            record.put_front(Salt(segment.as_ref().map_or(0, |it| it.number)), &mut self.front);
-            let bytes = (self.front.len() + body.len()) as u64;
-            if let Some((segment, file)) = segment.zip(self.open.as_ref())
-                && segment.written + bytes + END.len() as u64 <= segment.bytes
-            {
-                self.disk.write_all(file, segment.written, &[&self.front, body, &END])?;
-                segment.add(key, record.time, bytes);
-                return Ok(());
+    ) -> Result<usize, HoldDirFault> {
+        let (mut records, mut fitting, mut bytes) = (records.into_iter().peekable(), Vec::new(), 0);
+        self.fronts.clear();
+        while let Some(record) = records.peek().copied() {
+            let (segment, start) = (self.segments.back(), self.fronts.len());
+            record.put_front(Salt(segment.map_or(0, |it| it.number)), &mut self.fronts);
+            let more = (self.fronts.len() - start + record.content.body.len()) as u64;
+            let room =
+                segment.filter(|_| self.open.is_some()).map_or(0, |it| it.bytes - it.written);
+            if bytes + more + END.len() as u64 <= room {
+                fitting.push((record, start..self.fronts.len()));
+                bytes += more;
+                records.next();
+            } else if fitting.is_empty() {
+                self.fronts.clear();
+                self.begin_segment(more + (SEGMENT_HEAD.len() + END.len()) as u64, taken_max)?;
+            } else {
+                break;
             }
-            self.begin_segment(bytes + (SEGMENT_HEAD.len() + END.len()) as u64, taken_max)?;
         }
+        let Some((segment, file)) = self.segments.back_mut().zip(self.open.as_ref()) else {
+            return Ok(0);
+        };
+        let parts = fitting.iter().flat_map(|(it, at)| [&self.fronts[at.clone()], it.content.body]);
+        let parts: Vec<&[u8]> = parts.chain([&END[..]]).collect();
+        self.disk.write_all(file, segment.written, &parts)?;
+        for (record, front) in &fitting {
+            let bytes = (front.len() + record.content.body.len()) as u64;
+            segment.add(record.source.key(), record.time, bytes);
+        }
+        Ok(fitting.len())
     }
 
     fn begin_segment(&mut self, bytes_min: u64, taken_max: u64) -> Result<(), HoldDirFault> {
@@ -264,7 +307,7 @@ impl<D: Disk> HoldDir<D> {
         {
             let key = record.source.key();
             if record.time >= self.needed_since(key) {
-                self.write(&record, key, self.space.bytes_max)?;
+                self.write([&record], self.space.bytes_max)?;
             }
         }
         // The segment may have been released meanwhile, and its place taken by a new one.

@@ -3,3 +3,4 @@
 pub mod hold_dir;
 pub mod recovery;
 pub mod summaries;
+pub mod writer;

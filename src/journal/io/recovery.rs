@@ -30,12 +30,13 @@ pub struct HoldDirSettings {
     pub bytes_max: u64,
     /// `--hold-memory`.
     pub memory_bytes_max: usize,
+    /// Number of writers, each with files of its own.
     pub cores: usize,
     pub replica_labels: Arc<ReplicaLabels>,
 }
 
 pub struct OpenedHoldDir<D: Disk> {
-    /// One for each core.
+    /// One for each writer.
     pub dirs: Vec<HoldDir<D>>,
     pub space: Arc<HoldDirSpace>,
     /// The records that were found, in order and with their times. The ledgers must get them before any group is led.

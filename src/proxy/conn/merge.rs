@@ -12,6 +12,7 @@ use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::has_lone_source;
+use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
 use crate::ledger::io::body_reader::{BodyReader, Opened};
 use crate::ledger::io::context::Moment;
@@ -69,19 +70,24 @@ impl WriteRequestHandler<'_> {
         let Taken { goes, is_held, counts } =
             core.with_reader(place, |reader| arrival.ask_ledger(reader)).await?;
         let (seat, source) = (self.conn.resolver.group(), self.conn.resolver.source());
-        let recorded = match is_held && core.journal.is_on() {
-            true => journaling::on_held(&core, seat, source, &self.request),
-            false => Ok(None),
-        };
+        // The data of the promoted source goes on whatever a disk does.
+        let is_promoted = self.conn.resolver.is_promoted();
+        let wait = if is_promoted { WriteWait::WhileQuick } else { WriteWait::UntilWritten };
+        let recorded = (is_held && core.journal.is_on())
+            .then(|| journaling::on_held(&core, seat, source, &self.request, wait));
         let answer = match goes {
             Some((outgoing, request)) => Some(self.send(outgoing, &request, is_held).await?),
             None => None,
         };
         match recorded {
-            Ok(Some(copy)) => copy.received().await,
-            // The data of the promoted source goes on whatever a disk does.
-            Err(refusal) if !self.conn.resolver.is_promoted() => return Err(refusal.into()),
-            Ok(None) | Err(_) => {}
+            Some(Ok((written, copy))) => {
+                written.wait(&core).await?;
+                if let Some(copy) = copy {
+                    copy.received().await;
+                }
+            }
+            Some(Err(refusal)) if !is_promoted => return Err(refusal.into()),
+            Some(Err(_)) | None => {}
         }
         drop(in_flight);
         if let Some(answer) = answer {

@@ -14,8 +14,8 @@ use crate::proxy::handover::{now_ms, quick, stored, write};
 use crate::support::*;
 
 /// Scrapes of source `a` before it dies, and of its standby `b` until the node is gone too.
-const OF_PROMOTED: i64 = 6;
-const OF_STANDBY: i64 = 10;
+pub const OF_PROMOTED: i64 = 6;
+pub const OF_STANDBY: i64 = 10;
 
 pub fn holding(folder: &Folder) -> impl Fn(&mut Cli) {
     move |cli| {
@@ -26,11 +26,11 @@ pub fn holding(folder: &Folder) -> impl Fn(&mut Cli) {
     }
 }
 
-fn of_promoted(start: i64, scrape: i64) -> Vec<u8> {
+pub fn of_promoted(start: i64, scrape: i64) -> Vec<u8> {
     write("a", 5, Protocol::V1, start + scrape * 1000, 1.0)
 }
 
-fn of_standby(start: i64, scrape: i64) -> Vec<u8> {
+pub fn of_standby(start: i64, scrape: i64) -> Vec<u8> {
     write("b", 1, Protocol::V1, start + scrape * 1000 - 300, 2.0)
 }
 
@@ -114,11 +114,8 @@ fn after_an_ordinary_restart_the_promoted_source_goes_on_and_nothing_held_is_sen
 #[test]
 fn a_torn_file_costs_its_last_request_and_the_rest_is_sent_though_no_source_comes_back() {
     let (endpoint, folder) = (Endpoint::storage(), Folder::new());
-    let start = hold_and_end("epoll", &endpoint, |cli| {
-        holding(&folder)(cli);
-        cli.cores = Some("1".into());
-    });
-    let [file] = &files(&folder)[..] else { panic!("one core writes one file") };
+    let start = hold_and_end("epoll", &endpoint, holding(&folder));
+    let [file] = &files(&folder)[..] else { panic!("all fits into one file") };
     let bytes = fs::read(file).expect("it is ours");
     fs::write(file, &bytes[..bytes.len() - 30]).expect("it is ours");
     let _proxy = Proxy::with("epoll", endpoint.address, holding(&folder));

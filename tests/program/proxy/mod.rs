@@ -30,6 +30,7 @@ mod reload_load;
 mod replicas;
 mod requests;
 mod shards;
+mod slow_disk;
 mod source_access;
 mod stop;
 mod storage;
