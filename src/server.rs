@@ -97,6 +97,8 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let SourceAccess { password_checker, password_thread, nodes_tls } =
         listener_access::of_sources(&config, &log)?;
     let admin = config.admin.as_ref().map(|admin| bind(admin.address)).transpose()?;
+    let admin = admin.map(|(listener, _)| admin::start(listener, access, &log));
+    let admin = admin.transpose().map_err(StartError::Thread)?;
     for line in opening_lines(&config, &addresses) {
         log.info(&line);
     }
@@ -110,7 +112,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let cores = config.cores.unwrap_or_else(|| default_cores(&cpus));
     let state = open_state_file(&config)?;
     let cluster =
-        cluster_setup(&config, &addresses, admin.as_ref().map(|(_, at)| *at), clock, &log)?;
+        cluster_setup(&config, &addresses, admin.as_ref().map(|it| it.address()), clock, &log)?;
     let thread_settings = thread_settings::of(&config).shared();
     let groups = GroupRegistry::new(cores, thread_settings::sources_max(&config));
     groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
@@ -247,9 +249,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let reloader = Reloader::new(read, admin_state.clone(), thread_settings, shared, state);
     let reload = reloader.clone();
     let reload = Box::new(move |who: &str| reload.reload(who));
-    let admin = admin
-        .map(|(listener, _)| admin::start(listener, access, admin_state.clone(), reload, &log));
-    let admin = admin.transpose().map_err(StartError::Thread)?;
+    if let Some(admin) = &admin {
+        admin.on_started(admin_state.clone(), reload);
+    }
     Ok(RunningServer {
         addresses,
         acceptor,

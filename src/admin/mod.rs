@@ -1,7 +1,7 @@
 //! Admin listener: metrics, status and actions, for people and for scrapers.
 //!
 //! The listener has threads of its own and reads only shared state, so it answers when a core
-//! hangs. It forwards nothing.
+//! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
 
 pub mod actions;
 mod completeness;
@@ -22,7 +22,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -56,19 +56,18 @@ const INDEX: &str =
 /// Interval at which a waiting connection checks for the end of the listener.
 const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
+/// A page waits so long for the node to start. Most starts take less, and a probe allows a second.
+const START_AWAITED: Duration = Duration::from_millis(500);
+
 pub struct RunningAdmin {
+    server: Arc<AdminServer>,
     address: SocketAddr,
     stop_signal: UnixStream,
     thread: JoinHandle<()>,
 }
 
-pub fn start(
-    listener: TcpListener,
-    access: ListenerAccess,
-    state: Arc<AdminState>,
-    reload: ReloadConfig,
-    log: &Log,
-) -> io::Result<RunningAdmin> {
+/// Until [`RunningAdmin::on_started`], `/-/healthy` answers 200 and all else 503.
+pub fn start(listener: TcpListener, access: ListenerAccess, log: &Log) -> io::Result<RunningAdmin> {
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let (stop_signal, stopped) = UnixStream::pair()?;
@@ -76,17 +75,21 @@ pub fn start(
     let thread = thread::Builder::new().name("admin".into());
     let server = Arc::new(AdminServer {
         access,
-        state,
-        reload,
+        node: OnceLock::new(),
         open_connections: AtomicUsize::new(0),
         is_stopping: AtomicBool::new(false),
         page_lock: Mutex::new(()),
     });
-    let thread = thread.spawn(move || accept(&listener, &stopped, &server, &log))?;
-    Ok(RunningAdmin { address, stop_signal, thread })
+    let serving = server.clone();
+    let thread = thread.spawn(move || accept(&listener, &stopped, &serving, &log))?;
+    Ok(RunningAdmin { server, address, stop_signal, thread })
 }
 
 impl RunningAdmin {
+    pub fn on_started(&self, state: Arc<AdminState>, reload: ReloadConfig) {
+        self.server.node.get_or_init(|| StartedNode { state, reload });
+    }
+
     /// Local address with the real port.
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -102,15 +105,28 @@ impl RunningAdmin {
 
 struct AdminServer {
     access: ListenerAccess,
-    state: Arc<AdminState>,
-    reload: ReloadConfig,
+    node: OnceLock<StartedNode>,
     open_connections: AtomicUsize,
     is_stopping: AtomicBool,
     /// Held while a long page is made, so that many requests at once cost one page's memory.
     page_lock: Mutex<()>,
 }
 
+struct StartedNode {
+    state: Arc<AdminState>,
+    reload: ReloadConfig,
+}
+
 impl AdminServer {
+    /// Returns `None` if the node is still starting after [`START_AWAITED`].
+    fn await_node(&self) -> Option<&StartedNode> {
+        let begun = Instant::now();
+        while self.node.get().is_none() && begun.elapsed() < START_AWAITED {
+            thread::sleep(Duration::from_millis(5));
+        }
+        self.node.get()
+    }
+
     /// Idle time after which a connection is closed; short while the listener is crowded.
     fn idle_max(&self, idle_max: Millis) -> Millis {
         // Relaxed: a lone number.
@@ -230,10 +246,9 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
             (Some(_), true) => request.persistence,
             (None, _) | (_, false) => Persistence::Close,
         };
-        let page = match (who, Action::of(request.path())) {
-            (None, _) => Page::text(PageStatus::Unauthorized, "a name and a password are needed\n"),
-            (Some(who), Some(action)) => answer_action(action, &request, server, &who, from),
-            (Some(_), None) => answer_page(&request, server),
+        let page = match who {
+            None => Page::text(PageStatus::Unauthorized, "a name and a password are needed\n"),
+            Some(who) => answer(&request, server, &who, from),
         };
         write(&mut stream, &page, request.is_head, persistence, is_stopping)?;
         if persistence == Persistence::Close {
@@ -400,10 +415,21 @@ impl PageOrigin {
     }
 }
 
+fn answer(request: &AdminRequest, server: &AdminServer, who: &Login, from: SocketAddr) -> Page {
+    if server.node.get().is_none() && request.is_read && request.path() == b"/-/healthy" {
+        return health_page(&[], "healthy\n");
+    }
+    match (server.await_node(), Action::of(request.path())) {
+        (None, _) => Page::text(PageStatus::Unavailable, "it is starting, and reads its files\n"),
+        (Some(node), Some(action)) => answer_action(action, request, node, who, from),
+        (Some(node), None) => answer_page(request, server, &node.state),
+    }
+}
+
 fn answer_action(
     action: Action,
     request: &AdminRequest,
-    server: &AdminServer,
+    node: &StartedNode,
     who: &Login,
     from: SocketAddr,
 ) -> Page {
@@ -425,12 +451,12 @@ fn answer_action(
         ),
         (PageOrigin::None | PageOrigin::Address | PageOrigin::Name, who) => {
             let who = who.describe(from);
-            actions::run_action(action, &request.target, &server.state, &server.reload, &who)
+            actions::run_action(action, &request.target, &node.state, &node.reload, &who)
         }
     }
 }
 
-fn answer_page(request: &AdminRequest, server: &AdminServer) -> Page {
+fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState) -> Page {
     let (show, is_long): (&dyn Fn(&AdminState) -> Page, bool) = match request.path() {
         b"/metrics" => {
             (&|state| Page::ok(exposition::CONTENT_TYPE, metrics::exposition(state)), true)
@@ -452,7 +478,7 @@ fn answer_page(request: &AdminRequest, server: &AdminServer) -> Page {
     }
     // A panic ends the process, so nobody finds the lock poisoned.
     let _one = is_long.then(|| server.page_lock.lock().unwrap_or_else(PoisonError::into_inner));
-    show(&server.state)
+    show(state)
 }
 
 /// Names the faults with which the node still takes requests below the first line, which stays the same.

@@ -75,6 +75,8 @@ impl Worker {
         waker.set_nonblocking(true)?;
         let own_waker = waker.try_clone()?;
         let handle = Arc::new(CoreHandle::new(index, waker));
+        // Relaxed: a lone timestamp. Without it a core would count as stuck after a long start.
+        handle.load.beat.store(start.clock.now().0, Ordering::Relaxed);
         let (ready, started) = bounded(1);
         let own_handle = handle.clone();
         let thread =

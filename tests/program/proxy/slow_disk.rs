@@ -120,3 +120,29 @@ fn a_request_that_is_at_the_storage_has_its_record_on_a_quick_disk() {
         in_a_row == 5
     });
 }
+
+#[test]
+fn a_long_start_is_healthy_and_not_ready() {
+    let (endpoint, folder) = (Endpoint::storage(), Folder::new());
+    // Reading a pipe lasts until the test writes to it.
+    let pipe = folder.0.join("losses.json");
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("coreutils has it").success());
+    let admin = format!("127.0.0.1:{}", free_port());
+    let args = ["--admin", &admin, "--hold-dir", folder.0.to_str().expect("it is text")];
+    let (program, address) = Program::start(&format!("http://{}", endpoint.address), &args);
+    let mut admin = Client::connect(admin.parse().expect("an address"));
+    let mut statuses =
+        || ["/-/healthy", "/-/ready", "/status"].map(|it| get(&mut admin, it).status);
+    // Longer than the five seconds after which a core counts as stuck.
+    (0..6).for_each(|_| assert_eq!(statuses(), [200, 503, 503]));
+    let mut source = Client::connect(address);
+    source.send(&of_promoted(now_ms(), 0));
+    std::fs::write(pipe, r#"{"version":1,"losses":[]}"#).expect("the program reads it");
+    program.line_with("cores: ");
+    until("it is ready", || {
+        let [healthy, ready, _] = statuses();
+        assert_eq!(healthy, 200);
+        ready == 200
+    });
+    assert_eq!(source.answer().status, 204);
+}
