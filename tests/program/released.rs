@@ -113,3 +113,19 @@ fn held_requests_of_each_release_are_sent_from_where_the_promoted_source_has_end
         assert_eq!(stored(&endpoint), due, "{release:?}");
     }
 }
+
+#[test]
+fn hours_of_a_standbys_backlog_of_each_release_are_sent_whole_and_in_order() {
+    for release in releases("backlog.tar.gz") {
+        let (folder, endpoint) = (unpack(&release.join("backlog.tar.gz")), Endpoint::storage());
+        let due = fs::read_to_string(folder.0.join("due")).expect("it was unpacked");
+        let due: Vec<(i64, f64)> =
+            due.lines().map(|it| (it.parse().expect("a time"), 2.0)).collect();
+        assert!(due[due.len() - 1].0 - due[0].0 > 2 * 3_600_000, "{release:?}");
+        let _proxy = Proxy::with("auto", endpoint.address, holding(&folder));
+        until("the backlog is sent", || stored(&endpoint).last() == due.last());
+        // Rounds from before the backlog may come first.
+        let backlog = stored(&endpoint).into_iter().skip_while(|it| it.0 < due[0].0);
+        assert_eq!(Vec::from_iter(backlog), due, "{release:?}");
+    }
+}
