@@ -13,12 +13,12 @@ use std::thread;
 use crate::fault::{During, Fault};
 
 /// Takes a usual body with its head in one read.
-const BUFFER_BYTES: usize = 128 * 1024;
+pub const BUFFER_BYTES: usize = 128 * 1024;
 
 /// Far above any body of these scenarios.
 const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
+pub const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
 
 /// The endpoint's threads end with the process.
 pub struct Endpoint {
@@ -82,6 +82,14 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
 
 /// The body of the next request; `None` at the end of the stream.
 fn read_request(requests: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
+    read_request_with(requests, |_, _| {})
+}
+
+/// Like [`read_request`], and shows name and value of all headers but the length to `on_header`.
+pub fn read_request_with(
+    requests: &mut impl BufRead,
+    mut on_header: impl FnMut(&str, &str),
+) -> io::Result<Option<Vec<u8>>> {
     let mut line = String::new();
     if requests.read_line(&mut line)? == 0 {
         return Ok(None);
@@ -94,7 +102,7 @@ fn read_request(requests: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
             Some((name, value)) if name.eq_ignore_ascii_case("content-length") => {
                 body_bytes = value.trim().parse::<usize>().ok();
             }
-            Some(_) => {}
+            Some((name, value)) => on_header(name, value.trim()),
             None => break,
         }
     }

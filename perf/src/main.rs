@@ -14,6 +14,7 @@ mod gossip;
 mod histogram;
 mod large;
 mod load;
+mod outage;
 mod pair;
 mod programs;
 mod queues;
@@ -54,6 +55,7 @@ enum Part {
     Gossip(gossip::Options),
     Queues(queues::Options),
     Pair(pair::Options),
+    Outage(outage::Options),
 }
 
 fn main() -> ExitCode {
@@ -69,6 +71,7 @@ fn main() -> ExitCode {
         Part::Gossip(options) => gossip::run(&options),
         Part::Queues(options) => queues::run(&options),
         Part::Pair(options) => pair::run(&options),
+        Part::Outage(options) => outage::run(&options),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

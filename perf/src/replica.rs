@@ -21,8 +21,8 @@ pub const INTERVAL_MS: i64 = 15_000;
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pauses of a Prometheus before it tries again (`min_backoff`, `max_backoff`).
-const BACKOFF_MIN: Duration = Duration::from_millis(30);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+pub const BACKOFF_MIN: Duration = Duration::from_millis(30);
+pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The answers to any number of replicas.
 pub struct Answers {
@@ -42,14 +42,26 @@ pub struct Round {
     pub batches: Vec<Batch>,
 }
 
+/// Threads that are unparked and joined when this is dropped.
 pub struct Pushing {
-    stop: Arc<AtomicBool>,
-    shards: Vec<JoinHandle<()>>,
+    pub stop: Arc<AtomicBool>,
+    pub shards: Vec<JoinHandle<()>>,
 }
 
 impl Answers {
+    pub fn new() -> Answers {
+        Answers { samples: 0, refused: 0, times: Histogram::new() }
+    }
+
     pub fn shared() -> SharedAnswers {
-        Arc::new(Mutex::new(Answers { samples: 0, refused: 0, times: Histogram::new() }))
+        Arc::new(Mutex::new(Answers::new()))
+    }
+
+    /// Counts a try that has just ended.
+    pub fn add(&mut self, began: Instant, is_accepted: bool, samples: usize) {
+        self.times.record(began.elapsed());
+        self.samples += if is_accepted { samples as u64 } else { 0 };
+        self.refused += u64::from(!is_accepted);
     }
 }
 
@@ -144,10 +156,7 @@ impl Shard {
             client.and_then(|mut client| Ok((client.push_body(&self.path, body)?, client)));
         let is_accepted = matches!(answer, Ok((200..300, _)));
         self.client = answer.ok().map(|(_, client)| client);
-        let mut answers = self.answers.lock().expect("nobody panics with it");
-        answers.times.record(began.elapsed());
-        answers.samples += if is_accepted { samples as u64 } else { 0 };
-        answers.refused += u64::from(!is_accepted);
+        self.answers.lock().expect("nobody panics with it").add(began, is_accepted, samples);
         is_accepted
     }
 }

@@ -17,14 +17,23 @@ use crate::tls;
 /// Far above any answer on the same machine.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The sink's answers are shorter.
-const BODY_BYTES_MAX: usize = 64 * 1024;
+/// The sink's answers and the proxy's metrics are shorter.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
 
 /// The runner's own pushes have one or two series.
 const PUSH_BYTES: usize = 256;
 
 pub struct Client {
     stream: BufReader<Box<dyn Stream>>,
+}
+
+#[derive(Default)]
+pub struct Answer {
+    pub status: u16,
+    pub retry_after: Option<Duration>,
+    /// The server closes the connection.
+    pub closes: bool,
+    body: Vec<u8>,
 }
 
 /// A socket, or TLS on one.
@@ -62,40 +71,56 @@ impl Client {
 
     /// Pushes this body and returns the status.
     pub fn push_body(&mut self, path: &str, body: &[u8]) -> Result<u16, Fault> {
+        self.post(path, "", body).map(|answer| answer.status)
+    }
+
+    pub fn push_as(&mut self, tenant: &str, path: &str, body: &[u8]) -> Result<Answer, Fault> {
+        self.post(path, &format!("X-Scope-OrgID: {tenant}\r\n"), body)
+    }
+
+    fn post(&mut self, path: &str, headers: &str, body: &[u8]) -> Result<Answer, Fault> {
         let head = format!(
-            "POST {path} HTTP/1.1\r\nHost: perf\r\nUser-Agent: highlander-perf\r\n\
+            "POST {path} HTTP/1.1\r\nHost: perf\r\nUser-Agent: highlander-perf\r\n{headers}\
              Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
              X-Prometheus-Remote-Write-Version: 0.1.0\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
-        self.ask(&[head.as_bytes(), body].concat()).map(|(status, _)| status)
+        self.ask(&[head.as_bytes(), body].concat())
     }
 
     pub fn stats(&mut self) -> Result<Stats, Fault> {
-        let (_, body) = self.ask(b"GET /stats HTTP/1.1\r\nHost: perf\r\n\r\n")?;
-        serde_json::from_slice(&body).during("the sink's counts")
+        serde_json::from_str(&self.get("/stats")?).during("the sink's counts")
     }
 
-    fn ask(&mut self, request: &[u8]) -> Result<(u16, Vec<u8>), Fault> {
+    pub fn get(&mut self, path: &str) -> Result<String, Fault> {
+        let answer = self.ask(format!("GET {path} HTTP/1.1\r\nHost: perf\r\n\r\n").as_bytes())?;
+        String::from_utf8(answer.body).during(path)
+    }
+
+    fn ask(&mut self, request: &[u8]) -> Result<Answer, Fault> {
         self.stream.get_mut().write_all(request)?;
         let first = self.line()?;
         let status = first.split(' ').nth(1).and_then(|word| word.parse().ok());
         let status = status.ok_or_else(|| Fault(format!("no status line: {first}")))?;
-        let mut body_bytes = 0;
+        let (mut answer, mut body_bytes) = (Answer { status, ..Answer::default() }, 0);
         loop {
             let line = self.line()?;
             if line.is_empty() {
                 break;
             }
-            if let Some((name, value)) = line.split_once(':')
-                && name.eq_ignore_ascii_case("content-length")
-            {
-                body_bytes = value.trim().parse::<usize>().during("content-length")?;
+            let (name, value) = line.split_once(':').unwrap_or_default();
+            match (name.to_ascii_lowercase().as_str(), value.trim()) {
+                ("content-length", value) => body_bytes = value.parse::<usize>().during(name)?,
+                ("retry-after", value) => {
+                    answer.retry_after = value.parse().ok().map(Duration::from_secs);
+                }
+                ("connection", value) => answer.closes = value.eq_ignore_ascii_case("close"),
+                _ => {}
             }
         }
-        let mut body = vec![0; body_bytes.min(BODY_BYTES_MAX)];
-        self.stream.read_exact(&mut body)?;
-        Ok((status, body))
+        answer.body = vec![0; body_bytes.min(BODY_BYTES_MAX)];
+        self.stream.read_exact(&mut answer.body)?;
+        Ok(answer)
     }
 
     fn line(&mut self) -> Result<String, Fault> {
