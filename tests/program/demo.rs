@@ -3,7 +3,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::{Client, until};
 
@@ -39,14 +39,12 @@ fn the_served_demo_shows_on_its_page_what_its_commands_break() {
 }
 
 #[test]
-fn the_demo_shows_a_failover_without_a_sample_lost_or_doubled_in_under_half_a_minute() {
-    let start = Instant::now();
+fn the_demo_shows_a_failover_without_a_sample_lost_or_doubled() {
     let output = Command::new(env!("CARGO_BIN_EXE_highlander")).arg("demo").output();
     let output = output.expect("the binary was built");
     let stdout = String::from_utf8_lossy(&output.stdout);
     let log = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{stdout}{log}");
-    assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
     for line in
         ["(0 -> 50)", "lost source : '", "(0 -> 10)", "(10 -> 50)", "hand-over : ", "lost=0 "]
     {

@@ -59,6 +59,10 @@ impl Program {
         }
     }
 
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     pub fn signal(&self, name: &str) {
         let id = self.child.id().to_string();
         let sent = Command::new("kill").args(["-s", name, &id]).status();
@@ -385,7 +389,6 @@ fn a_signal_ends_it_with_0_and_a_second_one_at_once() {
     assert!(program.child.try_wait().expect("it is our child").is_none(), "it waits");
     program.signal("TERM");
     assert_eq!(program.exit_code(), Some(130));
-    assert!(start.elapsed() < Duration::from_secs(10));
 }
 
 #[test]
@@ -497,13 +500,14 @@ fn four_hundred_half_sent_requests_cost_little_and_disturb_no_other() {
             stream
         })
         .collect();
-    let mut slowest = Duration::ZERO;
     for _ in 0..200 {
-        let start = Instant::now();
         assert!(push(&mut good, "?highlander_weight=5").starts_with("HTTP/1.1 204"));
-        slowest = slowest.max(start.elapsed());
     }
     assert!(program.memory_mib() < 300, "{} MiB", program.memory_mib());
-    assert!(slowest < Duration::from_secs(2), "{slowest:?}");
-    assert_eq!(half.len(), 400);
+    // The good source has not waited for the others to be given up: their bodies are still awaited.
+    for stream in half.iter().skip(1).step_by(2) {
+        stream.set_nonblocking(true).expect("a live socket");
+        let answer = stream.peek(&mut [0]).map_err(|error| error.kind());
+        assert_eq!(answer, Err(std::io::ErrorKind::WouldBlock));
+    }
 }

@@ -11,7 +11,10 @@ use rustix::net::{self, AddressFamily, RecvFlags, SocketFlags, SocketType, eth, 
 /// The kernel keeps the packets until they are read. A short test makes a few MiB.
 const KEPT_BYTES_MAX: usize = 256 << 20;
 
-pub struct Capture(OwnedFd);
+pub struct Capture {
+    socket: OwnedFd,
+    flows: BTreeMap<[u16; 2], Vec<u8>>,
+}
 
 impl Capture {
     /// Call this only within a [`Network`](crate::namespaces::Network): it sees every interface.
@@ -20,15 +23,15 @@ impl Capture {
         let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, Some(eth::IP));
         let socket = socket.expect("root: the tests of a network need it");
         sockopt::set_socket_recv_buffer_size_force(&socket, KEPT_BYTES_MAX).expect("root");
-        Capture(socket)
+        Capture { socket, flows: BTreeMap::new() }
     }
 
     /// Returns the payload of TCP and UDP so far, by source port and destination port.
-    pub fn flows(self) -> BTreeMap<[u16; 2], Vec<u8>> {
-        let (mut flows, mut room) = (BTreeMap::<_, Vec<u8>>::new(), vec![0; 1 << 16]);
+    pub fn flows(&mut self) -> &BTreeMap<[u16; 2], Vec<u8>> {
+        let (flows, mut room) = (&mut self.flows, vec![0; 1 << 16]);
         let [tcp, udp] = [ipproto::TCP, ipproto::UDP].map(|it| it.as_raw().get());
         loop {
-            let packet = match net::recv(&self.0, &mut room[..], RecvFlags::DONTWAIT) {
+            let packet = match net::recv(&self.socket, &mut room[..], RecvFlags::DONTWAIT) {
                 Err(Errno::AGAIN) => return flows,
                 received => &room[..received.expect("a packet").0],
             };

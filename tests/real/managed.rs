@@ -313,7 +313,7 @@ fn replica(
     Prometheus::start(&cloud.dir, &setup, target, &[to.address()])
 }
 
-fn await_that(what: &str, holds: impl Fn() -> bool) {
+fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + START_MAX;
     while !holds() {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
@@ -346,7 +346,7 @@ fn a_redirect_from_https_to_http_is_followed_only_without_credentials() {
 #[test]
 fn copies_for_the_next_leader_carry_no_secret() {
     Network::within("managed-copies", 0, |_| {
-        let capture = Capture::start();
+        let mut capture = Capture::start();
         let (cloud, target) = (Cloud::start(&fresh_dir("managed-copies"), 0), Target::start(10));
         let peers = [free_port(), free_port()];
         // Without a key and without TLS, the bytes between the nodes can be read.
@@ -378,6 +378,12 @@ fn copies_for_the_next_leader_carry_no_secret() {
         await_that("leader and follower have samples of both replicas in their files", || {
             nodes.iter().all(|(_, node)| sources.iter().all(|source| holds(node, source)))
         });
+        // A node also fills its files by leading, as both may do in turn on a busy machine.
+        await_that("requests of both replicas are copied", || {
+            let copies =
+                Vec::from_iter(capture.flows().values().filter(|it| has(it, "POST /copies")));
+            sources.iter().all(|source| copies.iter().any(|it| has(it, source)))
+        });
         let before = cloud.requests().len();
         await_that("both endpoints store some more requests", || {
             let requests = cloud.requests().split_off(before);
@@ -388,21 +394,15 @@ fn copies_for_the_next_leader_carry_no_secret() {
         });
         nodes.iter().for_each(|(proxy, node)| cloud.assert_no_secret_in(proxy, node, ""));
         let ports = [peers, nodes.each_ref().map(|it| it.0.address().port())].concat();
-        let (of_nodes, others): (Vec<_>, Vec<_>) = capture
-            .flows()
-            .into_iter()
-            .partition(|(ends, _)| ends.iter().any(|it| ports.contains(it)));
-        let copies = Vec::from_iter(of_nodes.iter().filter(|it| has(&it.1, "POST /copies")));
-        for source in sources {
-            assert!(copies.iter().any(|it| has(&it.1, source)), "no copy of a request of {source}");
-        }
+        let (of_nodes, others): (Vec<_>, Vec<_>) =
+            capture.flows().iter().partition(|(ends, _)| ends.iter().any(|it| ports.contains(it)));
         let secrets = cloud.secrets();
         for (ends, bytes) in &of_nodes {
             assert_eq!(secrets.first_in(bytes), None, "between the ports {ends:?}");
         }
         for path in ["POST /store/token", "POST /store/keys"] {
             let is_found =
-                others.iter().any(|it| has(&it.1, path) && secrets.first_in(&it.1).is_some());
+                others.iter().any(|it| has(it.1, path) && secrets.first_in(it.1).is_some());
             assert!(is_found, "the search misses the credential of {path}");
         }
     });

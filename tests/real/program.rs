@@ -14,8 +14,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The longest time until a program answers: they start in under a second, but the machine may be
-/// busy with a compiler.
-pub const START_MAX: Duration = Duration::from_secs(30);
+/// busy with compilers and other tests. Only a test that fails waits so long.
+pub const START_MAX: Duration = Duration::from_secs(120);
 
 pub const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 

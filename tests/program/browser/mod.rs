@@ -182,32 +182,34 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     browser.until("document.querySelector('.group .name').textContent === 'group-321'");
     browser.until_text("nothing is promoted in group 'group-321' of tenant 'acme'");
     // A person who looks at all groups makes the page do the most work.
-    let update = "const turns = arguments[0], times = [];
-        for (const turn of turns) {
+    let update = "const observer = new MutationObserver(() => {});
+        observer.observe(document.querySelector('.group').parentElement,
+            { subtree: true, childList: true, attributes: true, characterData: true });
+        const changesOf = (turn) => {
             seen = turn;
-            const begun = performance.now();
             draw();
-            document.body.offsetHeight;
-            times.push(performance.now() - begun);
-        }
-        return times";
-    let turns: Vec<Value> = (2..7).map(|turn| fake::many(500, turn)).collect();
+            return observer.takeRecords();
+        };
+        const [first, next] = arguments[0];
+        changesOf(first);
+        const changes = changesOf(next), repeated = changesOf(next);
+        observer.disconnect();
+        const added = changes.flatMap((it) => [...it.addedNodes]);
+        const elements = added.filter((it) => it.nodeType === Node.ELEMENT_NODE);
+        return [changes.length, elements.length, repeated.length]";
+    let turns: Vec<Value> = (2..4).map(|turn| fake::many(500, turn)).collect();
     for (what, before) in [
         ("100 listed, all closed", ""),
         ("500 listed, all closed", "listed = 500"),
         ("500 listed, all open", "for (const it of seen.groups) opened.set(keyOfGroup(it), true)"),
     ] {
         browser.run(before);
-        let times = browser.run_with(update, &json!([turns]));
-        let times: Vec<f64> =
-            times.as_array().expect("a list").iter().filter_map(Value::as_f64).collect();
-        // The first update creates the new elements.
-        let longest = times.iter().skip(1).copied().fold(0.0, f64::max);
-        let first = times.first().copied().unwrap_or_default();
-        note(&format!(
-            "500 groups of 4, {what}: first {first:.0} ms, then {longest:.0} ms at most"
-        ));
-        assert!(times.len() == 5 && first.max(longest) < 2000.0, "{what}: {times:?}");
+        let counts = browser.run_with(update, &json!([turns]));
+        let [changes, elements, repeated] = [0, 1, 2].map(|at| counts[at].as_u64());
+        note(&format!("500 groups of 4, {what}: {} changes of the page", counts[0]));
+        // New figures change texts and make no element. An unchanged status changes nothing.
+        assert_eq!([elements, repeated], [Some(0); 2], "{what}: {counts}");
+        assert_eq!(changes > Some(0), what.ends_with("open"), "only open groups show the figures");
     }
     browser.run("opened.clear(); listed = 100");
     let filter = |text: &str| {

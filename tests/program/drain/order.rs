@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use highlander::base::time::Millis;
 use highlander::runtime::metrics::Counter;
 
 use crate::drain::rig::{Place, Plan, Rig};
@@ -101,12 +102,16 @@ fn one_by_one_on_a_slow_disk_the_next_goes_when_the_mark_is_written() {
     let rig = Rig::start(&place.0, &Plan::before(sink.address));
     let pace = rig.queue.queue.pace();
     pace.measure(pace.now(), || std::thread::sleep(Duration::from_millis(20)));
-    let (began, ids): (_, Vec<Id>) = (Instant::now(), (0..300).map(|it| (1, it)).collect());
+    let ids: Vec<Id> = (0..600).map(|it| (1, it)).collect();
     rig.append(1, &ids, 50);
+    // If the sender noticed it at its ticks only, this would take a minute.
+    until("all have come", || {
+        // Counts as a write that has lasted since the start, so the disk stays slow.
+        pace.measure(Millis(0), || ());
+        sink.count() >= ids.len()
+    });
     rig.await_drained();
     assert_eq!(sink.ids(), ids);
-    // If the sender noticed it at its ticks only, this would take half a minute.
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     rig.stop();
 }
 

@@ -70,7 +70,7 @@ impl Node {
         self.take_in();
         let started = Instant::now();
         self.etcd.take().expect("it was not stopped").stop();
-        assert!(started.elapsed() < Duration::from_millis(1_500));
+        assert!(started.elapsed() < crate::support::PATIENCE, "the stop hangs");
         self
     }
 

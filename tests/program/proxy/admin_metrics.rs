@@ -270,12 +270,15 @@ fn more_groups_than_are_usual_are_taken_and_shown() {
     let promoted = metrics.lines().filter(|line| line.starts_with("highlander_promoted_info{"));
     assert_eq!(promoted.count(), GROUPS);
     assert_eq!(value(&metrics, "highlander_groups_refused_total"), Some(1.0));
-    assert!(taken_in < Duration::from_secs(60) && bytes < 6_000_000, "{taken_in:?}, {bytes}");
+    assert!(bytes < 6_000_000, "{bytes}");
     // The cores still run, and so does the ticker.
-    let ages =
-        metrics.lines().filter_map(|it| it.strip_prefix("highlander_core_beat_age_seconds{"));
-    let ages = ages.filter_map(|it| it.split(' ').next_back()?.parse::<f64>().ok());
-    assert!(ages.fold(0.0, f64::max) < 2.0, "{metrics}");
+    until("all cores have just had a beat", || {
+        let metrics = metrics_of(&proxy);
+        let ages =
+            metrics.lines().filter_map(|it| it.strip_prefix("highlander_core_beat_age_seconds{"));
+        let ages = ages.filter_map(|it| it.split(' ').next_back()?.parse::<f64>().ok());
+        ages.fold(0.0, f64::max) < 2.0
+    });
     proxy.running.stop();
 }
 

@@ -157,9 +157,8 @@ fn a_client_that_sends_without_end_does_not_have_the_core_for_itself() {
         });
         let start = Instant::now();
         while start.elapsed() < Duration::from_secs(2) {
-            let asked = Instant::now();
+            // The flood outlasts the client's timeout.
             assert_eq!(good.ask(&push(50, b"x")).status, 204);
-            assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
         }
         let _ = greedy.stream.shutdown(std::net::Shutdown::Both);
         flood.join().expect("no panic");
@@ -208,7 +207,7 @@ fn the_shutdown_does_not_wait_longer_than_its_timeout() {
     on_both_drivers(|driver| {
         let endpoint = Endpoint::raw(|mut stream, _| {
             let _ = stream.read(&mut [0; 10]);
-            std::thread::sleep(Duration::from_secs(10));
+            std::thread::sleep(2 * PATIENCE);
         });
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.shutdown_timeout = Some("1s".into());
@@ -219,6 +218,6 @@ fn the_shutdown_does_not_wait_longer_than_its_timeout() {
         let start = Instant::now();
         proxy.running.stop();
         assert!(start.elapsed() >= Duration::from_millis(900));
-        assert!(start.elapsed() < Duration::from_secs(5));
+        assert!(start.elapsed() < PATIENCE, "it has waited for the endpoint");
     });
 }

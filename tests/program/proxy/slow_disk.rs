@@ -50,6 +50,18 @@ impl Node {
     }
 }
 
+impl Drop for Node {
+    /// A killed program is not gone before its tracer has sat out the delay.
+    fn drop(&mut self) {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.program.id()));
+        let status = status.unwrap_or_default();
+        let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:\t"));
+        if let Some(tracer) = tracer.filter(|id| *id != "0") {
+            let _ = Command::new("kill").args(["-s", "KILL", tracer]).status();
+        }
+    }
+}
+
 #[test]
 fn a_disk_that_hangs_refuses_the_standby_and_holds_up_nobody_else() {
     let (endpoint, folder, start) = (Endpoint::storage(), Folder::new(), now_ms() - 10_000);

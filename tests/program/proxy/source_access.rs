@@ -272,14 +272,14 @@ fn more_passwords_from_one_place_than_there_is_room_for_are_turned_away_and_the_
     drop(all);
     // A wrong password is remembered, and needs no second check.
     let wrong = || proxy.connect().ask(&ask("bob:wrong".into())).status;
-    let begun = std::time::Instant::now();
-    assert_eq!(wrong(), 401);
-    let one = begun.elapsed();
-    let begun = std::time::Instant::now();
-    for _ in 0..100 {
+    let timed = || {
+        let begun = std::time::Instant::now();
         assert_eq!(wrong(), 401);
-    }
-    assert!(begun.elapsed() < one * 50, "each is checked: {:?}, one {one:?}", begun.elapsed());
+        begun.elapsed()
+    };
+    // A busy machine delays some of a hundred, and a check would delay all.
+    let (first, fastest) = (timed(), (0..100).map(|_| timed()).min().unwrap_or_default());
+    assert!(fastest < first / 2, "each is checked: {fastest:?}, the first {first:?}");
     proxy.running.stop();
 }
 
@@ -310,12 +310,14 @@ fn a_connection_that_was_asked_for_less_makes_way_for_one_that_is_asked_for_all(
             std::thread::sleep(Duration::from_millis(50));
             status(&proxy, &files).ok() == Some(401)
         });
-        authority.file("web.yml", TLS);
         let begun = std::time::Instant::now();
-        while begun.elapsed() < Duration::from_millis(900) {
-            assert_eq!(status(&proxy, &files).ok(), Some(401), "after {:?}", begun.elapsed());
-        }
-        until("nobody is asked any more", || status(&proxy, &files).ok() == Some(204));
+        authority.file("web.yml", TLS);
+        until("nobody is asked any more", || {
+            let status = status(&proxy, &files).ok();
+            let is_early = begun.elapsed() < Duration::from_millis(900);
+            assert!(status == Some(401) || !is_early, "{status:?} after {:?}", begun.elapsed());
+            status == Some(204)
+        });
         proxy.running.stop();
     });
 }

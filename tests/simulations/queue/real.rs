@@ -430,9 +430,9 @@ fn a_backlog_takes_little_more_than_its_bodies_and_starts_at_once() {
     running.stop();
     let bytes = place.bytes();
     let part = bytes as f64 / (count * body_bytes as u64) as f64 - 1.0;
-    let began = Instant::now();
+    let (began, read_before) = (Instant::now(), bytes_read());
     let running = place.start(sync);
-    let started = began.elapsed();
+    let (started, read) = (began.elapsed(), bytes_read() - read_before);
     drain(&running, 0, count);
     let drained = began.elapsed();
     running.stop();
@@ -442,8 +442,15 @@ fn a_backlog_takes_little_more_than_its_bodies_and_starts_at_once() {
         peak_kb()
     );
     assert!(part < 0.02, "{bytes} bytes on disk");
-    assert!(started < Duration::from_secs(1), "{started:?}");
+    assert!(read < 48 << 20, "the start has read {read} bytes: more than the last segments");
     assert!(place.bytes() < 64 * 1024 * 1024, "what was sent is gone");
+}
+
+/// Bytes that this thread has read so far.
+fn bytes_read() -> u64 {
+    let counts = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts I/O");
+    let read = counts.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok());
+    read.expect("its first line")
 }
 
 fn peak_kb() -> u64 {
