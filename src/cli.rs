@@ -129,7 +129,8 @@ pub struct Cli {
     #[argh(option, arg_name = "mode")]
     pub merge: Option<String>,
 
-    /// longest time that a sample waits for another source (default 2m)
+    /// longest time that a sample waits for another source, and the most that a
+    /// source runs ahead of the storage (default 2m)
     #[argh(option, arg_name = "duration")]
     pub hold_window: Option<String>,
 

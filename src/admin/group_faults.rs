@@ -266,7 +266,9 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         Refusal::RelayTokenForeign => {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
-        Refusal::EndpointPauses(_) | Refusal::Behind => Some("see what the endpoints answer"),
+        Refusal::EndpointPauses(_) | Refusal::Behind | Refusal::Ahead => {
+            Some("see what the endpoints answer")
+        }
         // These refusals end by themselves.
         Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
         // These refusals are no 503.

@@ -256,12 +256,16 @@ pub const OWN_REQUESTS_IN_FLIGHT_MAX: usize = 64;
 pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
 /// Longest pause before a request is sent on again.
 pub const REPLAY_BACKOFF_MAX: Millis = Millis(5_000);
+/// A request that its sender has dropped after a 429 is tried again until the 429s have lasted this long. That
+/// outlasts a burst, and fresh data waits meanwhile.
+pub const THROTTLED_WAIT_MAX: Millis = Millis(30_000);
 /// Past hand-overs that are remembered for the status page.
 pub const HANDOVERS_REMEMBERED_MAX: usize = 256;
 /// Largest decoded body unless `--max-decoded` says otherwise.
 pub const DECODED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Default of `--hold-window`: the longest that a sample waits for another source. It is longer than
-/// `--health-expiry-max`, so that a source which hangs is lost before anything gives up waiting for it.
+/// Default of `--hold-window`: the longest that a sample waits for another source, and the most that a source
+/// runs ahead of the storage. It is longer than `--health-expiry-max`, so that a source which hangs is lost before
+/// anything gives up waiting for it.
 pub const HOLD_WINDOW: Millis = Millis(120_000);
 /// Default of `--hold-memory`: memory for the ledgers and their held requests, over all groups.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;

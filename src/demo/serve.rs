@@ -12,7 +12,7 @@ use crate::cli::Cli;
 use crate::config::Config;
 use crate::server;
 
-/// Short enough to wait for: after it a storage that throttles costs samples.
+/// Short enough to wait for: after it a standby gets 503 in an outage.
 const HOLD_WINDOW: &str = "30s";
 
 const HELP: &str = "\
@@ -21,7 +21,7 @@ Type one of these, and watch the page:
   start a | start b    it comes back
   cut a | cut b        it can't reach one target; the other one fills in
   mend a | mend b      it reaches the target again
-  throttle             the storage answers 429; samples wait, and are lost after 30 s
+  throttle             the storage answers 429; samples wait, and so do the replicas
   reject               the storage answers 400; samples are lost
   heal                 the storage takes everything again
   quit

@@ -1,7 +1,4 @@
-//! The pause of a group's own requests after the endpoints have refused one.
-//!
-//! A 5xx is tried for ever. A 429 is tried for `--hold-window`: a tenant that sends more than its limit would
-//! fall further behind for good, where a Prometheus drops what is throttled and stays current.
+//! The pause of a group's own requests after the endpoints have refused one, and the length of a throttling.
 
 use crate::base::limits::{REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX, RETRY_AFTER_MAX};
 use crate::base::time::Millis;
@@ -10,7 +7,6 @@ use crate::base::time::Millis;
 pub struct Backoff {
     pause: Millis,
     paused_until: Millis,
-    trouble: Millis,
     /// The first 429 of those in a row, and the time until which a further one belongs to that row.
     throttled: Option<(Millis, Millis)>,
 }
@@ -20,19 +16,19 @@ impl Backoff {
         now < self.paused_until
     }
 
-    /// Returns the sum of all times in which the endpoints have refused, to the end of the last pause.
-    pub fn trouble(&self) -> Millis {
-        self.trouble
-    }
-
-    /// Returns the part of that sum which is over.
-    pub fn trouble_until(&self, now: Millis) -> Millis {
-        self.trouble.since(self.paused_until.since(now))
-    }
-
     /// Returns whether the endpoints' last answer was a refusal.
     pub fn is_failing(&self) -> bool {
         self.pause > Millis(0)
+    }
+
+    /// Like [`Backoff::is_failing`], and also true between the 429s of a rate limit.
+    pub fn is_refusing(&self, now: Millis) -> bool {
+        self.is_failing() || self.throttled_for(now).is_some()
+    }
+
+    /// Returns the time for which the endpoints have been throttling.
+    pub fn throttled_for(&self, now: Millis) -> Option<Millis> {
+        self.throttled.filter(|(_, end)| now <= *end).map(|(since, _)| now.since(since))
     }
 
     pub fn on_taken(&mut self) {
@@ -40,22 +36,21 @@ impl Backoff {
     }
 
     pub fn on_refused(&mut self, retry_after: Option<Millis>, now: Millis) {
-        let since = if self.is_failing() { self.paused_until } else { self.paused_until.max(now) };
         // Requests that were in flight together have failed together.
         if !self.is_paused(now) {
             self.pause = self.pause.times(2).clamp(REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX);
         }
         let pause = self.pause.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
         self.paused_until = self.paused_until.max(now.after(pause));
-        self.trouble = self.trouble.after(self.paused_until.since(since));
     }
 
-    /// Returns the time for which the endpoints have been throttling.
-    pub fn on_throttled(&mut self, retry_after: Option<Millis>, now: Millis) -> Millis {
-        self.on_refused(retry_after, now);
-        let since = self.throttled.filter(|(_, end)| now <= *end).map_or(now, |(since, _)| since);
+    pub fn on_throttled(&mut self, retry_after: Option<Millis>, now: Millis) {
+        // A sender that drops its requests keeps no pause, and its 429s must not put off the held ones for ever.
+        if !self.is_paused(now) || self.throttled_for(now).is_none() {
+            self.on_refused(retry_after, now);
+        }
+        let since = now.since(self.throttled_for(now).unwrap_or_default());
         // Some requests are taken at any limit, so one of those does not end the row.
         self.throttled = Some((since, self.paused_until.after(REPLAY_BACKOFF_MAX.times(2))));
-        now.since(since)
     }
 }

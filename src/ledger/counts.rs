@@ -11,7 +11,7 @@ pub struct SampleCounts {
     pub denied: u64,
     /// The only sample of a round in a gap, which the endpoints can't take any more.
     pub late: u64,
-    /// The first sample of a round that was dropped after `--hold-window` of 429, and never stored.
+    /// Given up after a 429, as its sender does. The storage may have kept it.
     pub throttled: u64,
     /// The first sample of a round before all that the ledger has stored of the series. The storage may have it.
     pub before_first: u64,

@@ -54,9 +54,10 @@ impl Gaps {
         }
     }
 
-    /// Forgets the gaps that were noted before `time`. A gap must not outlive its series' entry.
-    pub fn forget_before(&mut self, time: Millis) {
-        while self.order.front().is_some_and(|(noted, ..)| *noted < time) {
+    /// Forgets the oldest gaps, while `is_due` says so of the time at which one was noted and of its end. A gap must
+    /// not outlive its series' entry.
+    pub fn forget_while(&mut self, is_due: impl Fn(Millis, i64) -> bool) {
+        while self.order.front().is_some_and(|(noted, _, end)| is_due(*noted, *end)) {
             self.forget_oldest();
         }
     }

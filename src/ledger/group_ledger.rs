@@ -7,6 +7,7 @@
 //! A series is looked at when something happens to it: a sample comes, or an answer. A tick looks only at
 //! requests, each of which knows the sources and the time that its samples wait for.
 
+mod admission;
 mod dispatch;
 mod following;
 pub mod inspection;
@@ -14,6 +15,9 @@ mod intake;
 mod losses;
 mod steady;
 
+pub use admission::Room;
+
+use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::backoff::Backoff;
@@ -26,7 +30,7 @@ use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::missed::ListedMisses;
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
-use crate::ledger::series::{Stamp, Stored};
+use crate::ledger::series::{Series, Stamp, Stored};
 use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
 use crate::ledger::survey::Survey;
 use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
@@ -50,7 +54,7 @@ const SPARSE_PARTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerSettings {
-    /// No sample waits longer for another source, unless its series' step is longer.
+    /// The longest wait for another source, and the most that a source may be ahead of the stored samples.
     pub hold_window: Millis,
     pub out_of_order: OutOfOrder,
 }
@@ -68,6 +72,10 @@ pub enum Admission {
     },
     /// The request would wait behind refused samples. Its source gets 503, and keeps it.
     Behind,
+    /// Its source is a window ahead of the stored samples, and gets 503.
+    Ahead,
+    /// The group has no room for it. Its source gets 503.
+    Full,
 }
 
 /// Samples of one request that go to the endpoints now. It must come back to [`Ledger::on_answer`].
@@ -90,13 +98,33 @@ pub enum Answer {
     Rejected,
     /// 401 or 403, after all credentials were tried. Another source's samples may take their place.
     Denied,
+    /// 429. The endpoints may have stored a part.
     Throttled {
         retry_after: Option<Millis>,
+        quota: Quota,
     },
     /// A 5xx, or no answer.
     Failed {
         retry_after: Option<Millis>,
     },
+}
+
+/// The limit that a 429 is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Quota {
+    /// The number of series. Each retry would get the same answer.
+    Series,
+    /// The rate, or one that the endpoint does not name.
+    Rate,
+}
+
+impl Quota {
+    /// Reads the error message of a 429. Mimir and Thanos name their "active series limit".
+    pub fn named_in(message: &str) -> Quota {
+        let message = message.to_ascii_lowercase();
+        let has = |wanted| message.split(|it: char| !it.is_alphabetic()).any(|word| word == wanted);
+        if has("series") && !has("rate") && !has("second") { Quota::Series } else { Quota::Rate }
+    }
 }
 
 /// The time for which held samples are tried again while the endpoints deny them. Their series wait meanwhile.
@@ -125,8 +153,12 @@ pub struct Ledger {
     pub settings: LedgerSettings,
     duty: Duty,
     floor: Floor,
-    /// The last time at which throttled samples were dropped.
-    given_up: Option<i64>,
+    room: Room,
+    /// There is room to remember ended series for a source that is behind or away.
+    keeps_ended: bool,
+    is_closing: bool,
+    /// The most sources that the election has known at once lately, and the last time that it has.
+    most_known: (usize, Millis),
     /// The time on the wall clock, as of the last tick.
     present: i64,
     /// The end of the last time in which another process led.
@@ -147,6 +179,8 @@ pub struct Ledger {
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
+    /// Number of batches of held samples that are under way.
+    replays: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
     /// The last time at which dropped samples were visited.
@@ -163,7 +197,10 @@ impl Ledger {
             settings,
             duty: Duty::Leads,
             floor: Floor::NONE,
-            given_up: None,
+            room: Room::Enough,
+            keeps_ended: true,
+            is_closing: false,
+            most_known: (0, Millis(0)),
             present: Stamp::TIME_MAX,
             leads_since: Millis(0),
             table,
@@ -181,6 +218,7 @@ impl Ledger {
             missed: ListedMisses::default(),
             unnamed: Vec::new(),
             refused: 0,
+            replays: 0,
             swept: 0,
             visited: Millis(0),
             takes_shortcuts: true,
@@ -205,17 +243,28 @@ impl Ledger {
 
     pub fn set_duty(&mut self, duty: Duty, now: Millis) {
         match (std::mem::replace(&mut self.duty, duty), duty) {
-            (Duty::Follows, Duty::Follows) => {}
-            (Duty::Follows, _) => {
+            (Duty::Follows, Duty::Leads) => {
                 self.leads_since = now;
                 self.held.set_ready_where(|_| true);
             }
-            // At the bound of memory this comes at each beat, when the standbys hold millions of samples.
-            (Duty::Leads, Duty::Hurries) => {
-                self.held.set_ready_where(|request| self.sources.is_promoted(request.source));
-            }
-            (Duty::Leads | Duty::Hurries, Duty::Follows) => self.count_all_drops(now),
-            (Duty::Leads | Duty::Hurries, _) => {}
+            (Duty::Leads, Duty::Follows) => self.count_all_drops(now),
+            (Duty::Leads, Duty::Leads) | (Duty::Follows, Duty::Follows) => {}
+        }
+    }
+
+    pub fn set_room(&mut self, room: Room) {
+        self.room = room;
+    }
+
+    pub fn set_keeps_ended(&mut self, keeps_ended: bool) {
+        self.keeps_ended = keeps_ended;
+    }
+
+    /// A ledger closes if the process ends with no place for its requests, or merging is turned off. Nobody would
+    /// bring what the promoted sources' samples wait for, so these go.
+    pub fn set_closing(&mut self, is_closing: bool) {
+        if !std::mem::replace(&mut self.is_closing, is_closing) && is_closing {
+            self.held.set_ready_where(|_| true);
         }
     }
 
@@ -252,10 +301,9 @@ impl Ledger {
             unsettled,
             targets,
             floor: self.floor,
-            given_up: self.given_up,
             duty: self.duty,
+            is_closing: self.is_closing,
             hold_window,
-            trouble: self.backoff.trouble(),
             leads_since: self.leads_since,
             out_of_order,
         }
@@ -283,8 +331,15 @@ impl Ledger {
     /// Takes a sample out of its series, and counts its end. The process that leads counts it.
     fn end(&mut self, link: Link, count: impl FnOnce(&mut SampleCounts)) {
         let HeldSample { series, state, .. } = self.held[link];
-        self.held.unlink(&mut self.table[series].held, link);
-        self.refused -= usize::from(state == State::Refused);
+        let entry = &mut self.table[series];
+        self.held.unlink(&mut entry.held, link);
+        if state == State::Refused {
+            self.refused -= 1;
+            entry.flight.remove_refused();
+        }
+        if entry.held == Link::NONE {
+            entry.flight.clear_refused();
+        }
         if self.duty != Duty::Follows || state == State::InFlight {
             count(&mut self.sources[self.held[link.request].source].counts);
         }
@@ -300,6 +355,7 @@ impl Ledger {
             let waits = |it: &HeldSample| {
                 matches!(it.state, State::Waiting | State::Refused) && it.time < time
             };
+            self.held.count_steps(held.samples.len());
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
             waiting.extend(places.map(|(place, _)| Link { request, place }));
         }
@@ -320,16 +376,49 @@ impl Ledger {
         let parts = parts.map(|part| part as usize % PARTS);
         parts.clone().for_each(|part| self.visit_tentative(part, now));
         self.count_settled_drops(now);
-        self.gaps.forget_before(now.since(MINUTE.times(FORGOTTEN_AFTER_MINUTES.into())));
         let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
+        let (known, (most, seen)) = (self.sources.known().count(), self.most_known);
+        if known >= most || now.since(seen) >= STANDBY_REMEMBERED {
+            self.most_known = (known, now);
+        }
+        let needed = self.stored_times_needed();
+        let kept = MINUTE.times(FORGOTTEN_AFTER_MINUTES.into());
+        self.gaps.forget_while(|noted, end| {
+            // A catch-up brings the gaps of hours within minutes, and they must not crowd out the series.
+            let is_old = !self.keeps_ended && end < self.present - kept.0 as i64;
+            is_old || now.since(noted) > kept && !needed.contains(&end)
+        });
+        let is_needed =
+            |it: &Series| it.stored().newest.is_some_and(|it| needed.contains(&it.time()));
         for part in parts {
-            self.table.sweep(part, |series| has_ended(series.minute) && series.held == Link::NONE);
+            self.table.sweep(part, |series| {
+                series.held == Link::NONE && has_ended(series.minute) && !is_needed(series)
+            });
             // A held sample names its target.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
                 self.targets.sweep(has_ended);
             }
         }
         self.swept = due;
+    }
+
+    /// Returns the times of last stored samples for which an ended series stays in the table. A backlog may still
+    /// bring its rounds, and would be stored a second time.
+    fn stored_times_needed(&self) -> std::ops::Range<i64> {
+        let live = self.sources.live().filter_map(|it| self.sources[it].backlog.slowest_position());
+        let from = match live.min() {
+            _ if self.awaits_return() => i64::MIN,
+            // A source's next sample of a slow series may be minutes older than its position.
+            Some(slowest) if self.keeps_ended => slowest - SCRAPE_INTERVAL_MAX.0 as i64,
+            Some(_) | None => i64::MAX,
+        };
+        from..self.present
+    }
+
+    /// Returns whether a source is away that may come back with a backlog, and there is room to be ready for that.
+    pub fn awaits_return(&self) -> bool {
+        let (most, _) = self.most_known;
+        most > 1 && self.sources.live().count() < most && self.keeps_ended
     }
 
     /// Returns a request whose samples have all ended, so that its body is not needed any more.
@@ -359,6 +448,8 @@ impl Ledger {
             self.held.link(first, new);
         }
         self.held.truncate(request, places.len());
+        // The places are no longer those of the request that its sender may repeat.
+        self.held[request].throttled = None;
     }
 
     /// Returns the census of a source that has just ended.
@@ -433,7 +524,8 @@ impl Ledger {
 
     /// Returns whether all samples that have not ended are in flight for their sources.
     pub fn holds_nothing(&self) -> bool {
-        self.waiting_before(i64::MAX, |_| true).is_empty()
+        let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused);
+        self.replays == 0 && !self.held.iter().any(|(_, it)| it.samples.iter().any(waits))
     }
 
     pub fn newest_stored(&self) -> Option<UnixMillis> {
@@ -469,6 +561,11 @@ impl Ledger {
     /// Returns `None` for a source that the election has forgotten.
     pub fn counts(&self, source: SourceId) -> Option<SampleCounts> {
         self.sources.slot_of(source).map(|slot| self.sources[slot].counts)
+    }
+
+    /// See [`HeldRequests::steps`].
+    pub fn steps(&self) -> u64 {
+        self.held.steps()
     }
 
     pub fn series(&self) -> usize {

@@ -4,7 +4,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::group_ledger::{
-    Admission, AlertState, Answer, Batch, Ledger, LedgerSettings, Patience,
+    Admission, AlertState, Answer, Batch, Ledger, LedgerSettings, Patience, Quota, Room,
 };
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::RankedSource;
@@ -17,6 +17,7 @@ const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
 const WINDOW: Millis = Millis(60_000);
 const FAILED: Answer = Answer::Failed { retry_after: None };
+const THROTTLED: Answer = Answer::Throttled { retry_after: None, quota: Quota::Rate };
 
 fn sample(series: u128, second: i64) -> Sample {
     let (series, time) = (SeriesId(series), UnixMillis(1000 * second));
@@ -78,14 +79,20 @@ impl Scene {
         }
     }
 
-    /// Answers 429 to a batch, and to all that follow until this second.
-    fn throttle(&mut self, mut batch: Option<Batch>, until: u64) {
+    /// Gives this answer to a batch, and to all that follow until this second.
+    fn refuse(&mut self, mut batch: Option<Batch>, answer: Answer, until: u64) {
         for second in self.now.0 / 1000 + 1..=until {
-            let throttled = Answer::Throttled { retry_after: None };
-            batch.into_iter().for_each(|batch| self.answer(batch, throttled));
+            batch.into_iter().for_each(|batch| self.answer(batch, answer));
             batch = self.poll_at(second);
         }
-        assert!(batch.is_none() && self.ledger.holds_nothing());
+        batch.into_iter().for_each(|batch| self.answer(batch, answer));
+    }
+
+    /// Stores all that goes up to this second.
+    fn drain_at(&mut self, second: u64) {
+        while let Some(batch) = self.poll_at(second) {
+            self.answer(batch, Answer::Stored);
+        }
     }
 
     fn elect(&mut self, [a, b]: [bool; 2]) {
@@ -102,7 +109,7 @@ impl Scene {
     fn push(&mut self, source: SourceId, second: u64) -> Option<Batch> {
         match self.request(source, second) {
             Admission::Taken { batch, .. } => batch,
-            Admission::Behind => panic!("{second} is refused"),
+            refused => panic!("{second} is {refused:?}"),
         }
     }
 
@@ -164,7 +171,8 @@ fn an_outage_of_the_endpoints_does_not_use_up_the_wait_for_the_backlog_of_the_pr
     scene.answer(batch, FAILED);
     assert!(scene.push(B, 100).is_none());
     for (second, answer) in [(300, FAILED), (310, Answer::Stored)] {
-        let batch = scene.poll_at(second).expect("it goes again");
+        scene.now = Millis(1000 * second);
+        let batch = scene.push(A, 48).expect("it goes again");
         scene.answer(batch, answer);
     }
     assert!(scene.poll_at(311).is_none());
@@ -394,81 +402,169 @@ fn the_first_samples_of_a_healthy_pair_take_a_few_bytes_each_until_the_steps_are
     assert_eq!(scene.counts(B), SampleCounts { covered: 6_000, ..SampleCounts::default() });
 }
 
-/// `b` is lost. The storage has throttled `a`'s rounds 48 to 80, and the only sample of another series, until they
-/// were dropped.
-fn throttled_while_alone() -> Scene {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.elect([true, false]);
-    let samples = [sample(7, 48), sample(7, 64), sample(7, 80), sample(8, 80)];
-    scene.now = Millis(80_000);
-    let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &samples, scene.now) else {
-        panic!("the request is refused");
-    };
-    scene.throttle(batch, 160);
-    scene
-}
-
 #[test]
-fn after_a_pause_the_first_shard_of_a_source_does_not_speak_for_the_others() {
-    let mut scene = throttled_while_alone();
+fn after_a_pause_the_first_shard_of_a_source_does_not_count_a_round_as_lost_that_another_brings() {
+    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64), (A, 80)]);
+    assert!(scene.poll_at(140).is_none() && scene.ledger.has_uncounted_drops());
     scene.deliver(A, &[sample(9, 160)]);
-    scene.elect([true, true]);
     scene.deliver(B, &[sample(9, 164)]);
-    assert!(scene.poll_at(165).is_none());
-    scene.deliver(B, &[sample(7, 52), sample(7, 68), sample(7, 84)]);
-    assert_eq!((scene.counts(B).stored, scene.counts(A).throttled), (3, 0));
+    scene.drain_at(165);
+    scene.play(&[(A, 16)]);
+    scene.drain_at(1_000);
+    assert_eq!(scene.counts(B).late, 0);
 }
 
 #[test]
-fn a_marker_that_comes_again_is_not_stored_although_the_values_after_it_were_dropped() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    let marker = [Sample { kind: Kind::StaleMarker, ..sample(7, 48) }];
-    scene.deliver(A, &marker);
-    let [batch, ..] = [52, 68, 84].map(|second| scene.push(B, second));
-    scene.throttle(batch, 200);
-    scene.deliver(A, &marker);
-    assert_eq!(scene.counts(A).stored, 3);
-}
-
-#[test]
-fn throttled_rounds_that_a_lost_source_brings_in_the_end_are_no_loss() {
-    let mut scene = throttled_while_alone();
-    scene.deliver(A, &[sample(9, 160)]);
-    assert!(scene.poll_at(161).is_none());
-    scene.elect([true, true]);
-    scene.deliver(B, &[sample(7, 52), sample(7, 68), sample(7, 84)]);
-    assert!(scene.poll_at(1_000).is_none());
-    assert_eq!((scene.counts(B).stored, scene.counts(A).throttled), (3, 1), "the other series");
-}
-
-#[test]
-fn throttled_rounds_count_when_the_lead_is_lost() {
-    let mut scene = throttled_while_alone();
-    scene.ledger.set_duty(Duty::Follows, scene.now);
-    assert_eq!(scene.counts(A).throttled, 4);
-}
-
-#[test]
-fn throttled_rounds_of_a_forgotten_source_count_for_its_replica() {
-    let mut scene = throttled_while_alone();
+fn undecided_rounds_count_when_the_lead_is_lost_and_for_the_replica_of_a_forgotten_source() {
+    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64), (A, 80)]);
+    assert!(scene.poll_at(140).is_none() && scene.ledger.has_uncounted_drops());
     scene.ledger.on_election(&[RankedSource {
-        id: B,
+        id: A,
         seat: 0,
         is_live: true,
         is_word_final: false,
     }]);
-    assert!(scene.poll_at(1_000).is_none());
-    assert_eq!(scene.counts(B).throttled, 4);
+    scene.ledger.set_duty(Duty::Follows, scene.now);
+    assert_eq!(scene.counts(A).late, 1);
 }
 
 #[test]
-fn throttled_rounds_count_when_their_series_goes_on_while_another_series_stays_undecided() {
-    let mut scene = throttled_while_alone();
-    assert_eq!(scene.counts(A).throttled, 0);
-    scene.deliver(A, &[sample(7, 160)]);
-    assert_eq!(scene.counts(A).throttled, 3);
-    assert!(scene.poll_at(1_000).is_none());
-    assert_eq!(scene.counts(A).throttled, 4);
+fn acknowledged_samples_outlast_any_throttling() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert!([52, 68].into_iter().all(|second| scene.push(B, second).is_none()));
+    scene.elect([false, true]);
+    scene.refuse(None, THROTTLED, 3_600);
+    assert!(matches!(scene.request(B, 84), Admission::Behind));
+    scene.drain_at(3_610);
+    assert_eq!((scene.counts(B).stored, scene.counts(B).throttled), (2, 0));
+}
+
+#[test]
+fn a_request_that_its_sender_has_dropped_is_tried_for_a_while_and_then_keeps_its_round() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let batch = scene.push(A, 48);
+    scene.refuse(batch, THROTTLED, 64);
+    assert!(scene.push(B, 52).is_none() && matches!(scene.request(A, 64), Admission::Behind));
+    scene.refuse(None, THROTTLED, 80);
+    assert_eq!(scene.deliver(A, &[sample(7, 64)]), 1);
+    assert_eq!((scene.counts(A).throttled, scene.counts(B).stored), (1, 0));
+}
+
+#[test]
+fn nothing_is_given_up_for_a_sender_that_repeats_a_throttled_request() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    for until in [50, 100] {
+        let batch = scene.push(A, 48);
+        scene.refuse(batch, THROTTLED, until);
+    }
+    assert!(matches!(scene.request(A, 64), Admission::Behind));
+    scene.drain_at(110);
+    assert_eq!((scene.counts(A).stored, scene.counts(A).throttled), (4, 0));
+}
+
+#[test]
+fn at_the_limit_of_series_fresh_data_goes_at_once_and_so_does_a_retry() {
+    let limited = Answer::Throttled { retry_after: Some(Millis(6_000)), quota: Quota::Series };
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    for second in [48, 64] {
+        let batch = scene.push(A, second).expect("it goes");
+        scene.answer(batch, limited);
+        assert!(scene.push(B, second + 4).is_none() && scene.ledger.holds_nothing());
+    }
+    assert_eq!([(); 2].map(|()| scene.deliver(A, &[sample(7, 64)])), [1, 0]);
+}
+
+#[test]
+fn a_429_is_about_series_only_if_it_says_so() {
+    let cases = [
+        ("answers 429: the tenant exceeded the active series limit, set to 10", Quota::Series),
+        ("answers 429: per-user Series limit of 5 exceeded", Quota::Series),
+        ("answers 429: the tenant exceeded the ingestion rate limit", Quota::Rate),
+        ("answers 429: rate of new series exceeded", Quota::Rate),
+        ("answers 429: ", Quota::Rate),
+    ];
+    cases.into_iter().for_each(|(text, quota)| assert_eq!(Quota::named_in(text), quota, "{text}"));
+}
+
+#[test]
+fn in_an_outage_a_standby_is_taken_for_one_window() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let batch = scene.push(A, 48);
+    scene.refuse(batch, FAILED, 48);
+    let is_taken = |second: &u64| matches!(scene.request(B, *second), Admission::Taken { .. });
+    assert_eq!((52..3_600).step_by(16).take_while(is_taken).last(), Some(100));
+    assert!(matches!(scene.request(B, 116), Admission::Ahead));
+}
+
+#[test]
+fn a_source_that_lags_by_minutes_is_not_awaited_and_a_few_old_timestamps_are_no_lag() {
+    for (lag, old_timestamps, is_awaited) in [(300, 0, false), (0, 300, true)] {
+        let mut scene = Scene::empty();
+        for second in (320..480).step_by(16) {
+            scene.ledger.set_present(UnixMillis(1000 * second));
+            scene.play(&[(A, second)]);
+            let of_b =
+                [sample(7, second - 12 - lag), sample(8, second - 12 - lag - old_timestamps)];
+            scene.deliver(B, &of_b);
+        }
+        assert_eq!(scene.push(A, 496).is_none(), is_awaited, "{lag}");
+    }
+}
+
+#[test]
+fn a_series_that_has_ended_while_the_standby_was_away_is_not_stored_again_from_its_backlog() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.drain_at(40);
+    scene.ledger.on_election(&[RankedSource {
+        id: A,
+        seat: 0,
+        is_live: true,
+        is_word_final: false,
+    }]);
+    for second in (48..7_200).step_by(16) {
+        scene.deliver(A, &[sample(if second < 100 { 7 } else { 8 }, second)]);
+    }
+    scene.elect([true, true]);
+    scene.play(&[(B, 52), (B, 68), (B, 84)]);
+    scene.drain_at(7_500);
+    assert_eq!(scene.counts(B).stored, 0);
+}
+
+/// Returns the steps for each sample that it takes to inherit so many rounds of one request each, and send them.
+fn steps_of_backlog(rounds: i64) -> u64 {
+    let (mut scene, now) = (Scene::empty(), Millis(0));
+    let scrape = |second| Vec::from_iter((0..10).map(|it| sample(it, second)));
+    scene.ledger.set_duty(Duty::Follows, now);
+    scene.ledger.on_sent_elsewhere(A, &scrape(0), now);
+    for round in 0..rounds {
+        scene.ledger.on_acknowledged(B, &scrape(16 * round + 4), now);
+    }
+    scene.ledger.set_duty(Duty::Leads, now);
+    scene.elect([false, true]);
+    (0..rounds as u64).for_each(|_| scene.drain_at(1));
+    assert_eq!(scene.counts(B).stored, 10 * (rounds as u64 - 1));
+    scene.ledger.steps() / scene.counts(B).stored
+}
+
+#[test]
+fn a_backlog_of_many_small_requests_is_inherited_and_sent_in_linear_time() {
+    let [short, long] = [100, 2_000].map(steps_of_backlog);
+    assert!(long <= short + 1 && long < 40, "{short}, {long}");
+}
+
+#[test]
+fn a_survivor_that_holds_a_backlog_does_not_look_at_its_samples_while_it_waits() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    for second in (52..5_000).step_by(16) {
+        scene.ledger.on_acknowledged(B, &[sample(7, second)], scene.now);
+    }
+    scene.elect([false, true]);
+    scene.refuse(None, FAILED, 100);
+    let before = scene.ledger.steps();
+    scene.refuse(None, FAILED, 200);
+    assert!(!scene.ledger.holds_nothing() && scene.ledger.steps() - before < 300);
 }
 
 #[test]
@@ -477,8 +573,12 @@ fn an_ended_series_is_forgotten_and_each_request_is_released() {
     assert_eq!(std::iter::from_fn(|| scene.ledger.poll_released()).count(), 6);
     assert!(scene.poll_at(11 * 60).is_none());
     assert_eq!(scene.ledger.series(), 1);
-    assert!(scene.poll_at(13 * 60).is_none());
-    assert_eq!(scene.ledger.series(), 0);
+    for second in [660, 720, 780] {
+        scene.deliver(A, &[sample(8, second)]);
+        scene.deliver(B, &[sample(8, second + 4)]);
+    }
+    assert!(scene.poll_at(15 * 60).is_none());
+    assert_eq!(scene.ledger.series(), 1, "the new one");
 }
 
 #[test]
@@ -519,13 +619,14 @@ fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled()
         let mut scene = Scene::empty();
         scene.now = Millis(1000 * back as u64);
         scene.ledger.set_floor(Floor { time: 160_000, whole_until: 200_000 });
+        let of_b = |second| [Sample { target: TargetId::NONE, ..sample(7, second) }];
         for second in (4..back).step_by(16) {
-            assert_eq!(
-                scene.deliver(B, &[Sample { target: TargetId::NONE, ..sample(7, second) }]),
-                0
-            );
+            // By then `b` is a window ahead of its oldest sample.
+            if second == 68 {
+                scene.deliver(A, &[sample(7, back)]);
+            }
+            scene.deliver(B, &of_b(second));
         }
-        scene.deliver(A, &[sample(7, back)]);
         assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (1, filled), "{back}");
     }
 }
@@ -573,10 +674,24 @@ fn the_next_leader_sends_what_was_held_or_in_doubt_and_nothing_that_was_stored()
 }
 
 #[test]
-fn without_memory_the_promoted_source_waits_for_nobody_and_the_table_does_not_grow() {
+fn without_room_the_source_that_is_ahead_is_refused_and_the_one_that_it_waits_for_is_taken() {
     let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.ledger.set_duty(Duty::Hurries, scene.now);
-    assert_eq!(scene.deliver(A, &[sample(8, 96), sample(7, 96)]), 2);
+    scene.ledger.set_room(Room::Short);
+    scene.ledger.set_present(UnixMillis(80_000));
+    assert!(matches!(scene.request(B, 52), Admission::Full));
+    assert!(matches!(scene.request(A, 80), Admission::Full));
+    scene.play(&[(B, 52), (B, 68)]);
+    assert!(matches!(scene.request(B, 84), Admission::Full));
+    scene.play(&[(A, 80)]);
+    assert_eq!((scene.counts(A).stored, scene.counts(B).filled), (4, 2));
+}
+
+#[test]
+fn a_full_table_does_not_grow_and_the_promoted_sources_new_series_go() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_room(Room::Full);
+    assert_eq!(scene.deliver(A, &[sample(8, 48), sample(7, 48)]), 2);
+    assert!(matches!(scene.ledger.on_request(B, &[sample(8, 40)], scene.now), Admission::Full));
     assert_eq!(scene.ledger.series(), 1);
 }
 
@@ -611,9 +726,12 @@ fn a_hundred_thousand_samples_of_one_series_are_taken_in_any_order() {
 fn a_refusal_now_and_then_does_not_begin_the_window_anew() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     assert!(scene.push(B, 52).is_none());
+    // An old timestamp in each request keeps `a` from passing the round.
+    let request = |second| [sample(8, second), sample(9, second), sample(10, second - 80)];
+    scene.deliver(A, &request(84));
     scene.now = Millis(100_000);
     for answer in [FAILED, Answer::Stored] {
-        let admission = scene.ledger.on_request(A, &[sample(8, 32)], scene.now);
+        let admission = scene.ledger.on_request(A, &request(100), scene.now);
         let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
         scene.answer(batch, answer);
     }

@@ -4,10 +4,12 @@
 //! of their times, whichever request they came in. So a series finds what waits without a table of its own,
 //! and a request is freed in one piece.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
 use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::retries::Fingerprint;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::PackedPace;
@@ -15,8 +17,13 @@ use crate::ledger::table::SeriesIndex;
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
 
-/// The end of a longer chain is remembered, so that a backlog is taken in without a walk along it.
-const SHORT_CHAIN_MAX: usize = 8;
+/// In a longer chain each source's place is remembered, so that a backlog is taken in without a walk along it.
+pub const SHORT_CHAIN_MAX: usize = 8;
+/// Memory of such a place, with the unused room in the map.
+const CURSOR_BYTES: usize = 32;
+/// A request waits for so many batches in a row before it goes piece by piece. Without a bound, each answer would
+/// visit a whole backlog.
+const DEFERRALS_MAX: u8 = 8;
 
 /// Number of a request in one ledger. Never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,7 +49,8 @@ pub struct HeldSample {
     pub scope: Scope,
     pub kind: Kind,
     pub state: State,
-    /// The source has sent the sample out of order, and no other source has a part in the series.
+    /// The source has sent the sample out of order, and no other source has a part in the series. Or the sample
+    /// was given up after a 429, and has come again.
     pub is_backfill: bool,
     /// The rule has seen it and chosen a newer sample, so it fills no gap.
     pub is_passed_over: bool,
@@ -55,13 +63,16 @@ pub struct HeldRequest {
     pub id: RequestId,
     pub source: Slot,
     pub arrived: Millis,
-    /// The endpoints' [trouble](super::backoff::Backoff::trouble) before it came.
-    pub trouble_before: Millis,
     pub samples: Vec<HeldSample>,
     /// Number of samples that are not settled, and of [pins](HeldRequests::pin).
     unsettled: usize,
     /// The oldest of its samples.
     pub oldest: i64,
+    /// See [`backlog`](super::backlog).
+    pub position: i64,
+    /// Its source has got a 429 for it, so it is not acknowledged, and may come again.
+    pub throttled: Option<Fingerprint>,
+    deferrals: u8,
     /// The source has sent these samples before.
     pub is_retry: bool,
     /// The source has got a 5xx, and is expected to retry the request until then.
@@ -90,10 +101,14 @@ pub struct HeldRequests {
     free: Vec<RequestIndex>,
     /// Requests of which a sample may go, the oldest first.
     ready: BTreeMap<RequestId, RequestIndex>,
-    /// Ready requests that wait for the next answer, so that they go in one piece.
-    deferred: Vec<(RequestId, RequestIndex)>,
-    /// The last sample of each long chain.
-    ends: BTreeMap<SeriesIndex, Link>,
+    /// Ready requests that wait for the answer to another one's batch, so that they go in one piece.
+    deferred: BTreeMap<(RequestIndex, RequestId), RequestIndex>,
+    /// The place in a long chain at which a source's sample was last looked for.
+    cursors: BTreeMap<(SeriesIndex, Slot), Link>,
+    /// No request has an earlier position. `None`: none has come since the last count.
+    oldest_position: Option<i64>,
+    /// See [`HeldRequests::steps`].
+    steps: Cell<u64>,
     released: VecDeque<(RequestId, Slot)>,
     next_id: u64,
     bytes: usize,
@@ -110,12 +125,14 @@ impl HeldRequests {
             id,
             source,
             arrived,
-            trouble_before: Millis(0),
             samples,
             unsettled: 1,
             awaited: Vec::new(),
             due,
             oldest: i64::MAX,
+            position: i64::MAX,
+            throttled: None,
+            deferrals: 0,
             is_retry: false,
             retried_until: Millis(0),
         };
@@ -174,37 +191,61 @@ impl HeldRequests {
     }
 
     pub fn has_long_chains(&self) -> bool {
-        !self.ends.is_empty()
+        !self.cursors.is_empty()
     }
 
     /// Returns the samples of a series from `first` on.
     pub fn chain(&self, first: Link) -> impl Iterator<Item = Link> + Clone {
-        std::iter::successors(first.some(), |link| self[*link].next.some())
+        std::iter::successors(first.some(), |link| {
+            self.count_steps(1);
+            self[*link].next.some()
+        })
+    }
+
+    /// Returns the number of visits to samples so far. It must grow with the traffic, and not with what is held.
+    pub fn steps(&self) -> u64 {
+        self.steps.get()
+    }
+
+    #[inline(always)]
+    pub fn count_steps(&self, steps: usize) {
+        self.steps.set(self.steps.get() + steps as u64);
+    }
+
+    pub fn set_position(&mut self, request: RequestIndex, position: i64) {
+        self[request].position = position;
+        self.oldest_position = Some(self.oldest_position().min(position));
+    }
+
+    /// Returns a time that no request's position lies before.
+    pub fn oldest_position(&self) -> i64 {
+        self.oldest_position.unwrap_or(i64::MAX)
     }
 
     /// Returns the last sample of the chain from `first` that is older than `time`.
-    fn last_before(&mut self, first: Link, time: i64) -> Option<Link> {
-        let series = self[first.some()?].series;
+    fn last_before(&mut self, first: Link, time: i64, source: Slot) -> Option<Link> {
+        let key = (self[first.some()?].series, source);
         let is_before = |link: &Link| self[*link].time < time;
-        let end = self.ends.get(&series).copied().filter(is_before);
-        let walk = self.chain(end.unwrap_or(first)).take_while(is_before);
+        let cursor = self.cursors.get(&key).copied().filter(is_before);
+        let walk = self.chain(cursor.unwrap_or(first)).take_while(is_before);
         let (steps, last) = walk.enumerate().last()?;
-        if end.is_some() || steps >= SHORT_CHAIN_MAX {
-            self.ends.insert(series, last);
+        if cursor.is_some() || steps >= SHORT_CHAIN_MAX {
+            self.cursors.insert(key, last);
         }
         Some(last)
     }
 
     /// Returns the sample of the chain from `first` that has this time, source and kind.
     pub fn twin_of(&mut self, first: Link, stamp: Stamp) -> Option<Link> {
-        let from = self.last_before(first, stamp.time()).map_or(first, |before| self[before].next);
+        let before = self.last_before(first, stamp.time(), stamp.source());
+        let from = before.map_or(first, |before| self[before].next);
         let mut of_its_time = self.chain(from).take_while(|it| self[*it].time == stamp.time());
         of_its_time.find(|other| self.stamp(*other) == stamp)
     }
 
     /// Puts a sample into the chain that begins at `first`, behind all that are not newer.
     pub fn link(&mut self, first: &mut Link, link: Link) {
-        let place = match self.last_before(*first, self[link].time + 1) {
+        let place = match self.last_before(*first, self[link].time + 1, self[link.request].source) {
             Some(before) => &mut self[before].next,
             None => first,
         };
@@ -212,7 +253,8 @@ impl HeldRequests {
     }
 
     pub fn unlink(&mut self, first: &mut Link, link: Link) {
-        let older = (*first != link).then(|| self.last_before(*first, self[link].time)).flatten();
+        let (time, source) = (self[link].time, self[link.request].source);
+        let older = (*first != link).then(|| self.last_before(*first, time, source)).flatten();
         let before = self.chain(older.unwrap_or(*first)).take_while(|other| *other != link).last();
         let next = std::mem::replace(&mut self[link].next, Link::NONE);
         match before {
@@ -220,15 +262,22 @@ impl HeldRequests {
             None => *first = next,
         }
         let series = self[link].series;
-        if self.ends.get(&series) == Some(&link) {
-            self.ends.remove(&series);
+        let all = (series, Slot(0))..=(series, Slot(u16::MAX));
+        while let Some((&key, _)) = self.cursors.range(all.clone()).find(|(_, it)| **it == link) {
+            match before {
+                Some(before) => _ = self.cursors.insert(key, before),
+                None => _ = self.cursors.remove(&key),
+            }
         }
     }
 
     /// Returns whether at most one sample in `parts` is left of a request, and nothing pins it.
     pub fn is_sparse(&self, index: RequestIndex, parts: usize) -> bool {
         let HeldRequest { samples, unsettled, .. } = &self[index];
-        let waiting = || samples.iter().filter(|it| it.state == State::Waiting).count();
+        let waiting = || {
+            self.count_steps(samples.len());
+            samples.iter().filter(|it| it.state == State::Waiting).count()
+        };
         unsettled * parts <= samples.len() && waiting() == *unsettled
     }
 
@@ -262,8 +311,12 @@ impl HeldRequests {
     }
 
     pub fn set_ready_where(&mut self, is_ready: impl Fn(&HeldRequest) -> bool) {
-        let ready: Vec<_> =
-            self.iter().filter(|(_, it)| is_ready(it)).map(|(index, _)| index).collect();
+        let (mut ready, mut oldest) = (Vec::new(), i64::MAX);
+        for (index, request) in self.iter() {
+            ready.extend(is_ready(request).then_some(index));
+            oldest = oldest.min(request.position);
+        }
+        self.oldest_position = Some(oldest);
         ready.into_iter().for_each(|index| self.set_ready(index));
     }
 
@@ -271,12 +324,24 @@ impl HeldRequests {
         self.ready.pop_first().map(|(_, index)| index)
     }
 
-    pub fn defer(&mut self, index: RequestIndex) {
-        self.deferred.push((self[index].id, index));
+    pub fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
     }
 
-    pub fn resume_deferred(&mut self) {
-        for (id, index) in self.deferred.drain(..) {
+    /// Lets a request wait for the answer to the batch of `blocker`, if there is one. Returns whether it waits.
+    pub fn defer(&mut self, index: RequestIndex, blocker: Option<RequestIndex>) -> bool {
+        let blocker = blocker.filter(|_| self[index].deferrals < DEFERRALS_MAX);
+        self[index].deferrals = blocker.map_or(0, |_| self[index].deferrals + 1);
+        self.deferred.extend(blocker.map(|blocker| ((blocker, self[index].id), index)));
+        blocker.is_some()
+    }
+
+    /// A batch of `blocker` has been answered.
+    pub fn resume_deferred(&mut self, blocker: RequestIndex) {
+        let all = (blocker, RequestId(0))..=(blocker, RequestId(u64::MAX));
+        while let Some((&key, &index)) = self.deferred.range(all.clone()).next() {
+            let (_, id) = key;
+            self.deferred.remove(&key);
             if self.all[index.0 as usize].as_ref().is_some_and(|it| it.id == id) {
                 self.ready.insert(id, index);
             }
@@ -285,7 +350,7 @@ impl HeldRequests {
 
     /// Returns the oldest request that is ready or deferred.
     pub fn first_ready(&self) -> Option<RequestId> {
-        self.deferred.iter().map(|(id, _)| id).chain(self.ready.keys().next()).min().copied()
+        self.deferred.keys().map(|(_, id)| id).chain(self.ready.keys().next()).min().copied()
     }
 
     /// Returns the number of the newest request.
@@ -302,7 +367,7 @@ impl HeldRequests {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.cursors.len() * CURSOR_BYTES
     }
 }
 

@@ -6,7 +6,6 @@ use crate::ledger::held::RequestId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Miss {
     Late,
-    Throttled,
     BeforeFirst,
     Withheld,
 }
@@ -22,7 +21,6 @@ impl ListedMisses {
     pub fn of(&mut self, miss: Miss) -> Option<&mut Missed> {
         match miss {
             Miss::Late => Some(&mut self.late),
-            Miss::Throttled => Some(&mut self.throttled),
             Miss::BeforeFirst | Miss::Withheld => None,
         }
     }

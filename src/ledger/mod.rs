@@ -16,7 +16,12 @@
 //! Time decides how long a sample waits, and whose is stored. It never decides that a sample is not needed:
 //! only an acknowledged sample of the same series does.
 //!
+//! A series holds a window's samples at most. In a longer outage the senders get 503 and keep the backlog.
+//!
 //! # Ways rejected
+//!
+//! Acknowledging a standby for as long as the storage is down fills any memory, and then something acknowledged has
+//! to be dropped.
 //!
 //! Deciding about whole sources needs no table, but has to guess from pauses and rates whether the promoted
 //! source misses something. Storing all replicas is complete, and costs twice as much.
@@ -30,9 +35,10 @@
 //! | When does a standby not fill in? | [`word`], [`targets`] |
 //! | What is known of a series, and how is it found? | [`series`], [`past`], [`table`] |
 //! | What is the interval of a series? | [`steps`] |
-//! | How far has a source come? | [`sources`], [`clocks`] |
+//! | How far has a source come? | [`sources`], [`backlog`], [`clocks`] |
 //! | Where do samples wait? | [`held`], [`link`] |
-//! | What follows a 5xx or a 429? | [`backoff`] |
+//! | What follows a 5xx or a 429? | [`backoff`], [`retries`] |
+//! | When does a request stay with its sender? | `group_ledger/admission.rs`, [`io::memory`] |
 //! | What becomes of a sample that comes late? | [`gaps`] |
 //! | How are lost rounds counted? | [`dropped`], [`tentative`] |
 //! | Which sources are replicas of each other? | [`census`], [`label_watch`] |
@@ -42,6 +48,7 @@
 //! The files beside `io` are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`,
 //! and its `verdict.rs` lists the limits of the rule.
 
+pub mod backlog;
 pub mod backoff;
 pub mod census;
 pub mod clocks;

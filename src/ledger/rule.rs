@@ -12,6 +12,9 @@
 //! * any one that would fill the gap before it,
 //! * or, if it is a stale marker, any one that shows that the series goes on.
 //!
+//! The wait ends after `--hold-window`, unless the endpoints are the reason why the source is
+//! [behind](super::backlog). A source that lags by more than that for other reasons is not awaited at all.
+//!
 //! A sample that the series has gone past is covered, unless it is *late*: the first of a round in a gap. That
 //! goes at once where the endpoints can take it.
 //!
@@ -21,10 +24,10 @@ use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
 use crate::ledger::dropped::UnsettledSamples;
 use crate::ledger::gaps::Gaps;
-use crate::ledger::held::{HeldRequest, HeldRequests, State};
+use crate::ledger::held::HeldRequests;
 use crate::ledger::link::Link;
-use crate::ledger::series::{Flight, Series, Stamp, Stored};
-use crate::ledger::sources::{Slot, Sources, horizon};
+use crate::ledger::series::{Series, Stamp, Stored};
+use crate::ledger::sources::{Slot, Source, Sources, horizon};
 use crate::ledger::steps::{Pace, PackedPace};
 use crate::ledger::targets::Targets;
 use crate::ledger::word::{Word, WordRule};
@@ -53,8 +56,6 @@ impl Floor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
     Leads,
-    /// Memory is full, or the process ends: the promoted sources' samples wait for no other source.
-    Hurries,
     /// Another process sends, and tells this one what it has stored.
     Follows,
 }
@@ -75,6 +76,9 @@ pub enum Next {
     },
 }
 
+/// An awaited source with the horizon that it has to pass, and the end of the wait.
+type Wait = ((Slot, i64), Millis);
+
 /// One series, and all that the rule looks at beside it.
 pub struct Rule<'r> {
     pub series: &'r Series,
@@ -86,11 +90,10 @@ pub struct Rule<'r> {
     pub unsettled: &'r UnsettledSamples,
     pub targets: &'r Targets,
     pub floor: Floor,
-    pub given_up: Option<i64>,
     pub duty: Duty,
+    /// See [`Ledger::set_closing`](super::group_ledger::Ledger::set_closing).
+    pub is_closing: bool,
     pub hold_window: Millis,
-    /// All time in which the endpoints have refused. It does not count as waiting: sources were held up too.
-    pub trouble: Millis,
     pub leads_since: Millis,
     pub out_of_order: OutOfOrder,
 }
@@ -108,12 +111,12 @@ impl Rule<'_> {
             // Samples held for another leader have come in order, and that leader has passed them.
             // A retry may bring samples that another source's had covered at the first try.
             let request = &self.held[link.request];
-            let is_own = newest.source() == sample.source()
-                && request.arrived >= self.leads_since
-                && !(request.is_retry && self.series.is_mixed());
+            let is_last = newest.source() == sample.source() && request.arrived >= self.leads_since;
+            let is_own = is_last && !(request.is_retry && self.series.is_mixed());
             let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
-            let is_backfill = self.held[link].is_backfill || self.is_before_first(link);
-            let is_needed = may_fill && self.is_late(link) || is_own && is_backfill;
+            let is_backfill =
+                is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
+            let is_needed = may_fill && self.is_late(link) || is_backfill;
             return !is_needed || self.duty == Duty::Follows;
         }
         if sample.is_marker() && (newest.is_marker() || self.goes_on(link)) {
@@ -131,8 +134,8 @@ impl Rule<'_> {
     }
 
     fn word(&self) -> WordRule<'_> {
-        let Rule { series, stored, held, sources, targets, given_up, .. } = *self;
-        WordRule { given_up, series, stored, held, sources, targets }
+        let Rule { series, stored, held, sources, targets, .. } = *self;
+        WordRule { series, stored, held, sources, targets }
     }
 
     /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the
@@ -150,12 +153,11 @@ impl Rule<'_> {
     }
 
     fn is_below_floor_and_sent(&self, link: Link) -> bool {
-        let promoted = || self.sources[self.held[link.request].source].replicas[0];
-        // A sample that has ended without being stored, as after a 401, covers nothing.
-        let is_promoted = |it: Link| self.held[it.request].source == promoted();
-        self.is_below_floor(link)
-            && self.series.newest_of(promoted()).is_some()
-            && self.held.chain(link).any(is_promoted)
+        self.is_below_floor(link) && {
+            let promoted = self.sources[self.held[link.request].source].replicas[0];
+            // A sample that has ended without being stored, as after a 401, covers nothing.
+            self.series.newest_of(promoted).map(Stamp::time) > self.sources[promoted].denied_until
+        }
     }
 
     /// Returns the first sample of a source that has come with a hole behind the floor.
@@ -216,16 +218,9 @@ impl Rule<'_> {
         self.series.steps.pace().min(self.held[link].pace)
     }
 
-    /// Chooses among the samples from `first` on, none of which is in flight.
+    /// Chooses among the samples from `first` on, none of which is in flight or refused.
     pub fn next(&self, first: Link, now: Millis) -> Next {
-        let chain = self.held.chain(first);
-        let is_refused = |link: &Link| self.held[*link].state == State::Refused;
-        if self.series.flight == Flight::Refused
-            && let Some(refused) = chain.clone().find(is_refused)
-        {
-            return Next::Goes(refused, self.held[refused].pace);
-        }
-        let mut needed = chain.skip_while(|link| self.is_covered(*link));
+        let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
         let Some(oldest) = needed.next() else { return Next::Nothing };
         if self.stored.is_past(self.held.stamp(oldest)) {
             return Next::Goes(oldest, self.packed_pace(oldest));
@@ -233,7 +228,7 @@ impl Rule<'_> {
         let pace = self.pace(oldest);
         let (link, awaited) = match self.held[oldest].kind {
             Kind::StaleMarker if self.is_last_word(oldest) => (oldest, None),
-            Kind::StaleMarker => (oldest, self.awaited_by_marker(self.held.stamp(oldest), pace)),
+            Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, pace, now)),
             Kind::Value | Kind::Down => {
                 let end = self.round_end(self.held[oldest].time, pace);
                 let end = self.before_scrape_after_down(oldest, end, pace).unwrap_or(end);
@@ -249,7 +244,7 @@ impl Rule<'_> {
                 let best = needed
                     .take_while(is_in_round)
                     .fold(oldest, |best, link| std::cmp::min_by_key(best, link, rank));
-                (best, self.awaited_by_value(best, end, pace))
+                (best, self.awaited_by_value(best, end, pace, now))
             }
         };
         // Without a step it is unknown whether another source's sample is of the stored one's round.
@@ -257,29 +252,39 @@ impl Rule<'_> {
         let may_tell = |source: Slot| self.sources[source].is_live;
         let is_other = |it: Stamp| it.source() != own && (may_tell(own) || may_tell(it.source()));
         let awaits_step = pace.is_none() && self.stored.newest.is_some_and(is_other);
-        let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
-        let waits_since = waits_since(&self.held[link.request], self.trouble, self.leads_since);
-        let due = waits_since.after(step.max(self.hold_window));
-        let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
-        let is_patient = self.duty != Duty::Hurries || !self.held.chain(link).any(is_promoted);
-        if is_patient && now < due && (awaited.is_some() || awaits_step) {
-            return Next::Waits { link, awaited, due };
+        let due = self.due(link, pace);
+        let is_promoted =
+            |it: Stamp| it.time() >= self.held[link].time && self.sources.is_promoted(it.source());
+        let may_wait = !self.is_closing || !self.series.newest().any(is_promoted);
+        if let Some((awaited, due)) = awaited.filter(|_| may_wait) {
+            return Next::Waits { link, awaited: Some(awaited), due };
+        } else if may_wait && awaits_step && now < due {
+            return Next::Waits { link, awaited: None, due };
         }
         let word = match self.held[link].kind {
             Kind::StaleMarker => self.word().for_marker(link, pace),
             Kind::Value | Kind::Down => {
-                pace.map_or(Word::None, |it| self.word().against_value(link, it))
+                pace.map_or(Word::None, |it| self.word().against_value(link, it, now))
             }
         };
+        // The word takes two more rounds than a sample.
+        let due = due.after(Millis(pace.map_or(0, |pace| 2 * pace.step.unsigned_abs())));
         match word {
             Word::Final if self.held[link].kind != Kind::StaleMarker => Next::Withheld(link),
-            // The word takes two more rounds than a sample.
-            Word::Open(source, horizon) if is_patient && now < due.after(step.times(2)) => {
+            Word::Open(source, horizon)
+                if may_wait && self.wait_for(link, (source, horizon), due, now).is_some() =>
+            {
                 let (awaited, due) = (Some((source, horizon)), now.after(WORD_ASKED_EVERY));
                 Next::Waits { link, awaited, due }
             }
             Word::None | Word::Open(..) | Word::Final => Next::Goes(link, self.packed_pace(oldest)),
         }
+    }
+
+    /// Returns the time at which a sample has waited for a whole window.
+    fn due(&self, link: Link, pace: Option<Pace>) -> Millis {
+        let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
+        self.held[link.request].arrived.max(self.leads_since).after(step.max(self.hold_window))
     }
 
     fn is_last_word(&self, marker: Link) -> bool {
@@ -309,7 +314,8 @@ impl Rule<'_> {
         link: Link,
         round_end: i64,
         pace: Option<Pace>,
-    ) -> Option<(Slot, i64)> {
+        now: Millis,
+    ) -> Option<Wait> {
         let (sample, is_down) = (self.held.stamp(link), self.held[link].kind == Kind::Down);
         let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
         // A source that has taken a series over does not wait each round for one that has stopped sending it.
@@ -340,17 +346,24 @@ impl Rule<'_> {
         self.others(own).find_map(|other| {
             let until = match is_better(other) && (sends(other) || !has_taken_over) {
                 true => round_end,
-                false => gap_end?,
+                false => gap_end.or_else(|| self.start_in_backlog(other, sample, now))?,
             };
             let has_spoken = self.series.newest_of(other).is_some_and(|it| {
                 pace.map_or(it.time() >= sample.time(), |pace| it.time() + pace.soonest() > until)
             });
-            self.unless_passed(other, until, step).filter(|_| !has_spoken)
+            self.unless_passed(link, (other, horizon(until, step)), self.due(link, pace), now)
+                .filter(|_| !has_spoken)
         })
     }
 
-    fn awaited_by_marker(&self, marker: Stamp, pace: Option<Pace>) -> Option<(Slot, i64)> {
-        let step = pace.map_or(0, |pace| pace.step);
+    /// Returns the time before a series' first sample, if the series may begin earlier in another source's backlog.
+    fn start_in_backlog(&self, other: Slot, first: Stamp, now: Millis) -> Option<i64> {
+        let is_behind = || self.sources[other].backlog.awaited_until(first.time(), now).is_some();
+        (self.stored.newest.is_none() && is_behind()).then(|| first.time() - 1)
+    }
+
+    fn awaited_by_marker(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Wait> {
+        let (marker, step) = (self.held.stamp(link), pace.map_or(0, |pace| pace.step));
         let until = pace.map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
         // A value of this round would have covered the marker.
         let agrees = |newest: Stamp| {
@@ -360,7 +373,8 @@ impl Rule<'_> {
         let undecided = self
             .others(marker.source())
             .filter(|other| !self.series.newest_of(*other).is_some_and(agrees));
-        undecided.filter_map(|other| self.unless_passed(other, until, step)).next()
+        let (horizon, due) = (horizon(until, step), self.due(link, pace));
+        undecided.filter_map(|other| self.unless_passed(link, (other, horizon), due, now)).next()
     }
 
     /// The live sources that share this one's seat, or have sent the series. Some come twice.
@@ -370,13 +384,39 @@ impl Rule<'_> {
         self.sources[own].replicas.iter().copied().chain(senders)
     }
 
-    fn unless_passed(&self, source: Slot, time: i64, step: i64) -> Option<(Slot, i64)> {
-        let horizon = horizon(time, step);
-        (!self.sources[source].has_passed(horizon)).then_some((source, horizon))
+    fn unless_passed(
+        &self,
+        link: Link,
+        (source, horizon): (Slot, i64),
+        due: Millis,
+        now: Millis,
+    ) -> Option<Wait> {
+        if self.sources[source].has_passed(horizon) {
+            return None;
+        }
+        Some(((source, horizon), self.wait_for(link, (source, horizon), due, now)?))
     }
-}
 
-/// Returns the time from which the wait of a request's samples counts.
-pub fn waits_since(request: &HeldRequest, trouble: Millis, leads_since: Millis) -> Millis {
-    request.arrived.after(trouble.since(request.trouble_before)).max(leads_since)
+    /// Returns the end of the wait for a source that has not passed the horizon. `None`: it is over, or in vain.
+    fn wait_for(
+        &self,
+        link: Link,
+        (source, horizon): (Slot, i64),
+        due: Millis,
+        now: Millis,
+    ) -> Option<Millis> {
+        let Source { backlog, newest, .. } = &self.sources[source];
+        // A source that is far behind the present may be the one that this series is being stored from.
+        let is_far_behind = |stored: Stamp| {
+            stored.time() > *newest && stored.time().abs_diff(*newest) > self.hold_window.0
+        };
+        if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
+            return None;
+        }
+        // A source that is a window ahead is refused for this sample's sake, and the sample must not wait for it.
+        let window_end = self.held[link].time.saturating_add_unsigned(self.hold_window.0);
+        Some(due)
+            .filter(|due| now < *due)
+            .or_else(|| backlog.awaited_until(horizon.min(window_end), now))
+    }
 }

@@ -91,12 +91,44 @@ pub struct Series {
 
 /// Sums up the states of a series' held samples, so that nobody has to walk along them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flight {
-    Idle,
-    /// A batch with samples of the series is under way.
-    UnderWay,
-    /// Some samples may be refused.
-    Refused,
+pub struct Flight(u8);
+
+impl Flight {
+    pub const IDLE: Flight = Flight(0);
+    const UNDER_WAY: u8 = 0x80;
+    /// The other bits count the refused samples. At this number they stop, and stand for "some".
+    const MANY_REFUSED: u8 = 0x7f;
+
+    /// Returns whether a batch with samples of the series is under way.
+    pub fn is_under_way(self) -> bool {
+        self.0 & Flight::UNDER_WAY != 0
+    }
+
+    pub fn set_under_way(&mut self) {
+        self.0 |= Flight::UNDER_WAY;
+    }
+
+    pub fn on_answered(&mut self) {
+        self.0 &= !Flight::UNDER_WAY;
+    }
+
+    pub fn has_refused(self) -> bool {
+        self.0 & Flight::MANY_REFUSED != 0
+    }
+
+    pub fn add_refused(&mut self) {
+        self.0 += u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
+    }
+
+    pub fn remove_refused(&mut self) {
+        debug_assert!(self.has_refused(), "a refused sample is counted");
+        self.0 -= u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
+    }
+
+    /// The series is known to have no refused sample left.
+    pub fn clear_refused(&mut self) {
+        self.0 &= Flight::UNDER_WAY;
+    }
 }
 
 const _: () = assert!(size_of::<Series>() == 64);
@@ -111,7 +143,7 @@ impl Series {
             steps: Steps::default(),
             minute: 0,
             past: PackedPast::default(),
-            flight: Flight::Idle,
+            flight: Flight::IDLE,
         }
     }
 

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
+use crate::ledger::backlog::Backlog;
 use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::retries::Retries;
@@ -61,6 +62,7 @@ pub struct Source {
     /// The end of its last pause of more than [`LATELY`], and `oldest` before that.
     resumed: (Millis, i64),
     pub retries: Retries,
+    pub backlog: Backlog,
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
@@ -141,7 +143,10 @@ impl Sources {
             let slot = self.slot_of(source.id).unwrap_or_else(|| self.add(source.id));
             (self[slot].rank, self[slot].is_live) = (rank, source.is_live);
             (self[slot].seat, self[slot].is_word_final) = (source.seat, source.is_word_final);
-            self[slot].back_since.take_if(|_| !source.is_live);
+            if !source.is_live {
+                self[slot].back_since = None;
+                self[slot].backlog.on_lost();
+            }
             slots.push(slot);
         }
         for (source, slot) in ranked.iter().zip(&slots) {
@@ -181,6 +186,7 @@ impl Sources {
             oldest: i64::MIN,
             resumed: (Millis(0), i64::MIN),
             retries: Retries::default(),
+            backlog: Backlog::default(),
             held_requests: 0,
             counts,
         };

@@ -6,10 +6,11 @@
 //! in the rounds in which the promoted source has scraped that [well](super::targets).
 //!
 //! A gap in a series that the promoted source sends before and after is filled in any case: it was away.
-//! And a source has no word where the endpoints may be the cause of its lack: they deny it, throttled
-//! samples were dropped, or a shard that they have held up has [died with its process](super::retries).
+//! And a source has no word where the endpoints may be the cause of its lack: they deny it, or a
+//! shard that they have held up has [died with its process](super::retries).
 
-use crate::ledger::held::{HeldRequests, HeldSample};
+use crate::base::time::Millis;
+use crate::ledger::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX};
 use crate::ledger::link::Link;
 use crate::ledger::series::{Series, Stamp, Stored};
 use crate::ledger::sources::{Slot, Source, Sources, horizon};
@@ -27,8 +28,6 @@ pub enum Word {
 }
 
 pub struct WordRule<'r> {
-    /// The last time at which throttled samples were dropped.
-    pub given_up: Option<i64>,
     pub series: &'r Series,
     pub stored: Stored,
     pub held: &'r HeldRequests,
@@ -42,7 +41,7 @@ impl WordRule<'_> {
     }
 
     /// [`Word::Final`]: the value is not stored, because the promoted source lacks its series.
-    pub fn against_value(&self, link: Link, pace: Pace) -> Word {
+    pub fn against_value(&self, link: Link, pace: Pace, now: Millis) -> Word {
         let (HeldSample { time, scope, .. }, own) =
             (self.held[link], self.held[link.request].source);
         let speaker = self.sources.speaker(own, time);
@@ -50,7 +49,7 @@ impl WordRule<'_> {
             return Word::None;
         }
         let Source { retries, denied_until, .. } = &self.sources[speaker];
-        let hindered_until = self.given_up.max(retries.lost_until).max(*denied_until);
+        let hindered_until = retries.lost_until.max(*denied_until);
         let run = match self.targets.run(scope, speaker) {
             _ if self.is_always_final(link) => None,
             _ if Some(time - pace.half()) <= hindered_until => return Word::None,
@@ -73,7 +72,9 @@ impl WordRule<'_> {
         let is_bound = run.is_none_or(|run| run.newest >= time + pace.half());
         // A failed scrape is filled at once. But a series that begins for one round would never be marked stale.
         let is_open = self.stored.newest.is_some_and(|it| !it.is_marker());
-        let has_passed = |time: i64| self.sources[speaker].has_passed(horizon(time, pace.step));
+        let has_passed = |time: i64| {
+            self.sources[speaker].has_passed_with_all_shards(horizon(time, pace.step), now)
+        };
         // The shard with the target's `up` may be far behind the others.
         let may_bind = run.is_some_and(|it| {
             !(it.has_failed_since(time - pace.half()) && is_open
@@ -97,7 +98,12 @@ impl WordRule<'_> {
                 && it.source() == speaker
                 && run.is_none_or(|run| run.whole_since <= it.time())
         };
-        let mut later = self.held.chain(link).map(|it| self.held.stamp(it));
+        // In a backlog the speaker's next sample is far away. Its newest one then stands for it.
+        let near = self.held.chain(link).take(SHORT_CHAIN_MAX).map(|it| self.held.stamp(it));
+        let is_long = || self.held.chain(link).nth(SHORT_CHAIN_MAX).is_some();
+        let mut later = near.chain(
+            std::iter::once_with(|| self.series.newest_of(speaker).filter(|_| is_long())).flatten(),
+        );
         (self.stored.value_time.is_none() || self.stored.newest.is_some_and(has_ended))
             && later.find(|it| it.source() == speaker).is_some_and(|it| !it.is_marker())
     }

@@ -16,7 +16,7 @@ use crate::base::limits::COPIES_DEADLINE;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::Answer;
+use crate::ledger::group_ledger::{Answer, Quota};
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling::{self, DueAnswer};
 use crate::proxy::queueing::{Origin, Queueing};
@@ -209,14 +209,17 @@ fn worst_answer(
 /// Returns the outcome of a request at two endpoints.
 pub fn together(one: Answer, other: Answer) -> Answer {
     let pause = |answer| match answer {
-        Answer::Throttled { retry_after } | Answer::Failed { retry_after } => retry_after,
+        Answer::Throttled { retry_after, .. } | Answer::Failed { retry_after } => retry_after,
         Answer::Stored | Answer::Rejected | Answer::Denied => None,
     };
     let retry_after = pause(one).max(pause(other));
     match (one, other) {
         (Answer::Failed { .. }, _) | (_, Answer::Failed { .. }) => Answer::Failed { retry_after },
-        (Answer::Throttled { .. }, _) | (_, Answer::Throttled { .. }) => {
-            Answer::Throttled { retry_after }
+        (Answer::Throttled { quota, .. }, Answer::Throttled { quota: other, .. }) => {
+            Answer::Throttled { retry_after, quota: quota.max(other) }
+        }
+        (Answer::Throttled { quota, .. }, _) | (_, Answer::Throttled { quota, .. }) => {
+            Answer::Throttled { retry_after, quota }
         }
         (Answer::Stored, Answer::Stored) | (Answer::Denied, Answer::Denied) => one,
         // Another source's samples would be stored twice where these were taken.
@@ -253,6 +256,8 @@ pub struct EndpointResult {
     invalid_samples: u64,
     /// The pause that a 429 or 5xx asks for.
     retry_after: Option<Millis>,
+    /// The limit that a 429 names.
+    quota: Quota,
 }
 
 impl EndpointResult {
@@ -287,13 +292,22 @@ impl EndpointResult {
             }
             (Some(_), _) => to.on_ended(request),
         }
+        let quota = match delivery.status() {
+            Some(WriteStatus::Throttled) => Quota::named_in(&delivery.words()),
+            Some(_) | None => Quota::Rate,
+        };
         let Delivery { result, invalid_samples } = delivery;
-        EndpointResult { answer: result.map_err(refusal_of), invalid_samples, retry_after }
+        EndpointResult { answer: result.map_err(refusal_of), invalid_samples, retry_after, quota }
     }
 
     /// A result that no endpoint has answered: that of a queue, or a refusal.
     pub fn own(result: Result<(), Refusal>) -> EndpointResult {
-        EndpointResult { answer: result.map(|()| None), invalid_samples: 0, retry_after: None }
+        EndpointResult {
+            answer: result.map(|()| None),
+            invalid_samples: 0,
+            retry_after: None,
+            quota: Quota::Rate,
+        }
     }
 
     /// Converts the result of the only endpoint, and counts its invalid samples.
@@ -317,7 +331,9 @@ impl EndpointResult {
             Grade::Answered(WriteStatus::Rejected) => Answer::Rejected,
             // The source gets this answer and drops the request. Another source's may be taken.
             Grade::Answered(WriteStatus::TooLarge | WriteStatus::Denied) => Answer::Denied,
-            Grade::Answered(WriteStatus::Throttled) => Answer::Throttled { retry_after },
+            Grade::Answered(WriteStatus::Throttled) => {
+                Answer::Throttled { retry_after, quota: self.quota }
+            }
             Grade::Answered(WriteStatus::Failed) | Grade::Unanswered => {
                 Answer::Failed { retry_after }
             }
@@ -363,7 +379,7 @@ mod tests {
 
     #[test]
     fn another_sources_samples_take_the_place_of_denied_ones_only_if_no_endpoint_has_taken_them() {
-        let paused = Answer::Throttled { retry_after: Some(Millis(9)) };
+        let paused = Answer::Throttled { retry_after: Some(Millis(9)), quota: Quota::Rate };
         assert_eq!(together(Answer::Denied, Answer::Denied), Answer::Denied);
         assert_eq!(together(Answer::Denied, Answer::Stored), Answer::Rejected);
         assert_eq!(together(paused, UNANSWERED), Answer::Failed { retry_after: Some(Millis(9)) });

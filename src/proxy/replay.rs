@@ -11,7 +11,7 @@ use crate::base::limits::REPLAY_DENIED_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::ledger::group_ledger::{Answer, Patience};
+use crate::ledger::group_ledger::{Answer, Patience, Quota};
 use crate::ledger::io::request_ledger::Outgoing;
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::core::Core;
@@ -148,10 +148,18 @@ async fn send_to_one(
             redelivery.give_up(&failed.words, to)
         }
         Err(FailedTry { words, retry_after, status }) => {
-            core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
+            let is_throttled = status == Some(WriteStatus::Throttled);
+            let quota = if is_throttled { Quota::named_in(&words) } else { Quota::Rate };
+            // At a limit of series the ledger may give the request up, and nobody would take it out of here.
+            if quota != Quota::Series {
+                core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
+            }
+            if is_throttled {
+                to.on_throttling(request, words.clone());
+            }
             to.on_failed(request, WaitingPlace::Hold, words, retry_after);
             return match status {
-                Some(WriteStatus::Throttled) => (Answer::Throttled { retry_after }, 0),
+                Some(WriteStatus::Throttled) => (Answer::Throttled { retry_after, quota }, 0),
                 Some(_) | None => (Answer::Failed { retry_after }, 0),
             };
         }

@@ -113,7 +113,7 @@ impl Ticker {
         may_elect: bool,
         is_tick: bool,
     ) {
-        self.counters.add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_full()));
+        self.counters.add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_short()));
         let groups = self.groups.all();
         let mut moved = MovedSources::default();
         for group in groups.values().filter(|it| it.seat_of.is_some() || !it.seats.is_empty()) {

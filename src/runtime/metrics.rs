@@ -47,7 +47,7 @@ counters! {
         "Remote write requests of which nothing went out at once: held, or covered.",
     HeldBytes = "highlander_held_bytes_total": "Body bytes of those.",
     HoldRefused = "highlander_requests_not_held_total":
-        "Remote write requests of a standby that there was no room for, answered 503.",
+        "Remote write requests that were answered 503 for lack of memory, or --hold-window ahead of the storage.",
     HoldDirUnwritten = "highlander_hold_dir_records_unwritten_total": "Records that --hold-dir did not take, or not in time. A standby is answered 503 then.",
     CopiesSent = "highlander_cluster_copies_sent_total": "Records of held, sent and answered requests that the next leader has taken.",
     CopiesUnsent = "highlander_cluster_copies_unsent_total": "Records that the next leader did not get.",
@@ -62,7 +62,7 @@ counters! {
     DeliveredDropped = "highlander_delivered_dropped_total":
         "Requests that were forwarded unread: their source is alone in its group, or --merge is off.",
     WindowShrunk = "highlander_hold_window_shrunk_total":
-        "Beats at which --hold-memory was full, so that promoted sources waited for no standby.",
+        "Beats at which --hold-memory was four fifths full, so that a group may have held less than --hold-window.",
     DoubtsForgotten = "highlander_doubts_forgotten_total":
         "Always 0: samples in doubt are tried until they are answered.",
     HandOvers = "highlander_handovers_total": "Hand-overs in which everything held was sent on.",

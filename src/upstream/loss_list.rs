@@ -24,7 +24,7 @@ pub enum LossCause {
     Rejected,
     /// 401, 403, 404 or 413. A replica may have filled in.
     Denied,
-    /// 429, for longer than `--hold-window`, or to a source that is forwarded unread.
+    /// 429, to a source that does not try again or is forwarded unread.
     Throttled,
     /// The series breaks the specification.
     Invalid,

@@ -1,28 +1,33 @@
 //! Puts the samples that may go into batches, and takes in the endpoints' answers to them.
 
-use super::{Answer, Batch, Ledger, minute_of};
+use super::{Answer, Batch, Ledger, Quota, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
-use crate::ledger::held::{HeldSample, State};
+use crate::ledger::held::{HeldRequest, HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::missed::Miss;
-use crate::ledger::retries::Refusal;
+use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Next};
-use crate::ledger::series::Flight;
 use crate::ledger::table::SeriesIndex;
 use crate::ledger::word::is_always_final;
 
+/// One call looks at so many samples, some milliseconds of work. After an election a whole backlog is ready, and
+/// other groups must not wait for that.
+const POLLED_STEPS_MAX: u64 = 100_000;
+
 impl Ledger {
-    /// Returns the next batch of held samples. To be called after each input, until there is none.
+    /// Returns the next batch of held samples. To be called after each input and each tick, until there is none.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
-        while self.duty != Duty::Follows && !self.backoff.is_paused(now) {
+        let steps_max = self.held.steps() + POLLED_STEPS_MAX;
+        while self.duty == Duty::Leads
+            && !self.backoff.is_paused(now)
+            && self.held.steps() < steps_max
+        {
             let index = self.held.poll_ready()?;
             let request = &mut self.held[index];
             if now < request.retried_until && self.sources[request.source].is_live {
                 (request.awaited, request.due) = (Vec::new(), request.retried_until);
-            } else if self.is_behind_batch(index) {
-                self.held.defer(index);
-            } else {
+            } else if !self.held.defer(index, self.batch_before(index)) {
                 self.held.pin(index);
                 for place in 0..self.held[index].samples.len() {
                     let HeldSample { state, series, .. } = self.held[index].samples[place];
@@ -33,6 +38,7 @@ impl Ledger {
                 let batch = self.batch_of(index, Vec::new(), now);
                 self.held.unpin(index);
                 if batch.is_some() {
+                    self.replays += 1;
                     return batch;
                 }
             }
@@ -40,13 +46,27 @@ impl Ledger {
         None
     }
 
-    /// Returns whether a sample of a request waits for an answer. Sent piece by piece, each round of a backlog
+    /// Returns a request whose answer a sample of this one waits for. Sent piece by piece, each round of a backlog
     /// would take more requests than the one before.
-    fn is_behind_batch(&self, index: RequestIndex) -> bool {
-        let is_behind = |it: &HeldSample| {
-            it.state != State::Settled && self.table[it.series].flight == Flight::UnderWay
-        };
-        self.held[index].samples.iter().any(is_behind)
+    fn batch_before(&self, index: RequestIndex) -> Option<RequestIndex> {
+        let mut samples = self.held[index].samples.iter().inspect(|_| self.held.count_steps(1));
+        let behind = samples
+            .find(|it| it.state != State::Settled && self.table[it.series].flight.is_under_way())?;
+        let mut chain = self.held.chain(self.table[behind.series].held);
+        Some(chain.find(|it| self.held[*it].state == State::InFlight)?.request)
+    }
+
+    /// Returns the first refused sample of a series from `first` on. None lies before that.
+    pub(super) fn first_refused(&mut self, index: SeriesIndex, first: Link) -> Option<Link> {
+        let flight = &mut self.table[index].flight;
+        if !flight.has_refused() {
+            return None;
+        }
+        let refused = self.held.chain(first).find(|it| self.held[*it].state == State::Refused);
+        if refused.is_none() {
+            flight.clear_refused();
+        }
+        refused
     }
 
     /// Sets all samples of a pinned request in flight that may go now, beside those at `places`, and notes what
@@ -63,6 +83,7 @@ impl Ledger {
         let request = &mut self.held[index];
         (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
         let (count, calm) = (request.samples.len(), self.calm(index));
+        self.held.count_steps(count);
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
             // A covered sample may be the one that another source's has waited for.
@@ -91,16 +112,21 @@ impl Ledger {
         now: Millis,
     ) {
         let series = &self.table[index];
-        if series.held == Link::NONE || series.flight == Flight::UnderWay {
+        if series.held == Link::NONE || series.flight.is_under_way() {
             return;
         }
         let (mut first, mut stored, mut goes) = (series.held, series.stored(), false);
         loop {
-            match (self.rule(index, stored).next(first, now), &mut batch) {
+            let next = match self.first_refused(index, first) {
+                Some(refused) => Next::Goes(refused, self.held[refused].pace),
+                None => self.rule(index, stored).next(first, now),
+            };
+            match (next, &mut batch) {
                 (Next::Nothing, _) => break,
                 (Next::Goes(link, pace), Some((request, places))) if link.request == *request => {
                     if self.held[link].state == State::Refused {
                         self.refused -= 1;
+                        self.table[index].flight.remove_refused();
                     } else {
                         self.held.pass_over(first, link, stored.newest);
                     }
@@ -124,7 +150,7 @@ impl Ledger {
             }
         }
         if goes {
-            self.table[index].flight = Flight::UnderWay;
+            self.table[index].flight.set_under_way();
         }
     }
 
@@ -145,33 +171,35 @@ impl Ledger {
 
     pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
         let Batch { index: request, places, forwarded, .. } = batch;
-        if let Some(fingerprint) = forwarded {
-            let source = &mut self.sources[self.held[request].source];
-            source.on_answered(fingerprint.oldest, now);
-            match answer {
-                Answer::Failed { .. } => source.retries.on_refused(fingerprint, Refusal::Failed),
-                Answer::Throttled { .. } => {
-                    source.retries.on_refused(fingerprint, Refusal::Throttled)
-                }
-                Answer::Stored | Answer::Rejected | Answer::Denied => {}
-            }
+        let source = self.held[request].source;
+        match forwarded {
+            Some(fingerprint) => self.on_source_answered(request, fingerprint, answer, now),
+            None => self.replays -= 1,
         }
-        let mut gives_up = false;
+        // At a limit of series no retry helps, and the known series are stored. The group goes on if the promoted
+        // source would, writing directly.
+        let promoted = self.sources.promoted_beside(source).unwrap_or(source);
+        let is_final = match answer {
+            Answer::Stored | Answer::Rejected | Answer::Denied => true,
+            Answer::Throttled { quota, .. } => {
+                quota == Quota::Series && !self.sources[promoted].retries.repeats_throttled()
+            }
+            Answer::Failed { .. } => false,
+        };
         match answer {
-            Answer::Stored | Answer::Rejected | Answer::Denied => {
+            Answer::Failed { retry_after } => self.backoff.on_refused(retry_after, now),
+            Answer::Throttled { retry_after, .. } if !is_final => {
+                self.backoff.on_throttled(retry_after, now);
+            }
+            _ => {
                 self.backoff.on_taken();
-                self.sources[self.held[request].source].is_denied = answer == Answer::Denied;
-            }
-            Answer::Failed { retry_after } => {
-                self.backoff.on_refused(retry_after, now);
-                if forwarded.is_some() {
-                    self.held[request].retried_until = now.after(SENDER_BACKOFF_MAX.times(2));
-                }
-            }
-            Answer::Throttled { retry_after } => {
-                gives_up = self.backoff.on_throttled(retry_after, now) >= self.settings.hold_window;
+                self.sources[source].is_denied = answer == Answer::Denied;
             }
         }
+        if is_final && matches!(answer, Answer::Throttled { .. }) {
+            self.note_given_up(request, &places);
+        }
+        self.held.count_steps(places.len());
         let calm = self.calm(request).filter(|calm| answer == Answer::Stored && calm.is_of_best());
         let (mut links, mut steady, minute) = (Vec::new(), 0, minute_of(now));
         for link in places.into_iter().map(|place| Link { request, place }) {
@@ -193,25 +221,77 @@ impl Ledger {
         }
         for link in links.iter().copied() {
             match answer {
-                Answer::Stored | Answer::Rejected => self.on_decided(link, answer, now),
                 Answer::Denied => self.on_denied(link),
-                Answer::Throttled { .. } | Answer::Failed { .. } => self.on_refused(link),
+                _ if is_final => self.on_decided(link, answer, now),
+                _ => self.on_refused(link),
             }
         }
-        if gives_up {
-            self.drop_throttled(now);
+        let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
+        series.iter().for_each(|index| self.table[*index].flight.on_answered());
+        self.go_on_with(series, now);
+        self.held.resume_deferred(request);
+        self.held.unpin(request);
+    }
+
+    /// The source of a request gets the endpoints' answer.
+    fn on_source_answered(
+        &mut self,
+        index: RequestIndex,
+        fingerprint: Fingerprint,
+        answer: Answer,
+        now: Millis,
+    ) {
+        let request = &mut self.held[index];
+        let (slot, position) = (request.source, request.position);
+        let source = &mut self.sources[slot];
+        source.on_answered(fingerprint.oldest, now);
+        match answer {
+            Answer::Stored | Answer::Rejected => return source.retries.on_decided(fingerprint),
+            Answer::Denied => return,
+            Answer::Failed { .. } => {
+                source.retries.on_failed(fingerprint);
+                request.retried_until = now.after(SENDER_BACKOFF_MAX.times(2));
+            }
+            Answer::Throttled { retry_after, .. } => {
+                source
+                    .retries
+                    .on_throttled(fingerprint, now.after(retry_after.unwrap_or_default()));
+                request.throttled = Some(fingerprint);
+                // The source may drop the request and go on at once.
+                if !source.retries.repeats_throttled() {
+                    return;
+                }
+            }
         }
-        for index in links.into_iter().map(|link| self.held[link].series).collect::<Vec<_>>() {
-            let series = &mut self.table[index];
-            series.minute = minute;
-            series.flight = if self.refused > 0 { Flight::Refused } else { Flight::Idle };
+        self.on_delayed(slot, position, now);
+    }
+
+    /// Ends refused samples of a request as their sender has. The storage may have them, so they cover their rounds.
+    pub(super) fn give_up_throttled(&mut self, request: RequestIndex, places: &[u32], now: Millis) {
+        self.note_given_up(request, places);
+        let mut links: Vec<_> = places.iter().map(|&place| Link { request, place }).collect();
+        links.sort_by_key(|link| self.held[*link].time);
+        let series = links.iter().map(|link| self.held[*link].series).collect();
+        let answer = Answer::Throttled { retry_after: None, quota: Quota::Rate };
+        links.into_iter().for_each(|link| self.on_decided(link, answer, now));
+        self.go_on_with(series, now);
+    }
+
+    fn note_given_up(&mut self, request: RequestIndex, places: &[u32]) {
+        if let HeldRequest { source, throttled: Some(fingerprint), .. } = self.held[request] {
+            self.sources[source].retries.on_given_up(fingerprint, places.iter().copied());
+        }
+    }
+
+    /// Looks at series whose samples have ended, or were refused.
+    fn go_on_with(&mut self, series: Vec<SeriesIndex>, now: Millis) {
+        for index in series {
+            self.table[index].minute = minute_of(now);
             self.drop_covered(index, now);
-            if self.duty != Duty::Follows {
+            if self.duty == Duty::Leads {
                 self.advance(index, None, now);
             }
         }
-        self.held.unpin(request);
-        self.held.resume_deferred();
     }
 
     fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
@@ -234,8 +314,13 @@ impl Ledger {
             let promoted = self.sources[sample.source()].replicas[0];
             self.targets.on_filled(self.held[link].scope, promoted, time);
         }
+        if let Answer::Throttled { .. } = answer {
+            self.missed.throttled.add(time);
+            self.missed.throttled.example.get_or_insert((self.held[link.request].id, link.place));
+        }
         self.end(link, |counts| match answer {
             Answer::Rejected => counts.rejected += 1,
+            Answer::Throttled { .. } => counts.throttled += 1,
             _ => {
                 counts.stored += 1;
                 counts.filled += u64::from(is_filled);
@@ -246,6 +331,7 @@ impl Ledger {
     pub(super) fn on_refused(&mut self, link: Link) {
         self.held[link].state = State::Refused;
         self.refused += 1;
+        self.table[self.held[link].series].flight.add_refused();
         self.held.set_ready(link.request);
     }
 }

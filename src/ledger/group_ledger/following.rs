@@ -1,6 +1,6 @@
 //! Takes in what another process has sent and stored: the leader, or the one before a restart.
 //!
-//! The other process' held requests come by [`Ledger::on_request`]. Once this process leads, it sends
+//! The other process' held requests come by [`Ledger::on_acknowledged`]. Once this process leads, it sends
 //! whatever these inputs have not covered.
 
 use super::{Ledger, time_of};
@@ -8,7 +8,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::held::{RequestId, State};
 use crate::ledger::link::Link;
-use crate::ledger::series::{Flight, Stamp};
+use crate::ledger::series::Stamp;
 use crate::wire::remote_write::samples::Sample;
 
 impl Ledger {
@@ -24,10 +24,6 @@ impl Ledger {
         for link in (0..samples.len() as u32).map(|place| Link { request, place }) {
             if self.held[link].state == State::Waiting {
                 self.on_refused(link);
-                let series = &mut self.table[self.held[link].series];
-                if series.flight == Flight::Idle {
-                    series.flight = Flight::Refused;
-                }
             }
         }
         let id = self.held[request].id;

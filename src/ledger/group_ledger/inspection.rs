@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use super::Ledger;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::held::State;
-use crate::ledger::link::Link;
 use crate::ledger::missed::ListedMisses;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::{Flight, Stamp};
@@ -74,13 +72,10 @@ impl Ledger {
             time: UnixMillis(it.time()),
             is_marker: it.is_marker(),
         };
-        let is_refused = |link: Link| self.held[link].state == State::Refused;
         let awaited = match series.held.some() {
             None => Awaited::Nobody,
             Some(_) if self.duty == Duty::Follows => Awaited::Leader,
-            Some(first) if series.flight == Flight::UnderWay || is_refused(first) => {
-                Awaited::Endpoints
-            }
+            Some(_) if series.flight != Flight::IDLE => Awaited::Endpoints,
             Some(first) => match self.rule(index, series.stored()).next(first, now) {
                 Next::Waits { awaited: Some((source, _)), due, .. } => {
                     Awaited::Source(self.sources[source].id, due)

@@ -1,14 +1,12 @@
 //! Takes the samples of a request into their series.
 
-use std::collections::BTreeSet;
-
-use super::{Admission, Batch, Ledger, minute_of, time_of};
+use super::{Admission, Batch, Ledger, Room, minute_of, time_of};
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::census::Census;
 use crate::ledger::held::{HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::retries::{Fingerprint, Refusal};
+use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
@@ -25,34 +23,81 @@ const UNSORTED_SAMPLES_MAX: usize = 8192;
 const CENSUS_WHOLE_MAX: usize = 500;
 const CENSUS_EVERY: u32 = 16;
 
+/// A request that has come, before the ledger takes its samples.
+#[derive(Clone, Copy, Debug)]
+struct Push {
+    fingerprint: Fingerprint,
+    /// See [`backlog`](crate::ledger::backlog).
+    position: i64,
+}
+
 impl Ledger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
-        let times = samples.iter().map(|it| (time_of(it), time_of(it)));
-        let span = times.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
-        let fingerprint = span.map(|(oldest, _)| Fingerprint {
-            oldest,
-            first: (samples[0].series.0 as u64, time_of(&samples[0])),
-        });
-        if let Some(((oldest, newest), fingerprint)) = span.zip(fingerprint) {
-            let known = &mut self.sources[source];
-            (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
-            known.retries.on_request(fingerprint);
-            known.on_push(oldest, now);
-        }
-        let may_be_behind = match self.duty {
-            Duty::Leads => self.refused > 0 || self.backoff.is_failing(),
-            Duty::Hurries => true,
-            Duty::Follows => false,
-        };
-        if may_be_behind && self.sources.is_promoted(source) && self.is_behind(source, samples) {
-            if let Some(fingerprint) = fingerprint {
-                self.sources[source].retries.on_refused(fingerprint, Refusal::Failed);
+        let push = self.note_push(source, samples, now);
+        if let Some(Push { fingerprint, position }) = push
+            && let Some(refusal) = self.refusal(source, samples, position, now)
+        {
+            self.sources[source].retries.on_failed(fingerprint);
+            // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
+            if self.is_sending() || self.duty == Duty::Follows {
+                self.on_delayed(source, position, now);
             }
-            return Admission::Behind;
+            return refusal;
         }
-        let (index, untracked) = self.take_in(source, samples, now);
+        self.take(source, samples, push, now)
+    }
+
+    /// Takes a request that another process has acknowledged, so that it can't be refused.
+    pub fn on_acknowledged(
+        &mut self,
+        source: SourceId,
+        samples: &[Sample],
+        now: Millis,
+    ) -> Admission {
+        let source = self.slot(source);
+        let push = self.note_push(source, samples, now);
+        self.take(source, samples, push, now)
+    }
+
+    /// The endpoints keep a source from getting past this position.
+    pub(super) fn on_delayed(&mut self, source: Slot, position: i64, now: Millis) {
+        let due = now.after(self.settings.hold_window);
+        self.sources[source].backlog.on_delayed(position, self.present, due);
+    }
+
+    /// Notes how far a source has come. Returns `None` for a request without samples.
+    fn note_push(&mut self, source: Slot, samples: &[Sample], now: Millis) -> Option<Push> {
+        let times = samples.iter().map(|it| (time_of(it), time_of(it)));
+        let (oldest, newest) = times.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
+        let first = (samples[0].series.0 as u64, time_of(&samples[0]));
+        let fingerprint = Fingerprint { oldest, first };
+        let position = self.position_of(source, samples, (oldest, newest));
+        // An exporter that repeats an old timestamp for ever is no backlog.
+        let middle = &samples[samples.len() / 2];
+        let is_new = self.newest_sent(source, middle) < Some(time_of(middle));
+        let in_time = self.present.saturating_sub(self.window_ms());
+        let known = &mut self.sources[source];
+        (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
+        known.backlog.on_request(known.newest < in_time, now);
+        if is_new {
+            known.backlog.on_progress(position, now.after(self.settings.hold_window), now);
+        }
+        known.retries.on_request(fingerprint, now);
+        known.on_push(oldest, now);
+        Some(Push { fingerprint, position })
+    }
+
+    fn take(
+        &mut self,
+        source: Slot,
+        samples: &[Sample],
+        push: Option<Push>,
+        now: Millis,
+    ) -> Admission {
+        let (index, untracked) = self.take_in_as(source, samples, push, now);
         let batch = self.batch_of(index, untracked, now);
+        let fingerprint = push.map(|it| it.fingerprint);
         let batch = batch.map(|batch| Batch { forwarded: fingerprint, ..batch });
         if let Some(Fingerprint { oldest, .. }) = fingerprint.filter(|_| batch.is_some()) {
             self.sources[source].on_forwarded(oldest);
@@ -77,34 +122,6 @@ impl Ledger {
         request
     }
 
-    /// Returns whether a request of a promoted source would wait behind samples that the endpoints have refused,
-    /// or behind its own when memory is full. It is better kept by its source then. A retry takes their place.
-    fn is_behind(&mut self, source: Slot, samples: &[Sample]) -> bool {
-        let (mut ahead, mut repeated, mut seen) = (0, BTreeSet::new(), BTreeSet::new());
-        for sample in order_of(samples).map(|place| &samples[place as usize]) {
-            let Some(series) = self.table.find(sample.series) else { continue };
-            let first = self.table[series].held;
-            let stamp = Stamp::new(time_of(sample), source, sample.kind);
-            let twin = self
-                .held
-                .twin_of(first, stamp)
-                .filter(|it| self.held[*it].state != State::InFlight);
-            let is_ahead = |link: &Link| {
-                let is_own = self.held[link.request].source == source;
-                match self.held[*link].state {
-                    State::Refused => true,
-                    State::InFlight if self.backoff.is_failing() => true,
-                    _ => is_own && self.duty == Duty::Hurries,
-                }
-            };
-            if first != Link::NONE && seen.insert(series) {
-                ahead += self.held.chain(first).filter(is_ahead).count();
-            }
-            repeated.extend(twin.filter(is_ahead));
-        }
-        ahead > repeated.len()
-    }
-
     /// Returns the request, pinned, and the places of the samples whose series the table has no room for.
     pub(super) fn take_in(
         &mut self,
@@ -112,10 +129,23 @@ impl Ledger {
         samples: &[Sample],
         now: Millis,
     ) -> (RequestIndex, Vec<u32>) {
+        self.take_in_as(source, samples, None, now)
+    }
+
+    fn take_in_as(
+        &mut self,
+        source: Slot,
+        samples: &[Sample],
+        push: Option<Push>,
+        now: Millis,
+    ) -> (RequestIndex, Vec<u32>) {
         let request = self.held.add(source, samples.len(), now);
-        self.held[request].trouble_before = self.backoff.trouble_until(now);
+        self.held.count_steps(samples.len());
         self.sources[source].held_requests += 1;
-        let may_grow = self.duty != Duty::Hurries || !self.sources.is_promoted(source);
+        let may_grow = self.room < Room::Full
+            || push.is_none()
+            || self.duty == Duty::Follows
+            || !self.sources.is_promoted(source);
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
         self.unnamed.clear();
@@ -151,7 +181,10 @@ impl Ledger {
                 }
             }
         }
+        self.held.set_position(request, push.map_or(self.held[request].oldest, |it| it.position));
         self.held[request].is_retry = is_retry;
+        // The sender has not dropped these after all, so the storage decides about them.
+        let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
         let census_every = if samples.len() < CENSUS_WHOLE_MAX { 1 } else { CENSUS_EVERY };
         for link in order_of(samples).map(|place| Link { request, place }) {
@@ -162,6 +195,8 @@ impl Ledger {
             let mut is_older = false;
             if !calm.is_some_and(|calm| self.link_steady(calm, link, minute, &mut early)) {
                 is_older = self.link_sample(link, is_retry, now);
+                self.held[link].is_backfill |=
+                    given_up.as_ref().is_some_and(|it| it.has(link.place));
                 unusual.push(series);
             }
             if link.place & (census_every - 1) == 0 {

@@ -1,6 +1,6 @@
 //! Ends the samples that are not sent, and counts the [rounds](crate::ledger::dropped) that are lost by that.
 
-use super::{FORGOTTEN_AFTER_MINUTES, Ledger, MINUTE, minute_of};
+use super::{FORGOTTEN_AFTER_MINUTES, Ledger, MINUTE, Room, minute_of};
 use crate::base::time::Millis;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::dropped::{Dropping, SampleKey};
@@ -31,14 +31,6 @@ const VISITED_EVERY: Millis = Millis(6_000);
 const VISITED_MIN: usize = 4096;
 
 impl Ledger {
-    /// Fresh data wins: ends all samples that are not in flight.
-    pub(super) fn drop_throttled(&mut self, now: Millis) {
-        self.given_up = Some(self.present);
-        for link in self.waiting_before(i64::MAX, |_| true) {
-            self.drop_sample(link, Miss::Throttled, now);
-        }
-    }
-
     /// Ends a sample that the rule does not need.
     pub(super) fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
@@ -104,8 +96,7 @@ impl Ledger {
             let series = &self.table[index];
             // One marker may lie on a tick by chance. Those of the other sources show that.
             let is_known = series.steps.is_confirmed() && !series.newest().any(Stamp::is_marker);
-            match is_known || self.duty == Duty::Hurries || age_of(scrape, now) >= DROPPED_WAIT_MAX
-            {
+            match is_known || self.room == Room::Full || age_of(scrape, now) >= DROPPED_WAIT_MAX {
                 true => self.judge_again(scrape, index, now),
                 false => self.tentative.add(scrape, index),
             }
@@ -145,7 +136,7 @@ impl Ledger {
         let elapsed = now.since(std::mem::replace(&mut self.visited, now)).min(VISITED_EVERY);
         let due = |count: usize| (count as u64 * elapsed.0 / VISITED_EVERY.0) as usize;
         let share = |count: usize| due(count).max(VISITED_MIN).min(count);
-        let needs_room = self.duty == Duty::Hurries;
+        let needs_room = self.room == Room::Full;
         for _ in 0..share(self.unsettled.count()) {
             if let Some((sample, dropping)) = self.unsettled.visit_next()
                 && (needs_room
@@ -203,7 +194,6 @@ impl Ledger {
         match dropping.cause {
             _ if !is_missed => return counts.covered += u64::from(!dropping.is_counted),
             Miss::Late => counts.late += 1,
-            Miss::Throttled => counts.throttled += 1,
             Miss::Withheld => counts.withheld += 1,
             Miss::BeforeFirst => counts.before_first += 1,
         }

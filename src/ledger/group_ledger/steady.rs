@@ -12,7 +12,7 @@ use super::{Ledger, PRESENT_MS};
 use crate::base::time::Millis;
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::rule::{Duty, waits_since};
+use crate::ledger::rule::Duty;
 use crate::ledger::series::{Flight, Series, Stamp};
 use crate::ledger::sources::{Slot, horizon};
 use crate::ledger::steps::{Pace, PackedPace};
@@ -49,6 +49,7 @@ impl Ledger {
         let best = self.sources.speaker(source, oldest);
         let is_calm = self.takes_shortcuts
             && self.duty == Duty::Leads
+            && !self.is_closing
             && self.refused == 0
             && !self.held.has_long_chains()
             && self.sources[best].rank == 0
@@ -132,13 +133,12 @@ impl Ledger {
                 && it.time > stored + pace.half()
                 && it.time <= stored + pace.gap
         };
-        if series.flight != Flight::Idle || sample.next != Link::NONE || !is_of_round(&sample) {
+        if series.flight != Flight::IDLE || sample.next != Link::NONE || !is_of_round(&sample) {
             return false;
         }
         if calm.source != calm.best {
             let horizon = horizon(stored + pace.gap, pace.step);
-            let since =
-                waits_since(&self.held[link.request], self.backoff.trouble(), self.leads_since);
+            let since = self.held[link.request].arrived.max(self.leads_since);
             let due = since.after(Millis(pace.step.unsigned_abs()).max(self.settings.hold_window));
             let waits = series.held == link
                 && series.newest_of(calm.best).is_some_and(|it| it.time() == stored)
@@ -157,7 +157,7 @@ impl Ledger {
             }
             before.is_passed_over = true;
         }
-        series.flight = Flight::UnderWay;
+        series.flight.set_under_way();
         (self.held[link].state, self.held[link].pace) =
             (State::InFlight, series.steps.lasting(packed));
         places.push(link.place);
@@ -189,7 +189,7 @@ impl Ledger {
             return false;
         }
         series.on_stored(Stamp::new(sample.time, calm.best, sample.kind));
-        (series.held, series.flight, series.minute) = (Link::NONE, Flight::Idle, minute);
+        (series.held, series.flight, series.minute) = (Link::NONE, Flight::IDLE, minute);
         if let Some(before) = before {
             self.note_if_tentative(before, true, minute);
             self.sources[self.held[before.request].source].counts.covered += 1;

@@ -1,19 +1,38 @@
-//! The memory of all ledgers and their held requests, `--hold-memory`.
+//! The memory of all ledgers and their held requests, `--hold-memory`, and each group's share of it.
+//!
+//! A group may hold a multiple of what is still free, as the ports of a switch share its buffer. One group in an
+//! outage then stops at four fifths, and the group that holds the most is always the first to be refused. Equal
+//! shares would need a list of all groups, and leave most of the memory unused.
 //!
 //! All accesses are relaxed: these are lone numbers that guard no other data.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::ledger::group_ledger::Room;
+
+/// A group may hold so many times the free memory.
+const SHARE_OF_FREE: usize = 4;
+
 #[derive(Debug)]
 pub struct HoldMemory {
-    taken: AtomicUsize,
+    tables: AtomicUsize,
+    held: AtomicUsize,
     budget: AtomicUsize,
+}
+
+/// The bytes that one ledger takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryUse {
+    /// For knowing what is stored.
+    pub table: usize,
+    pub held: usize,
 }
 
 impl HoldMemory {
     /// `budget` is in bytes.
     pub fn new(budget: usize) -> HoldMemory {
-        HoldMemory { taken: AtomicUsize::new(0), budget: AtomicUsize::new(budget) }
+        let (tables, held) = Default::default();
+        HoldMemory { tables, held, budget: AtomicUsize::new(budget) }
     }
 
     pub fn budget(&self) -> usize {
@@ -25,23 +44,62 @@ impl HoldMemory {
     }
 
     pub fn taken(&self) -> usize {
-        self.taken.load(Ordering::Relaxed)
+        self.tables.load(Ordering::Relaxed) + self.held.load(Ordering::Relaxed)
     }
 
-    /// Standbys are refused then, and the promoted sources go on without waiting for them.
-    pub fn is_full(&self) -> bool {
-        self.taken() >= self.budget()
-    }
-
-    /// The last quarter is kept for the groups that this node leads.
-    pub fn has_room_for_copies(&self) -> bool {
-        self.taken() < self.budget() / 4 * 3
-    }
-
-    /// A ledger took `before` bytes, and takes `after` now.
-    pub fn change(&self, before: usize, after: usize) {
-        if before != after {
-            self.taken.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    /// Returns the room of a group that takes this much.
+    pub fn room_for(&self, own: MemoryUse) -> Room {
+        let budget = self.budget();
+        match budget.saturating_sub(self.taken()) {
+            // Held requests go away by themselves, and must not keep new series out of the tables meanwhile.
+            0 if self.tables.load(Ordering::Relaxed) >= budget / 4 * 3 => Room::Full,
+            free if own.held / SHARE_OF_FREE >= free => Room::Short,
+            _ => Room::Enough,
         }
+    }
+
+    /// Returns whether the tables may keep series that have ended, for a source that is behind or away.
+    pub fn has_room_for_ended_series(&self) -> bool {
+        self.tables.load(Ordering::Relaxed) < self.budget() / 2
+    }
+
+    /// Returns whether so little is free that a group may have reached its share.
+    pub fn is_short(&self) -> bool {
+        self.taken() / SHARE_OF_FREE >= self.budget().saturating_sub(self.taken())
+    }
+
+    /// Copies may take more than a leader's share, so that all of them fit. The rest is for the groups led here.
+    pub fn has_room_for_copies(&self) -> bool {
+        self.taken() / (4 * SHARE_OF_FREE) < self.budget().saturating_sub(self.taken())
+    }
+
+    /// A ledger took `before`, and takes `after` now.
+    pub fn change(&self, before: MemoryUse, after: MemoryUse) {
+        let changes =
+            [(&self.tables, before.table, after.table), (&self.held, before.held, after.held)];
+        for (sum, before, after) in changes.into_iter().filter(|it| it.1 != it.2) {
+            sum.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_group_that_holds_the_most_is_refused_first_and_only_tables_stop_tables() {
+        let (memory, none) = (HoldMemory::new(1000), MemoryUse::default());
+        let [large, small] = [720, 50].map(|held| MemoryUse { table: 50, held });
+        memory.change(none, small);
+        assert_eq!(memory.room_for(small), Room::Enough);
+        memory.change(none, large);
+        assert_eq!([large, small].map(|it| memory.room_for(it)), [Room::Short, Room::Enough]);
+        assert!(memory.is_short() && memory.has_room_for_copies());
+        memory.change(none, MemoryUse { table: 0, held: 200 });
+        assert_eq!(memory.room_for(small), Room::Short);
+        memory.change(none, MemoryUse { table: 700, held: 0 });
+        assert_eq!(memory.room_for(small), Room::Full);
+        assert!(!memory.has_room_for_ended_series());
     }
 }

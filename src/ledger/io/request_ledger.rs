@@ -22,12 +22,15 @@ use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::clocks::Clocks;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Patience};
+use crate::ledger::group_ledger::{
+    Admission, Answer, Batch, Ledger, LedgerSettings, Patience, Room,
+};
 use crate::ledger::held::RequestId;
 use crate::ledger::io::alerts::Alerts;
 use crate::ledger::io::body_reader::Part;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
+use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::label_watch::{LabelWatch, WatchContext};
@@ -85,8 +88,20 @@ pub enum Intake {
     Taken { outgoing: Option<Outgoing>, is_held: bool },
     /// The request would wait behind samples that the endpoints have refused.
     Behind,
-    /// There is no room for a standby's request.
+    /// The request's source is a window ahead of the stored samples.
+    Ahead,
+    /// The group has no room for the request.
     Full,
+}
+
+/// The party that a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pusher {
+    Promoted,
+    /// On a follower all sources are.
+    Standby,
+    /// Another process has acknowledged the request.
+    OtherProcess,
 }
 
 /// A request, or a part of one, that goes to the endpoints. It must come back to [`RequestLedger::on_answer`].
@@ -168,7 +183,7 @@ pub struct RequestLedger {
     in_flight: Vec<RequestId>,
     /// Memory of all bodies and lists above, and the last sum that was reported.
     body_bytes: usize,
-    reported_bytes: usize,
+    reported: MemoryUse,
     reads_since: Option<Millis>,
     alone_since: Option<Millis>,
     /// The next time for the work that is done once a second.
@@ -211,7 +226,7 @@ impl RequestLedger {
             rejected: VecDeque::new(),
             in_flight: Vec::new(),
             body_bytes: 0,
-            reported_bytes: 0,
+            reported: MemoryUse::default(),
             reads_since: None,
             alone_since: None,
             next_second: Millis(0),
@@ -235,13 +250,14 @@ impl RequestLedger {
         self.follow_lead(at);
         self.is_ranking_confirmed = true;
         let is_promoted = self.ledger.duty() != Duty::Follows && self.ranking.is_best(source.id);
-        if !is_promoted && self.context.memory.is_full() {
+        if !is_promoted && reading.is_none() && self.room() >= Room::Short {
             return Intake::Full;
         }
         // Rejected rounds count as stored. But a sender that tries again after a 4xx has its reasons, and one of
         // several endpoints may still lack them.
         let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
-        let intake = self.take_in(source, request, reading, is_promoted, at);
+        let pusher = if is_promoted { Pusher::Promoted } else { Pusher::Standby };
+        let intake = self.take_in(source, request, reading, pusher, at);
         self.release();
         intake
     }
@@ -257,9 +273,10 @@ impl RequestLedger {
         source: &Arc<SourceState>,
         request: &WriteRequest,
         reading: Option<Reading>,
-        is_promoted: bool,
+        pusher: Pusher,
         at: Moment,
     ) -> Intake {
+        let is_promoted = pusher == Pusher::Promoted;
         let mut body = HeldBody::of(source, request, at);
         let forwarded = |body: &HeldBody, part, batch| {
             body.outgoing(part, Patience::None, Ticket::Forwarded(batch))
@@ -273,14 +290,19 @@ impl RequestLedger {
             return Intake::Taken { outgoing, is_held: !is_promoted };
         };
         self.correct_clock(source, &mut reading.samples);
-        let Admission::Taken { request: id, batch, is_held } =
-            self.ledger.on_request(source.id, &reading.samples, at.now)
-        else {
-            return if self.context.memory.is_full() && !self.ledger.is_failing() {
-                Intake::Full
-            } else {
-                Intake::Behind
-            };
+        let admission = match pusher {
+            Pusher::OtherProcess => {
+                self.ledger.on_acknowledged(source.id, &reading.samples, at.now)
+            }
+            Pusher::Promoted | Pusher::Standby => {
+                self.ledger.on_request(source.id, &reading.samples, at.now)
+            }
+        };
+        let (id, batch, is_held) = match admission {
+            Admission::Taken { request, batch, is_held } => (request, batch, is_held),
+            Admission::Behind => return Intake::Behind,
+            Admission::Ahead => return Intake::Ahead,
+            Admission::Full => return Intake::Full,
         };
         self.name_targets(request);
         self.watch_labels(source.id, &reading, at.now);
@@ -406,7 +428,7 @@ impl RequestLedger {
             Ticket::Unread => {
                 self.handovers.on_answer(None, 0, answer);
                 self.unread_due = match answer {
-                    Answer::Throttled { retry_after } | Answer::Failed { retry_after } => {
+                    Answer::Throttled { retry_after, .. } | Answer::Failed { retry_after } => {
                         at.now.after(retry_after.unwrap_or(UNREAD_RETRY))
                     }
                     Answer::Stored | Answer::Rejected | Answer::Denied => {
@@ -426,8 +448,13 @@ impl RequestLedger {
         while let Some(request) = self.ledger.poll_released() {
             self.body_bytes -= self.bodies.remove(&request).map_or(0, |body| body.bytes());
         }
-        let bytes = self.bytes();
-        self.context.memory.change(std::mem::replace(&mut self.reported_bytes, bytes), bytes);
+        let table = self.ledger.table_bytes() + self.alerts.bytes();
+        let used = MemoryUse { table, held: self.bytes() - table };
+        self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
+    }
+
+    fn room(&self) -> Room {
+        self.context.memory.room_for(self.reported)
     }
 
     fn bytes(&self) -> usize {
@@ -437,7 +464,7 @@ impl RequestLedger {
 
 impl Drop for RequestLedger {
     fn drop(&mut self) {
-        self.context.memory.change(self.reported_bytes, 0);
+        self.context.memory.change(self.reported, MemoryUse::default());
     }
 }
 

@@ -151,9 +151,13 @@ impl Arrival {
         let (outgoing, is_held) = match intake {
             Intake::Taken { outgoing, is_held } => (outgoing, is_held),
             Intake::Behind => return Err(Refusal::Behind),
-            Intake::Full => {
+            refused @ (Intake::Ahead | Intake::Full) => {
                 core.counters.add(Counter::HoldRefused, 1);
-                return Err(Refusal::HoldFull);
+                return Err(if matches!(refused, Intake::Full) {
+                    Refusal::HoldFull
+                } else {
+                    Refusal::Ahead
+                });
             }
         };
         let goes = outgoing.map(|outgoing| {

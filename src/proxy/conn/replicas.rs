@@ -81,7 +81,9 @@ impl SourceConn {
             self.stream.capture_answers(ANSWERS_CAPTURED_BYTES_MAX);
             let followed = self.follow_part(request, &head, part).await;
             let answer = self.stream.captured_answer();
-            if let Err(RequestError::Refused(Refusal::HoldFull | Refusal::HoldDirFailed)) = followed
+            if let Err(RequestError::Refused(
+                Refusal::HoldFull | Refusal::Ahead | Refusal::HoldDirFailed,
+            )) = followed
                 && self.resolver.source().is_placed()
                 && !self.resolver.is_promoted()
             {

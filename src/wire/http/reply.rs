@@ -62,6 +62,8 @@ pub enum Refusal {
     PromotionChanged,
     /// The request would wait behind samples that an endpoint has refused.
     Behind,
+    /// The source is `--hold-window` ahead of the stored samples.
+    Ahead,
     /// After a restart, the group waits for the source that was promoted before.
     PromotionReserved,
     /// There is no room to hold the request.
@@ -134,6 +136,7 @@ impl Refusal {
             Refusal::TooManySources => (503, "more sources in the group than --max-sources"),
             Refusal::PromotionChanged => (503, "the promoted source is changing"),
             Refusal::Behind => (503, "earlier samples wait for an endpoint"),
+            Refusal::Ahead => (503, "more than --hold-window ahead of the stored samples"),
             Refusal::PromotionReserved => (503, "waiting for the source that was promoted before"),
             Refusal::HoldFull => (503, "no room to hold what is not delivered yet"),
             Refusal::HoldDirFailed => (503, "--hold-dir is full, or can't be written"),
@@ -186,6 +189,7 @@ impl Refusal {
             | Refusal::EndpointTakesVersion1
             | Refusal::PromotionChanged
             | Refusal::Behind
+            | Refusal::Ahead
             | Refusal::PromotionReserved
             | Refusal::NoLeader
             | Refusal::NotLeader

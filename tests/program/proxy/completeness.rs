@@ -86,16 +86,12 @@ fn refused_samples_are_listed_with_group_times_number_words_and_examples() {
     }
 }
 
-/// Sends two rounds again and again, as two vmagents do, for longer than the window. Returns the first one's time.
+/// A pair sends two rounds of a series beyond the limit, and drops them. Returns the first one's time.
 fn be_throttled(rig: &Rig) -> i64 {
-    let (at, mut clients) = (now_ms() - 10_000, [rig.proxy.connect(), rig.proxy.connect()]);
-    for _ in 0..25 {
-        for (client, (name, later)) in clients.iter_mut().zip([("a", 0), ("b", 300)]) {
-            let rounds = [0, 1000].map(|round| scrape(&["one"], at + round + later));
-            client.ask(&request(name, 1, "", &rounds.concat()));
-        }
-        assert_eq!(rig.status()["losses"], json!([]));
-        std::thread::sleep(Duration::from_millis(200));
+    let at = now_ms() - 10_000;
+    for (name, later, status) in [("a", 0, 429), ("b", 300, 204)] {
+        let rounds = [0, 1000].map(|round| scrape(&["one"], at + round + later));
+        assert_eq!(rig.proxy.connect().ask(&request(name, 1, "", &rounds.concat())).status, status);
     }
     at
 }
@@ -106,25 +102,21 @@ fn assert_two_rounds_throttled(rig: &Rig, at: i64) {
     };
     let loss = loss(&await_status(&rig.proxy, |it| loss(it).is_some())).expect("it is there");
     let told = json!([loss["samples"], loss["from"], loss["words"]]);
-    assert_eq!(told, json!([2, at, "endpoint 'store' answers 429: slow down"]));
+    assert_eq!(told, json!([2, at, "endpoint 'store' answers 429: too many series"]));
     assert!(loss["examples"][0].is_string(), "{loss}");
 }
 
 #[test]
-fn samples_that_wait_out_a_429_are_no_loss_until_nobody_can_bring_them_again() {
-    let storage = Storage::start(|_| Verdict::refuse(429, "slow down"));
-    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
-        (cli.health_expiry, cli.hold_window) = (Some("1s".into()), Some("3s".into()));
-        // Lost sources are awaited until they are forgotten, and the group is forgotten with them.
-        cli.health_expiry_max = Some("4s".into());
-    });
+fn samples_that_their_sender_drops_after_a_429_are_listed() {
+    let storage = Storage::start(|_| Verdict::refuse(429, "too many series"));
+    let rig = Rig::start(&storage, Way::Direct);
     assert_two_rounds_throttled(&rig, be_throttled(&rig));
 }
 
 #[test]
-fn throttled_samples_that_are_undecided_at_a_stop_are_listed_after_the_restart() {
+fn samples_that_are_throttled_just_before_a_stop_are_listed_after_the_restart() {
     let (storage, hold_dir) =
-        (Storage::start(|_| Verdict::refuse(429, "slow down")), Folder::new());
+        (Storage::start(|_| Verdict::refuse(429, "too many series")), Folder::new());
     let start = || {
         Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
             (cli.health_expiry, cli.hold_window) = (Some("1s".into()), Some("3s".into()));

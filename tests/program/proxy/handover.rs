@@ -358,12 +358,14 @@ fn a_lone_source_is_forwarded_unread_and_the_backlog_of_a_new_standby_is_not_sto
         while proxy.running.count(Counter::DeliveredDropped) < 8 {
             assert!(push_a() < 100, "it is read for ever");
         }
-        let next = push_a();
-        for scrape in 0..next + 3 {
-            assert_eq!(
-                b.ask(&write("b", 1, Protocol::V1, start + scrape * 1000 + 200, 2.0)).status,
-                204
-            );
+        let (mut next, mut scrape) = (push_a(), 0);
+        while scrape < next + 3 {
+            // The backlog waits for a sample of `a` that is read, and only a window of it is taken until then.
+            match b.ask(&write("b", 1, Protocol::V1, start + scrape * 1000 + 200, 2.0)).status {
+                204 => scrape += 1,
+                503 if next < 200 => next = push_a(),
+                status => panic!("{status} for scrape {scrape}"),
+            }
         }
         let end = push_a();
         drop(a);

@@ -8,6 +8,7 @@ mod admin_faults;
 mod admin_metrics;
 mod answers;
 mod arrival;
+mod backlog;
 mod balancer;
 mod bounds;
 mod cluster;

@@ -22,9 +22,13 @@ const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
 
 /// One sample of each of these replicas, at a time.
 fn write(protocol: Protocol, replicas: &[&str], timestamp_ms: i64) -> Vec<u8> {
+    write_at(protocol, replicas.iter().map(|replica| (*replica, timestamp_ms)))
+}
+
+fn write_at<'r>(protocol: Protocol, samples: impl IntoIterator<Item = (&'r str, i64)>) -> Vec<u8> {
     let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
-    for replica in replicas {
-        let labels = [("__name__", "up"), ("job", "a"), ("prometheus_replica", *replica)];
+    for (replica, timestamp_ms) in samples {
+        let labels = [("__name__", "up"), ("job", "a"), ("prometheus_replica", replica)];
         let sample = [Sample { value: 1.0, timestamp_ms }];
         one.push(&labels, &sample);
         two.push(&labels, &sample);
@@ -252,7 +256,8 @@ fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys()
         }
         let refused = proxy.running.count(Counter::HoldRefused);
         at += 100;
-        let both = write(Protocol::V1, &["k8s-0", "k8s-1"], at);
+        // Only a source that is ahead is refused.
+        let both = write_at(Protocol::V1, [("k8s-0", at), ("k8s-1", at + 30)]);
         // Until its series are known, the standby might be nobody's.
         while agent.ask(&both).status == 503 {
             assert!(Instant::now() < deadline, "its queue stands still");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{HeldBody, RequestLedger};
+use super::{HeldBody, Pusher, RequestLedger};
 use crate::base::limits::COPIES_DEADLINE;
 use crate::election::source_state::SourceState;
 use crate::ledger::io::context::Moment;
@@ -58,7 +58,7 @@ impl RequestLedger {
             (Inherited::Held(_) | Inherited::Answered(_), _) if leads => {}
             (Inherited::Held(request), reading) => {
                 // A follower sends nothing.
-                let _ = self.take_in(source, request, reading, false, at);
+                let _ = self.take_in(source, request, reading, Pusher::OtherProcess, at);
             }
             (Inherited::Sent(request), Some(reading)) => self.on_sent(source, request, reading, at),
             (Inherited::Sent(_), None) => {}

@@ -19,7 +19,7 @@ use crate::wire::remote_write::series_labels::each_series;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const LATE_WORDS: &str = "they came after newer samples of their series were stored";
-const THROTTLED_WORDS: &str = "an endpoint answered 429 for longer than --hold-window";
+const THROTTLED_WORDS: &str = "an endpoint answered 429, and their sender does not try again";
 
 impl RequestLedger {
     /// To be called once a second.

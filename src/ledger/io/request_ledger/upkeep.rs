@@ -84,9 +84,10 @@ impl RequestLedger {
         };
         self.ledger.settings = LedgerSettings { hold_window: settings.hold_window, out_of_order };
         self.ledger.set_present(at.unix_now);
-        let has_ended = self.is_stopping || settings.merge == MergeMode::Off;
+        self.ledger.set_room(self.room());
+        self.ledger.set_keeps_ended(self.context.memory.has_room_for_ended_series());
+        self.ledger.set_closing(self.is_stopping || settings.merge == MergeMode::Off);
         let duty = match self.group.view().role {
-            NodeRole::Leader if has_ended || self.context.memory.is_full() => Duty::Hurries,
             NodeRole::Leader => Duty::Leads,
             _ => Duty::Follows,
         };
@@ -210,7 +211,9 @@ impl RequestLedger {
 
     fn stop_reading_if_alone(&mut self, now: Millis) {
         // The other mirrors hold its requests, and have to hear which are stored.
-        let is_alone = self.ranking.ranked.len() == 1 && !self.context.settings.load().is_mirror;
+        let is_alone = self.ranking.ranked.len() == 1
+            && !self.context.settings.load().is_mirror
+            && !self.ledger.awaits_return();
         self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
         let is_due = |since: Millis| now.since(since) >= self.ledger.settings.hold_window;
         if self.alone_since.is_some_and(is_due) && self.reads_since.is_some() {
@@ -285,8 +288,8 @@ impl RequestLedger {
             self.ranking.ranked.iter().filter_map(|it| Some((it.id, self.ledger.counts(it.id)?)));
         let status = LedgerStatus {
             series: self.ledger.series(),
-            table_bytes: self.ledger.table_bytes() + self.alerts.bytes(),
-            held_bytes: self.bytes() - self.ledger.table_bytes() - self.alerts.bytes(),
+            table_bytes: self.reported.table,
+            held_bytes: self.reported.held,
             held_since,
             reads_since: self.reads_since,
             counts: counts.collect(),

@@ -1,0 +1,189 @@
+//! Decides whether a request is taken, or stays with its sender.
+//!
+//! Each sender has a WAL or a queue on disk that is made for a backlog, so the ledger takes on none. It answers 503
+//! instead, and never has to drop a sample that it has acknowledged.
+//!
+//! | a request is refused as | if |
+//! |---|---|
+//! | [`Admission::Behind`] | it is the promoted source's, and would wait behind samples that the endpoints have refused |
+//! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series |
+//! | [`Admission::Full`] | the group has its share of the memory, and nobody needs the request to get on |
+//!
+//! The source that is furthest behind is refused only while the endpoints are the obstacle. So a catch-up is a
+//! merge of ordered streams, and two sources never wait for each other.
+
+use super::{Admission, Ledger, time_of};
+use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX};
+use crate::base::time::Millis;
+use crate::ledger::held::State;
+use crate::ledger::rule::Duty;
+use crate::ledger::series::Series;
+use crate::ledger::sources::{Slot, horizon};
+use crate::ledger::table::SeriesIndex;
+use crate::wire::remote_write::samples::Sample;
+
+/// The position of a request is the median of so many of its series.
+const POSITION_PROBES: usize = 15;
+
+/// The memory that is left for a group, from the most to the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Room {
+    Enough,
+    /// The group holds its share, and must not hold more.
+    Short,
+    /// The series themselves fill the memory, so no table may grow.
+    Full,
+}
+
+/// The obstacles that the new samples of a request would meet in their series.
+#[derive(Clone, Copy, Debug, Default)]
+struct Obstacles {
+    refused: bool,
+    /// A held sample is more than a window older.
+    window: bool,
+    /// The request's source has an earlier sample held.
+    own_sample: bool,
+    /// A round is missing before the sample.
+    gap: bool,
+    unknown_series: bool,
+}
+
+impl Ledger {
+    /// Returns the reason to refuse a request at this [position](crate::ledger::backlog), if there is one.
+    pub(super) fn refusal(
+        &mut self,
+        source: Slot,
+        samples: &[Sample],
+        position: i64,
+        now: Millis,
+    ) -> Option<Admission> {
+        let leads = self.duty == Duty::Leads;
+        let is_promoted = leads && self.sources.is_promoted(source);
+        let may_be_behind = is_promoted && (self.refused > 0 || self.backoff.is_refusing(now));
+        let may_be_ahead = self.held.oldest_position().saturating_add(self.window_ms()) < position;
+        if !may_be_behind && !may_be_ahead && self.room < Room::Short {
+            return None;
+        }
+        let met = self.obstacles(source, samples, position, now);
+        let lacks_room = match (self.is_furthest_behind(source, position, now), is_promoted) {
+            _ if self.room < Room::Short => false,
+            _ if !leads => true,
+            (_, false) if self.room == Room::Full && met.unknown_series => true,
+            (true, true) => self.is_sending() && met.own_sample,
+            (true, false) => self.is_sending() && (met.own_sample || self.backoff.is_failing()),
+            (false, true) => met.own_sample || met.gap,
+            (false, false) => true,
+        };
+        match () {
+            () if is_promoted && met.refused => Some(Admission::Behind),
+            () if met.window => Some(Admission::Ahead),
+            () => lacks_room.then_some(Admission::Full),
+        }
+    }
+
+    /// Returns whether held samples wait for the endpoints, and not only for sources.
+    pub(super) fn is_sending(&self) -> bool {
+        self.refused > 0 || self.replays > 0 || self.held.has_ready()
+    }
+
+    pub(super) fn window_ms(&self) -> i64 {
+        self.settings.hold_window.0.try_into().unwrap_or(i64::MAX)
+    }
+
+    fn obstacles(
+        &mut self,
+        source: Slot,
+        samples: &[Sample],
+        position: i64,
+        now: Millis,
+    ) -> Obstacles {
+        let (mut met, mut last) = (Obstacles::default(), SeriesIndex::NONE);
+        let (is_refusing, is_promoted) =
+            (self.backoff.is_refusing(now), self.sources.is_promoted(source));
+        // The sender has gone on after a 429, so it has dropped that request. The ledger has tried for long enough.
+        let gives_up = self.duty == Duty::Leads
+            && !self.sources[source].retries.repeats_throttled()
+            && self.backoff.throttled_for(now) >= Some(THROTTLED_WAIT_MAX);
+        self.held.count_steps(samples.len());
+        for sample in samples {
+            let found = self.table.find_behind(last, sample.series);
+            let Some(index) = found.or_else(|| self.table.find(sample.series)) else {
+                met.unknown_series = true;
+                continue;
+            };
+            last = index;
+            let (time, sent) = (time_of(sample), self.table[index].newest_of(source));
+            met.refused |= is_refusing && self.table[index].flight.is_under_way();
+            // A retry takes the place of its first try.
+            if sent.is_some_and(|it| time <= it.time()) {
+                continue;
+            }
+            if gives_up {
+                self.give_up_dropped(index, source, now);
+            }
+            let series = &self.table[index];
+            let (stored, pace) = (series.stored(), series.steps.pace().unpack());
+            met.gap |= stored.value_time.zip(pace).is_some_and(|(last, it)| time > last + it.gap);
+            let Some(oldest) = series.held.some().map(|link| self.held[link].time) else {
+                continue;
+            };
+            met.refused |= series.flight.has_refused();
+            // Only the promoted source's sample can show that a backlog below the floor is covered.
+            let is_awaited = is_promoted && stored.newest.is_none() && oldest <= self.floor.time;
+            met.window |=
+                !is_awaited && oldest.saturating_add(self.lead_max(series)) < time.min(position);
+            met.own_sample |= sent.is_some_and(|it| it.time() >= oldest);
+        }
+        met
+    }
+
+    /// Gives up the throttled request of this source that stands before a series, if its sender has had the 429.
+    fn give_up_dropped(&mut self, index: SeriesIndex, source: Slot, now: Millis) {
+        let Some(link) = self.first_refused(index, self.table[index].held) else { return };
+        let request = &self.held[link.request];
+        if request.source == source && request.throttled.is_some() {
+            let places = (0..).zip(&request.samples).filter(|(_, it)| it.state == State::Refused);
+            let places: Vec<u32> = places.map(|(place, _)| place).collect();
+            self.give_up_throttled(link.request, &places, now);
+        }
+    }
+
+    /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
+    fn lead_max(&self, series: &Series) -> i64 {
+        // The rule looks up to three rounds ahead, however short the window is.
+        let rounds = series.steps.pace().unpack().map_or(0, |it| horizon(3 * it.step, it.step));
+        // A follower may learn only from the leader's low mark what is stored, and that is late.
+        let late = if self.duty == Duty::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
+        self.window_ms().max(rounds).saturating_add(late)
+    }
+
+    /// Returns whether each replica that may be awaited has reached this position.
+    fn is_furthest_behind(&self, source: Slot, position: i64, now: Millis) -> bool {
+        self.sources[source].replicas.iter().map(|it| &self.sources[*it]).all(|other| {
+            other.newest >= position
+                || other.front().is_none()
+                || other.backlog.lags(self.settings.hold_window, now)
+        })
+    }
+
+    /// Returns the time that the shard of a request had reached before it. The request's samples lie in `span`.
+    pub(super) fn position_of(&self, source: Slot, samples: &[Sample], span: (i64, i64)) -> i64 {
+        let (oldest, newest) = span;
+        if newest.abs_diff(oldest) <= SENDER_LAG_MAX.0 {
+            return oldest;
+        }
+        // One request may have hours of a small sender's backlog, so a sample's own time would be too late.
+        let reached = |sample: &Sample| {
+            self.newest_sent(source, sample).map_or(oldest, |it| it.min(time_of(sample)))
+        };
+        let probes = samples.iter().step_by(samples.len().div_ceil(POSITION_PROBES));
+        let mut times: Vec<i64> = probes.map(reached).collect();
+        times.sort_unstable();
+        times[times.len() / 2].max(oldest)
+    }
+
+    /// Returns the time of the newest sample that the ledger has taken from a source, of this sample's series.
+    pub(super) fn newest_sent(&self, source: Slot, sample: &Sample) -> Option<i64> {
+        Some(self.table[self.table.find(sample.series)?].newest_of(source)?.time())
+    }
+}
