@@ -39,8 +39,9 @@ impl<H> Agenda<H> {
         self.soon[slot] = new;
     }
 
-    pub fn next(&mut self) -> Option<(u64, H)> {
-        let next = self.soon.pop()?;
+    /// Returns the next event, unless it is later than `now`.
+    pub fn next_until(&mut self, now: u64) -> Option<(u64, H)> {
+        let next = self.soon.pop_if(|it| (*it >> 64) as u64 <= now)?;
         let place = next as u32 as usize;
         self.free.push(place);
         self.planned[place].take().map(|happens| ((next >> 64) as u64, happens))

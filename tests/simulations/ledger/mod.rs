@@ -1,13 +1,17 @@
 //! The ledger under one seed, between simulated replicas and a simulated storage, before the [judge](crate::judge).
 //!
-//! `LEDGER_SEEDS=n` runs so many seeds, from `LEDGER_FROM=n` on; `LEDGER_SEED=n` runs one alone. A failure
+//! `LEDGER_SEEDS=n` runs so many seeds, from `LEDGER_FROM=n` on; `LEDGER_SEED=n` runs one alone, and `LEDGER_TRACE=1` prints its requests. A failure
 //! prints the seed and the samples around the finding. No seed may fail: the only findings that pass are the
-//! [limits](verdict::Limit), which the world recognises and counts.
+//! [limits](verdict::Limit), which the world recognises and counts. Each replica also writes to the storage of its
+//! [`twin`], and a round that any twin has must not be missing.
 
+mod bounds;
 mod mutation;
 mod plan;
 mod record;
 mod replica;
+mod storage;
+mod twin;
 mod verdict;
 mod world;
 
@@ -19,7 +23,7 @@ use highlander::ledger::group_ledger::Ledger;
 use crate::seeds::Seeds;
 use mutation::Mutation;
 use plan::{Plan, Target};
-use record::SeriesRecord;
+use record::{Record, SeriesRecord};
 use verdict::{Limit, verdict};
 use world::World;
 
@@ -30,18 +34,40 @@ const LEDGER: Seeds = Seeds { prefix: "LEDGER", module: "ledger" };
 
 fn run(seed: u64, mutation: Mutation) -> Result<Vec<Limit>, String> {
     let plan = Plan::of(seed);
-    verdict(&plan, &World::run(&plan, mutation)?)
+    let (records, mut limits) = (World::run_all(Ledger::new, &plan, mutation)?, Vec::new());
+    for (plan, record) in [&plan].into_iter().chain(plan.neighbour.as_deref()).zip(&records) {
+        bounds::check(plan, record)?;
+        limits.extend(verdict(plan, record)?);
+    }
+    Ok(limits)
 }
 
 #[test]
 fn no_seed_violates_a_promise() {
-    let mut seeds_of: BTreeMap<Limit, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<Limit, (usize, usize)> = BTreeMap::new();
     for mut limits in LEDGER.assert_all_hold(SEEDS, |seed| run(seed, Mutation::None)) {
         limits.sort();
-        limits.dedup();
-        limits.into_iter().for_each(|limit| *seeds_of.entry(limit).or_default() += 1);
+        for same in limits.chunk_by(PartialEq::eq) {
+            let (findings, runs) = counts.entry(same[0]).or_default();
+            (*findings, *runs) = (*findings + same.len(), *runs + 1);
+        }
     }
-    println!("seeds that met a limit: {seeds_of:?}");
+    for (limit, (findings, runs)) in counts {
+        println!("{limit:?}: {findings} findings in {runs} runs");
+    }
+}
+
+#[test]
+fn at_the_limit_of_series_the_storage_has_the_promoted_twins_samples_as_early() {
+    let run = |seed, mutation| {
+        let plan = Plan::at_series_limit(seed);
+        let record = World::run(&plan, mutation)?;
+        verdict(&plan, &record)?;
+        let limited = &plan.faults[0].0;
+        verdict::equals_promoted_twin(&record, limited.start + 200_000..limited.end)
+    };
+    LEDGER.assert_all_hold(300, |seed| run(seed, Mutation::None));
+    LEDGER.assert_all_caught(300, &[Mutation::RetryAtSeriesLimit], run);
 }
 
 #[test]
@@ -69,7 +95,7 @@ fn few_requests_are_split_when_targets_come_and_go() {
         verdict(&plan, &record)?;
         let is_warm = |at: &u64| *at >= 200_000;
         let pushes = record.pushed.iter().enumerate().flat_map(|(replica, pushed)| {
-            let own = pushed.iter().map(|(at, _)| *at).filter(is_warm);
+            let own = pushed.iter().map(|(at, ..)| *at).filter(is_warm);
             own.filter(|at| record.was_promoted(replica, *at)).collect::<Vec<_>>()
         });
         Ok((record.split.iter().filter(|at| is_warm(at)).count(), pushes.count()))
@@ -130,9 +156,17 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
         let judged = (filled, record.refused, missing);
 
         let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
-        let missed = sum(|it| it.late + it.throttled + it.withheld + it.before_first);
+        let missed = sum(|it| it.late + it.withheld + it.before_first);
         let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
         let reported = (sum(|it| it.filled), refused, has_rounds.then_some(missed));
+        // A sample that its sender repeats after all was counted when it was given up.
+        let ways = || record.series.iter().flat_map(|it| it.taken.values());
+        let given_up = ways().filter(|it| it.throttled.is_some()).count() as u64;
+        let repeated = ways().any(|it| it.told_throttled.is_some() && it.last_taken > it.taken);
+        let throttled = sum(|it| it.throttled);
+        if throttled < given_up || throttled > given_up && !repeated {
+            return Err(format!("{throttled} are reported as throttled, and {given_up} are"));
+        }
         match reported == judged {
             true => Ok(missing),
             false => Err(format!("reported {reported:?}, judged {judged:?}")),
@@ -149,8 +183,11 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
 fn the_shortcuts_change_nothing() {
     LEDGER.assert_all_hold(SEEDS, |seed| {
         let plan = if seed % 4 == 0 { Plan::relabelling(seed) } else { Plan::of(seed) };
-        let plain = World::run_with(Ledger::without_shortcuts, &plan, Mutation::None)?;
-        let is_same = World::run(&plan, Mutation::None)? == plain;
+        let [plain, quick] = [Ledger::without_shortcuts, Ledger::new].map(|new_ledger| {
+            let records = World::run_all(new_ledger, &plan, Mutation::None)?;
+            Ok::<_, String>(Vec::from_iter(records.into_iter().map(|it| Record { steps: 0, ..it })))
+        });
+        let is_same = plain? == quick?;
         is_same.then_some(()).ok_or_else(|| "the ledgers differ".into())
     });
 }

@@ -1,6 +1,6 @@
 //! Planted faults: each tells the ledger something wrong, and the judge must find what follows.
 
-use highlander::ledger::group_ledger::Answer;
+use highlander::ledger::group_ledger::{Answer, Quota};
 use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
@@ -29,6 +29,18 @@ pub enum Mutation {
     SendLateSamples,
     /// Late samples stay away from a storage that takes them.
     DropLateSamples,
+    /// Acknowledged samples are dropped after a 429.
+    DropThrottled,
+    /// A 429 at the limit of series is tried again like any other.
+    RetryAtSeriesLimit,
+    /// A standby is acknowledged for as long as the storage is down.
+    TakeAnyLead,
+    /// When any group has filled the memory, promoted sources go past their gaps.
+    HurryWithoutRoom,
+    /// Each sample walks along all that its series holds.
+    WalkChains,
+    /// Ended series are forgotten while a standby is away.
+    ForgetEndedSeries,
 }
 
 impl Mutation {
@@ -43,6 +55,11 @@ impl Mutation {
         Mutation::WaitOneStep,
         Mutation::SendLateSamples,
         Mutation::DropLateSamples,
+        Mutation::DropThrottled,
+        Mutation::TakeAnyLead,
+        Mutation::HurryWithoutRoom,
+        Mutation::WalkChains,
+        Mutation::ForgetEndedSeries,
     ];
 
     pub fn answer(self, answer: Answer) -> Answer {
@@ -50,6 +67,12 @@ impl Mutation {
             (Mutation::TakeFailureAsStored, Answer::Failed { .. })
             | (Mutation::TakeThrottledAsStored, Answer::Throttled { .. })
             | (Mutation::TakeDeniedAsStored, Answer::Denied) => Answer::Stored,
+            (Mutation::DropThrottled, Answer::Throttled { retry_after, .. }) => {
+                Answer::Throttled { retry_after, quota: Quota::Series }
+            }
+            (Mutation::RetryAtSeriesLimit, Answer::Throttled { retry_after, .. }) => {
+                Answer::Throttled { retry_after, quota: Quota::Rate }
+            }
             (Mutation::ForgetDoubts, Answer::Failed { .. }) => Answer::Denied,
             (Mutation::RetryRejected, Answer::Rejected) => Answer::Failed { retry_after: None },
             _ => answer,

@@ -9,8 +9,8 @@ use crate::judge::Interval;
 
 /// Faults begin before this time.
 const CALM: u64 = 400_000;
-/// The last scrape. Every fault has ended two minutes before.
-pub const LAST_SCRAPE: u64 = 700_000;
+/// The last scrape comes no sooner than this, and two minutes after the last fault.
+const LAST_SCRAPE_MIN: u64 = 700_000;
 /// The most by which a scrape's time is off its schedule.
 pub const JITTER: u64 = 20;
 /// Prometheus' default `scrape_timeout`.
@@ -38,14 +38,12 @@ pub enum Fault {
     Mute,
     /// The storage answers 429 to so many requests in a hundred.
     Throttling(u64),
+    /// Like `Throttling`, but half of the series are stored.
+    ThrottlingPart(u64),
+    /// One series is beyond the storage's limit. It answers 429, says why, and stores the others.
+    SeriesLimit,
     /// The storage answers 400.
     Rejecting,
-}
-
-impl Fault {
-    pub fn is_of_storage(self) -> bool {
-        matches!(self, Fault::Failing | Fault::Mute | Fault::Throttling(_))
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -106,6 +104,10 @@ pub struct Plan {
     pub slow_percent: u64,
     pub hold_window: u64,
     pub out_of_order: OutOfOrder,
+    /// `--hold-memory`, which the group shares with its neighbour.
+    pub memory: usize,
+    /// A group whose storage is well.
+    pub neighbour: Option<Box<Plan>>,
     pub dice: Dice,
 }
 
@@ -147,6 +149,8 @@ impl Plan {
                 OutOfOrder::Refused,
                 OutOfOrder::Allowed,
             ]),
+            memory: usize::MAX,
+            neighbour: None,
             dice,
         }
     }
@@ -181,6 +185,8 @@ impl Plan {
                 Fault::Failing,
                 Fault::Mute,
                 Fault::Throttling(percent),
+                Fault::ThrottlingPart(percent),
+                Fault::SeriesLimit,
                 Fault::Rejecting,
             ]);
             let (begin, longest) = (dice.between(0, CALM), dice.one_of(&[10_000, 40_000, 180_000]));
@@ -189,7 +195,60 @@ impl Plan {
         for _ in 0..dice.one_of(&[0, 0, 1, 3]) {
             plan.promotions.push((dice.between(0, CALM), dice.between(0, last[0]) as usize));
         }
+        if dice.chance(12) {
+            plan.add_long_fault();
+        }
+        if plan.dice.chance(35) {
+            plan.memory = plan.dice.one_of(&[16_000, 24_000, 48_000]);
+            if plan.dice.chance(40) {
+                let neighbour = Plan { failed_percent: 5, ..Plan::healthy(plan.dice.next()) };
+                (plan.memory, plan.neighbour) = (2 * plan.memory, Some(Box::new(neighbour)));
+            }
+        }
         plan
+    }
+
+    /// Adds a fault of many windows, now and then of hours. A replica may restart in it, and pods come and go.
+    fn add_long_fault(&mut self) {
+        let dice = &mut self.dice;
+        let longest = if dice.chance(4) { 3 * 3_600_000 } else { 1_200_000 };
+        let begin = dice.between(0, CALM);
+        let end = begin + dice.between(longest / 4, longest);
+        let [one, other] =
+            [(); 2].map(|()| dice.between(0, self.senders.len() as u64 - 1) as usize);
+        let fault = dice.one_of(&[
+            Fault::Failing,
+            Fault::Failing,
+            Fault::Failing,
+            Fault::Throttling(100),
+            Fault::SeriesLimit,
+            Fault::Cut(one),
+        ]);
+        self.faults.push((begin..end, fault));
+        if dice.chance(60) {
+            let dies = dice.between(begin, end);
+            self.faults.push((dies..dies + dice.between(1_000, 60_000), Fault::Dead(other)));
+        }
+        if dice.chance(50) {
+            let born = dice.between(begin, end);
+            self.targets[0].life = born..born + dice.between(60_000, 600_000);
+        }
+    }
+
+    /// A healthy group whose tenant reaches its limit of series, and whose senders drop what is throttled.
+    pub fn at_series_limit(seed: u64) -> Plan {
+        let mut plan = Plan::healthy(seed);
+        plan.senders.iter_mut().for_each(|it| it.retries_throttled = false);
+        plan.faults.push((CALM / 2..CALM * 2, Fault::SeriesLimit));
+        plan
+    }
+
+    pub fn faults_end(&self) -> u64 {
+        self.faults.iter().map(|(time, _)| time.end).max().unwrap_or_default()
+    }
+
+    pub fn last_scrape(&self) -> u64 {
+        LAST_SCRAPE_MIN.max(self.faults_end() + 120_000)
     }
 
     /// A relabelling reaches the replicas one by one, while the storage is in trouble and single scrapes fail.

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use highlander::ledger::counts::SampleCounts;
-use highlander::ledger::group_ledger::Answer;
+use highlander::ledger::group_ledger::{Answer, Quota};
 use highlander::ledger::sources::RankedSource;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::Sample;
-use crate::ledger::plan::Plan;
+use crate::ledger::plan::{Fault, Plan};
 use crate::ledger::replica::{Point, SERIES_OF_TARGET};
+use crate::ledger::storage::Reply;
 
 /// The way of a sample that the proxy has taken, in the world's time.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -17,11 +18,21 @@ pub struct Way {
     pub kind: Kind,
     pub taken: u64,
     pub last_taken: u64,
+    /// The oldest sample of the request in which it first came.
+    pub request_from: i64,
     /// The first time that it left the proxy.
     pub sent: Option<u64>,
     pub last_sent: u64,
     pub denied: Option<u64>,
-    /// The storage has it, and the proxy has not been told.
+    /// The time of the storage's last answer, unless that was a 5xx.
+    pub decided: Option<u64>,
+    /// The storage's last answer was a 429 about this limit.
+    pub throttled: Option<Quota>,
+    /// The last time at which its sender was told 429.
+    pub told_throttled: Option<u64>,
+    /// The storage has it.
+    pub is_stored: bool,
+    /// The storage may have it, and the proxy has not been told.
     pub is_in_doubt: bool,
     pub was_in_doubt: bool,
     /// The storage has taken it while a better replica was alive.
@@ -31,18 +42,28 @@ pub struct Way {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeriesRecord {
     pub taken: BTreeMap<Sample, Way>,
-    /// Stored and rejected samples, in the order of arrival. A repeat of one in doubt is left out.
+    /// Stored, rejected and throttled samples, in the order of arrival. A repeat of one in doubt is left out.
     pub stored: Vec<Sample>,
+    /// The samples that the storages of the twins have, each with the time of its arrival.
+    pub twins: BTreeMap<Sample, u64>,
 }
 
 #[derive(Debug, PartialEq)]
 pub struct Record {
     pub series: Vec<SeriesRecord>,
     pub elections: Vec<(u64, Vec<RankedSource>)>,
-    /// Arrival and newest sample of each request, by replica.
-    pub pushed: Vec<Vec<(u64, i64)>>,
-    /// The times of all 429.
-    pub throttled: Vec<u64>,
+    /// Arrival, oldest and newest sample of each request, by replica.
+    pub pushed: Vec<Vec<(u64, i64, i64)>>,
+    /// The times at which the proxy has told each replica to try again.
+    pub delayed: Vec<Vec<u64>>,
+    /// The last time at which a sender had a backlog: through the proxy, and writing directly.
+    pub behind_until: [u64; 2],
+    /// The first time at which the series of all groups have filled the memory, and half of it.
+    pub tables_full: Option<u64>,
+    pub tables_half_full: Option<u64>,
+    /// The number of samples that were pushed to the proxy or sent by it, and the ledger's visits to samples.
+    pub traffic: u64,
+    pub steps: u64,
     /// The times of the promoted sources' requests that did not go on whole and at once.
     pub split: Vec<u64>,
     /// The samples that the storage has rejected, and denied.
@@ -61,7 +82,12 @@ impl Record {
             series: vec![SeriesRecord::default(); plan.targets.len() * SERIES_OF_TARGET],
             elections: Vec::new(),
             pushed: vec![Vec::new(); plan.senders.len()],
-            throttled: Vec::new(),
+            delayed: vec![Vec::new(); plan.senders.len()],
+            behind_until: [0; 2],
+            tables_full: None,
+            tables_half_full: None,
+            traffic: 0,
+            steps: 0,
             split: Vec::new(),
             refused: [0; 2],
             counts: Vec::new(),
@@ -73,16 +99,33 @@ impl Record {
     }
 
     pub fn on_pushed(&mut self, replica: usize, points: &[Point], now: u64) {
-        self.pushed[replica].extend(points.iter().map(|it| (now, it.time)).max());
+        let times = || points.iter().map(|it| it.time);
+        self.pushed[replica].extend(times().min().zip(times().max()).map(|it| (now, it.0, it.1)));
+        self.traffic += points.len() as u64;
+    }
+
+    pub fn on_twin_stored(&mut self, replica: usize, point: &Point, now: u64) {
+        self.series[point.series].twins.entry(sample_of(replica, point)).or_insert(now);
+    }
+
+    /// The sender of these samples gets a 429.
+    pub fn on_told_throttled(&mut self, replica: usize, points: &[Point], now: u64) {
+        points.iter().for_each(|point| self.way_of(replica, point).told_throttled = Some(now));
     }
 
     /// `goes` of the request's samples go on at once.
     pub fn on_taken(&mut self, replica: usize, points: &[Point], goes: usize, now: u64) {
+        let request_from = points.iter().map(|it| it.time).min().unwrap_or_default();
         for point in points {
             let way = Way {
                 kind: point.kind,
                 taken: now,
                 last_taken: now,
+                request_from,
+                decided: None,
+                throttled: None,
+                told_throttled: None,
+                is_stored: false,
                 sent: None,
                 last_sent: 0,
                 denied: None,
@@ -107,6 +150,7 @@ impl Record {
     }
 
     pub fn on_sent(&mut self, replica: usize, points: &[Point], now: u64) {
+        self.traffic += points.len() as u64;
         for point in points {
             let way = self.way_of(replica, point);
             (way.sent, way.last_sent) = (way.sent.or(Some(now)), now);
@@ -117,13 +161,11 @@ impl Record {
         &mut self,
         replica: usize,
         points: &[Point],
-        answer: Answer,
-        is_mute: bool,
+        reply: Reply,
+        plan: &Plan,
         now: u64,
     ) {
-        if matches!(answer, Answer::Throttled { .. }) {
-            self.throttled.push(now);
-        }
+        let Reply { answer, fault } = reply;
         for (count, refusal) in self.refused.iter_mut().zip([Answer::Rejected, Answer::Denied]) {
             *count += if answer == refusal { points.len() as u64 } else { 0 };
         }
@@ -132,10 +174,30 @@ impl Record {
             if answer == Answer::Denied {
                 way.denied = Some(now);
             }
-            way.was_in_doubt |= is_mute;
-            let is_decided = is_mute || matches!(answer, Answer::Stored | Answer::Rejected);
-            if is_decided && !std::mem::replace(&mut way.is_in_doubt, is_mute) {
-                self.series[point.series].stored.push(sample_of(replica, point));
+            if !matches!(answer, Answer::Failed { .. }) {
+                way.decided = Some(now);
+            }
+            way.throttled = match answer {
+                Answer::Throttled { quota, .. } => Some(quota),
+                Answer::Failed { .. } => way.throttled,
+                Answer::Stored | Answer::Rejected | Answer::Denied => None,
+            };
+            // A sender that repeats a request after a 429 would do so without the proxy too.
+            let is_senders_repeat = way.is_stored && way.told_throttled.is_some();
+            way.is_stored |= reply.stores(point, plan) || answer == Answer::Rejected;
+            // A throttled sample keeps its round: nobody knows whether the storage has it.
+            let is_in_doubt =
+                fault == Some(Fault::Mute) || matches!(answer, Answer::Throttled { .. });
+            way.was_in_doubt |= is_in_doubt;
+            let (sample, has_no_round) =
+                (sample_of(replica, point), answer == Answer::Denied && !way.is_stored);
+            if has_no_round && std::mem::take(&mut way.is_in_doubt) {
+                self.series[point.series].stored.retain(|it| *it != sample);
+            } else if (is_in_doubt || matches!(answer, Answer::Stored | Answer::Rejected))
+                && !std::mem::replace(&mut way.is_in_doubt, is_in_doubt)
+                && !is_senders_repeat
+            {
+                self.series[point.series].stored.push(sample);
             }
         }
     }

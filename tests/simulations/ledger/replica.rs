@@ -26,6 +26,7 @@ struct Shard {
     queue: VecDeque<(u64, Point)>,
     /// The request that is sent until it has a final answer.
     out: Vec<Point>,
+    out_since: u64,
     /// The try whose answer the shard waits for.
     awaited: Option<u64>,
     backoff: u64,
@@ -50,6 +51,16 @@ pub struct Replica {
     number: usize,
     sender: Sender,
     loops: Vec<ScrapeLoop>,
+    /// Its remote write to the proxy.
+    pub proxied: Queue,
+    /// Its remote write to the storage of its [twin](super::twin).
+    pub direct: Queue,
+}
+
+/// One `remote_write` entry.
+pub struct Queue {
+    replica: usize,
+    sender: Sender,
     shards: Vec<Shard>,
     tries: u64,
 }
@@ -76,15 +87,19 @@ impl Replica {
             is_relabelled: false,
         });
         let sender = plan.senders[number].clone();
-        let shards = (0..sender.shards).map(|_| Shard::default()).collect();
-        Replica { number, sender, loops: loops.collect(), shards, tries: 0 }
+        let [proxied, direct] = [(); 2].map(|()| {
+            let shards = (0..sender.shards).map(|_| Shard::default()).collect();
+            Queue { replica: number, sender: sender.clone(), shards, tries: 0 }
+        });
+        Replica { number, sender, loops: loops.collect(), proxied, direct }
     }
 
     /// Begins the scrapes that are due before `until`, and queues the samples of those that have ended.
     pub fn scrape(&mut self, plan: &Plan, now: u64, until: u64, dice: &mut Dice) {
         let is_dead = plan.has(Fault::Dead(self.number), now);
         if is_dead {
-            self.shards.iter_mut().for_each(|shard| *shard = Shard::default());
+            let shards = self.proxied.shards.iter_mut().chain(&mut self.direct.shards);
+            shards.for_each(|shard| *shard = Shard::default());
         }
         for target in 0..self.loops.len() {
             let it = &mut self.loops[target];
@@ -92,7 +107,9 @@ impl Replica {
                 (it.had, it.running) = Default::default();
             }
             for point in it.running.extract_if(.., |it| it.ends <= now).flat_map(|it| it.points) {
-                self.shards[point.series % self.sender.shards].queue.push_back((now, point));
+                for queue in [&mut self.proxied, &mut self.direct] {
+                    queue.shards[point.series % self.sender.shards].queue.push_back((now, point));
+                }
             }
             let due = it.next;
             if due <= now.min(until) {
@@ -147,7 +164,9 @@ impl Replica {
         let lasts = if dice.chance(plan.slow_percent) { dice.between(0, timeout) } else { 0 };
         it.running.push(Scrape { ends: time + lasts, points });
     }
+}
 
+impl Queue {
     /// Returns a request that a shard sends now.
     pub fn poll_request(&mut self, now: u64) -> Option<(Try, Vec<Point>)> {
         let Sender { batch_max, batch_wait, .. } = self.sender;
@@ -159,12 +178,13 @@ impl Replica {
         let place = self.shards.iter().position(is_due)?;
         let shard = &mut self.shards[place];
         if shard.out.is_empty() {
+            shard.out_since = shard.queue[0].0;
             shard.out =
                 shard.queue.drain(..batch_max.min(shard.queue.len())).map(|(_, it)| it).collect();
         }
         self.tries += 1;
         shard.awaited = Some(self.tries);
-        Some((Try { replica: self.number, shard: place, number: self.tries }, shard.out.clone()))
+        Some((Try { replica: self.replica, shard: place, number: self.tries }, shard.out.clone()))
     }
 
     /// An answer has come, or the connection has failed, which counts as a 503.
@@ -179,6 +199,15 @@ impl Replica {
         } else {
             (shard.out, shard.backoff) = Default::default();
         }
+    }
+
+    /// Returns the time at which the oldest sample without a final answer was queued.
+    pub fn oldest(&self) -> Option<u64> {
+        let of = |it: &Shard| match it.out.is_empty() {
+            true => it.queue.front().map(|(queued, _)| *queued),
+            false => Some(it.out_since),
+        };
+        self.shards.iter().filter_map(of).min()
     }
 
     pub fn is_waiting(&self) -> bool {

@@ -1,24 +1,30 @@
 //! The judge's findings of a run, less those that the world recognises as a known limit.
 
+use std::ops::Range;
+
+use highlander::ledger::group_ledger::Quota;
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Interval, Sample};
 use crate::ledger::plan::{BATCH_WAIT_MAX, Fault, JITTER, Plan, SCRAPE_MAX, Target};
-use crate::ledger::record::{Record, SeriesRecord};
+use crate::ledger::record::{Record, SeriesRecord, Way};
 use crate::ledger::replica::{NEW, OLD, SERIES_OF_TARGET};
 
-/// The longest pause between two tries of a request, and between two 429 that belong to one throttling.
-const RETRY_PAUSE_MAX: u64 = 20_000;
+/// The longest pause of a sender between two tries of a request.
+const RETRY_PAUSE_MAX: u64 = 5_000;
 
-/// So many samples after a change of the interval, the series counts as even again.
-const SAMPLES_TO_SETTLE: usize = 16;
+/// The manual's time for which a gap and an ended series are known in any case.
+const REMEMBERED: u64 = 660_000;
+
+/// The manual's number of scrapes in which a changed interval is learned.
+const SCRAPES_TO_SETTLE: u64 = 13;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
     /// The sample came when its series had gone on, and its source was lost then.
     LateOfLostSource,
-    /// It came when its series had gone on after waiting for the whole hold window.
+    /// It came when its series had gone on after a whole hold window, in which nothing had delayed its source.
     LateBeyondWindow,
     /// It came when its series had gone on, and after much newer samples of its own source.
     LateBehindFront,
@@ -26,17 +32,27 @@ pub enum Limit {
     AtBegin,
     /// No replica had delivered two scrapes in a row, so nobody could know the interval.
     StepUnknown,
-    /// The interval has just changed.
+    /// The interval has changed within the last scrapes.
     StepChanged,
+    /// A round has a second sample or a marker, because a backlog spans a change of the interval.
+    StepChangedInBacklog,
     /// The exporter gives the times, and the gap is no longer than twice a recent distance or three usual
     /// ones, or the promoted source's sample came first.
     Uneven,
-    /// The storage had stored a sample without saying so, and it was given up: denied, or throttled.
+    /// The storage may have stored a sample without saying so, and has denied it then.
     GivenUpInDoubt,
     /// The replica that went on after a stale marker was denied, with its own marker too.
     MarkerDenied,
-    /// It waited while the storage had throttled for the whole hold window.
-    Throttled,
+    /// Its sender had got a 429 for it, and has dropped it or died with it.
+    DroppedBySender,
+    /// The storage has refused its series as one too many.
+    OverSeriesLimit,
+    /// Only a twin has it: its sender died with a backlog that it had worked off there.
+    DiedWithBacklog,
+    /// It came more than ten minutes late, and its source was new, or the series had taken half of the memory.
+    Forgotten,
+    /// The series had filled the memory, so that a new one got no entry.
+    TablesFull,
 }
 
 /// Returns the limits that were met, or the first finding that is none.
@@ -52,19 +68,63 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
         let witness = Witness { plan, record, series, target, is_up };
         let case =
             Case { acknowledged: &acknowledged, stored: &series.stored, interval: &interval };
-        for finding in case.findings() {
-            match witness.limit_of(finding) {
-                Some(limit) => limits.push(limit),
-                None => {
-                    return Err(format!(
-                        "series {number}: {finding:?}\n{}",
-                        witness.describe(finding)
-                    ));
-                }
+        // A twin has samples that never came to the proxy.
+        let unsent = series.twins.keys().filter(|it| !series.taken.contains_key(it));
+        let unsent = Vec::from_iter(unsent.copied());
+        for finding in (Case { acknowledged: &unsent, ..case }).findings() {
+            if let Finding::Missing { sample, .. } = finding {
+                let limit = witness.died_with_backlog(sample);
+                limits.push(limit.ok_or_else(|| witness.report(number, finding))?);
             }
+        }
+        for (sample, way) in
+            series.taken.iter().filter(|it| it.1.throttled.is_some() && !it.1.is_stored)
+        {
+            let finding = Finding::Missing { sample: *sample, before: None, after: None };
+            limits.push(given_up(way).ok_or_else(|| witness.report(number, finding))?);
+        }
+        for finding in case.findings() {
+            limits.push(
+                witness
+                    .limit_of(finding)
+                    .or_else(|| witness.unknown(finding))
+                    .ok_or_else(|| witness.report(number, finding))?,
+            );
         }
     }
     Ok(limits)
+}
+
+/// Returns the reason why a sample may stay unstored after a 429. There is none for an acknowledged one at a rate limit.
+fn given_up(way: &Way) -> Option<Limit> {
+    match way.throttled? {
+        Quota::Series => Some(Limit::OverSeriesLimit),
+        Quota::Rate => {
+            (way.told_throttled >= Some(way.last_taken)).then_some(Limit::DroppedBySender)
+        }
+    }
+}
+
+/// Checks that in this time the storage gets exactly the samples of the promoted sources' twins, and as early.
+pub fn equals_promoted_twin(record: &Record, time: Range<u64>) -> Result<(), String> {
+    let is_within = |it: &Sample| time.contains(&(it.time as u64));
+    for (number, series) in record.series.iter().enumerate() {
+        let is_meant = |it: &Sample| is_within(it) && record.was_promoted(it.replica, time.start);
+        for (sample, arrived) in series.twins.iter().filter(|(it, _)| is_meant(it)) {
+            let way = series.taken.get(sample).filter(|it| it.is_stored);
+            // A twin does without the round trips to the storage.
+            if way.and_then(|it| it.sent).is_none_or(|sent| sent > arrived + 2 * RETRY_PAUSE_MAX) {
+                return Err(format!(
+                    "series {number}: the twin has {sample:?} at {arrived}: {way:?}"
+                ));
+            }
+        }
+        let mut stored = series.stored.iter().filter(|it| is_within(it));
+        if let Some(sample) = stored.find(|it| !is_meant(it)) {
+            return Err(format!("series {number}: {sample:?} is a standby's"));
+        }
+    }
+    Ok(())
 }
 
 /// Counts the rounds that the storage has not acknowledged, although a replica was acknowledged for them.
@@ -76,7 +136,8 @@ pub fn missing_rounds(plan: &Plan, record: &Record) -> u64 {
         // A sender that has not heard the denial sends the sample again.
         let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
         let acknowledged = &Vec::from_iter(kept.map(|(sample, _)| *sample));
-        let answered = series.stored.iter().filter(|it| !series.taken[it].is_in_doubt);
+        let is_answered = |way: Way| !way.is_in_doubt || way.throttled.is_some();
+        let answered = series.stored.iter().filter(|it| is_answered(series.taken[it]));
         let stored = &Vec::from_iter(answered.copied());
         Case { acknowledged, stored, interval: &interval }.missing_rounds()
     };
@@ -133,8 +194,8 @@ impl Witness<'_> {
         let is_strict = self.plan.out_of_order == OutOfOrder::Refused;
         match finding {
             Finding::Missing { sample, before, after } => (self.at_begin(sample))
-                .or_else(|| self.throttled(sample))
                 .or_else(|| self.late(sample).filter(|_| is_strict || self.is_time_taken(sample)))
+                .or_else(|| self.denied_after_429(sample))
                 .or_else(|| self.step_unknown_for_missing(sample))
                 .or_else(|| self.step_changed(sample))
                 .or_else(|| self.uneven(sample, before?, after?)),
@@ -142,7 +203,6 @@ impl Witness<'_> {
                 let is_repeat = self.series.stored.iter().filter(|it| **it == sample).count() > 1;
                 let late = || {
                     self.late(sample)
-                        .or_else(|| self.throttled(sample))
                         .or_else(|| self.overtaken(sample))
                         .or_else(|| self.step_unknown_at(sample, self.waited_until(sample)))
                         .or_else(|| self.step_changed(sample))
@@ -152,19 +212,46 @@ impl Witness<'_> {
             }
             Finding::FalseMarker { marker, goes_on } => self
                 .late_for(goes_on, marker)
-                .or_else(|| self.throttled(goes_on))
-                .or_else(|| self.step_changed(goes_on)),
+                .or_else(|| self.step_changed(goes_on))
+                .or_else(|| self.step_changed_in_backlog(marker)),
             Finding::MissingMarker(marker) => {
                 let is_denied =
                     self.series.taken.range(marker..).any(|(_, way)| way.denied.is_some());
-                self.throttled(marker).or(is_denied.then_some(Limit::MarkerDenied))
+                is_denied.then_some(Limit::MarkerDenied)
             }
             Finding::Doubled(one, next) => [one, next].into_iter().find_map(|sample| {
                 self.given_up_in_doubt(sample)
                     .or_else(|| self.step_unknown(sample))
                     .or_else(|| self.step_changed(sample))
+                    .or_else(|| self.step_changed_in_backlog(sample))
             }),
         }
+    }
+
+    /// Recognises a finding in a time that the proxy could not know.
+    fn unknown(&self, finding: Finding) -> Option<Limit> {
+        let samples = match finding {
+            Finding::Missing { sample, .. } | Finding::OutOfOrder { sample, .. } => [sample; 2],
+            Finding::Doubled(one, other) | Finding::FalseMarker { marker: one, goes_on: other } => {
+                [one, other]
+            }
+            Finding::MissingMarker(marker) => [marker; 2],
+        };
+        samples.into_iter().find_map(|sample| {
+            let (taken, time) = (self.series.taken[&sample].taken, sample.time as u64);
+            let is_new = self.record.pushed[sample.replica]
+                .first()
+                .is_some_and(|it| it.0 > time + REMEMBERED);
+            let has_no_room = self.record.tables_half_full.is_some_and(|since| since <= taken);
+            let is_first = self.series.stored.first().is_some_and(|it| {
+                let sent = self.series.taken[it].sent;
+                self.record.tables_full.is_some_and(|since| Some(since) <= sent)
+            });
+            match taken > time + REMEMBERED && (is_new || has_no_room) {
+                true => Some(Limit::Forgotten),
+                false => is_first.then_some(Limit::TablesFull),
+            }
+        })
     }
 
     /// No storage takes two samples of one time.
@@ -174,11 +261,31 @@ impl Witness<'_> {
 
     fn given_up_in_doubt(&self, sample: Sample) -> Option<Limit> {
         let way = self.series.taken[&sample];
-        let is_given_up = way.denied.is_some()
-            || self
-                .throttled_at(way.taken)
-                .is_some_and(|begin| way.is_in_doubt || way.last_sent >= begin);
-        (way.was_in_doubt && is_given_up).then_some(Limit::GivenUpInDoubt)
+        (way.was_in_doubt && way.denied.is_some()).then_some(Limit::GivenUpInDoubt)
+    }
+
+    /// Another replica's sample of the round was throttled, so it kept the round, and its retry was denied.
+    fn denied_after_429(&self, sample: Sample) -> Option<Limit> {
+        let gap = self.target.interval_for_judge(sample.time, self.is_up).gap;
+        let mut near =
+            self.series.taken.iter().filter(|(it, _)| (it.time - sample.time).abs() < gap);
+        near.any(|(_, way)| way.told_throttled.is_some() && way.denied.is_some())
+            .then_some(Limit::GivenUpInDoubt)
+    }
+
+    /// A sender is behind its twin by some round trips, or after the proxy has told it to try again.
+    fn died_with_backlog(&self, sample: Sample) -> Option<Limit> {
+        let (arrived, dead) = (self.series.twins[&sample], Fault::Dead(sample.replica));
+        let deaths = self
+            .plan
+            .faults
+            .iter()
+            .filter(|(time, it)| *it == dead && time.start as i64 >= sample.time);
+        let died = deaths.map(|(time, _)| time.start).min()?;
+        let was_delayed = self.record.delayed[sample.replica]
+            .iter()
+            .any(|at| (sample.time as u64..=died + 100).contains(at));
+        (was_delayed || died <= arrived + 3 * RETRY_PAUSE_MAX).then_some(Limit::DiedWithBacklog)
     }
 
     /// Returns the distances between the samples of a replica that were taken before `now`, in their order.
@@ -212,24 +319,27 @@ impl Witness<'_> {
     }
 
     fn step_changed(&self, sample: Sample) -> Option<Limit> {
-        let (Target { intervals: [old, new], changes, .. }, way) =
-            (self.target, self.series.taken[&sample]);
-        // A backlog brings the old interval long after the change.
-        let of_old = self
-            .series
-            .taken
-            .iter()
-            .take_while(|(it, _)| it.time <= (changes + old + JITTER) as i64);
-        let last_shown = of_old.map(|(_, way)| way.taken).max().unwrap_or_default();
-        let since = self
-            .series
-            .stored
-            .iter()
-            .filter(|it| (last_shown as i64..sample.time).contains(&it.time));
-        let is_near = *changes
-            <= way.sent.unwrap_or(self.waited_until(sample)).max(way.taken).saturating_add(*old)
-            && since.count() < SAMPLES_TO_SETTLE;
+        let Target { intervals: [old, new], changes, .. } = self.target;
+        let scrapes = |replica: usize| {
+            let own = self.series.taken.keys().filter(|it| it.replica == replica && !it.is_marker);
+            own.filter(|it| (*changes as i64..sample.time).contains(&it.time)).count() as u64
+        };
+        let most = (0..self.plan.senders.len()).map(scrapes).max().unwrap_or_default();
+        let is_near =
+            sample.time as u64 + 2 * old.max(new) >= *changes && most <= SCRAPES_TO_SETTLE;
         (old != new && is_near).then_some(Limit::StepChanged)
+    }
+
+    /// A sample of the longer interval was still on its way when a replica brought samples of the shorter one.
+    fn step_changed_in_backlog(&self, sample: Sample) -> Option<Limit> {
+        let Target { intervals: [old, new], changes, .. } = *self.target;
+        let is_short = |time: i64| {
+            if old < new { time as u64 <= changes + old + JITTER } else { time as u64 > changes }
+        };
+        let on_its_way = sample.time as u64..=self.series.taken[&sample].sent?;
+        let mut short = self.series.taken.iter().filter(|(it, _)| is_short(it.time));
+        let is_shown = short.any(|(_, way)| on_its_way.contains(&way.taken));
+        (old != new && !is_short(sample.time) && is_shown).then_some(Limit::StepChangedInBacklog)
     }
 
     fn unevenness(&self) -> u64 {
@@ -273,26 +383,6 @@ impl Witness<'_> {
         (earlier.count() < 2 && (is_near || has_begun)).then_some(Limit::AtBegin)
     }
 
-    fn throttled(&self, sample: Sample) -> Option<Limit> {
-        let taken = self.series.taken[&sample].taken;
-        let (begin, until) = (self.throttled_at(taken)?, self.waited_until(sample));
-        // A late sample waits for the storage alone.
-        let is_in_trouble = |time| self.plan.faults_at(time).any(Fault::is_of_storage);
-        let is_backfill = until <= taken
-            && self.plan.out_of_order == OutOfOrder::Allowed
-            && (taken..taken + RETRY_PAUSE_MAX).step_by(100).any(is_in_trouble);
-        (until >= begin || is_backfill).then_some(Limit::Throttled)
-    }
-
-    /// Returns the first time from which the storage has throttled for the whole window, until after `taken`.
-    fn throttled_at(&self, taken: u64) -> Option<u64> {
-        let rows = self.record.throttled.chunk_by(|one, next| next - one <= RETRY_PAUSE_MAX);
-        // The answers take up to a second.
-        let spans =
-            rows.map(|row| (row[0] + self.plan.hold_window - 1_000, row[row.len() - 1] + 1_000));
-        spans.filter(|(begin, end)| end >= begin && *end >= taken).map(|(begin, _)| begin).next()
-    }
-
     /// Returns the time at which a newer sample of the series first left the proxy for good.
     fn waited_until(&self, sample: Sample) -> u64 {
         let newer = self.series.stored.iter().find(|it| it.time > sample.time);
@@ -322,14 +412,27 @@ impl Witness<'_> {
     fn not_awaited(&self, sample: Sample, taken: u64, sent: u64) -> Option<Limit> {
         let behind =
             (BATCH_WAIT_MAX + SCRAPE_MAX.min(self.target.interval_at(sample.time as u64))) as i64;
-        let pushed = self.record.pushed[sample.replica].iter();
+        let pushed =
+            || self.record.pushed[sample.replica].iter().take_while(|(at, ..)| *at <= sent);
+        // A shard with a backlog keeps pushing, however far the others have come.
+        let is_on_its_way =
+            pushed().any(|(at, oldest, _)| at + RETRY_PAUSE_MAX >= sent && *oldest <= sample.time);
         let is_behind_front =
-            pushed.take_while(|(at, _)| *at <= sent).any(|(_, time)| *time > sample.time + behind);
+            !is_on_its_way && pushed().any(|(.., newest)| *newest > sample.time + behind);
+        let was_delayed = self.record.delayed[sample.replica]
+            .iter()
+            .any(|at| (sample.time as u64..sent).contains(at));
         match () {
             () if !self.record.was_live(sample.replica, sent) => Some(Limit::LateOfLostSource),
-            () if sent >= taken + self.plan.hold_window => Some(Limit::LateBeyondWindow),
+            () if !was_delayed && sent >= taken + self.plan.hold_window => {
+                Some(Limit::LateBeyondWindow)
+            }
             () => is_behind_front.then_some(Limit::LateBehindFront),
         }
+    }
+
+    fn report(&self, number: usize, finding: Finding) -> String {
+        format!("series {number}: {finding:?}\n{}", self.describe(finding))
     }
 
     /// The samples around a finding, one a line.
@@ -347,8 +450,11 @@ impl Witness<'_> {
             let place = self.series.stored.iter().position(|stored| stored == it);
             format!("    {} of {}, stored as {place:?}: {way:?}\n", it.time, it.replica)
         };
-        let Plan { faults, hold_window, out_of_order, .. } = self.plan;
+        let Plan { faults, hold_window, out_of_order, memory, senders, .. } = self.plan;
         let lines: String = near.map(line).collect();
-        format!("    {:?}, {hold_window}, {out_of_order:?}\n    {faults:?}\n{lines}", self.target)
+        format!(
+            "    {:?}, {hold_window}, {out_of_order:?}, memory {memory}, full {:?}\n    {senders:?}\n    {faults:?}\n{lines}",
+            self.target, self.record.tables_full
+        )
     }
 }

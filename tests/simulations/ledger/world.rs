@@ -1,12 +1,13 @@
-//! Replicas, an election, the ledger and a storage, in steps of a tenth of a second.
+//! Replicas, an election, the ledger and a storage, in steps of a tenth of a second. Groups share the memory.
 
 use std::collections::BTreeMap;
 
 use super::replica::SERIES_OF_TARGET;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
-use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Room};
 use highlander::ledger::held::RequestId;
+use highlander::ledger::io::memory::{HoldMemory, MemoryUse};
 use highlander::ledger::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Role, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
@@ -14,27 +15,47 @@ use highlander::wire::remote_write::series::SeriesId;
 use crate::agenda::Agenda;
 use crate::dice::Dice;
 use crate::ledger::mutation::Mutation;
-use crate::ledger::plan::{Fault, LAST_SCRAPE, Plan};
+use crate::ledger::plan::{Fault, Plan};
 use crate::ledger::record::Record;
 use crate::ledger::replica::{Point, Replica, Try};
+use crate::ledger::storage::Reply;
+use crate::ledger::twin;
 
 const STEP: u64 = 100;
 /// The time after which a request to a mute storage is given up.
 const TIMEOUT: u64 = 10_000;
 /// A source that is silent for longer than two of its longest pauses and this is lost.
 const HEALTH_EXPIRY: u64 = 5_000;
+/// A sender has a backlog if a sample has waited for so long: more than a round, which a full memory may cost.
+const BACKLOG_MIN: u64 = 45_000;
+/// Bytes of a sample in a body.
+const SAMPLE_BYTES: usize = 40;
+/// A run ends at the latest after so many times its scrapes.
+const LENGTH_TIMES_MAX: u64 = 10;
+
+fn is_traced() -> bool {
+    static TRACED: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+    *TRACED.get_or_init(|| std::env::var("LEDGER_TRACE").is_ok())
+}
 
 enum Happens {
-    Step,
     /// A batch reaches the storage. With the try of the sender that waits for the answer.
     Reaches(Batch, Option<Try>),
-    Answered(Batch, Option<Try>, Answer),
+    Answered(Batch, Option<Try>, Reply),
 }
 
 pub struct World<'p> {
     plan: &'p Plan,
     mutation: Mutation,
     dice: Dice,
+    /// The twins have their own, so that they change nothing else.
+    twin_dice: Dice,
+    memory: &'p HoldMemory,
+    used: MemoryUse,
+    body_bytes: usize,
+    last_scrape: u64,
+    /// The last time at which a sender had a sample.
+    busy_until: u64,
     now: u64,
     agenda: Agenda<Happens>,
     replicas: Vec<Replica>,
@@ -47,25 +68,55 @@ pub struct World<'p> {
     record: Record,
 }
 
-impl World<'_> {
+impl<'p> World<'p> {
     pub fn run(plan: &Plan, mutation: Mutation) -> Result<Record, String> {
-        World::run_with(Ledger::new, plan, mutation)
+        Ok(World::run_all(Ledger::new, plan, mutation)?.swap_remove(0))
     }
 
-    pub fn run_with(
+    /// Returns the record of the group, and then that of its neighbour.
+    pub fn run_all(
         new_ledger: fn(LedgerSettings) -> Ledger,
         plan: &Plan,
         mutation: Mutation,
-    ) -> Result<Record, String> {
+    ) -> Result<Vec<Record>, String> {
+        let (memory, last_scrape) = (HoldMemory::new(plan.memory), plan.last_scrape());
+        let plans = [plan].into_iter().chain(plan.neighbour.as_deref());
+        let new = |plan| World::new(new_ledger, plan, mutation, &memory, last_scrape);
+        let mut worlds: Vec<World<'_>> = plans.map(new).collect();
+        for now in (0..LENGTH_TIMES_MAX * last_scrape).step_by(STEP as usize) {
+            worlds.iter_mut().for_each(|world| world.step(now));
+            // By then every source is lost, and nothing has a reason to wait.
+            let is_over =
+                |it: &World<'_>| now >= it.busy_until.max(last_scrape) + 2 * it.plan.hold_window;
+            if worlds.iter().all(is_over) {
+                return worlds.into_iter().map(World::finish).collect();
+            }
+        }
+        Err("the senders never get rid of their samples".into())
+    }
+
+    fn new(
+        new_ledger: fn(LedgerSettings) -> Ledger,
+        plan: &'p Plan,
+        mutation: Mutation,
+        memory: &'p HoldMemory,
+        last_scrape: u64,
+    ) -> World<'p> {
         let mut dice = plan.dice.clone();
         let replicas =
             (0..plan.senders.len()).map(|it| Replica::new(it, plan, &mut dice)).collect();
         let hold_window =
             Millis(if mutation == Mutation::WaitOneStep { 0 } else { plan.hold_window });
-        let mut world = World {
+        World {
             plan,
             mutation,
+            twin_dice: Dice::new(dice.next()),
             dice,
+            memory,
+            used: MemoryUse::default(),
+            body_bytes: 0,
+            last_scrape,
+            busy_until: 0,
             now: 0,
             agenda: Agenda::default(),
             replicas,
@@ -77,63 +128,94 @@ impl World<'_> {
             }),
             bodies: BTreeMap::new(),
             record: Record::new(plan),
-        };
-        world.agenda.plan(0, Happens::Step);
-        while let Some((now, happens)) = world.agenda.next() {
-            world.now = now;
-            world.on(happens);
-            world.poll();
         }
+    }
+
+    fn finish(mut self) -> Result<Record, String> {
+        self.record.steps = self.ledger.steps();
         // The ledger counts a dropped round when no source may bring it any more, or after ten minutes.
-        world.ledger.on_tick(Millis(world.now + 600_000));
-        let sources = (0..plan.senders.len() as u64).map(SourceId);
-        world.record.counts =
-            sources.map(|it| world.ledger.counts(it).unwrap_or_default()).collect();
-        match world.bodies.first_key_value() {
+        self.ledger.on_tick(Millis(self.now + 600_000));
+        let sources = (0..self.plan.senders.len() as u64).map(SourceId);
+        self.record.counts = sources.map(|it| self.ledger.counts(it).unwrap_or_default()).collect();
+        match self.bodies.first_key_value() {
             Some(request) => Err(format!("never released: {request:?}")),
-            None => Ok(world.record),
+            None => Ok(self.record),
         }
     }
 
     fn on(&mut self, happens: Happens) {
         match happens {
-            Happens::Step => self.step(),
             Happens::Reaches(batch, tried) => self.on_reached(batch, tried),
-            Happens::Answered(batch, tried, answer) => {
-                if answer == Answer::Stored {
-                    let (replica, points) = self.points_of(&batch);
+            Happens::Answered(batch, tried, reply) => {
+                let (replica, points) = self.points_of(&batch);
+                if reply.answer == Answer::Stored {
                     self.record.on_taken_by_storage(replica, &points, &self.ranked);
+                } else if tried.is_some() && reply.status() == 429 {
+                    self.record.on_told_throttled(
+                        replica,
+                        &self.bodies[&batch.request].1,
+                        self.now,
+                    );
                 }
-                self.ledger.on_answer(batch, self.mutation.answer(answer), Millis(self.now));
-                let status = match answer {
-                    Answer::Stored => 204,
-                    Answer::Rejected => 400,
-                    Answer::Denied => 401,
-                    Answer::Throttled { .. } => 429,
-                    Answer::Failed { .. } => 503,
-                };
-                tried.into_iter().for_each(|tried| self.answer(tried, status));
+                self.ledger.on_answer(batch, self.mutation.answer(reply.answer), Millis(self.now));
+                tried.into_iter().for_each(|tried| self.answer(tried, reply.status()));
+                self.busy_until = self.now;
             }
         }
     }
 
-    fn step(&mut self) {
-        for replica in 0..self.replicas.len() {
-            self.replicas[replica].scrape(self.plan, self.now, LAST_SCRAPE, &mut self.dice);
-            while let Some((tried, points)) = self.replicas[replica].poll_request(self.now) {
-                match self.plan.has(Fault::Cut(replica), self.now) {
+    fn step(&mut self, now: u64) {
+        while let Some((at, happens)) = self.agenda.next_until(now) {
+            self.now = at;
+            self.on(happens);
+            self.poll();
+        }
+        self.now = now;
+        self.ledger.set_present(UnixMillis(now as i64));
+        for number in 0..self.replicas.len() {
+            let replica = &mut self.replicas[number];
+            replica.scrape(self.plan, now, self.last_scrape, &mut self.dice);
+            twin::write_directly(replica, self.plan, &mut self.record, &mut self.twin_dice, now);
+            let oldest = [&replica.proxied, &replica.direct].map(|it| it.oldest());
+            for (until, oldest) in self.record.behind_until.iter_mut().zip(oldest) {
+                if oldest.is_some_and(|it| now > it + BACKLOG_MIN) {
+                    *until = now;
+                }
+            }
+            self.busy_until = oldest[0].map_or(self.busy_until, |_| now);
+            while let Some((tried, points)) = self.replicas[number].proxied.poll_request(now) {
+                match self.plan.has(Fault::Cut(number), now) {
                     true => self.answer(tried, 503),
                     false => self.on_request(tried, points),
                 }
             }
         }
         self.elect();
-        self.ledger.set_present(UnixMillis(self.now as i64));
-        self.ledger.on_tick(Millis(self.now));
-        // By then every source is lost, and nothing has a reason to wait.
-        if self.now < LAST_SCRAPE + 2 * self.plan.hold_window {
-            self.agenda.plan(self.now + STEP, Happens::Step);
+        self.ledger.on_tick(Millis(now));
+        self.poll();
+    }
+
+    /// Frees the released bodies, and tells the ledger how much room is left.
+    fn release(&mut self) {
+        while let Some(request) = self.ledger.poll_released() {
+            let (_, points) = self.bodies.remove(&request).expect("a request is released once");
+            self.body_bytes -= points.len() * SAMPLE_BYTES;
         }
+        let table = self.ledger.table_bytes();
+        let used = MemoryUse { table, held: self.ledger.bytes() - table + self.body_bytes };
+        self.memory.change(std::mem::replace(&mut self.used, used), used);
+        let room = self.memory.room_for(used);
+        if room == Room::Full {
+            self.record.tables_full.get_or_insert(self.now);
+        }
+        self.ledger.set_room(room);
+        let keeps_ended = self.memory.has_room_for_ended_series();
+        self.ledger.set_keeps_ended(keeps_ended && self.mutation != Mutation::ForgetEndedSeries);
+        if !keeps_ended {
+            self.record.tables_half_full.get_or_insert(self.now);
+        }
+        self.ledger
+            .set_closing(self.mutation == Mutation::HurryWithoutRoom && self.memory.is_short());
     }
 
     /// Stands in for the election: a lost source goes to the end, and one that an operator wants to the front.
@@ -145,7 +227,7 @@ impl World<'_> {
             let own = self.plan.targets.iter().filter(|it| it.seat == seat);
             let pause = own.map(|it| it.longest_interval()).min().unwrap_or_default();
             let is_live = self.now <= heard + 2 * pause + HEALTH_EXPIRY
-                || self.replicas[replica].is_waiting();
+                || self.replicas[replica].proxied.is_waiting();
             match self.ranked.iter_mut().find(|it| it.id == id) {
                 Some(known) => known.is_live = is_live,
                 None => self.ranked.push(RankedSource { id, seat, is_live, is_word_final: false }),
@@ -177,11 +259,35 @@ impl World<'_> {
         };
         let samples: Vec<Sample> = points.iter().map(sample).collect();
         self.record.on_pushed(tried.replica, &points, self.now);
-        match self.ledger.on_request(SourceId(tried.replica as u64), &samples, Millis(self.now)) {
-            Admission::Behind => self.answer(tried, 503),
+        self.release();
+        let (source, now) = (SourceId(tried.replica as u64), Millis(self.now));
+        if self.mutation == Mutation::WalkChains {
+            samples.iter().for_each(|it| _ = self.ledger.explain(it.series, now));
+        }
+        let admission = match self.mutation {
+            Mutation::TakeAnyLead | Mutation::WalkChains
+                if !self.record.was_promoted(tried.replica, self.now) =>
+            {
+                self.ledger.on_acknowledged(source, &samples, now)
+            }
+            _ => self.ledger.on_request(source, &samples, now),
+        };
+        if is_traced() {
+            let (oldest, used) = (points.iter().map(|it| it.time).min(), self.used);
+            println!(
+                "{}: {} pushes {} from {oldest:?}, {used:?} of {}: {admission:?}",
+                self.now,
+                tried.replica,
+                points.len(),
+                self.memory.taken()
+            );
+        }
+        match admission {
+            Admission::Behind | Admission::Ahead | Admission::Full => self.answer(tried, 503),
             Admission::Taken { request, batch, .. } => {
                 let goes = batch.as_ref().map_or(0, |it| it.places.len());
                 self.record.on_taken(tried.replica, &points, goes, self.now);
+                self.body_bytes += points.len() * SAMPLE_BYTES;
                 self.bodies.insert(request, (tried.replica, points));
                 match batch {
                     Some(batch) => self.send(batch, Some(tried)),
@@ -195,17 +301,20 @@ impl World<'_> {
         let is_cut = self.plan.has(Fault::Cut(tried.replica), self.now);
         if !is_cut {
             self.heard[tried.replica] = Some(self.now);
+            self.record.delayed[tried.replica].extend((status >= 429).then_some(self.now));
         }
-        self.replicas[tried.replica].on_status(tried, if is_cut { 503 } else { status }, self.now);
+        self.replicas[tried.replica].proxied.on_status(
+            tried,
+            if is_cut { 503 } else { status },
+            self.now,
+        );
     }
 
     fn poll(&mut self) {
         while let Some(batch) = self.ledger.poll_batch(Millis(self.now)) {
             self.send(batch, None);
         }
-        while let Some(request) = self.ledger.poll_released() {
-            self.bodies.remove(&request).expect("a request is released once");
-        }
+        self.release();
     }
 
     fn points_of(&self, batch: &Batch) -> (usize, Vec<Point>) {
@@ -221,22 +330,9 @@ impl World<'_> {
 
     fn on_reached(&mut self, batch: Batch, tried: Option<Try>) {
         let (replica, points) = self.points_of(&batch);
-        let retry_after = self.dice.chance(30).then_some(Millis(2_000));
-        let fault = self.plan.faults_at(self.now).find(|fault| match *fault {
-            Fault::Denied(denied) => denied == replica,
-            Fault::Throttling(percent) => self.dice.chance(percent),
-            other => matches!(other, Fault::Failing | Fault::Mute | Fault::Rejecting),
-        });
-        let answer = match fault {
-            None => Answer::Stored,
-            Some(Fault::Denied(_)) => Answer::Denied,
-            Some(Fault::Throttling(_)) => Answer::Throttled { retry_after },
-            Some(Fault::Rejecting) => Answer::Rejected,
-            Some(_) => Answer::Failed { retry_after: None },
-        };
-        let is_mute = fault == Some(Fault::Mute);
-        self.record.on_reached(replica, &points, answer, is_mute, self.now);
-        let delay = if is_mute { TIMEOUT } else { self.dice.delay() };
-        self.agenda.plan(self.now + delay, Happens::Answered(batch, tried, answer));
+        let reply = Reply::to(replica, &points, self.plan, self.now, &mut self.dice);
+        self.record.on_reached(replica, &points, reply, self.plan, self.now);
+        let delay = if reply.fault == Some(Fault::Mute) { TIMEOUT } else { self.dice.delay() };
+        self.agenda.plan(self.now + delay, Happens::Answered(batch, tried, reply));
     }
 }

@@ -1,0 +1,61 @@
+//! The storage's reply to a request, under the faults of the moment.
+
+use highlander::base::time::Millis;
+use highlander::ledger::group_ledger::{Answer, Quota};
+
+use crate::dice::Dice;
+use crate::ledger::plan::{Fault, Plan};
+use crate::ledger::replica::{Point, SERIES_OF_TARGET};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Reply {
+    pub answer: Answer,
+    pub fault: Option<Fault>,
+}
+
+impl Reply {
+    pub fn to(replica: usize, points: &[Point], plan: &Plan, now: u64, dice: &mut Dice) -> Reply {
+        let retry_after = dice.chance(30).then_some(Millis(2_000));
+        let fault = plan.faults_at(now).find(|fault| match *fault {
+            Fault::Denied(denied) => denied == replica,
+            Fault::Throttling(percent) | Fault::ThrottlingPart(percent) => dice.chance(percent),
+            Fault::SeriesLimit => points.iter().any(|it| is_over_limit(it, plan)),
+            other => matches!(other, Fault::Failing | Fault::Mute | Fault::Rejecting),
+        });
+        let answer = match fault {
+            None => Answer::Stored,
+            Some(Fault::Denied(_)) => Answer::Denied,
+            Some(Fault::Throttling(_) | Fault::ThrottlingPart(_)) => {
+                Answer::Throttled { retry_after, quota: Quota::Rate }
+            }
+            Some(Fault::SeriesLimit) => Answer::Throttled { retry_after, quota: Quota::Series },
+            Some(Fault::Rejecting) => Answer::Rejected,
+            Some(_) => Answer::Failed { retry_after: None },
+        };
+        Reply { answer, fault }
+    }
+
+    /// Returns whether the storage has a sample of the request now.
+    pub fn stores(self, point: &Point, plan: &Plan) -> bool {
+        match self.fault {
+            None | Some(Fault::Mute) => true,
+            Some(Fault::ThrottlingPart(_)) => point.series.is_multiple_of(2),
+            Some(Fault::SeriesLimit) => !is_over_limit(point, plan),
+            Some(_) => false,
+        }
+    }
+
+    pub fn status(self) -> u16 {
+        match self.answer {
+            Answer::Stored => 204,
+            Answer::Rejected => 400,
+            Answer::Denied => 401,
+            Answer::Throttled { .. } => 429,
+            Answer::Failed { .. } => 503,
+        }
+    }
+}
+
+fn is_over_limit(point: &Point, plan: &Plan) -> bool {
+    point.series == plan.targets.len() * SERIES_OF_TARGET - 1
+}
