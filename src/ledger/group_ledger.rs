@@ -15,8 +15,6 @@ mod intake;
 mod losses;
 mod steady;
 
-pub use admission::Room;
-
 use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -57,6 +55,16 @@ pub struct LedgerSettings {
     /// The longest wait for another source, and the most that a source may be ahead of the stored samples.
     pub hold_window: Millis,
     pub out_of_order: OutOfOrder,
+}
+
+/// The memory that is left for a group, from the most to the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Room {
+    Enough,
+    /// The group holds its share, and must not hold more.
+    Short,
+    /// The series themselves fill the memory, so no table may grow.
+    Full,
 }
 
 /// The fate of a request that has come.

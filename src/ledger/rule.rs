@@ -413,10 +413,18 @@ impl Rule<'_> {
         if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
             return None;
         }
-        // A source that is a window ahead is refused for this sample's sake, and the sample must not wait for it.
-        let window_end = self.held[link].time.saturating_add_unsigned(self.hold_window.0);
+        // A source that is further ahead is refused for this sample's sake, and the sample must not wait for it.
+        let window_end =
+            self.held[link].time.saturating_add(lead_max(self.series, self.hold_window));
         Some(due)
             .filter(|due| now < *due)
             .or_else(|| backlog.awaited_until(horizon.min(window_end), now))
     }
+}
+
+/// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
+pub fn lead_max(series: &Series, hold_window: Millis) -> i64 {
+    // The rule looks up to three rounds ahead, however short the window is.
+    let rounds = series.steps.pace().unpack().map_or(0, |it| horizon(3 * it.step, it.step));
+    rounds.max(hold_window.0.try_into().unwrap_or(i64::MAX))
 }

@@ -12,28 +12,18 @@
 //! The source that is furthest behind is refused only while the endpoints are the obstacle. So a catch-up is a
 //! merge of ordered streams, and two sources never wait for each other.
 
-use super::{Admission, Ledger, time_of};
+use super::{Admission, Ledger, Room, time_of};
 use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX};
 use crate::base::time::Millis;
 use crate::ledger::held::State;
-use crate::ledger::rule::Duty;
+use crate::ledger::rule::{Duty, lead_max};
 use crate::ledger::series::Series;
-use crate::ledger::sources::{Slot, horizon};
+use crate::ledger::sources::Slot;
 use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::Sample;
 
 /// The position of a request is the median of so many of its series.
 const POSITION_PROBES: usize = 15;
-
-/// The memory that is left for a group, from the most to the least.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
-    Enough,
-    /// The group holds its share, and must not hold more.
-    Short,
-    /// The series themselves fill the memory, so no table may grow.
-    Full,
-}
 
 /// The obstacles that the new samples of a request would meet in their series.
 #[derive(Clone, Copy, Debug, Default)]
@@ -150,11 +140,9 @@ impl Ledger {
 
     /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
     fn lead_max(&self, series: &Series) -> i64 {
-        // The rule looks up to three rounds ahead, however short the window is.
-        let rounds = series.steps.pace().unpack().map_or(0, |it| horizon(3 * it.step, it.step));
         // A follower may learn only from the leader's low mark what is stored, and that is late.
         let late = if self.duty == Duty::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
-        self.window_ms().max(rounds).saturating_add(late)
+        lead_max(series, self.settings.hold_window).saturating_add(late)
     }
 
     /// Returns whether each replica that may be awaited has reached this position.

@@ -23,7 +23,7 @@ use highlander::ledger::group_ledger::Ledger;
 use crate::seeds::Seeds;
 use mutation::Mutation;
 use plan::{Plan, Target};
-use record::{Record, SeriesRecord};
+use record::Record;
 use verdict::{Limit, verdict};
 use world::World;
 
@@ -149,18 +149,18 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
             plan.targets.iter().all(|it| it.unevenness == 0 && it.intervals[0] == it.intervals[1]);
         let record = World::run(&plan, Mutation::None)?;
         verdict(&plan, &record)?;
-        let filled =
-            |it: &SeriesRecord| it.stored.iter().filter(|one| it.taken[one].has_filled_in).count();
-        let filled = record.series.iter().map(filled).sum::<usize>() as u64;
+        // Nobody knows whether the storage has a sample that it has throttled first, and denied then.
+        let ways = || record.series.iter().flat_map(|it| it.taken.values());
+        let has_rounds =
+            has_rounds && !ways().any(|it| it.told_throttled.is_some() && it.denied.is_some());
         let missing = has_rounds.then(|| verdict::missing_rounds(&plan, &record));
-        let judged = (filled, record.refused, missing);
+        let judged = (record.filled, record.refused, missing);
 
         let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
         let missed = sum(|it| it.late + it.withheld + it.before_first);
         let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
         let reported = (sum(|it| it.filled), refused, has_rounds.then_some(missed));
         // A sample that its sender repeats after all was counted when it was given up.
-        let ways = || record.series.iter().flat_map(|it| it.taken.values());
         let given_up = ways().filter(|it| it.throttled.is_some()).count() as u64;
         let repeated = ways().any(|it| it.told_throttled.is_some() && it.last_taken > it.taken);
         let throttled = sum(|it| it.throttled);

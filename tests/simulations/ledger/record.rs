@@ -35,8 +35,6 @@ pub struct Way {
     /// The storage may have it, and the proxy has not been told.
     pub is_in_doubt: bool,
     pub was_in_doubt: bool,
-    /// The storage has taken it while a better replica was alive.
-    pub has_filled_in: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -66,6 +64,8 @@ pub struct Record {
     pub steps: u64,
     /// The times of the promoted sources' requests that did not go on whole and at once.
     pub split: Vec<u64>,
+    /// The samples that the storage has taken while a better replica was alive.
+    pub filled: u64,
     /// The samples that the storage has rejected, and denied.
     pub refused: [u64; 2],
     /// The ledger's own counts at the end, by replica. The judge does not look at them.
@@ -89,6 +89,7 @@ impl Record {
             traffic: 0,
             steps: 0,
             split: Vec::new(),
+            filled: 0,
             refused: [0; 2],
             counts: Vec::new(),
         }
@@ -131,7 +132,6 @@ impl Record {
                 denied: None,
                 is_in_doubt: false,
                 was_in_doubt: false,
-                has_filled_in: false,
             };
             self.series[point.series]
                 .taken
@@ -211,9 +211,8 @@ impl Record {
     ) {
         let seat = ranked.iter().find(|it| it.id.0 == replica as u64).map(|it| it.seat);
         let best = ranked.iter().find(|it| Some(it.seat) == seat && it.is_live);
-        for point in points {
-            self.way_of(replica, point).has_filled_in =
-                best.is_some_and(|it| it.id.0 != replica as u64);
+        if best.is_some_and(|it| it.id.0 != replica as u64) {
+            self.filled += points.len() as u64;
         }
     }
 

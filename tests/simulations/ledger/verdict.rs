@@ -46,7 +46,7 @@ pub enum Limit {
     /// Its sender had got a 429 for it, and has dropped it or died with it.
     DroppedBySender,
     /// The storage has refused its series as one too many.
-    OverSeriesLimit,
+    OneSeriesTooMany,
     /// Only a twin has it: its sender died with a backlog that it had worked off there.
     DiedWithBacklog,
     /// It came more than ten minutes late, and its source was new, or the series had taken half of the memory.
@@ -98,7 +98,7 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
 /// Returns the reason why a sample may stay unstored after a 429. There is none for an acknowledged one at a rate limit.
 fn given_up(way: &Way) -> Option<Limit> {
     match way.throttled? {
-        Quota::Series => Some(Limit::OverSeriesLimit),
+        Quota::Series => Some(Limit::OneSeriesTooMany),
         Quota::Rate => {
             (way.told_throttled >= Some(way.last_taken)).then_some(Limit::DroppedBySender)
         }
