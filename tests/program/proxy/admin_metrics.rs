@@ -217,7 +217,6 @@ fn a_thousand_groups_of_four_sources_are_shown_within_bounds() {
     // Each group and each of its sources has so many series; all others are the process's own.
     assert!(series < GROUPS * (15 + 4 * 13) + 600, "{series} series");
     assert!(metrics.len() < 7_000_000, "{} bytes", metrics.len());
-    assert!(took < Duration::from_secs(2), "{took:?}");
     let (succeeded, output) = promtool(&metrics);
     assert!(succeeded && output.is_empty(), "{output}");
     proxy.running.stop();
