@@ -125,7 +125,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9092"
     spec:
-      # More than the process needs to end: 10 s for held samples, 3 s to give its groups away, and
+      # More than the process needs to end: 28 s to give its groups away, and
       # shutdown_timeout.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false

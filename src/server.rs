@@ -44,7 +44,7 @@ use crate::ledger::io::memory::HoldMemory;
 use crate::ledger::io::searches::Searches;
 use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::acceptor::{self, Acceptor};
-use crate::proxy::journaling;
+use crate::proxy::inheriting;
 use crate::proxy::ticker::{self, Ticker};
 use crate::proxy::worker::{self, Worker, WorkerSettings};
 use crate::queue::io::disk::LockedDir;
@@ -54,7 +54,7 @@ use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::remote_write::series::SeriesHasher;
 
-use cluster_setup::cluster_setup;
+use cluster_setup::{ClusterSetup, cluster_setup};
 use endpoint_registry::{EndpointRegistry, SharedCoreSettings};
 use listener_access::SourceAccess;
 pub use reload::ReadConfig;
@@ -129,7 +129,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         history: Arc::default(),
         losses: Arc::default(),
         searches: Searches::default(),
-        hasher: hasher(),
+        hasher: hasher(cluster.as_ref()),
         log: log.clone(),
     }));
     let losses = &ledgers.context.losses;
@@ -138,7 +138,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let mut reader = BodyReader::new(ledgers.context.hasher.clone(), config.decoded_bytes_max);
     for (seat, source, record, time) in inherited {
         let at = Moment { now: clock.now(), unix_now: time };
-        journaling::inherit(&ledgers, &mut reader, (&seat, &source), record, at);
+        inheriting::inherit(&ledgers, &mut reader, (&seat, &source), record, at);
     }
     // Only now do the groups know which files they still need.
     let hold_dir = hold_dirs.into_iter().next().map(|dir| WriterThread::start(dir, clock));
@@ -184,6 +184,8 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         known_groups: Default::default(),
         unregistered: Vec::new(),
         orphaned_groups: Vec::new(),
+        transfers: Default::default(),
+        mirrors: Default::default(),
     };
     if cluster.is_none() {
         cluster_sync.resume_alone(clock.now());
@@ -428,9 +430,10 @@ fn progress_before(state: &Option<StateFile>, tick: Millis) -> HashMap<GroupName
     all.map(|(group, progress)| (group.clone(), told(progress.told_late()))).collect()
 }
 
-/// One random seed for the process: nobody outside can choose labels whose identities collide.
-fn hasher() -> SeriesHasher {
-    SeriesHasher::new(RandomState::new().hash_one(0))
+/// One secret seed for the process, or for its cluster: nobody outside can choose labels whose identities collide.
+fn hasher(cluster: Option<&ClusterSetup>) -> SeriesHasher {
+    let shared = cluster.and_then(ClusterSetup::hash_seed);
+    SeriesHasher::new(shared.unwrap_or_else(|| RandomState::new().hash_one(0)))
 }
 
 fn default_cores(cpus: &[usize]) -> usize {

@@ -359,7 +359,8 @@ pub const LEASE_OVERDUE: Millis = Millis(LEASE.0 / 2);
 pub const LEASE_DRIFT: Millis = Millis(LEASE.0 / 50);
 /// Last moments of a lease in which no request is sent, because it must leave this machine in time.
 pub const LEASE_MARGIN: Millis = Millis(100);
-/// Time in which a leaving node tries to hand its groups to others.
+/// Time in which another node takes a group that it is offered. Asking once takes some milliseconds; with leases it
+/// may take the rest of one.
 pub const LEAVE_MAX: Millis = Millis(3_000);
 /// Kernel buffer for unread datagrams: what a flood sends in some 30 ms.
 pub const DATAGRAM_ROOM_BYTES: usize = 4 * 1024 * 1024;
@@ -372,9 +373,17 @@ pub const RELAY_TOKEN_AGE_MAX: Millis = Millis(60_000);
 pub const RELAY_TOKEN_RENEW_EVERY: Millis = Millis(10_000);
 /// Longest sleep of the gossip thread, which checks the groups each time it wakes.
 pub const GOSSIP_SLEEP_MAX: Millis = Millis(50);
-/// Time that a leaving node waits for hand-overs to open. No other node has the requests they send
-/// on.
-pub const LEAVE_STEADY_MAX: Millis = Millis(10_000);
+/// Time in which a leaving node gives the ledgers of its groups to others: a full `--hold-memory` at 200 Mbit/s.
+/// With [`LEAVE_MAX`] and the default `--shutdown-timeout` it fits into a grace period of 60 s.
+pub const TRANSFER_MAX: Millis = Millis(25_000);
+/// Time for one batch of a transfer, and for the endpoints' last answers before it. Requests of the group wait
+/// meanwhile, for [`PARK_MAX`] at most.
+pub const TRANSFER_STEP_MAX: Millis = Millis(5_000);
+/// Groups of which a transfer is under way at once. Each has a connection, and a batch in memory.
+pub const TRANSFERS_MAX: usize = 64;
+/// A mirror relays a source when the leader has not confirmed it for so long. The source's two queues may be a
+/// batch's wait apart, and datagrams get lost.
+pub const UNCONFIRMED_MAX: Millis = Millis(2 * SENDER_BATCH_WAIT_MAX.0);
 
 /// Duration of a lease in etcd: a dead node is replaced no later than this after its last renewal.
 /// etcd itself accepts no less than one and a half times its election timeout, 1.5 s.
@@ -542,9 +551,6 @@ pub const CORE_STUCK: Millis = Millis(5_000);
 /// An operator's request for a group is given up after this: long enough for a source that scrapes
 /// once a minute.
 pub const OPERATOR_REQUEST_MAX: Millis = Millis(150_000);
-/// A group that an operator moves to another node is led on here if no node has taken it by then.
-/// Asking once takes some milliseconds; with leases it takes the rest of one.
-pub const LEAD_TRANSFER_MAX: Millis = Millis(10_000);
 /// A source is a replica of another if at least this part of the series is common. Shards have none
 /// in common but those of what each of them scrapes itself.
 pub const REPLICA_PERCENT_MIN: usize = 25;

@@ -179,7 +179,7 @@ impl Leadership {
                 group.seats.clear();
                 group.status = Some(status);
                 group.offered_to = None;
-                (group.takeover_until, group.transfer_until) = (Millis(0), Millis(0));
+                (group.takeover_until, group.transfer) = (Millis(0), None);
             }
         }
         self.decide(key, now);
@@ -302,16 +302,18 @@ impl Leadership {
         self.decide_all(now);
     }
 
-    /// Offers a group to other nodes, as an operator wants. If none takes it by `until`, this node
-    /// leads it again.
-    pub fn transfer_lead(&mut self, name: &GroupName, until: Millis, now: Millis) {
-        let key = GroupKey::of(name);
-        if let Some(group) =
-            self.groups.get_mut(&key).filter(|group| group.reported_leader == GroupLeader::ThisNode)
-        {
-            group.transfer_until = until;
+    /// Offers a group of this node to another one. If that has not taken it by `until`, this node leads it again.
+    pub fn transfer_lead(&mut self, name: &GroupName, to: Node, until: Millis, now: Millis) {
+        let (key, me) = (GroupKey::of(name), self.me);
+        if let Some(group) = self.groups.get_mut(&key).filter(|group| group.is_led_by(me)) {
+            group.transfer = Some((to, until));
             self.decide(key, now);
         }
+    }
+
+    /// Returns the groups whose last known leader is this node, with a lease or not.
+    pub fn own_groups(&self) -> impl Iterator<Item = &GroupName> {
+        self.groups.values().filter(|group| group.is_led_by(self.me)).map(|group| &group.name)
     }
 
     /// True if no group is left to be offered, or no node is there to take one.
@@ -432,7 +434,7 @@ impl Leadership {
             _ if !self.is_settled => GroupLeader::Nobody,
             Some((leader, _))
                 if leader == self.me
-                    && (self.is_leaving || now < group.transfer_until)
+                    && (self.is_leaving || self.successor(group, now).is_some())
                     && !self.others.is_empty() =>
             {
                 return self.offer_lead(key, now);
@@ -546,11 +548,17 @@ impl Leadership {
         self.effects.push(LeadershipEffect::Broadcast(status));
     }
 
-    /// Offers a group to the first other node, again and again until that one leads.
+    /// Returns the living node that a group is being transferred to.
+    fn successor(&self, group: &KnownGroup, now: Millis) -> Option<Node> {
+        group.transfer.filter(|(to, until)| now < *until && self.others.contains(to)).map(|it| it.0)
+    }
+
+    /// Offers a group to its successor or else the first other node, again and again until that one leads.
     fn offer_lead(&mut self, key: GroupKey, now: Millis) {
         self.report_leader(key, GroupLeader::Nobody);
         let mut order = self.candidates(key);
-        order.retain(|node| *node != self.me);
+        let successor = self.groups.get(&key).and_then(|group| self.successor(group, now));
+        order.retain(|node| *node != self.me && successor.is_none_or(|it| it == *node));
         let Some(group) = self.groups.get_mut(&key) else { return };
         let to = group.offered_to.filter(|to| order.iter().any(|node| node.address == *to));
         let Some(to) = to.or(order.first().map(|node| node.address)) else {
@@ -594,8 +602,8 @@ struct KnownGroup {
     reported_leader: GroupLeader,
     /// The node that this one has offered the group to. Until that node leads, nobody does.
     offered_to: Option<SocketAddr>,
-    /// An operator wants another node to lead the group until then.
-    transfer_until: Millis,
+    /// The node that is to lead the group, and until when it is offered to that one.
+    transfer: Option<(Node, Millis)>,
     /// The leader has offered the group to this node, which may take it until then. The offer is
     /// repeated.
     takeover_until: Millis,
@@ -630,7 +638,7 @@ impl KnownGroup {
             seats: BTreeMap::new(),
             reported_leader: GroupLeader::Nobody,
             offered_to: None,
-            transfer_until: Millis(0),
+            transfer: None,
             takeover_until: Millis(0),
             lease_until: Millis(0),
             lead_certain_until: Millis(0),

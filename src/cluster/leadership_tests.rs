@@ -330,7 +330,7 @@ fn a_group_that_an_operator_gives_away_is_led_again_if_nobody_takes_it() {
         one.on_group_added(&name, NOW);
         one.take_effects();
         let until = NOW.after(Millis(10_000));
-        one.transfer_lead(&name, until, NOW);
+        one.transfer_lead(&name, node(2), until, NOW);
         assert_eq!(one.leader(&name), GroupLeader::Nobody);
         let effects = one.take_effects();
         let Some(LeadershipEffect::Send(to, ClusterMessage::LeadOffer(_, given))) =
@@ -346,7 +346,7 @@ fn a_group_that_an_operator_gives_away_is_led_again_if_nobody_takes_it() {
             one.on_status(next.status(&name).expect("it leads").clone(), NOW);
             assert_eq!(one.leader(&name), GroupLeader::OtherNode(listen(last)));
             // The group goes back, though the time is not over.
-            next.transfer_lead(&name, until, NOW);
+            next.transfer_lead(&name, node(1), until, NOW);
             one.on_lead_offer(next.status(&name).expect("it led").clone(), NOW);
             assert_eq!(one.leader(&name), GroupLeader::ThisNode);
             continue;
@@ -488,7 +488,7 @@ fn an_offer_that_nobody_took_in_time_is_withdrawn_by_a_new_term() {
     let (name, until) = (group_of(1), NOW.after(Millis(100)));
     let mut leader = one(1, 2, LeaseRequirement::NotRequired);
     leader.on_group_added(&name, NOW);
-    leader.transfer_lead(&name, until, NOW);
+    leader.transfer_lead(&name, node(2), until, NOW);
     let mut slow = one(2, 2, LeaseRequirement::NotRequired);
     slow.unsettle(NOW);
     slow.on_lead_offer(status(&name, 1, 1), NOW);

@@ -11,6 +11,7 @@ use crate::base::limits::{
     ASK_EVERY, GOSSIP_EVERY, GROUP_STATUSES_MAX, LEAD_UNSURE, LEASE_MARGIN, MARKS_EVERY,
     PROBE_REPLY_MAX, SUSPECT_MAX,
 };
+use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::earlier_nodes::EarlierNodes;
 use crate::cluster::group_status::{
@@ -25,7 +26,7 @@ use crate::cluster::node::{Node, NodeAddresses};
 use crate::cluster::replay_protection::ReplayProtection;
 use crate::cluster::settling::Settling;
 use crate::cluster::swim::{MembershipChange, OutgoingDatagram, Swim};
-use crate::election::group_view::Epoch;
+use crate::election::group_view::{Epoch, Peer};
 use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
 use crate::wire::seal::Stamp;
@@ -78,6 +79,9 @@ pub struct ClusterMember {
     others: BTreeSet<Node>,
     /// Addresses at which other nodes take copies. Those of earlier releases take none.
     copies_at: BTreeMap<Node, SocketAddr>,
+    transfers_at: BTreeMap<Node, SocketAddr>,
+    /// Reports of other nodes that nobody has taken yet.
+    heard_sources: Vec<(Node, Vec<(SourceKey, Millis)>)>,
     addresses: BTreeMap<Node, NodeAddresses>,
     earlier_nodes: EarlierNodes,
     /// The last node that was asked for a leader.
@@ -118,6 +122,8 @@ impl ClusterMember {
             me,
             others: BTreeSet::new(),
             copies_at: BTreeMap::new(),
+            transfers_at: BTreeMap::new(),
+            heard_sources: Vec::new(),
             addresses: BTreeMap::new(),
             earlier_nodes: EarlierNodes::default(),
             last_asked: me,
@@ -202,6 +208,12 @@ impl ClusterMember {
                 self.copies_at.insert(from, listen);
                 self.copies_at.retain(|node, _| self.others.contains(node));
             }
+            ClusterMessage::TakesTransfers(from, listen) => {
+                // The announcement may come before the membership protocol knows the node.
+                self.transfers_at.retain(|node, _| self.others.contains(node));
+                self.transfers_at.insert(from, listen);
+            }
+            ClusterMessage::HeardSources(from, sources) => self.heard_sources.push((from, sources)),
             ClusterMessage::Addresses(from, addresses) => {
                 self.addresses.insert(from, addresses);
                 self.addresses.retain(|node, _| self.others.contains(node));
@@ -286,6 +298,7 @@ impl ClusterMember {
             self.next_low_marks = now.after(MARKS_EVERY);
             self.earlier_nodes.on_members(&self.others, now);
             self.broadcast(&ClusterMessage::ReadsUrlTenants(self.me));
+            self.broadcast(&ClusterMessage::TakesTransfers(self.me, self.settings.listen));
             let marks: Vec<(GroupKey, UnixMillis)> = self.leadership.low_marks().collect();
             for some in marks.chunks(KEYS_PER_MESSAGE_MAX) {
                 self.broadcast(&ClusterMessage::LowMarks(self.me, some.to_vec()));
@@ -410,6 +423,24 @@ impl ClusterMember {
         self.copies_at.get(candidates.iter().find(|node| **node != self.me)?).copied()
     }
 
+    /// Returns a living node as the receiver of transfers. `None`: it has not said that it takes them.
+    pub fn peer(&self, node: Node) -> Option<Peer> {
+        let listen = *self.transfers_at.get(&node).filter(|_| self.others.contains(&node))?;
+        Some(Peer { listen, generation: node.generation })
+    }
+
+    /// Tells all others which sources push to this node, each with its silence.
+    pub fn report_heard_sources(&mut self, sources: &[(SourceKey, Millis)]) {
+        for some in sources.chunks(KEYS_PER_MESSAGE_MAX) {
+            self.broadcast(&ClusterMessage::HeardSources(self.me, some.to_vec()));
+        }
+    }
+
+    /// Takes the reports of other nodes, see [`ClusterMember::report_heard_sources`].
+    pub fn take_heard_sources(&mut self) -> Vec<(Node, Vec<(SourceKey, Millis)>)> {
+        std::mem::take(&mut self.heard_sources)
+    }
+
     /// True while a living node is of an [earlier release](crate::cluster::earlier_nodes).
     pub fn has_earlier_node(&self, now: Millis) -> bool {
         self.earlier_nodes.is_any_among(&self.others, now)
@@ -431,9 +462,9 @@ impl ClusterMember {
         self.apply_leadership();
     }
 
-    /// Offers a group that this node leads to another, until one takes it or `until` has come.
-    pub fn transfer_lead(&mut self, group: &GroupName, until: Millis, now: Millis) {
-        self.leadership.transfer_lead(group, until, now);
+    /// Offers a group of this node to another one, until that takes it or `until` has come.
+    pub fn transfer_lead(&mut self, group: &GroupName, to: Node, until: Millis, now: Millis) {
+        self.leadership.transfer_lead(group, to, until, now);
         self.apply_leadership();
     }
 
@@ -585,6 +616,7 @@ impl ClusterMember {
                 self.settle_after_suspicions(now);
             }
             self.leadership.on_members(me, self.others.clone(), now);
+            self.broadcast(&ClusterMessage::TakesTransfers(me, self.settings.listen));
             self.changes.extend(changes);
         }
         self.apply_leadership();

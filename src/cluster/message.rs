@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use bytes::{Buf, BufMut};
 
 use crate::base::limits::NAME_BYTES_MAX;
+use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupKey, GroupStatus, SeatStatus, SourceStatus, Term};
 use crate::cluster::lease::LeaseRequestId;
@@ -55,6 +56,10 @@ pub enum ClusterMessage {
     ReadsUrlTenants(Node),
     /// The sender's addresses, so that the pages of other nodes can lead to its own.
     Addresses(Node, NodeAddresses),
+    /// The sender takes transfers at this address, and tells in mirror mode which sources it hears.
+    TakesTransfers(Node, SocketAddr),
+    /// Sources that push to the sender, each with its silence there.
+    HeardSources(Node, Vec<(SourceKey, Millis)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,6 +178,20 @@ impl ClusterMessage {
                 put_address(*listen, &mut buf);
                 put_address(*admin, &mut buf);
             }
+            ClusterMessage::TakesTransfers(from, listen) => {
+                buf.put_u8(16);
+                put_node(from, &mut buf);
+                put_address(*listen, &mut buf);
+            }
+            ClusterMessage::HeardSources(from, sources) => {
+                buf.put_u8(17);
+                put_node(from, &mut buf);
+                buf.put_u16(list_length(sources.len()));
+                for (key, silence) in sources {
+                    buf.put_u64(key.0);
+                    buf.put_u64(silence.0);
+                }
+            }
         }
         buf
     }
@@ -247,10 +266,23 @@ impl ClusterMessage {
                     NodeAddresses { listen, admin: read_address(&mut buf)? },
                 )
             }
+            16 => ClusterMessage::TakesTransfers(read_node(&mut buf)?, read_address(&mut buf)?),
+            17 => {
+                let source =
+                    |buf: &mut &[u8]| Ok((SourceKey(read_u64(buf)?), Millis(read_u64(buf)?)));
+                ClusterMessage::HeardSources(read_node(&mut buf)?, read_list(&mut buf, source)?)
+            }
             _ => return Err(CodecError::Unknown),
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }
     }
+}
+
+/// Returns a number for a source that each process finds alike.
+pub fn source_key(group: &GroupName, source: &SourceName) -> SourceKey {
+    let mut name = Vec::with_capacity(64);
+    put_source(source, &mut name);
+    SourceKey::of(&[&group.tenant, &group.group, &name])
 }
 
 /// Takes as many statuses from the front as fit into one message, but at least one.
@@ -532,6 +564,11 @@ mod tests {
             ClusterMessage::Progress(node, vec![(GroupKey(1), PROGRESS)]),
             ClusterMessage::Seat(node, GroupKey(1), seat(3, 2)),
             ClusterMessage::ReadsUrlTenants(node),
+            ClusterMessage::TakesTransfers(node, address),
+            ClusterMessage::HeardSources(
+                node,
+                vec![(SourceKey(3), Millis(9)); KEYS_PER_MESSAGE_MAX],
+            ),
             ClusterMessage::Addresses(
                 node,
                 NodeAddresses { listen: node.address, admin: node.address },

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::base::limits::{LEAD_TRANSFER_MAX, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_MAX};
+use crate::base::limits::{MESSAGE_BYTES_MAX, OPERATOR_REQUEST_MAX, TRANSFER_MAX};
 use crate::base::text::{plain, shortened};
 use crate::cli::{AdminTarget, Ctl};
 use client::{AdminAnswer, AdminMethod};
@@ -22,9 +22,8 @@ const QUIET_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for an action. One that is open for longer has failed, or a series of the old
 /// source has not come from the new one.
 const OPEN_MAX: Duration = Duration::from_secs(OPERATOR_REQUEST_MAX.0 / 1000 + 30);
-/// Longest wait for another leader: first a hand-over in the group has to end, then another node
-/// has to take the lead.
-const TRANSFER_MAX: Duration = Duration::from_millis(LEAD_TRANSFER_MAX.0 * 2 + 1000);
+/// Longest wait for another leader: it has to take the ledger, and then the lead.
+const LEADER_WAIT_MAX: Duration = Duration::from_millis(TRANSFER_MAX.0 + 1000);
 /// Exit code for wrong arguments.
 const USAGE: u8 = 2;
 
@@ -145,7 +144,7 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
         };
         let groups: Vec<&Value> = selected_groups(&document, options).collect();
         let waited = begun.elapsed();
-        let open_max = if options.act == "handover" { TRANSFER_MAX } else { OPEN_MAX };
+        let open_max = if options.act == "handover" { LEADER_WAIT_MAX } else { OPEN_MAX };
         match groups.iter().map(|group| action_progress(group, options)).max() {
             Some(ActionProgress::Done) => {
                 println!("done after {:.1} s", waited.as_secs_f64());

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use crossbeam::utils::CachePadded;
@@ -11,16 +11,17 @@ use crossbeam::utils::CachePadded;
 use crate::base::limits::{GROUPS_MAX, LOST_GROUPS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
-use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole};
+use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole, Peer, RouteDecision};
 use crate::election::io::shared_replica_values::SharedReplicaValues;
 use crate::election::lost_standby::LostStandby;
+use crate::election::mirror_state::Reach;
 use crate::election::progress::GroupProgress;
 use crate::election::promotion::{ViewChange, WantedSource};
 use crate::election::refusals::RefusalLog;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::seat_history::SeatHistory;
 use crate::election::seats::{Seats, seat_name};
-use crate::election::source::{GroupId, GroupName, SourceId, SourceName, Weight};
+use crate::election::source::{GroupId, GroupName, Payload, SourceId, SourceName, Weight};
 use crate::election::source_state::SourceState;
 
 /// One group: its view, its sources, its marks.
@@ -63,6 +64,16 @@ struct GroupLead {
     /// Until then the lack of connections means nothing: sources come back from other nodes.
     reconnects_until: AtomicU64,
     next_leader: ArcSwapOption<SocketAddr>,
+    other_leader: ArcSwapOption<Peer>,
+    transfer: ArcSwapOption<LeadTransfer>,
+}
+
+/// The ledger of a group is to be given to the node that leads next. The group stands still meanwhile.
+#[derive(Debug)]
+pub struct LeadTransfer {
+    pub to: Peer,
+    /// Set by the group's home core. An error says why the node has not taken all of it.
+    pub result: OnceLock<Result<(), String>>,
 }
 
 /// Promotion or pin that an operator wants. It comes about at the next beat if the source is
@@ -105,6 +116,8 @@ impl GroupState {
                 lead_certain_until: AtomicU64::new(u64::MAX),
                 reconnects_until: AtomicU64::new(0),
                 next_leader: ArcSwapOption::empty(),
+                other_leader: ArcSwapOption::empty(),
+                transfer: ArcSwapOption::empty(),
             }),
             operator_request: ArcSwapOption::empty(),
             seat_history: ArcSwap::default(),
@@ -235,6 +248,53 @@ impl GroupState {
         }
     }
 
+    /// Returns the node that leads the group, if it is another one and takes transfers.
+    pub fn other_leader(&self) -> Option<Peer> {
+        self.lead.other_leader.load().as_deref().copied()
+    }
+
+    pub fn set_other_leader(&self, leader: Option<Peer>) {
+        if self.other_leader() != leader {
+            self.lead.other_leader.store(leader.map(Arc::new));
+        }
+    }
+
+    pub fn lead_transfer(&self) -> Guard<Option<Arc<LeadTransfer>>> {
+        self.lead.transfer.load()
+    }
+
+    pub fn set_lead_transfer(&self, transfer: Option<Arc<LeadTransfer>>) {
+        self.lead.transfer.store(transfer);
+    }
+
+    /// Decides the route of a request, without effect.
+    pub fn judge(
+        &self,
+        (source, weight): (&SourceState, Weight),
+        payload: Payload,
+        now: impl FnOnce() -> Millis,
+    ) -> RouteDecision {
+        let view = **self.view();
+        match view.role {
+            // A node whose lease has run out holds nothing either: the next leader would not see it.
+            NodeRole::Leader if !self.may_lead(now) => RouteDecision::Park,
+            NodeRole::Mirror if source.mirror.reach() >= Reach::OnlyHere => {
+                let leader =
+                    self.other_leader().filter(|_| source.mirror.reach() == Reach::Relayed);
+                leader.map_or(RouteDecision::Park, |it| RouteDecision::Relay(it.listen))
+            }
+            _ => view.judge(source.id, weight, payload),
+        }
+    }
+
+    /// Returns whether the node that takes requests at this address still leads the group.
+    pub fn is_led_from(&self, listen: SocketAddr) -> bool {
+        match self.view().role {
+            NodeRole::Mirror => self.other_leader().is_some_and(|it| it.listen == listen),
+            role => role == NodeRole::Relay(listen),
+        }
+    }
+
     pub fn source_name(&self, source: SourceId) -> Option<SourceName> {
         let sources = self.sources.load();
         let source = sources.all.iter().find(|other| other.id == source)?;
@@ -361,6 +421,7 @@ pub struct GroupRegistry {
     /// Changes of the promoted source in all groups, by cause.
     promotions: [AtomicU64; Cause::ALL.len()],
     has_earlier_node: AtomicBool,
+    is_leaving: AtomicBool,
 }
 
 /// A group that had a standby, and was forgotten because all of its sources are lost.
@@ -400,7 +461,19 @@ impl GroupRegistry {
             initial_view,
             promotions: Default::default(),
             has_earlier_node: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
         }
+    }
+
+    /// True once this node is to stop. It takes no other node's groups then.
+    pub fn is_leaving(&self) -> bool {
+        // Relaxed: a lone flag that guards no other data.
+        self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    pub fn set_leaving(&self) {
+        // Relaxed: see `is_leaving`.
+        self.is_leaving.store(true, Ordering::Relaxed);
     }
 
     /// True while tenants must have the names that a node of an earlier release gives them.

@@ -66,6 +66,14 @@ impl NodeRole {
     }
 }
 
+/// Another node that takes transfers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub listen: SocketAddr,
+    /// A node that has restarted has another one, and may have lost what it was given.
+    pub generation: u64,
+}
+
 /// Number of a view. A higher epoch is a later decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);

@@ -8,7 +8,7 @@ use crate::election::source::SourceName;
 /// The state of a source at one of its requests, from which another process goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceSummary {
-    /// Silence after which the source is lost.
+    /// Silence after which the source is lost. Zero: it is lost already.
     pub silence_max: Millis,
     pub clock_offset_ms: Option<i64>,
     pub newest_sample: Option<UnixMillis>,

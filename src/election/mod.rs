@@ -6,6 +6,7 @@
 //! * [`promotion`]: the source that takes a lost one's place, or that of a live one.
 //! * [`group_view`]: the result, and the route of each request that follows from it.
 //! * [`progress`], [`delivery_marks`]: how far a group's data has come, for the next process or leader.
+//! * [`mirror_state`]: a source that reaches this mirror, and not the leader.
 //! * [`clock_offset`]: a source's clock that is off.
 //! * [`seats`]: the places of sources that are no replicas of each other; [`replica_notes`]: what is odd
 //!   about the others.
@@ -23,6 +24,7 @@ pub mod identity;
 pub mod inherited;
 pub mod io;
 pub mod lost_standby;
+pub mod mirror_state;
 pub mod progress;
 pub mod promotion;
 pub mod refusals;

@@ -124,10 +124,10 @@ impl GroupSnapshot<'_> {
         self.candidates.iter().find(|it| self.view.is_promoted(it.heard.source))
     }
 
-    /// Live sources other than the promoted one.
+    /// Live sources other than the promoted one. A source that is only expected from another node may be dead.
     fn standbys(&self, expiry: &Expiry) -> impl Iterator<Item = &Candidate> {
         let others = self.candidates.iter().filter(|it| !self.view.is_promoted(it.heard.source));
-        others.filter(|it| it.is_live(self.now, expiry))
+        others.filter(|it| it.is_live(self.now, expiry) && it.presence.granted_silence == Millis(0))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::election::credential_log::CredentialLog;
 use crate::election::expiry::Presence;
 use crate::election::group_view::HeardSource;
 use crate::election::inherited::InheritedSource;
+use crate::election::mirror_state::MirrorState;
 use crate::election::refusals::RefusalLog;
 use crate::election::source::{GroupId, Payload, SourceId, SourceName, Weight};
 use crate::wire::http::head::Persistence;
@@ -38,6 +39,7 @@ pub struct SourceState {
     /// The source's requests that were answered 503.
     pub refusals: RefusalLog,
     pub credentials: CredentialLog,
+    pub mirror: MirrorState,
     /// Number of its connections, over all cores; or [`FORGOTTEN`].
     attached: AtomicU32,
     /// A balancer sends its requests, and those of others, over shared connections.
@@ -128,6 +130,7 @@ impl SourceState {
             name,
             refusals: RefusalLog::default(),
             credentials: CredentialLog::default(),
+            mirror: MirrorState::default(),
             attached: AtomicU32::new(0),
             is_behind_balancer: AtomicBool::new(false),
             has_ended_connection: AtomicBool::new(false),

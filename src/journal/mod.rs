@@ -5,7 +5,7 @@
 //! Either takes records in by [`io::summaries`], and goes on from them by
 //! [`inheritance`](crate::election::io::inheritance); their requests go through the [`ledger`](crate::ledger) like live ones.
 //! [`proxy::journaling`](crate::proxy::journaling) writes
-//! them on the way of a request.
+//! them on the way of a request. A [transfer](io::transfer) between nodes consists of records too.
 
 pub mod io;
 pub mod outbox;

@@ -9,7 +9,7 @@ use crate::base::limits::{
     COPIES_BATCH_BYTES, COPIES_BATCHES_MAX, COPIES_PAUSE, UNCONNECTED_REMEMBERED,
 };
 use crate::base::time::Millis;
-use crate::journal::record::{COPY_SALT, Record};
+use crate::journal::record::Record;
 
 #[derive(Debug, Default)]
 pub struct Outbox {
@@ -36,9 +36,7 @@ impl Outbox {
             self.batches.push_back(CopyBatch::default());
         }
         let batch = self.batches.back_mut().expect("one was there, or was added");
-        batch.bytes.reserve(record.content.body.len() + record.content.head.len() + 256);
-        record.put_front(COPY_SALT, &mut batch.bytes);
-        batch.bytes.extend_from_slice(record.content.body);
+        record.put_copy(&mut batch.bytes);
         batch.numbers.push(number);
         true
     }
@@ -80,8 +78,8 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::record::Records;
     use crate::journal::record::tests::record;
+    use crate::journal::record::{COPY_SALT, Records};
     use crate::wire::remote_write::protocol::Protocol;
     use crate::wire::remote_write::write_request::WriteRequest;
 

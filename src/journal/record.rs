@@ -20,7 +20,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::membership_codec::{CodecError, put_address, read_address, read_u8};
 use crate::cluster::message::{
     put_group, put_optional, put_source, read_counter, read_group, read_optional, read_source,
-    read_u64,
+    read_u64, source_key,
 };
 use crate::election::group_view::Epoch;
 use crate::election::inherited::{SeatSummary, SourceSummary};
@@ -81,6 +81,10 @@ pub enum RecordKind {
     Sent = 3,
     /// The endpoints have answered the sent request with this `id` for good. Head and body are empty.
     Answered = 4,
+    /// Opens a [transfer](crate::journal::io::transfer). `id` is the source's slot at the sender. Never in a file.
+    Source = 5,
+    /// The body is a chunk of the sender's table. Never in a file.
+    Table = 6,
 }
 
 impl<'r> RecordContent<'r> {
@@ -103,6 +107,12 @@ impl<'r> RecordContent<'r> {
         }
     }
 
+    /// A record without a request.
+    pub fn plain(kind: RecordKind, id: u64, body: &'r [u8]) -> RecordContent<'r> {
+        let body_digest = digest_of(body);
+        RecordContent { kind, protocol: Protocol::V1, id, head: &[], body, body_digest }
+    }
+
     /// Points to another copy of the same head and body, without hashing the body again.
     pub fn with_bytes<'b>(&self, head: &'b [u8], body: &'b [u8]) -> RecordContent<'b> {
         let RecordContent { kind, protocol, id, body_digest, .. } = *self;
@@ -111,14 +121,9 @@ impl<'r> RecordContent<'r> {
 
     /// The answer to this sent request.
     pub fn answered(&self) -> RecordContent<'static> {
-        let RecordContent { protocol, id, .. } = *self;
         RecordContent {
-            kind: RecordKind::Answered,
-            protocol,
-            id,
-            head: &[],
-            body: &[],
-            body_digest: digest_of(&[]),
+            protocol: self.protocol,
+            ..RecordContent::plain(RecordKind::Answered, self.id, &[])
         }
     }
 }
@@ -145,14 +150,18 @@ impl Record<'_> {
         frame.put_u32(body.len() as u32);
         frame.put_u64(salt.checksum_of_request(0, fields, body_digest));
     }
+
+    /// Appends the record as it goes to another node.
+    pub fn put_copy(&self, out: &mut Vec<u8>) {
+        out.reserve(self.content.body.len() + self.content.head.len() + 256);
+        self.put_front(COPY_SALT, out);
+        out.extend_from_slice(self.content.body);
+    }
 }
 
 impl RecordSource {
-    /// Each process finds the same key.
     pub fn key(&self) -> SourceKey {
-        let mut name = Vec::with_capacity(64);
-        put_source(&self.name, &mut name);
-        SourceKey::of(&[&self.group.tenant, &self.group.group, &name])
+        source_key(&self.group, &self.name)
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -243,6 +252,8 @@ fn read_record<'r>(
         2 => RecordKind::HeldWithLabels,
         3 => RecordKind::Sent,
         4 => RecordKind::Answered,
+        5 => RecordKind::Source,
+        6 => RecordKind::Table,
         _ => return Err(CodecError::Unknown),
     };
     let protocol = match read_u8(buf)? {

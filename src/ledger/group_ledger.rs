@@ -14,6 +14,7 @@ pub mod inspection;
 mod intake;
 mod losses;
 mod steady;
+pub mod transfer;
 
 use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};

@@ -39,6 +39,7 @@
 //! | Where do samples wait? | [`held`], [`link`] |
 //! | What follows a 5xx or a 429? | [`backoff`], [`retries`] |
 //! | When does a request stay with its sender? | `group_ledger/admission.rs`, [`io::memory`] |
+//! | How does another node go on? | [`group_ledger::transfer`], [`io::request_ledger::transfer`] |
 //! | What becomes of a sample that comes late? | [`gaps`] |
 //! | How are lost rounds counted? | [`dropped`], [`tentative`] |
 //! | Which sources are replicas of each other? | [`census`], [`label_watch`] |

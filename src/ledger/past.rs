@@ -19,7 +19,7 @@ pub struct Past {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PackedPast([u8; 6]);
+pub struct PackedPast(pub(super) [u8; 6]);
 
 impl Past {
     /// A distance that is too long becomes the longest that fits.

@@ -111,7 +111,9 @@ impl Rule<'_> {
             // Samples held for another leader have come in order, and that leader has passed them.
             // A retry may bring samples that another source's had covered at the first try.
             let request = &self.held[link.request];
-            let is_last = newest.source() == sample.source() && request.arrived >= self.leads_since;
+            let is_last = newest.source() == sample.source()
+                && request.arrived >= self.leads_since
+                && sample.time() > self.sources[sample.source()].duplicates_until;
             let is_own = is_last && !(request.is_retry && self.series.is_mixed());
             let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
             let is_backfill =

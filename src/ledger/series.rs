@@ -3,6 +3,8 @@
 //! [`Series::stored`] moves only when the endpoints have acknowledged. If it moved when a request is sent,
 //! the retry after a 5xx would look covered, and be dropped.
 
+use bytes::{Buf as _, BufMut as _};
+
 use crate::ledger::link::Link;
 use crate::ledger::past::{PackedPast, Past};
 use crate::ledger::sources::Slot;
@@ -34,6 +36,10 @@ impl Stamp {
 
     pub fn is_marker(self) -> bool {
         self.0 & 1 == 1
+    }
+
+    fn with_source(self, source: Slot) -> Stamp {
+        Stamp(self.0 & !0xfffe | i64::from(source.0) << 1)
     }
 
     #[inline(always)]
@@ -73,6 +79,9 @@ impl Stored {
 
 /// Sources whose newest sample a series remembers. Any further one is awaited until its front has passed.
 const SENDERS_MAX: usize = 3;
+/// Length of [`Series::export`].
+pub const EXPORTED_BYTES: usize =
+    (1 + SENDERS_MAX) * size_of::<Stamp>() + size_of::<Steps>() + size_of::<PackedPast>();
 
 #[derive(Clone, Debug)]
 pub struct Series {
@@ -198,6 +207,42 @@ impl Series {
     pub fn on_stored_elsewhere(&mut self, sample: Stamp) {
         self.on_stored(sample);
         self.past = Past { is_mixed: true, ..self.past.unpack() }.pack();
+    }
+
+    /// Appends what another node needs to go on with the series.
+    pub fn export(&self, out: &mut Vec<u8>) {
+        [self.stored].iter().chain(&self.newest).for_each(|stamp| out.put_i64(stamp.0));
+        out.put_u64(self.steps.0);
+        out.put_slice(&self.past.0);
+    }
+
+    /// Takes in the bytes of [`Series::export`], where they are newer. `slot_here` translates the other node's
+    /// sources; `unknown` stands for those that it has forgotten.
+    pub fn import(
+        &mut self,
+        bytes: &[u8; EXPORTED_BYTES],
+        slot_here: impl Fn(Slot) -> Option<Slot>,
+        unknown: Slot,
+    ) {
+        let mut buf = &bytes[..];
+        let [stored, newest @ ..] = [(); 1 + SENDERS_MAX].map(|()| Stamp(buf.get_i64()).some());
+        let (steps, mut past) = (Steps(buf.get_u64()), PackedPast::default());
+        buf.copy_to_slice(&mut past.0);
+        if let Some(stored) = stored.filter(|it| it.time() >= self.stored.time()) {
+            self.stored = stored.with_source(slot_here(stored.source()).unwrap_or(unknown));
+            self.past = past;
+        }
+        if steps.is_confirmed() || self.steps.pace().unpack().is_none() {
+            self.steps = steps;
+        }
+        for stamp in newest.into_iter().flatten() {
+            let Some(source) = slot_here(stamp.source()) else { continue };
+            let is_other = |it: Stamp| it.some().is_none_or(|it| it.source() != source);
+            let place = self.newest.iter_mut().min_by_key(|it| (is_other(**it), it.time()));
+            if let Some(place) = place.filter(|it| it.time() < stamp.time()) {
+                *place = stamp.with_source(source);
+            }
+        }
     }
 
     /// Forgets the samples after `time`: their source's clock was wrong.

@@ -34,6 +34,9 @@ pub struct RankedSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(pub u16);
 
+/// No source of the election has this number.
+const UNKNOWN: SourceId = SourceId(u64::MAX - 1);
+
 const SLOTS_MAX: usize = 1 << 15;
 /// So many slots of forgotten sources stay unused. Two replicas that come back with a backlog would otherwise
 /// swap slots, and the distance between their samples would count as the step.
@@ -68,6 +71,8 @@ pub struct Source {
     pub newest: i64,
     /// The oldest sample of its first request since it was lost.
     pub back_since: Option<i64>,
+    /// Its samples up to this time have come through another node. They may come again, and are no backfill.
+    pub duplicates_until: i64,
     /// The source that was promoted before this one, and its newest sample at the change.
     predecessor: Option<(Slot, i64)>,
     /// The census under way.
@@ -176,6 +181,7 @@ impl Sources {
             first: None,
             back_since: None,
             newest: i64::MIN,
+            duplicates_until: i64::MIN,
             predecessor: None,
             census: None,
             rank: 0,
@@ -202,6 +208,13 @@ impl Sources {
             None => self.0.push(source),
         }
         Slot(place as u16)
+    }
+
+    /// Returns a slot for the samples of sources that another node has forgotten.
+    pub fn unknown(&mut self) -> Slot {
+        let slot = self.slot_of(UNKNOWN).unwrap_or_else(|| self.add(UNKNOWN));
+        self[slot].rank = usize::MAX;
+        slot
     }
 
     pub fn slot_of(&self, id: SourceId) -> Option<Slot> {

@@ -53,7 +53,7 @@ impl Span {
 
 /// Four distances, the newest in the lowest bits, and the unevenness above them.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Steps(u64);
+pub struct Steps(pub(super) u64);
 
 /// The measures by which the rule judges the samples of a series, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

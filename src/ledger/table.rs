@@ -15,6 +15,8 @@ use crate::wire::remote_write::series::SeriesId;
 pub const PARTS: usize = 256;
 /// Look-ups whose cache misses overlap.
 pub const PREFETCHED_MAX: usize = 32;
+/// No upper half of an identity, of which 40 bits count.
+pub const FREE: u64 = u64::MAX;
 /// Entries that are allocated together: 256 KiB.
 const CHUNK_ENTRIES: usize = 4096;
 
@@ -151,6 +153,16 @@ impl SeriesTable {
         let mut chunks = self.chunks.iter().skip(number / CHUNK_ENTRIES);
         let first = chunks.next().and_then(|chunk| chunk.get(number % CHUNK_ENTRIES..));
         first.into_iter().flatten().chain(chunks.flatten())
+    }
+
+    /// Returns the upper half of each entry's identity, in the order of the entries. Free ones have [`FREE`].
+    pub fn upper_halves(&self) -> Vec<u64> {
+        let mut halves = vec![FREE; self.series + self.free.len()];
+        for (number, part) in (0..).zip(&self.parts) {
+            part.entries()
+                .for_each(|it| halves[it.entry.0 as usize] = number << 32 | u64::from(it.tag));
+        }
+        halves
     }
 
     /// Number of series.

@@ -117,6 +117,8 @@ pub struct CoreJournal {
     /// Begin of the last batch of copies that got no answer at all.
     pub unanswered_since: Cell<Option<Millis>>,
     pub token: LastRelayToken,
+    /// Number of groups whose transfers this core is sending.
+    pub transfers: Cell<usize>,
 }
 
 impl CoreJournal {
@@ -489,6 +491,7 @@ pub struct RelaySettings {
     pub seal: Seal,
     /// The address of this node.
     pub node: SocketAddr,
+    pub mode: ClusterMode,
     /// Used if our own listeners have TLS: those of other nodes are like ours.
     pub tls: Option<ClientTls>,
 }

@@ -12,6 +12,7 @@ use crate::election::lost_standby::Companions;
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
 
 #[derive(Debug, Default)]
 pub struct GroupMonitor {
@@ -73,7 +74,7 @@ impl GroupMonitor {
         self.candidates.clear();
         let may_reconnect = group.reconnects(now);
         for source in &group.sources().all {
-            let mut presence = Presence { may_reconnect, ..source.presence() };
+            let mut presence = presence_of(source, may_reconnect);
             // A source that has not sent a whole request yet has not been heard.
             if presence.last_heard == Millis(0) {
                 continue;
@@ -138,7 +139,7 @@ impl GroupMonitor {
         let (mut live, mut known, may_reconnect) = (BTreeSet::new(), 0, group.reconnects(now));
         for source in &group.sources().all {
             let Some(history) = self.histories.get(&source.id) else { continue };
-            let presence = Presence { may_reconnect, ..source.presence() };
+            let presence = presence_of(source, may_reconnect);
             let presence = history.pauses.judge_connections(presence);
             let lost_after = history.pauses.lost_after(&presence, expiry);
             let is_live = lost_after.is_none_or(|after| presence.silence(now) < after);
@@ -214,4 +215,9 @@ impl GroupMonitor {
     pub fn candidates(&self) -> &[Candidate] {
         &self.candidates
     }
+}
+
+/// A source that was lost before nodes came or went has not lost its connections by that.
+fn presence_of(source: &SourceState, may_reconnect: bool) -> Presence {
+    Presence { may_reconnect: may_reconnect && source.is_live(), ..source.presence() }
 }

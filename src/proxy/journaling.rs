@@ -1,4 +1,4 @@
-//! Writes the [journal](crate::journal) on the way of a request, and takes in the copies of other nodes.
+//! Writes the [journal](crate::journal) on the way of a request, and exchanges records with other nodes.
 //!
 //! A standby waits until its request is in `--hold-dir`. If that fails or takes too long it is refused, and keeps
 //! the request. Nothing else is refused: the data of the promoted source goes on whatever a disk or another node
@@ -10,22 +10,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use crate::base::limits::{COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEASE};
+use crate::base::limits::{
+    COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEASE, TRANSFER_STEP_MAX, TRANSFERS_MAX,
+};
+use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
-use crate::journal::io::summaries::{inherited_of, record_of, take_in};
+use crate::journal::io::summaries::record_of;
+use crate::journal::io::transfer;
 use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWait};
 use crate::journal::outbox::{CopyBatch, Outbox};
-use crate::journal::record::{COPY_SALT, Record, RecordContent, Records};
+use crate::journal::record::{Record, RecordContent};
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::body_reader::BodyReader;
-use crate::ledger::io::context::Moment;
-use crate::ledger::io::request_ledger::inherited::Inherited;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::request_ledger::Path;
+use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::core::Core;
-use crate::proxy::source_keys;
+use crate::proxy::inheriting;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::runtime::metrics::Counter;
 use crate::runtime::pending_replies::PendingReply;
@@ -38,6 +40,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Copies have a connection of their own: no source's has this number.
 const COPIES_CONNECTION: u64 = u64::MAX;
+const NO_ANSWER: &str = "it does not answer in time";
 
 /// Ends when the other node has a copy, or has failed.
 pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
@@ -87,7 +90,7 @@ pub fn on_held<'c>(
     core: &'c Rc<Core>,
     seat: &Arc<GroupState>,
     source: &Arc<SourceState>,
-    request: &WriteRequest,
+    (request, path): (&WriteRequest, Path),
     wait: WriteWait,
 ) -> Result<(PendingWrite, PendingCopy<'c>), Refusal> {
     let config = core.config();
@@ -95,8 +98,8 @@ pub fn on_held<'c>(
     let record =
         record_of(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
     let written = append(core, &record, Some(request), seat, wait);
-    // In mirror mode each node gets it from its source.
-    let is_copied = core.journal.copies == Some(ClusterMode::Relay);
+    // In mirror mode each node gets it from its source, unless a node had to relay it.
+    let is_copied = core.journal.copies == Some(ClusterMode::Relay) || path == Path::ThroughMirror;
     Ok((written, if is_copied { copy(core, seat, &record) } else { None }))
 }
 
@@ -138,55 +141,52 @@ pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
     }
 }
 
-/// Takes in the records of the node that leads. Returns the write of the last one, which ends after all others.
+/// Takes in the records of another node. Returns the write of the last one, which ends after all others.
 pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusal> {
-    let mut written = PendingWrite::default();
-    let (config, at) = (core.config(), core.moment());
-    let has_room = core.ledgers.context.memory.has_room_for_copies();
-    let mut records = Records::of(bytes, COPY_SALT);
-    for record in &mut records {
-        let known = take_in(&core.groups, &record.source, at.unix_now, at.now);
-        let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
-        let inherited = inherited_of(&record.content, &config.identity_config.replica_labels);
-        // Sent and answered requests cover held ones, and so make room.
-        if !has_room && matches!(inherited, Inherited::Held(_)) {
-            continue;
-        }
-        inherit(
-            &core.ledgers,
-            &mut core.body_scratch.borrow_mut(),
-            (&seat, &source),
-            inherited,
-            at,
-        );
-        // After all nodes have restarted, this one may be the first to lead.
-        let record = Record { time: at.unix_now, ..record };
-        written = append(core, &record, None, &seat, WriteWait::WhileQuick);
-    }
-    if !has_room {
-        return Err(Refusal::HoldFull);
-    }
-    if records.rest().is_empty() { Ok(written) } else { Err(Refusal::CopiesUnreadable) }
+    let (config, mut written) = (core.config(), PendingWrite::default());
+    let (labels, mut reader) =
+        (&config.identity_config.replica_labels, core.body_scratch.borrow_mut());
+    inheriting::on_batch(
+        (&core.ledgers, &mut reader),
+        bytes,
+        labels,
+        core.moment(),
+        |record, seat| {
+            written = append(core, &record, None, seat, WriteWait::WhileQuick);
+        },
+    )?;
+    Ok(written)
 }
 
-/// Gives a record of an earlier process, or of the node that leads, to its group's ledger.
-pub fn inherit(
-    ledgers: &Ledgers,
-    reader: &mut BodyReader,
-    (seat, source): (&Arc<GroupState>, &Arc<SourceState>),
-    inherited: Inherited,
-    at: Moment,
-) {
-    let keyed = |request| source_keys::of_inherited(seat, &source.name, request);
-    let inherited = match inherited {
-        Inherited::Held(request) => Inherited::Held(keyed(request)),
-        Inherited::Sent(request) => Inherited::Sent(keyed(request)),
-        Inherited::Answered(digest) => Inherited::Answered(digest),
+/// Sends a group's [transfer](crate::ledger::io::request_ledger::transfer), if one is due, in a task of its own.
+pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
+    let poll = |core: &Core, shared: &SharedLedger| {
+        shared.lock().poll_transfer(&mut core.body_scratch.borrow_mut(), core.moment())
     };
-    let ledger = ledgers.of(seat);
-    let reading =
-        inherited.request().and_then(|it| reader.read(it, None, &ledger.aliases()).ok()?.reading);
-    ledger.lock().on_inherited(source, &inherited, reading, at);
+    let has_room = core.journal.transfers.get() < TRANSFERS_MAX;
+    let Some(first) = has_room.then(|| poll(core, shared)).flatten() else { return };
+    core.journal.transfers.update(|count| count + 1);
+    let (core, shared, mut next) = (core.clone(), shared.clone(), Some(first));
+    monoio::spawn(async move {
+        while let Some(batch) = next {
+            let (config, of) = (core.config(), (&*core.groups, &shared.group));
+            let bytes = transfer::encode(
+                &batch,
+                of,
+                |it| config.common_head(it).ok(),
+                core.clock.unix_now(),
+            );
+            let sent = send_batch(&core, batch.to, bytes, TRANSFER_STEP_MAX).await;
+            let result = sent.unwrap_or_else(|| Err(NO_ANSWER.to_owned()));
+            if let Err(why) = &result {
+                let text = format!("the node at {} has not taken held requests: {why}", batch.to);
+                tell(&core, &core.handle.copies_trouble, text);
+            }
+            shared.lock().on_transferred(result, core.now());
+            next = poll(&core, &shared);
+        }
+        core.journal.transfers.update(|count| count - 1);
+    });
 }
 
 pub fn on_beat(core: &Core) {
@@ -229,17 +229,15 @@ fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> Pendi
 
 /// Sends batches until there are none. A task of its own does it: no request has to stay for those of others.
 async fn send_copies(core: Rc<Core>, to: SocketAddr) {
-    let (whole, slot) = (core.deadlines.slot(), core.deadlines.slot());
     let next_batch =
         || core.journal.outboxes.borrow_mut().get_mut(&to).and_then(Outbox::next_batch);
     while let Some(CopyBatch { bytes, mut numbers }) = next_batch() {
         let began = core.now();
-        let due = began.after(COPIES_DEADLINE);
-        let sent = whole.within(due, WaitKind::Busy, send_batch(&core, &slot, to, bytes)).await;
-        if sent.is_err() {
+        let sent = send_batch(&core, to, bytes, COPIES_DEADLINE).await;
+        if sent.is_none() {
             core.journal.unanswered_since.set(Some(began));
         }
-        match sent.unwrap_or_else(|_| Err("it does not answer in time".to_owned())) {
+        match sent.unwrap_or_else(|| Err(NO_ANSWER.to_owned())) {
             Ok(()) => {
                 core.journal.outboxes.borrow_mut().entry(to).or_default().on_taken();
                 core.handle.counters.add(Counter::CopiesSent, numbers.len() as u64);
@@ -259,7 +257,19 @@ async fn send_copies(core: Rc<Core>, to: SocketAddr) {
     }
 }
 
+/// `None`: the node has not answered in time.
 async fn send_batch(
+    core: &Core,
+    to: SocketAddr,
+    bytes: Vec<u8>,
+    timeout: Millis,
+) -> Option<Result<(), String>> {
+    let (whole, slot, due) =
+        (core.deadlines.slot(), core.deadlines.slot(), core.now().after(timeout));
+    whole.within(due, WaitKind::Busy, post(core, &slot, to, bytes)).await.ok()
+}
+
+async fn post(
     core: &Core,
     slot: &DeadlineSlot,
     to: SocketAddr,

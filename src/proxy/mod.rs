@@ -30,6 +30,7 @@ pub mod core;
 pub mod failed_replays;
 pub mod fan_out;
 pub mod group_monitor;
+pub mod inheriting;
 pub mod journaling;
 pub mod parking;
 mod queueing;

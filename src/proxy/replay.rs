@@ -39,9 +39,15 @@ pub fn on_beat(core: &Rc<Core>) {
         if core.draining.get() && !journaling::is_held_on_disk(core) {
             ledger.on_stopping();
         }
+        if core.draining.get() {
+            ledger.on_draining();
+        }
         ledger.on_tick(&mut core.body_scratch.borrow_mut(), &core.handle.counters, core.moment());
         drop(ledger);
         send_due(core, shared);
+        if core.config().relay.is_some() {
+            journaling::transfer(core, shared);
+        }
     }
 }
 
@@ -49,10 +55,14 @@ pub fn on_beat(core: &Rc<Core>) {
 pub fn is_done(core: &Core) -> bool {
     // Acquire: until it has drained, another core may add to these ledgers.
     let are_drained = core.drained_cores.load(Ordering::Acquire) == core.cores;
-    let is_sent =
-        |it: &Arc<SharedLedger>| !is_home(core, it) || are_drained && !it.lock().has_unsent();
+    let (is_on_disk, is_alone) = (journaling::is_held_on_disk(core), core.config().relay.is_none());
+    let is_sent = |it: &Arc<SharedLedger>| {
+        let ledger = it.lock();
+        are_drained && (is_on_disk || !ledger.has_unsent()) && !ledger.has_untransferred()
+    };
+    let own = core.ledgers.all();
     core.replays.get() == 0
-        && (journaling::is_held_on_disk(core) || core.ledgers.all().values().all(is_sent))
+        && (is_on_disk && is_alone || own.values().filter(|it| is_home(core, it)).all(is_sent))
 }
 
 fn is_home(core: &Core, ledger: &SharedLedger) -> bool {

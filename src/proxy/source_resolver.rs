@@ -14,6 +14,7 @@ use twox_hash::XxHash3_128;
 use crate::access::password_checker::VerifiedIdentity;
 use crate::base::limits::NAME_BYTES_MAX;
 use crate::base::time::{Millis, UnixMillis};
+use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::{self, RelayToken, RelayTokenError};
 use crate::election::group_state::{GroupState, RegistryFull};
 use crate::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
@@ -21,6 +22,7 @@ use crate::election::identity::{IdentityConfig, SourceIdentity};
 use crate::election::replica_values::{Sender, SenderContext};
 use crate::election::source::{GroupName, IdentityMode, Payload, SenderInfo, SourceName, Weight};
 use crate::election::source_state::{AnswerEffect, SourceState};
+use crate::ledger::io::request_ledger::Path;
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::core::{Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
@@ -65,6 +67,8 @@ pub struct SourceResolver {
     credentials: CredentialReader,
     /// The connection has carried requests of several sources: a balancer holds it, no source.
     is_shared: bool,
+    /// `--cluster-mode mirror`.
+    is_mirror: bool,
     resolved: Option<ResolvedSource>,
     /// The token for requests that this node relays.
     own_relay_token: LastRelayToken,
@@ -178,6 +182,11 @@ impl SourceResolver {
             is_unnamed: false,
             is_through_proxy: identity_config.trusts(peer.ip()),
             identity_config,
+            is_mirror: core
+                .config()
+                .relay
+                .as_ref()
+                .is_some_and(|it| it.mode == ClusterMode::Mirror),
             core,
             peer,
             connection,
@@ -493,12 +502,15 @@ impl SourceResolver {
     /// The route of a request by the view of now, without effect.
     pub fn judge(&self, payload: Payload) -> RouteDecision {
         let Some(resolved) = &self.resolved else { return RouteDecision::Elect };
-        let view = **resolved.group.view();
-        // A node whose lease has run out holds nothing either: the next leader would not see it.
-        match view.role == NodeRole::Leader && !resolved.group.may_lead(|| self.core.now()) {
-            true => RouteDecision::Park,
-            false => view.judge(resolved.source.id, resolved.weight, payload),
-        }
+        resolved.group.judge((&resolved.source, resolved.weight), payload, || self.core.now())
+    }
+
+    fn is_relayed(&self) -> bool {
+        self.claimed.as_ref().is_some_and(|claimed| claimed.hop == Hop::FromNode)
+    }
+
+    pub fn path(&self) -> Path {
+        if self.is_relayed() && self.is_mirror { Path::ThroughMirror } else { Path::Usual }
     }
 
     /// A whole request has come. Its source is registered if it is new, then the route is decided.
@@ -510,6 +522,9 @@ impl SourceResolver {
         }
         let now = self.core.now();
         source.on_heard(self.core.handle.index, now);
+        if self.is_mirror && !self.is_relayed() {
+            source.mirror.on_direct_request(now);
+        }
         if payload == Payload::RemoteWrite {
             source.on_remote_write();
             source.credentials.on_request(self.credentials.fingerprints(), now);
@@ -542,12 +557,13 @@ impl SourceResolver {
 
     /// Decides the route of a whole request. The election hears of a source that could be promoted.
     pub fn decide(&self, payload: Payload) -> Result<RouteDecision, Refusal> {
-        let hop = self.claimed.as_ref().map_or(Hop::FromSource, |claimed| claimed.hop);
-        match (self.judge(payload), hop) {
-            (RouteDecision::Elect, _) => self.elect(payload),
-            // One hop, never two: the node that relayed it will soon know the leader.
-            (RouteDecision::Relay(_), Hop::FromNode) => Err(Refusal::NotLeader),
-            (route, _) => Ok(route),
+        // One hop, never two, and no mirror holds it: the node that relayed it will soon know the leader.
+        let follows =
+            || !matches!(self.group().view().role, NodeRole::Leader | NodeRole::LeaderUnknown);
+        match self.judge(payload) {
+            RouteDecision::Elect => self.elect(payload),
+            _ if self.is_relayed() && follows() => Err(Refusal::NotLeader),
+            route => Ok(route),
         }
     }
 

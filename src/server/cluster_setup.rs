@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::start_error::StartError;
 use crate::cluster::cluster_handle::ClusterHandle;
-use crate::cluster::io::cluster_sync::ClusterSync;
+use crate::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
 use crate::cluster::io::etcd_thread::EtcdThread;
 use crate::cluster::io::gossip::{self, GossipThread};
 use crate::cluster::io::lease_sync::LeaseSync;
@@ -27,6 +27,7 @@ pub struct ClusterSetup {
     setting: MemberSettings,
     peers: Vec<(String, u16)>,
     leases: Option<LeaseSync>,
+    mode: ClusterMode,
     has_copies: bool,
     admin: Option<SocketAddr>,
 }
@@ -80,6 +81,7 @@ pub fn cluster_setup(
         seal: cluster.seal(),
         setting,
         peers: cluster.peers.clone(),
+        mode: cluster.mode,
         has_copies: cluster.has_copies,
         admin: admin.iter().find(is_reached).map(public),
         leases: etcd.transpose().map_err(StartError::Lease)?,
@@ -94,7 +96,14 @@ impl ClusterSetup {
 
     /// Returns the settings for relaying requests to other nodes.
     pub fn relaying(&self, tls: Option<ClientTls>) -> RelaySettings {
-        RelaySettings { seal: self.seal.for_relay_tokens(), node: self.setting.me.address, tls }
+        let (node, mode) = (self.setting.me.address, self.mode);
+        RelaySettings { seal: self.seal.for_relay_tokens(), node, mode, tls }
+    }
+
+    /// Returns a seed that all nodes with the same first key have, so that one can use another's table.
+    pub fn hash_seed(&self) -> Option<u64> {
+        let secrets = self.seal.derived_secrets(b"seed of the series' hash");
+        Some(u64::from_le_bytes(*secrets.first()?.first_chunk()?))
     }
 
     /// Starts to exchange messages with the peers.

@@ -47,6 +47,7 @@ const SHARED: &[&str] = &[
     "cluster/cluster_handle.rs",
     "election/delivery_marks.rs",
     "election/group_state.rs",
+    "election/mirror_state.rs",
     "election/source_state.rs",
     "election/thread_settings.rs",
     "runtime/metrics.rs",

@@ -37,7 +37,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # More than the process needs to end: 10 s for held samples, 3 s to give its groups away, and
+      # More than the process needs to end: 28 s to give its groups away, and
       # shutdown_timeout.
       terminationGracePeriodSeconds: 60
       {{- with include "highlander.account" . }}

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use crate::base::limits::{LOW_MARK_SLACK, PARK_MAX, PROMOTION_RESERVED, RECONNECT_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceStatus};
+use crate::cluster::io::lead_transfers::LeadTransfers;
+use crate::cluster::io::mirror_watch::MirrorWatch;
 use crate::cluster::io::seat_statuses::{GroupMap, seat_statuses, source_status};
+use crate::cluster::leadership::LedGroup;
 use crate::cluster::member::ClusterMember;
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Epoch, Event, GroupView, HeardSource, NodeRole, PriorLead};
@@ -52,6 +55,8 @@ pub struct ClusterSync {
     /// Groups that have lost their leader. Until this time the requests of their sources are still
     /// held for the next one.
     pub orphaned_groups: Vec<(Arc<GroupState>, Millis)>,
+    pub transfers: LeadTransfers,
+    pub mirrors: MirrorWatch,
 }
 
 impl ClusterSync {
@@ -87,6 +92,14 @@ impl ClusterSync {
                 member.on_seats(&group.name, seat_statuses(&groups, &group), now);
             }
         }
+        for group in groups.values().filter(|group| group.seat_of.is_none()) {
+            set_other_leader(member, group);
+        }
+        self.transfers.on_time(member, &self.ledgers, now);
+        let reports = member.take_heard_sources();
+        if self.mode == ClusterMode::Mirror {
+            self.mirrors.on_reports(reports, now);
+        }
     }
 
     pub fn on_leader_changed(
@@ -111,6 +124,7 @@ impl ClusterSync {
             },
         };
         self.orphaned_groups.retain(|(orphaned, _)| orphaned.id != group.id);
+        set_other_leader(member, &group);
         let is_held = matches!(group.view().role, NodeRole::Mirror | NodeRole::LeaderGone);
         if leader == GroupLeader::Nobody && is_held {
             // The next leader needs the requests that come now as much as those before: one may be
@@ -153,9 +167,7 @@ impl ClusterSync {
         if leader == GroupLeader::ThisNode {
             group.set_next_leader(member.next_leader(name));
         }
-        let led = member.led_groups().find(|led| led.group == name);
-        group.set_may_lead_until(led.map_or(Millis(0), |led| led.until));
-        group.set_lead_certain_until(led.map_or(Millis(0), |led| led.lead_certain_until));
+        set_lease(&group, member.led_groups().find(|led| led.group == name));
         if !self.publish(&group, event) {
             return;
         }
@@ -365,8 +377,7 @@ impl ClusterSync {
         let groups = self.groups.all();
         for led in member.led_groups() {
             if let Some(group) = groups.get(led.group) {
-                group.set_may_lead_until(led.until);
-                group.set_lead_certain_until(led.lead_certain_until);
+                set_lease(group, Some(led));
             }
         }
     }
@@ -380,14 +391,24 @@ impl ClusterSync {
         }
     }
 
-    /// True if no hand-over is under way in any group that this node leads.
-    pub fn is_steady(&self) -> bool {
-        self.groups.all().keys().all(|name| self.is_group_steady(name))
+    /// In mirror mode, compares the sources that this node and the leaders hear. To be called once a second.
+    pub fn watch_mirrors(&mut self, member: &mut ClusterMember, now: Millis) {
+        if self.mode == ClusterMode::Mirror {
+            self.mirrors.on_time(member, &self.ledgers, now);
+        }
     }
+}
 
-    pub fn is_group_steady(&self, name: &GroupName) -> bool {
-        self.groups.all().get(name).is_none_or(|it| self.ledgers.status(it).handovers.is_empty())
-    }
+/// A group whose ledger is on its way to another node stands still, as one without a lease does.
+fn set_lease(group: &GroupState, led: Option<LedGroup<'_>>) {
+    let led = led.filter(|_| group.lead_transfer().is_none());
+    group.set_may_lead_until(led.map_or(Millis(0), |led| led.until));
+    group.set_lead_certain_until(led.map_or(Millis(0), |led| led.lead_certain_until));
+}
+
+fn set_other_leader(member: &ClusterMember, group: &GroupState) {
+    let status = member.leadership().status(&group.name);
+    group.set_other_leader(status.and_then(|status| member.peer(status.leader)));
 }
 
 /// `led_last`: the last leader was this node.
@@ -472,6 +493,8 @@ mod tests {
             known_groups: Arc::default(),
             unregistered: Vec::new(),
             orphaned_groups: Vec::new(),
+            transfers: LeadTransfers::default(),
+            mirrors: MirrorWatch::default(),
         };
         (ClusterMember::new(setting, &[address(1)], Millis(0)), sync)
     }

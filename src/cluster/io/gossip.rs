@@ -15,8 +15,7 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::base::limits::{
-    DATAGRAM_ROOM_BYTES, DATAGRAMS_PER_TURN, GOSSIP_SLEEP_MAX, LEAD_TRANSFER_MAX, LEAVE_MAX,
-    LEAVE_STEADY_MAX, MARKS_EVERY,
+    DATAGRAM_ROOM_BYTES, DATAGRAMS_PER_TURN, GOSSIP_SLEEP_MAX, LEAVE_MAX, MARKS_EVERY, TRANSFER_MAX,
 };
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
@@ -24,7 +23,6 @@ use crate::cluster::io::cluster_sync::ClusterSync;
 use crate::cluster::io::lease_sync::LeaseSync;
 use crate::cluster::member::{ClusterMember, DatagramError, MemberEffect, MemberSettings};
 use crate::cluster::swim::{MembershipChange, OutgoingDatagram};
-use crate::election::source::GroupName;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -63,8 +61,7 @@ impl RunningGossip {
     pub fn leave(&self) {
         // Relaxed: the flags guard no other data.
         self.leave_requested.store(true, Ordering::Relaxed);
-        let patience = LEAVE_MAX.after(LEAVE_STEADY_MAX).after(Millis(1000));
-        let _ = self.left.recv_timeout(patience.into());
+        let _ = self.left.recv_timeout(TRANSFER_MAX.after(LEAVE_MAX).after(Millis(1000)).into());
     }
 
     /// Tells the others that this node leaves, and ends the thread.
@@ -103,8 +100,6 @@ impl GossipThread {
         let mut socket = GossipSocket { socket, seal, stamp, counters };
         let mut member = ClusterMember::new(settings, &[], clock.now());
         update_peers(&mut member, &peers);
-        let mut leaving = LeaveProgress::default();
-        let mut transfers: Vec<(GroupName, Millis)> = Vec::new();
         let mut too_many = false;
         let [mut next_look, mut next_release, mut next_copies] = [Millis(0); 3];
         // Relaxed: see `RunningGossip`.
@@ -118,10 +113,13 @@ impl GossipThread {
             if now >= next_look || leave_requested {
                 next_look = now.after(GOSSIP_SLEEP_MAX);
                 update_peers(&mut member, &peers);
+                while let Some(group) = handle.next_lead_transfer() {
+                    sync.transfers.request(group, now);
+                }
+                if leave_requested {
+                    sync.transfers.leave(now);
+                }
                 sync.sync_groups(&mut member, now);
-                let new = std::iter::from_fn(|| handle.next_lead_transfer());
-                transfers.extend(new.map(|group| (group, now.after(LEAD_TRANSFER_MAX))));
-                transfer_leads(&mut transfers, &mut member, &sync, now, &log);
             }
             member.on_time(now);
             let has_earlier_node = member.has_earlier_node(now);
@@ -147,6 +145,7 @@ impl GossipThread {
             if now >= next_release {
                 next_release = now.after(MARKS_EVERY);
                 sync.release_covered(&member);
+                sync.watch_mirrors(&mut member, now);
                 self.admin.into_iter().for_each(|admin| member.announce_admin(admin));
                 handle.set_addresses(member.addresses().collect());
             }
@@ -177,7 +176,7 @@ impl GossipThread {
                 }
             }
             socket.send(member.take_datagrams());
-            if leave_requested && leaving.is_over(&mut member, sync.is_steady(), now) {
+            if sync.transfers.has_left(&member, now) {
                 let _ = say_left.try_send(());
             }
         }
@@ -228,47 +227,6 @@ fn update_peers(member: &mut ClusterMember, peers: &[ResolvedAddresses]) {
         known.iter().flat_map(|addresses| addresses.iter().copied()).collect();
     member.set_peers(&all);
     member.set_unresolved_peers(known.iter().filter(|addresses| addresses.is_empty()).count());
-}
-
-/// Lets other nodes lead groups, each once no hand-over is under way in it: no other node has the
-/// requests that a hand-over sends on.
-fn transfer_leads(
-    transfers: &mut Vec<(GroupName, Millis)>,
-    member: &mut ClusterMember,
-    sync: &ClusterSync,
-    now: Millis,
-    log: &Log,
-) {
-    transfers.retain(|(group, until)| {
-        if sync.is_group_steady(group) {
-            member.transfer_lead(group, now.after(LEAD_TRANSFER_MAX), now);
-            return false;
-        }
-        if now >= *until {
-            log.warn("a group was not given to another node: a hand-over is under way in it");
-        }
-        now < *until
-    });
-}
-
-/// Progress of leaving the cluster.
-#[derive(Default)]
-struct LeaveProgress {
-    asked_at: Option<Millis>,
-    began_at: Option<Millis>,
-}
-
-impl LeaveProgress {
-    /// Hand-overs under way are finished first: no other node has the requests that they send on.
-    fn is_over(&mut self, member: &mut ClusterMember, is_steady: bool, now: Millis) -> bool {
-        let asked = *self.asked_at.get_or_insert(now);
-        if self.began_at.is_none() && (is_steady || now.since(asked) >= LEAVE_STEADY_MAX) {
-            self.began_at = Some(now);
-            member.leave(now);
-        }
-        self.began_at
-            .is_some_and(|began| member.leadership().has_left() || now.since(began) >= LEAVE_MAX)
-    }
 }
 
 impl GossipSocket {

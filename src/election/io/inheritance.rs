@@ -49,8 +49,9 @@ impl Inheritance {
             if told.summary.seat.as_ref().is_some_and(|seat| seat.is_placed && seat.number == 1) {
                 source.on_placed();
             }
-            if !has_heard(source, told.summary.silence_max) {
-                source.expect(now, source.silence_to_return(told.summary.silence_max, expiry));
+            let silence_max = told.summary.silence_max;
+            if silence_max > Millis(0) && !has_heard(source, silence_max) {
+                source.expect(now, source.silence_to_return(silence_max, expiry));
             }
         }
     }

@@ -3,4 +3,5 @@
 pub mod hold_dir;
 pub mod recovery;
 pub mod summaries;
+pub mod transfer;
 pub mod writer;

@@ -170,9 +170,9 @@ impl FoundRecords {
                 };
                 has_room
             }
+            RecordKind::Source | RecordKind::Table => false,
         };
-        if is_needed {
-            let inherited = inherited_of(&content, &settings.replica_labels);
+        if is_needed && let Some(inherited) = inherited_of(&content, &settings.replica_labels) {
             self.records.push(FoundRecord { sequence, time, source, inherited });
         }
     }

@@ -61,19 +61,20 @@ pub fn has_lone_source(seat: &GroupState) -> bool {
     seat.sources().all.len() < 2 && seat.seat_of.is_none() && seat.seats.is_empty()
 }
 
-/// Copies the request of a record into memory of its own.
-pub fn inherited_of(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) -> Inherited {
+/// Copies the request of a record into memory of its own. `None`: the record is about no request.
+pub fn inherited_of(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) -> Option<Inherited> {
     let RecordContent { kind, protocol, id, head, body, .. } = *content;
     let request =
         || WriteRequest::new([head, body].concat(), head.len(), protocol).with_received_digest(id);
-    match kind {
+    Some(match kind {
         RecordKind::HeldWithLabels if !labels.is_empty() => {
             Inherited::Held(request().with_replica_labels(labels.clone()))
         }
         RecordKind::Held | RecordKind::HeldWithLabels => Inherited::Held(request()),
         RecordKind::Sent => Inherited::Sent(request()),
         RecordKind::Answered => Inherited::Answered(id),
-    }
+        RecordKind::Source | RecordKind::Table => return None,
+    })
 }
 
 /// Registers the source of a record, and notes what the record says of it.

@@ -73,6 +73,11 @@ impl HoldMemory {
         self.taken() / (4 * SHARE_OF_FREE) < self.budget().saturating_sub(self.taken())
     }
 
+    /// A transfer brings acknowledged requests that nobody else may have, up to another node's whole memory.
+    pub fn has_room_for_transfers(&self) -> bool {
+        self.taken() / 2 < self.budget()
+    }
+
     /// A ledger took `before`, and takes `after` now.
     pub fn change(&self, before: MemoryUse, after: MemoryUse) {
         let changes =

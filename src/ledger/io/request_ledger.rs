@@ -6,6 +6,7 @@
 
 pub mod inherited;
 mod reports;
+pub mod transfer;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,12 +17,14 @@ use arc_swap::ArcSwap;
 
 use crate::base::limits::{HOLD_WINDOW, OWN_REQUESTS_IN_FLIGHT_MAX};
 use crate::base::time::{Millis, UnixMillis};
-use crate::election::group_state::GroupState;
-use crate::election::group_view::Epoch;
+use crate::election::group_state::{GroupState, LeadTransfer};
+use crate::election::group_view::{Epoch, Peer};
+use crate::election::mirror_state::Reach;
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::clocks::Clocks;
 use crate::ledger::counts::SampleCounts;
+use crate::ledger::group_ledger::transfer::TableExport;
 use crate::ledger::group_ledger::{
     Admission, Answer, Batch, Ledger, LedgerSettings, Patience, Room,
 };
@@ -34,7 +37,8 @@ use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::label_watch::{LabelWatch, WatchContext};
-use crate::ledger::rule::Duty;
+use crate::ledger::rule::{Duty, Floor};
+use crate::ledger::sources::Slot;
 use crate::ledger::survey::SourceSurvey;
 use crate::ledger::timeline::Timeline;
 use crate::queue::settings::OutOfOrder;
@@ -92,6 +96,25 @@ pub enum Intake {
     Ahead,
     /// The group has no room for the request.
     Full,
+    /// The held requests are on their way to another node, and this one would be left behind.
+    Moving,
+}
+
+/// The way on which a request has come from its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    Usual,
+    /// A mirror has relayed it, and the source may push it to this node too.
+    ThroughMirror,
+}
+
+/// Another node that has a held request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AlsoAt {
+    Nobody,
+    /// Its source pushes it to the leader too.
+    Mirror,
+    Node(Peer),
 }
 
 /// The party that a request comes from.
@@ -136,6 +159,34 @@ struct HeldBody {
     recorded: UnixMillis,
     /// The number of its samples, if it has nothing else.
     only_samples: Option<usize>,
+    also_at: AlsoAt,
+}
+
+/// The state of this ledger's [`transfer`]s.
+#[derive(Debug, Default)]
+struct Transfers {
+    current: Option<Transfer>,
+    is_sending: bool,
+    /// The last transfer to this leader has failed then.
+    failed: Option<(Peer, Millis)>,
+    /// The node stops, and its requests must not stay behind.
+    is_draining: bool,
+    /// The floor of a leader whose whole table has come, and when.
+    floor: Option<(Floor, Millis)>,
+    /// Since then a transfer of the lead waits for the endpoints' answers.
+    waits_since: Option<Millis>,
+}
+
+#[derive(Debug)]
+struct Transfer {
+    to: Peer,
+    /// `None`: the receiver leads already.
+    lead: Option<Arc<LeadTransfer>>,
+    sources: Vec<(Arc<SourceState>, Option<Slot>)>,
+    table: Option<TableExport>,
+    /// Each with the places of the samples in doubt, if it stands for those.
+    unsent: VecDeque<(HeldBody, Option<Vec<u32>>)>,
+    requests: Vec<RequestId>,
 }
 
 /// The state of the reports to operators.
@@ -191,6 +242,9 @@ pub struct RequestLedger {
     /// A request has come since the ranking has changed.
     is_ranking_confirmed: bool,
     is_stopping: bool,
+    /// The number of [`Outgoing`] requests that have not come back.
+    unanswered: usize,
+    transfers: Transfers,
 }
 
 impl RequestLedger {
@@ -232,6 +286,8 @@ impl RequestLedger {
             next_second: Millis(0),
             is_ranking_confirmed: false,
             is_stopping: false,
+            unanswered: 0,
+            transfers: Transfers::default(),
         }
     }
 
@@ -241,14 +297,24 @@ impl RequestLedger {
         (seat, source): (&GroupState, &Arc<SourceState>),
         request: &WriteRequest,
         reading: Option<Reading>,
+        path: Path,
         at: Moment,
     ) -> Intake {
+        if self.group.lead_transfer().is_some() {
+            return Intake::Moving;
+        }
         if !self.epochs.contains(&(seat.id, seat.view().epoch)) || !self.ranking.is_live(source.id)
         {
             self.follow_election(Some(source), at);
         }
         self.follow_lead(at);
+        if self.ledger.duty() == Duty::Follows && source.mirror.reach() >= Reach::OnlyHere {
+            return Intake::Moving;
+        }
         self.is_ranking_confirmed = true;
+        if let Some(reading) = reading.as_ref().filter(|_| path == Path::ThroughMirror) {
+            self.ledger.expect_duplicates(source.id, &reading.samples);
+        }
         let is_promoted = self.ledger.duty() != Duty::Follows && self.ranking.is_best(source.id);
         if !is_promoted && reading.is_none() && self.room() >= Room::Short {
             return Intake::Full;
@@ -257,7 +323,11 @@ impl RequestLedger {
         // several endpoints may still lack them.
         let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
         let pusher = if is_promoted { Pusher::Promoted } else { Pusher::Standby };
-        let intake = self.take_in(source, request, reading, pusher, at);
+        let is_mirrored =
+            self.ledger.duty() == Duty::Follows && self.context.settings.load().is_mirror;
+        let also_at = if is_mirrored { AlsoAt::Mirror } else { AlsoAt::Nobody };
+        let intake = self.take_in(HeldBody::of(source, request, also_at, at), reading, pusher, at);
+        self.unanswered += usize::from(matches!(intake, Intake::Taken { outgoing: Some(_), .. }));
         self.release();
         intake
     }
@@ -270,14 +340,13 @@ impl RequestLedger {
 
     fn take_in(
         &mut self,
-        source: &Arc<SourceState>,
-        request: &WriteRequest,
+        mut body: HeldBody,
         reading: Option<Reading>,
         pusher: Pusher,
         at: Moment,
     ) -> Intake {
         let is_promoted = pusher == Pusher::Promoted;
-        let mut body = HeldBody::of(source, request, at);
+        let (source, request) = (&body.source, &body.request);
         let forwarded = |body: &HeldBody, part, batch| {
             body.outgoing(part, Patience::None, Ticket::Forwarded(batch))
         };
@@ -376,6 +445,7 @@ impl RequestLedger {
             return None;
         }
         let outgoing = self.poll_held(at.now).or_else(|| self.poll_others(at.now));
+        self.unanswered += usize::from(outgoing.is_some());
         self.release();
         outgoing
     }
@@ -409,6 +479,7 @@ impl RequestLedger {
     }
 
     pub fn on_answer(&mut self, outgoing: Outgoing, answer: Answer, at: Moment) {
+        self.unanswered -= 1;
         if answer == Answer::Rejected
             && matches!(outgoing.ticket, Ticket::Forwarded(_))
             && outgoing.part.is_none()
@@ -469,9 +540,15 @@ impl Drop for RequestLedger {
 }
 
 impl HeldBody {
-    fn of(source: &Arc<SourceState>, request: &WriteRequest, at: Moment) -> HeldBody {
+    fn of(
+        source: &Arc<SourceState>,
+        request: &WriteRequest,
+        also_at: AlsoAt,
+        at: Moment,
+    ) -> HeldBody {
         let (source, request) = (source.clone(), request.clone());
-        HeldBody { source, request, arrived: at.now, recorded: at.unix_now, only_samples: None }
+        let (arrived, recorded) = (at.now, at.unix_now);
+        HeldBody { source, request, arrived, recorded, only_samples: None, also_at }
     }
 
     fn outgoing(&self, part: Option<Part>, patience: Patience, ticket: Ticket) -> Outgoing {

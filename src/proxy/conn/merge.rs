@@ -16,7 +16,7 @@ use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
 use crate::ledger::io::body_reader::{BodyReader, Opened};
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::request_ledger::{Intake, Outgoing};
+use crate::ledger::io::request_ledger::{Intake, Outgoing, Path};
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{RequestError, SourceConn};
@@ -36,6 +36,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// A request on its way to the ledger, in a form that the [side reader](crate::proxy::side_reader) can take.
 struct Arrival {
     request: WriteRequest,
+    path: Path,
     opened: Option<Opened>,
     ledger: Arc<SharedLedger>,
     seat: Arc<GroupState>,
@@ -56,8 +57,10 @@ struct Taken {
 impl WriteRequestHandler<'_> {
     pub(super) async fn merge(&mut self) -> Result<Persistence, RequestError> {
         let (core, in_flight) = (self.conn.core.clone(), self.conn.resolver.in_flight());
+        let path = self.conn.resolver.path();
         let arrival = Arrival {
             request: self.request.clone(),
+            path,
             opened: self.opened.take(),
             ledger: self.conn.resolver.ledger().clone(),
             seat: self.conn.resolver.group().clone(),
@@ -74,7 +77,7 @@ impl WriteRequestHandler<'_> {
         let is_promoted = self.conn.resolver.is_promoted();
         let wait = if is_promoted { WriteWait::WhileQuick } else { WriteWait::UntilWritten };
         let recorded = (is_held && core.journal.is_on())
-            .then(|| journaling::on_held(&core, seat, source, &self.request, wait));
+            .then(|| journaling::on_held(&core, seat, source, (&self.request, path), wait));
         let answer = match goes {
             Some((outgoing, request)) => Some(self.send(outgoing, &request, is_held).await?),
             None => None,
@@ -147,10 +150,11 @@ impl Arrival {
                 .for_each(|middle| source.on_sample(core.index, middle.time, at.unix_now)),
             None => core.counters.add(Counter::Unreadable, 1),
         }
-        let intake = ledger.lock().on_request((seat, source), request, reading, at);
+        let intake = ledger.lock().on_request((seat, source), request, reading, self.path, at);
         let (outgoing, is_held) = match intake {
             Intake::Taken { outgoing, is_held } => (outgoing, is_held),
             Intake::Behind => return Err(Refusal::Behind),
+            Intake::Moving => return Err(Refusal::NoLeader),
             refused @ (Intake::Ahead | Intake::Full) => {
                 core.counters.add(Counter::HoldRefused, 1);
                 return Err(if matches!(refused, Intake::Full) {

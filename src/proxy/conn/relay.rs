@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::Poll;
 
-use crate::election::group_view::{NodeRole, RouteDecision};
+use crate::election::group_view::RouteDecision;
 use crate::proxy::conn::answer::RELAYED;
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{
@@ -127,7 +127,7 @@ impl SourceConn {
             if let Poll::Ready(done) = work.as_mut().poll(context) {
                 return Poll::Ready(Some(done));
             }
-            if self.resolver.group().view().role != NodeRole::Relay(to) {
+            if !self.resolver.group().is_led_from(to) {
                 return Poll::Ready(None);
             }
             self.core.parked.add(context.waker());

@@ -6,7 +6,7 @@
 //!
 //! A name or value is hashed by NH, the first stage of UMAC, in words of 64 bits: each pair of words is added
 //! to two keys and multiplied. Two texts collide for one key in 2⁶⁴. NH is linear, so one more multiplication
-//! binds a value to its name before the sum. The keys are random for each process, and no hash leaves it. So a
+//! binds a value to its name before the sum. The keys are secret, and no hash leaves the cluster. So a
 //! source can't choose labels that collide, and could only harm its own group if it did.
 
 /// Length of the secret of XXH3 in words of 64 bits.
@@ -27,8 +27,7 @@ static MASKS: [u8; 2 * TEXT_BYTES_MAX] = {
 };
 
 /// Identity of a series. Equal sets of label pairs have the same one, in any order and in both
-/// versions of remote write. It is valid within one process, because it depends on the process's
-/// secret.
+/// versions of remote write. It depends on the secret of the process, which the nodes of a cluster share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeriesId(pub u128);
 
@@ -46,7 +45,7 @@ pub struct SeriesHasher {
 }
 
 impl SeriesHasher {
-    /// Derives the secret from `seed`, which should be random and chosen once per process. Equal
+    /// Derives the secret from `seed`, which must be secret. Equal
     /// seeds give equal identities.
     pub fn new(seed: u64) -> SeriesHasher {
         let mut index = 0;

@@ -53,6 +53,14 @@ impl World {
             }
             Fault::Endpoint(mood) => self.mood = mood,
             Fault::StopSender(length) => self.armed = Some(length),
+            Fault::RollingRestart(first) => {
+                let nodes = self.plan.nodes;
+                self.rollout.0 = (0..nodes).map(|it| (first + it) % nodes).collect();
+            }
+            Fault::CrashPromoted => {
+                let promoted = self.nodes().find(|node| node.leads()).and_then(promoted_source);
+                promoted.into_iter().for_each(|replica| self.crash(replica, Queue::Lost));
+            }
             Fault::GiveAway => {
                 let leader = self.nodes().find(|node| node.leads()).map(|node| node.place);
                 let node = leader.and_then(|place| self.places[place].node.as_mut());
@@ -66,6 +74,30 @@ impl World {
                 self.crash(replica, Queue::Lost);
             }
         }
+    }
+
+    /// Stops the next node of a rolling restart, once the last one is ready again.
+    pub fn roll_on(&mut self) {
+        if let Some((place, generation)) = self.rollout.1 {
+            self.plan.calm = self.plan.calm.max(self.now);
+            let node = self.places[place].node.as_ref().filter(|it| it.generation == generation);
+            if !node.is_some_and(|node| node.member.leadership().is_settled()) {
+                return;
+            }
+        }
+        self.rollout.1 = self.rollout.0.pop().map(|place| (place, self.places[place].lives + 1));
+        if let Some(node) = self.rollout.1.and_then(|(place, _)| self.places[place].node.as_mut()) {
+            node.enter(self.now);
+            node.terminate();
+        }
+    }
+
+    /// A planned stop has come to its end, and the node is started again.
+    pub fn on_stopped(&mut self, place: usize) {
+        self.kill(place);
+        let starts = self.now + self.plan.dice.between(1_000, 12_000);
+        self.plan.faults.push((starts, Fault::Start(place)));
+        self.at(starts, Happens::Fault(self.plan.faults.len() - 1));
     }
 
     /// Ends a process: every peer of its connections notices.

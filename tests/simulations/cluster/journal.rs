@@ -11,12 +11,14 @@ use highlander::election::group_state::GroupState;
 use highlander::election::source_state::SourceState;
 use highlander::journal::io::hold_dir::HoldDir;
 use highlander::journal::io::recovery::{self, HoldDirSettings};
-use highlander::journal::io::summaries::{inherited_of, record_of, take_in};
+use highlander::journal::io::summaries::record_of;
+use highlander::journal::io::transfer;
 use highlander::journal::outbox::{CopyBatch, Outbox};
 use highlander::journal::record::{COPY_SALT, Record, RecordContent, RecordKind, Records};
 use highlander::ledger::io::context::Moment;
 use highlander::ledger::io::request_ledger::inherited::Inherited;
-use highlander::proxy::journaling::inherit;
+use highlander::ledger::io::shared_ledger::SharedLedger;
+use highlander::proxy::inheriting::{inherit, on_batch};
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
@@ -38,6 +40,7 @@ pub struct CopyId {
     core: usize,
     pub to: SocketAddr,
     number: u64,
+    pub is_transfer: bool,
 }
 
 /// The work that goes on when a record has been copied.
@@ -62,6 +65,7 @@ pub struct Journal {
     /// The numbers of the records in each batch that is under way.
     batches: BTreeMap<CopyId, Vec<u64>>,
     waiters: BTreeMap<u64, Waiter>,
+    transfers: BTreeMap<CopyId, Arc<SharedLedger>>,
 }
 
 impl Folder {
@@ -72,9 +76,9 @@ impl Folder {
 
 impl Journal {
     pub fn new(plan: &Plan) -> Journal {
-        let (dirs, outboxes, batches, waiters) = Default::default();
+        let (dirs, outboxes, batches, waiters, transfers) = Default::default();
         let copies = plan.has_copies.then_some(plan.mode);
-        Journal { folder: None, dirs, copies, outboxes, batches, waiters }
+        Journal { folder: None, dirs, copies, outboxes, batches, waiters, transfers }
     }
 
     pub fn on_beat(&mut self) {
@@ -105,8 +109,11 @@ impl Node {
         let mut record = record_of(seat, source, content, self.unix_now());
         self.append(core, &mut record, seat);
         // In mirror mode each node gets a held request from its source.
-        let is_copied =
-            |mode: &ClusterMode| *mode == ClusterMode::Relay || content.kind != RecordKind::Held;
+        let is_relayed =
+            matches!(waiter, Some(Waiter::Request(id)) if self.requests.received[&id].is_relayed());
+        let is_copied = |mode: &ClusterMode| {
+            *mode == ClusterMode::Relay || content.kind != RecordKind::Held || is_relayed
+        };
         let Some(to) = self.journal.copies.filter(is_copied).and_then(|_| seat.next_leader())
         else {
             return false;
@@ -127,14 +134,37 @@ impl Node {
     fn send_copies(&mut self, core: usize, to: SocketAddr) {
         let next = self.journal.outboxes.entry((core, to)).or_default().next_batch();
         if let Some(CopyBatch { bytes, numbers }) = next {
-            let id = CopyId { core, to, number: self.number() };
+            let id = CopyId { core, to, number: self.number(), is_transfer: false };
             self.journal.batches.insert(id, numbers);
             self.outs.push(Out::Copies(id, bytes));
         }
     }
 
+    /// Sends the next batch of a group's transfer, if one is due.
+    pub fn transfer(&mut self, shared: &Arc<SharedLedger>) {
+        let at = self.moment();
+        let Some(mut batch) = shared.lock().poll_transfer(&mut self.body_reader, at) else {
+            return;
+        };
+        batch.table.take_if(|_| self.mutation == Mutation::DropTable);
+        batch.requests.retain(|_| self.mutation != Mutation::DropTransferred);
+        let bytes = transfer::encode(
+            &batch,
+            (&self.groups, &shared.group),
+            |it| Some(it.head().into()),
+            at.unix_now,
+        );
+        let id = CopyId { core: 0, to: batch.to, number: self.number(), is_transfer: true };
+        self.journal.transfers.insert(id, shared.clone());
+        self.outs.push(Out::Copies(id, bytes));
+    }
+
     /// The other node has taken a batch, or has failed to.
     pub fn on_copied(&mut self, id: CopyId, result: Result<(), ()>) {
+        if let Some(shared) = self.journal.transfers.remove(&id) {
+            shared.lock().on_transferred(result.map_err(|()| String::new()), self.now());
+            return self.transfer(&shared);
+        }
         let Some(mut numbers) = self.journal.batches.remove(&id) else { return };
         let now = self.now();
         let outbox = self.journal.outboxes.entry((id.core, id.to)).or_default();
@@ -156,21 +186,39 @@ impl Node {
     }
 
     pub fn on_copies(&mut self, from: At, id: CopyId, bytes: &[u8]) {
-        let at = self.moment();
+        let (at, mut read, mut kept) = (self.moment(), Vec::new(), Vec::new());
         for record in Records::of(bytes, COPY_SALT) {
-            self.outs.push(Out::Learned(news_of(&record.content)));
-            if self.mutation != Mutation::DropCopies {
-                let known = take_in(&self.groups, &record.source, at.unix_now, at.now);
-                let (seat, source) = known.expect("there is room");
-                self.inherit(
-                    (&seat, &source),
-                    inherited_of(&record.content, &Arc::default()),
-                    self.moment().unix_now,
-                );
-                self.append(id.core, &mut Record { time: at.unix_now, ..record }, &seat);
+            match (self.mutation, record.content.kind) {
+                (Mutation::DropCopies, _)
+                | (Mutation::DropHeld, RecordKind::Held)
+                | (Mutation::DropAnswered, RecordKind::Answered) => {}
+                _ => record.put_copy(&mut read),
             }
         }
-        self.outs.push(Out::Copied(from, id));
+        let taken = on_batch(
+            (&self.ledgers, &mut self.body_reader),
+            &read,
+            &Arc::default(),
+            at,
+            |record, seat| {
+                let mut bytes = Vec::new();
+                record.put_copy(&mut bytes);
+                kept.push((bytes, seat.clone()));
+            },
+        );
+        for (bytes, seat) in &kept {
+            Records::of(bytes, COPY_SALT).for_each(|mut it| self.append(id.core, &mut it, seat));
+        }
+        let news = Records::of(bytes, COPY_SALT).filter_map(|it| news_of(&it.content));
+        for news in news.filter(|_| taken.is_ok()) {
+            self.outs.push(Out::Learned(match news {
+                News::Held(points) | News::Sent(_, points) if id.is_transfer => {
+                    News::Transferred(points)
+                }
+                news => news,
+            }));
+        }
+        self.outs.push(Out::Copied(from, id, taken.map_err(drop)));
     }
 
     /// Takes in the journal of the earlier processes on this machine.
@@ -208,18 +256,19 @@ impl Node {
     fn append(&mut self, core: usize, record: &mut Record<'_>, seat: &Arc<GroupState>) {
         self.pass_nanosecond();
         let Some(folder) = &mut self.journal.folder else { return };
-        folder.written.push(news_of(&record.content));
+        folder.written.extend(news_of(&record.content));
         self.journal.dirs[core]
             .append(record, &self.groups.first_seat(seat))
             .expect("there is room");
     }
 }
 
-fn news_of(content: &RecordContent<'_>) -> News {
+fn news_of(content: &RecordContent<'_>) -> Option<News> {
     let RecordContent { kind, protocol, id, body, .. } = *content;
-    match kind {
+    Some(match kind {
         RecordKind::Held | RecordKind::HeldWithLabels => News::Held(read(protocol, body)),
         RecordKind::Sent => News::Sent(id, read(protocol, body)),
         RecordKind::Answered => News::Answered(id),
-    }
+        RecordKind::Source | RecordKind::Table => return None,
+    })
 }

@@ -54,6 +54,20 @@ fn no_seed_violates_a_promise() {
 }
 
 #[test]
+fn planned_stops_and_sources_that_reach_one_mirror_cost_nothing() {
+    let run = |seed, mutation| {
+        let limits = world::World::new(Plan::without_failed_nodes(seed, mutation)).run()?;
+        // These are limits of a single process too.
+        let is_usual = |it: &&Limit| {
+            matches!(it, Limit::AtBegin | Limit::StepUnknown | Limit::LateOfLostSource)
+        };
+        limits.iter().find(|it| !is_usual(it)).map_or(Ok(()), |limit| Err(format!("{limit:?}")))
+    };
+    CLUSTER.assert_all_hold(SEEDS_OF_MUTATION, |seed| run(seed, Mutation::None));
+    CLUSTER.assert_all_caught(SEEDS_OF_MUTATION, Mutation::OF_TRANSFERS, run);
+}
+
+#[test]
 fn every_mutation_is_caught() {
     CLUSTER.assert_all_caught(SEEDS_OF_MUTATION, Mutation::ALL, run);
 }

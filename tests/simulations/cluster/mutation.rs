@@ -36,9 +36,19 @@ pub enum Mutation {
     DropAnswered,
     /// A node that starts does not read its journal.
     IgnoreJournal,
+    /// A node that stops does not give its table to the next leader.
+    DropTable,
+    /// A node that stops does not give its held requests to another one.
+    DropTransferred,
+    /// A mirror believes that each source reaches the leader.
+    TrustMirrors,
 }
 
 impl Mutation {
+    /// Each is found among planned stops, or sources that reach one mirror.
+    pub const OF_TRANSFERS: &[Mutation] =
+        &[Mutation::DropTable, Mutation::DropTransferred, Mutation::TrustMirrors];
+
     pub const ALL: &[Mutation] = &[
         Mutation::LeadWithoutLease,
         Mutation::PromiseTwice,

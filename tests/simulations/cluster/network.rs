@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use highlander::base::limits::{COPIES_DEADLINE, PARK_MAX};
+use highlander::base::limits::{COPIES_DEADLINE, PARK_MAX, TRANSFER_STEP_MAX};
 use highlander::ledger::group_ledger::Answer;
 use highlander::wire::seal::Stamp;
 
@@ -72,12 +72,13 @@ impl World {
     pub fn copy(&mut self, at: At, id: CopyId, bytes: Vec<u8>) {
         let (to, delay) = (place_of(id.to), self.delay());
         let it = &self.places[to];
+        let timeout = if id.is_transfer { TRANSFER_STEP_MAX } else { COPIES_DEADLINE };
         let failed = Happens::ToNode(at, ToNode::Copied(id, Err(())));
         if !self.is_joined(at.0, to) || it.has_vanished {
-            self.after(COPIES_DEADLINE.0, failed);
-        } else if it.node.is_some() {
+            self.after(timeout.0, failed);
+        } else if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             self.after(delay, Happens::ToNode((to, it.lives), ToNode::Copies(at, id, bytes)));
-            self.after(COPIES_DEADLINE.0, failed);
+            self.after(timeout.0, failed);
         } else {
             self.after(delay, failed);
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use highlander::base::limits::{
-    GOSSIP_SLEEP_MAX, LEAD_TRANSFER_MAX, MARKS_EVERY, SETTLE_MAX, SOURCES_MAX, STANDSTILL,
+    GOSSIP_SLEEP_MAX, MARKS_EVERY, SETTLE_MAX, SOURCES_MAX, STANDSTILL,
 };
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::cluster::group_status::GroupLeader as Led;
@@ -26,7 +26,7 @@ use highlander::election::thread_settings::ThreadSettings;
 use highlander::ledger::io::body_reader::BodyReader;
 use highlander::ledger::io::context::{LedgerContext, Moment};
 use highlander::ledger::io::memory::HoldMemory;
-use highlander::ledger::io::shared_ledger::Ledgers;
+use highlander::ledger::io::shared_ledger::{Ledgers, SharedLedger};
 use highlander::proxy::group_monitor::GroupMonitor;
 use highlander::proxy::ticker::Ticker;
 use highlander::runtime::clock::Clock;
@@ -56,7 +56,7 @@ pub enum Out {
     Job(u64, u64),
     Learned(News),
     Copies(CopyId, Vec<u8>),
-    Copied(At, CopyId),
+    Copied(At, CopyId, Result<(), ()>),
     Answer(Who, u16),
     /// The attempt of this number relays this request to the leader, at this address.
     Relay(u64, u64, SocketAddr, NodeConn),
@@ -116,8 +116,9 @@ pub struct Node {
     pub world: u64,
     /// The state of the data as the node had been told it when it last took the lead.
     pub told: Told,
-    /// An operator wants another node to lead.
-    is_to_give: bool,
+    pub is_mirror: bool,
+    /// The node has left, takes no more requests, and ends when its ledgers allow it.
+    pub is_draining: bool,
     cluster_sync: ClusterSync,
     ticker: Ticker,
     monitors: HashMap<GroupId, GroupMonitor>,
@@ -154,7 +155,7 @@ impl Node {
             history: Arc::default(),
             losses: Arc::default(),
             searches: Default::default(),
-            hasher: SeriesHasher::new(seed),
+            hasher: SeriesHasher::new(plan.hash_seed),
             log: log(),
         }));
         let wall_nanos: &AtomicU64 = Box::leak(Box::default());
@@ -179,12 +180,13 @@ impl Node {
             member: ClusterMember::new(setting, &peers, now),
             requests: Requests::default(),
             journal: Journal::new(plan),
-            body_reader: BodyReader::new(SeriesHasher::new(seed), 1 << 20),
+            body_reader: BodyReader::new(SeriesHasher::new(plan.hash_seed), 1 << 20),
             outs: Vec::new(),
             inbox: Vec::new(),
             world: born,
             told: Told::default(),
-            is_to_give: false,
+            is_mirror: plan.mode == ClusterMode::Mirror,
+            is_draining: false,
             cluster_sync: ClusterSync {
                 groups: groups.clone(),
                 mode: plan.mode,
@@ -197,6 +199,8 @@ impl Node {
                 known_groups: Default::default(),
                 unregistered: Vec::new(),
                 orphaned_groups: Vec::new(),
+                transfers: Default::default(),
+                mirrors: Default::default(),
             },
             ticker: Ticker {
                 cores: Vec::new(),
@@ -271,9 +275,32 @@ impl Node {
         self.group().is_some_and(|group| group.may_send(|| self.now()))
     }
 
-    /// Moves the lead to another node, as an operator does, once no hand-over is under way.
+    /// Moves the lead to another node, as an operator does.
     pub fn give_away(&mut self) {
-        self.is_to_give = true;
+        self.cluster_sync.transfers.request(group_name(), self.now());
+    }
+
+    /// Begins a planned stop.
+    pub fn terminate(&mut self) {
+        self.cluster_sync.transfers.leave(self.now());
+    }
+
+    /// Returns whether a planned stop has come to its end, and tells the other nodes then.
+    pub fn has_stopped(&mut self) -> bool {
+        let is_done = |it: &Arc<SharedLedger>| {
+            let mut ledger = it.lock();
+            ledger.on_draining();
+            !ledger.has_untransferred()
+        };
+        let is_idle = self.requests.received.is_empty() && self.requests.jobs.is_empty();
+        let has_stopped = self.is_draining && self.ledgers.all().values().all(is_done) && is_idle;
+        if has_stopped {
+            self.member.announce_leave(self.now());
+            for OutgoingDatagram { to, payload } in self.member.take_datagrams() {
+                self.say(to, payload);
+            }
+        }
+        has_stopped
     }
 
     /// The cluster has given the node the lead: it may have no group yet.
@@ -293,10 +320,7 @@ impl Node {
         if now >= self.next_look {
             self.next_look = now.after(GOSSIP_SLEEP_MAX);
             self.cluster_sync.sync_groups(&mut self.member, now);
-            if self.is_to_give && self.cluster_sync.is_group_steady(&group_name()) {
-                self.is_to_give = false;
-                self.member.transfer_lead(&group_name(), now.after(LEAD_TRANSFER_MAX), now);
-            }
+            self.is_draining |= self.cluster_sync.transfers.has_left(&self.member, now);
         }
         self.member.on_time(now);
         for outcome in self.member.take_effects() {
@@ -309,6 +333,9 @@ impl Node {
             self.next_release = now.after(MARKS_EVERY);
             if self.mutation != Mutation::IgnoreFloor {
                 self.cluster_sync.release_covered(&self.member);
+            }
+            if self.mutation != Mutation::TrustMirrors {
+                self.cluster_sync.watch_mirrors(&mut self.member, now);
             }
             self.release_alone();
         }
@@ -435,6 +462,7 @@ impl Node {
         for shared in self.ledgers.all().values() {
             shared.lock().on_tick(&mut self.body_reader, &self.ticker.counters, at);
             self.send_due(shared);
+            self.transfer(shared);
         }
         self.wake();
     }

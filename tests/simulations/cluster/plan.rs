@@ -37,6 +37,9 @@ pub enum Fault {
     Endpoint(Mood),
     /// An operator makes the leader give the group to another node.
     GiveAway,
+    /// All nodes are stopped and started one after the other, as the manual says. This one is the last.
+    RollingRestart(usize),
+    CrashPromoted,
     /// The leader is killed, and the promoted source dies with it.
     KillBoth,
     /// The processes of all nodes are killed.
@@ -75,6 +78,9 @@ pub struct Plan {
     pub calm: u64,
     /// Every source pushes to the first node, whether it runs or not: there is no balancer.
     pub is_unbalanced: bool,
+    /// In mirror mode, the replicas that have no `remote_write` entry for a node.
+    pub unreached: Vec<(usize, usize)>,
+    pub hash_seed: u64,
     pub dice: Dice,
 }
 
@@ -106,6 +112,8 @@ impl Plan {
             faults: Vec::new(),
             calm: 0,
             is_unbalanced: dice.chance(15),
+            unreached: Vec::new(),
+            hash_seed: seed,
             dice: dice.clone(),
         };
         plan.make_sources(&mut dice);
@@ -121,6 +129,32 @@ impl Plan {
         plan.faults.sort_by_key(|(at, _)| *at);
         plan.calm = plan.faults.last().map_or(FIRST, |(at, _)| *at);
         plan.dice = dice;
+        plan
+    }
+
+    /// No node fails. All are restarted in turn, perhaps in an outage with a dead source, or sources reach one mirror.
+    pub fn without_failed_nodes(seed: u64, mutation: Mutation) -> Plan {
+        let mut plan = Plan { faults: Vec::new(), lost_percent: 0, ..Plan::of(seed, mutation) };
+        let dice = &mut plan.dice;
+        let (at, node) =
+            (FIRST + dice.between(10_000, 20_000), dice.between(0, plan.nodes as u64 - 1) as usize);
+        if plan.mode == ClusterMode::Mirror && dice.chance(25) {
+            let others = (0..plan.nodes).filter(|place| *place != node);
+            plan.unreached = others
+                .flat_map(|place| (0..plan.sources.len()).map(move |it| (it, place)))
+                .collect();
+        } else {
+            plan.faults.push((at, Fault::RollingRestart(node)));
+        }
+        if plan.unreached.is_empty() && dice.chance(50) {
+            let (begin, end) = (at - dice.between(0, 8_000), at + dice.between(5_000, 40_000));
+            plan.faults.extend([
+                (begin, Fault::Endpoint(Mood::Failing)),
+                (end, Fault::Endpoint(Mood::Well)),
+            ]);
+            plan.faults.extend(dice.chance(50).then_some((begin, Fault::CrashPromoted)));
+        }
+        plan.calm = plan.faults.iter().map(|(at, _)| *at).max().unwrap_or(at);
         plan
     }
 

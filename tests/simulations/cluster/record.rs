@@ -24,6 +24,8 @@ pub enum News {
     Held(Vec<Point>),
     Sent(u64, Vec<Point>),
     Answered(u64),
+    /// A held request of another node's transfer.
+    Transferred(Vec<Point>),
 }
 
 /// The first time at which a process has learned each thing about a sample.
@@ -120,7 +122,11 @@ impl Record {
         }
         self.turn += 1;
         let (process, turn) = (self.processes.entry(at).or_default(), self.turn);
-        if let News::Pushed(points) | News::Held(points) | News::Sent(_, points) = &news {
+        if let News::Pushed(points)
+        | News::Held(points)
+        | News::Transferred(points)
+        | News::Sent(_, points) = &news
+        {
             process.note(points, turn, |it| &mut it.had_turn);
         }
         if !matches!(news, News::Returned(_))
@@ -139,7 +145,9 @@ impl Record {
             }
             News::Refused(points) => process.heard.push((now, turn, points[0].replica())),
             News::Returned(job) => process.note_stored(&self.jobs[&(at, job)].0, now, turn),
-            News::Held(points) => process.note(&points, now, |it| &mut it.inherited),
+            News::Held(points) | News::Transferred(points) => {
+                process.note(&points, now, |it| &mut it.inherited)
+            }
             News::Sent(digest, points) => {
                 process.note(&points, now, |it| &mut it.inherited);
                 process.note(&points, now, |it| &mut it.sent);

@@ -11,7 +11,7 @@ use highlander::election::group_view::{Event, HeardSource, NodeRole, RouteDecisi
 use highlander::election::io::publish::publish;
 use highlander::election::source::{Payload, SourceName, Weight};
 use highlander::election::source_state::{AnswerEffect, SourceState};
-use highlander::ledger::io::request_ledger::Intake;
+use highlander::ledger::io::request_ledger::{Intake, Path};
 use highlander::wire::http::reply::MISDIRECTED;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
@@ -53,6 +53,10 @@ pub struct Received {
 }
 
 impl Received {
+    pub fn is_relayed(&self) -> bool {
+        matches!(self.origin, Origin::Relayed(_))
+    }
+
     pub fn conn(&self) -> Conn {
         match self.origin {
             Origin::Direct((queue, shard, _)) => Conn::Direct(queue, shard),
@@ -128,6 +132,9 @@ impl Node {
         });
         source.on_heard(core, now);
         source.on_remote_write();
+        if self.is_mirror && matches!(origin, Origin::Direct(_)) {
+            source.mirror.on_direct_request(now);
+        }
         let received = Received {
             origin,
             replica,
@@ -151,12 +158,10 @@ impl Node {
     }
 
     fn judge(&self, seat: &GroupState, received: &Received) -> RouteDecision {
-        let may_lead = seat.may_lead(|| self.now()) || self.mutation == Mutation::IgnoreUntil;
-        match seat.view().role == NodeRole::Leader && !may_lead {
-            true => RouteDecision::Park,
-            false => {
-                seat.view().judge(received.source.id, Weight(received.weight), Payload::RemoteWrite)
-            }
+        let (source, weight) = (&*received.source, Weight(received.weight));
+        match self.mutation {
+            Mutation::IgnoreUntil => seat.view().judge(source.id, weight, Payload::RemoteWrite),
+            _ => seat.judge((source, weight), Payload::RemoteWrite, || self.now()),
         }
     }
 
@@ -174,14 +179,15 @@ impl Node {
         }
         let may_relay =
             matches!(received.origin, Origin::Direct(_)) || self.mutation == Mutation::RelayTwice;
+        let follows = !matches!(seat.view().role, NodeRole::Leader | NodeRole::LeaderUnknown);
         match self.judge(&seat, &received) {
+            _ if follows && !may_relay => self.answer(id, MISDIRECTED),
             RouteDecision::Forward if self.ledgers.of(&seat).is_unread() => {
                 self.forward_unread(id, &seat, received)
             }
             RouteDecision::Forward | RouteDecision::Hold => self.merge(id, &seat, received),
             RouteDecision::Park => self.park(id),
-            RouteDecision::Relay(to) if may_relay => self.relay(id, to),
-            RouteDecision::Relay(_) => self.answer(id, MISDIRECTED),
+            RouteDecision::Relay(to) => self.relay(id, to),
             RouteDecision::Elect | RouteDecision::AnswerOnly => self.answer(id, 503),
         }
     }
@@ -196,6 +202,8 @@ impl Node {
     }
 
     fn merge(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
+        let path =
+            if self.is_mirror && received.is_relayed() { Path::ThroughMirror } else { Path::Usual };
         let Received { push, source, core, .. } = received;
         let (shared, at) = (self.ledgers.of(seat), self.moment());
         let points = read(push.protocol(), push.body());
@@ -206,7 +214,7 @@ impl Node {
         let reading = self.body_reader.read(&push, None, &shared.aliases()).ok();
         let reading = reading.and_then(|opened| opened.reading).expect("it is well formed");
         source.on_sample(core, reading.samples[reading.samples.len() / 2].time, at.unix_now);
-        let intake = shared.lock().on_request((seat, &source), &push, Some(reading), at);
+        let intake = shared.lock().on_request((seat, &source), &push, Some(reading), path, at);
         let Intake::Taken { outgoing, is_held } = intake else {
             self.outs.push(Out::Learned(News::Refused(points)));
             return self.answer(id, 503);
@@ -251,7 +259,7 @@ impl Node {
         let tries = self.requests.relays.iter().map(|(serial, it)| (*serial, it.id, it.to));
         for (serial, id, to) in tries.collect::<Vec<_>>() {
             let Some(received) = self.requests.received.get(&id) else { continue };
-            if received.group.view().role != NodeRole::Relay(to) {
+            if !received.group.is_led_from(to) {
                 self.on_relay_failed(serial);
             }
         }

@@ -65,7 +65,7 @@ impl World {
         let it = &self.places[place];
         let at = (place, it.lives);
         let replica = self.replica_of(queue);
-        if it.node.is_some() {
+        if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             let origin = Origin::Direct((queue, shard, ticket));
             let source = (replica, self.plan.sources[replica].weight);
             let request = ToNode::Request(Conn::Direct(queue, shard), origin, source, push);

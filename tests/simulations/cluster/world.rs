@@ -92,6 +92,8 @@ pub struct World {
     pub may_split: bool,
     /// The time for which the next node stands still that is about to send a request.
     pub armed: Option<u64>,
+    /// The nodes that a rolling restart has yet to stop, and the process that it waits for.
+    pub rollout: (Vec<usize>, Option<At>),
     pub violation: Option<String>,
 }
 
@@ -142,6 +144,7 @@ impl World {
             record: Record::default(),
             may_split: false,
             armed: None,
+            rollout: (Vec::new(), None),
             violation: None,
             plan,
         }
@@ -154,6 +157,9 @@ impl World {
         for place in 0..self.plan.nodes {
             let begins = self.plan.dice.between(0, 300);
             self.plan.faults.push((begins, Fault::Start(place)));
+        }
+        for (replica, place) in self.plan.unreached.clone() {
+            self.queues[replica * self.per_replica + place].cut();
         }
         for replica in 0..self.plan.sources.len() {
             self.scrape_all(replica, 1000 + self.plan.sources[replica].phase);
@@ -177,7 +183,9 @@ impl World {
 
     fn check(&mut self) {
         let until = (self.plan.calm + STORED_BEYOND) as i64;
-        let is_pushed = |queue: &Replica| queue.oldest_unsent().is_none_or(|oldest| oldest > until);
+        let is_pushed = |queue: &Replica| {
+            queue.cut || queue.oldest_unsent().is_none_or(|oldest| oldest > until)
+        };
         let is_stored = |series| self.record.newest_stored(series) > Some(until);
         if self.queues.iter().all(is_pushed) && (0..self.plan.series).all(is_stored) {
             self.happens.clear();
@@ -303,7 +311,7 @@ impl World {
             ToNode::RelayAnswered(serial, status) => node.on_relay_answered(serial, status),
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
-        let told = node.told;
+        let (told, has_stopped) = (node.told, is_gossip && node.has_stopped());
         self.record.on_step(at, node.leads().then_some(told), self.now);
         if let Some(due) =
             next_gossip.filter(|due| is_gossip || *due < self.places[place].next_gossip)
@@ -314,6 +322,10 @@ impl World {
             self.schedule_gossip(at, due + late);
         }
         self.follow_up(at);
+        if has_stopped {
+            return self.on_stopped(place);
+        }
+        self.roll_on();
         if self.now >= self.plan.calm + AT_ONE && is_gossip {
             self.is_at_one();
         }
@@ -346,10 +358,10 @@ impl World {
             Out::Job(job, waited) => self.job(at, job, waited),
             Out::Learned(news) => self.record.on_learned(at, news, self.now),
             Out::Copies(id, bytes) => self.copy(at, id, bytes),
-            Out::Copied(to, id) => {
+            Out::Copied(to, id, result) => {
                 if self.is_joined(at.0, to.0) {
                     let delay = self.delay();
-                    self.after(delay, Happens::ToNode(to, ToNode::Copied(id, Ok(()))));
+                    self.after(delay, Happens::ToNode(to, ToNode::Copied(id, result)));
                 }
             }
             Out::Answer(who, status) => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{HeldBody, Pusher, RequestLedger};
+use super::{AlsoAt, HeldBody, Pusher, RequestLedger};
 use crate::base::limits::COPIES_DEADLINE;
 use crate::election::source_state::SourceState;
 use crate::ledger::io::context::Moment;
@@ -46,21 +46,36 @@ impl RequestLedger {
         if leads && self.reads_since.is_none_or(|since| at.now.since(since) > COPIES_DEADLINE) {
             return;
         }
+        self.take_inherited(source, inherited, reading, at);
+    }
+
+    pub(super) fn take_inherited(
+        &mut self,
+        source: &Arc<SourceState>,
+        inherited: &Inherited,
+        reading: Option<Reading>,
+        at: Moment,
+    ) {
         if self.ranking.find(source.id).is_none() {
             self.follow_election(Some(source), at);
         }
+        let leads = self.ledger.duty() != Duty::Follows;
+        // At a start no leader is known, so the requests of `--hold-dir` count as nobody else's.
+        let also_at = self.group.other_leader().map_or(AlsoAt::Nobody, AlsoAt::Node);
+        let body = |request| HeldBody::of(source, request, also_at, at);
         match (inherited, reading) {
             (Inherited::Held(request), Some(mut reading)) if leads => {
                 self.correct_clock(source, &mut reading.samples);
+                self.ledger.expect_duplicates(source.id, &reading.samples);
                 let id = self.ledger.on_own_request(source.id, &reading.samples, at.now);
-                self.keep(id, HeldBody::of(source, request, at));
+                self.keep(id, body(request));
             }
             (Inherited::Held(_) | Inherited::Answered(_), _) if leads => {}
             (Inherited::Held(request), reading) => {
                 // A follower sends nothing.
-                let _ = self.take_in(source, request, reading, Pusher::OtherProcess, at);
+                let _ = self.take_in(body(request), reading, Pusher::OtherProcess, at);
             }
-            (Inherited::Sent(request), Some(reading)) => self.on_sent(source, request, reading, at),
+            (Inherited::Sent(request), Some(reading)) => self.on_sent(body(request), reading, at),
             (Inherited::Sent(_), None) => {}
             (Inherited::Answered(digest), _) => {
                 if let Some((source, samples, _)) = self.sent_elsewhere.remove(digest) {
@@ -72,17 +87,12 @@ impl RequestLedger {
         self.release();
     }
 
-    fn on_sent(
-        &mut self,
-        source: &Arc<SourceState>,
-        request: &WriteRequest,
-        mut reading: Reading,
-        at: Moment,
-    ) {
+    fn on_sent(&mut self, body: HeldBody, mut reading: Reading, at: Moment) {
+        let HeldBody { source, request, .. } = &body.clone();
         self.correct_clock(source, &mut reading.samples);
         let id = self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now);
         let only_samples = Some(reading.samples.len());
-        self.keep(id, HeldBody { only_samples, ..HeldBody::of(source, request, at) });
+        self.keep(id, HeldBody { only_samples, ..body });
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, reading.alerts, true, at.now);
         self.body_bytes += size_of_val::<[Sample]>(&reading.samples);

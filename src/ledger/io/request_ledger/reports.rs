@@ -193,6 +193,7 @@ mod tests {
     use crate::ledger::io::body_reader::BodyReader;
     use crate::ledger::io::context::LedgerContext;
     use crate::ledger::io::request_ledger::Intake;
+    use crate::ledger::io::request_ledger::Path;
     use crate::runtime::metrics::Counters;
     use crate::wire::remote_write::snappy;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
@@ -228,7 +229,7 @@ mod tests {
                 let request = WriteRequest::new([b"\r\n\r\n", &body[..]].concat(), 4, Protocol::V1);
                 let reading = reader.read(&request, None, &[]).expect("it is whole").reading;
                 if let Intake::Taken { outgoing: Some(outgoing), .. } =
-                    ledger.on_request((group, source), &request, reading, at)
+                    ledger.on_request((group, source), &request, reading, Path::Usual, at)
                 {
                     ledger.on_answer(outgoing, Answer::Stored, at);
                 }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{HeldBody, LedgerStatus, RequestLedger};
+use super::{AlsoAt, HeldBody, LedgerStatus, RequestLedger};
 use crate::base::limits::{LOW_MARK_SPAN, SAMPLE_EVERY, SENDER_BATCH_WAIT_MAX, SENDER_RETURN_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_view::NodeRole;
+use crate::election::mirror_state::Reach;
 use crate::election::progress::GroupProgress;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
@@ -105,10 +106,15 @@ impl RequestLedger {
         self.ledger.set_duty(duty, at.now);
     }
 
-    /// Drops what the leader has ended. Its mark says nothing of old samples that have come since.
+    /// Drops what the leader has ended. Its mark says nothing of old samples that have come since, nor of a source
+    /// that it does not hear.
     fn follow_floor(&mut self) {
         let floor = self.group.marks.inherited_floor.time();
-        let had = |request| self.bodies.get(&request).is_none_or(|body| body.recorded < floor);
+        let is_unheard =
+            |it: &HeldBody| it.also_at == AlsoAt::Mirror && it.source.mirror.reach() != Reach::Both;
+        let had = |request| {
+            self.bodies.get(&request).is_none_or(|it| it.recorded < floor && !is_unheard(it))
+        };
         self.ledger.on_settled_elsewhere(floor, had);
     }
 
@@ -120,7 +126,7 @@ impl RequestLedger {
             }
             None => Floor { time: at.unix_now.0, ..Floor::NONE },
         };
-        self.ledger.set_floor(floor);
+        self.ledger.set_floor(self.transfers.take_floor(at.now).unwrap_or(floor));
         (self.reads_since, self.alone_since) = (Some(at.now), None);
     }
 
@@ -203,7 +209,8 @@ impl RequestLedger {
         let samples =
             owed.iter().map(|it| Sample { series: it.series, time: it.time, target, kind, role });
         let samples: Vec<Sample> = samples.collect();
-        let body = HeldBody::of(&source, &template.with_message(&message).ok()?, at);
+        let body =
+            HeldBody::of(&source, &template.with_message(&message).ok()?, AlsoAt::Nobody, at);
         let id = self.ledger.on_own_request(source.id, &samples, at.now);
         self.keep(id, HeldBody { only_samples: Some(samples.len()), ..body });
         Some(())

@@ -1,0 +1,85 @@
+//! In mirror mode: finds the sources that push to this node and [not to the leader](crate::election::mirror_state).
+//!
+//! Each leader reports once a second when it has last heard each source of its groups. Relayed requests do not count.
+
+use std::collections::BTreeMap;
+
+use crate::base::limits::{GROUP_STATUS_EXPIRY, SENDER_BATCH_WAIT_MAX, UNCONFIRMED_MAX};
+use crate::base::source_key::SourceKey;
+use crate::base::time::Millis;
+use crate::cluster::member::ClusterMember;
+use crate::cluster::message::source_key;
+use crate::cluster::node::Node;
+use crate::election::group_view::NodeRole;
+use crate::election::mirror_state::Reach;
+use crate::election::source::{Payload, SourceId};
+use crate::ledger::io::shared_ledger::Ledgers;
+
+#[derive(Debug, Default)]
+pub struct MirrorWatch {
+    /// The time at which another node has last heard a source, and that of its last report.
+    heard_elsewhere: BTreeMap<(Node, SourceKey), (Millis, Millis)>,
+    /// Since then this leader has not confirmed a source's requests.
+    unconfirmed: BTreeMap<(Node, SourceId), Millis>,
+}
+
+impl MirrorWatch {
+    pub fn on_reports(&mut self, reports: Vec<(Node, Vec<(SourceKey, Millis)>)>, now: Millis) {
+        for (node, sources) in reports {
+            let heard = |(key, silence)| ((node, key), (now.since(silence), now));
+            self.heard_elsewhere.extend(sources.into_iter().map(heard));
+        }
+    }
+
+    /// Reports the sources of this node's groups, and judges those of the others. To be called once a second.
+    pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &Ledgers, now: Millis) {
+        self.heard_elsewhere.retain(|_, (_, reported)| now.since(*reported) < GROUP_STATUS_EXPIRY);
+        let (before, mut heard_here) = (std::mem::take(&mut self.unconfirmed), Vec::new());
+        for seat in ledgers.context.groups.all().values() {
+            let name = seat.seat_of.as_ref().unwrap_or(&seat.name);
+            let leader = member.leadership().status(name).map(|it| it.leader);
+            let other = leader
+                .filter(|_| seat.view().role == NodeRole::Mirror && seat.other_leader().is_some());
+            for source in &seat.sources().all {
+                let Some(heard) = source.mirror.heard_directly() else { continue };
+                let key = source_key(name, &source.name);
+                heard_here.extend((leader == Some(member.me())).then(|| (key, now.since(heard))));
+                let since = other.and_then(|leader| {
+                    let there = self.heard_elsewhere.get(&(leader, key));
+                    there
+                        .is_none_or(|(there, _)| there.after(SENDER_BATCH_WAIT_MAX) < heard)
+                        .then_some(())?;
+                    // A leader that has just started can't confirm earlier requests.
+                    let is_new = now.since(heard) <= SENDER_BATCH_WAIT_MAX;
+                    let since =
+                        before.get(&(leader, source.id)).copied().or(is_new.then_some(heard))?;
+                    Some(*self.unconfirmed.entry((leader, source.id)).or_insert(since))
+                });
+                match since {
+                    None => source.mirror.set_reach(Reach::Both),
+                    Some(since) if now.since(since) < UNCONFIRMED_MAX => {
+                        source.mirror.set_reach(Reach::Unconfirmed)
+                    }
+                    Some(_) if source.mirror.reach() >= Reach::OnlyHere => {}
+                    Some(_) => {
+                        // Only remote write is held, and has to go first.
+                        let holds = source.heard().payload == Payload::RemoteWrite
+                            && ledgers.all().contains_key(&seat.id);
+                        source.mirror.set_reach(if holds {
+                            Reach::OnlyHere
+                        } else {
+                            Reach::Relayed
+                        });
+                        let group = String::from_utf8_lossy(&name.group);
+                        ledgers.context.log.warn(&format!(
+                            "source '{}' does not reach the node that leads group '{}': its requests are relayed",
+                            source.name_without_port.escape_debug(),
+                            group.escape_debug()
+                        ));
+                    }
+                }
+            }
+        }
+        member.report_heard_sources(&heard_here);
+    }
+}

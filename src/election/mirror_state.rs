@@ -1,0 +1,60 @@
+//! In mirror mode: whether a source that pushes to this node reaches the leader too.
+//!
+//! A follower acknowledges a request because the leader gets the same. If a `remote_write` entry is forgotten or
+//! cut, that is not so. The follower then gives the leader the requests that it holds, and relays the later ones.
+//!
+//! All accesses are relaxed: these are lone numbers, and a request that sees one late is refused by its ledger.
+
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+
+use crate::base::limits::BEAT;
+use crate::base::time::Millis;
+
+#[derive(Debug, Default)]
+pub struct MirrorState {
+    /// The last request that no other node has relayed. 0: there was none.
+    heard_directly: AtomicU64,
+    reach: AtomicU8,
+}
+
+/// The nodes that a source's requests reach, as a follower sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    Both,
+    /// The leader has not confirmed the latest requests yet, so its low mark says nothing about them.
+    Unconfirmed,
+    /// The held requests go to the leader, and new ones wait behind them.
+    OnlyHere,
+    Relayed,
+}
+
+impl MirrorState {
+    pub fn on_direct_request(&self, now: Millis) {
+        // Read first: the line is shared by all cores.
+        if self.heard_directly().is_none_or(|last| now.since(last) >= BEAT) {
+            self.heard_directly.store(now.0, Ordering::Relaxed);
+        }
+    }
+
+    pub fn heard_directly(&self) -> Option<Millis> {
+        Some(Millis(self.heard_directly.load(Ordering::Relaxed))).filter(|it| *it > Millis(0))
+    }
+
+    pub fn reach(&self) -> Reach {
+        let all = [Reach::Both, Reach::Unconfirmed, Reach::OnlyHere, Reach::Relayed];
+        all[usize::from(self.reach.load(Ordering::Relaxed))]
+    }
+
+    /// Only the cluster's thread calls it.
+    pub fn set_reach(&self, reach: Reach) {
+        if self.reach() != reach {
+            self.reach.store(reach as u8, Ordering::Relaxed);
+        }
+    }
+
+    /// The leader has all held requests of the source.
+    pub fn on_transferred(&self) {
+        let (from, to) = (Reach::OnlyHere as u8, Reach::Relayed as u8);
+        let _ = self.reach.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);
+    }
+}

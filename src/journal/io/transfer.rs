@@ -1,0 +1,50 @@
+//! Writes a batch of a [transfer](crate::ledger::io::request_ledger::transfer) as records.
+//!
+//! A batch travels as copies do. It begins with a record for each source, by which the receiver tells it from those.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::{GroupRegistry, GroupState};
+use crate::election::source_state::SourceState;
+use crate::journal::io::summaries::record_of;
+use crate::journal::record::{RecordContent, RecordKind};
+use crate::ledger::io::request_ledger::inherited::Inherited;
+use crate::ledger::io::request_ledger::transfer::TransferBatch;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// `common_head` returns a request's head without the credentials of an endpoint.
+pub fn encode(
+    batch: &TransferBatch,
+    (groups, group): (&GroupRegistry, &Arc<GroupState>),
+    common_head: impl Fn(&WriteRequest) -> Option<Cow<'_, [u8]>>,
+    time: UnixMillis,
+) -> Vec<u8> {
+    let (seats, mut bytes) = (groups.seats_of(group), Vec::new());
+    let mut put = |source: &SourceState, content: RecordContent<'_>| {
+        let seat = seats.iter().find(|seat| source.is_in(seat.id)).unwrap_or(group);
+        let mut record = record_of(seat, source, content, time);
+        if !source.is_live() {
+            record.source.summary.silence_max = Millis(0);
+        }
+        record.put_copy(&mut bytes);
+    };
+    for (source, slot) in &batch.sources {
+        let slot = slot.map_or(u64::MAX, |slot| slot.0.into());
+        put(source, RecordContent::plain(RecordKind::Source, slot, &[]));
+    }
+    if let Some((chunk, (source, _))) = batch.table.as_ref().zip(batch.sources.first()) {
+        put(source, RecordContent::plain(RecordKind::Table, 0, chunk));
+    }
+    for (source, inherited) in &batch.requests {
+        // No head of ours is unreadable.
+        let Some(head) = inherited.request().and_then(&common_head) else { continue };
+        match inherited {
+            Inherited::Held(request) => put(source, RecordContent::held(request, &head)),
+            Inherited::Sent(request) => put(source, RecordContent::sent(request, &head)),
+            Inherited::Answered(_) => {}
+        }
+    }
+    bytes
+}

@@ -1,0 +1,145 @@
+//! Gives the table and the held samples to another node, and takes in those of another.
+//!
+//! ```text
+//! chunk: hash probe 16 | is last 1 | floor 16 | most sources 2 | since then 8 | entries
+//! entry: identity 16 | see `Series::export`
+//! ```
+//!
+//! Entries go in the order of the table, which is that of a scrape, so the next leader finds them as quickly.
+
+use bytes::{Buf as _, BufMut as _};
+
+use super::{Ledger, minute_of, time_of};
+use crate::base::limits::COPIES_BATCH_BYTES;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
+use crate::ledger::held::{HeldRequest, RequestId, State};
+use crate::ledger::rule::Floor;
+use crate::ledger::series::EXPORTED_BYTES;
+use crate::ledger::sources::Slot;
+use crate::ledger::table::FREE;
+use crate::wire::remote_write::samples::Sample;
+use crate::wire::remote_write::series::SeriesId;
+
+const HEAD_BYTES: usize = 43;
+const ENTRY_BYTES: usize = size_of::<SeriesId>() + EXPORTED_BYTES;
+const CHUNK_ENTRIES: usize = COPIES_BATCH_BYTES / ENTRY_BYTES;
+
+/// A table on its way to another node.
+#[derive(Debug)]
+pub struct TableExport {
+    upper_halves: Vec<u64>,
+    exported: usize,
+}
+
+/// The samples of a request that have not ended.
+#[derive(Debug)]
+pub struct Unsettled {
+    pub request: RequestId,
+    pub has_waiting: bool,
+    /// The places of the samples that the endpoints may have stored.
+    pub in_doubt: Vec<u32>,
+}
+
+impl Ledger {
+    /// No series may be added until the export has ended.
+    pub fn begin_export(&self) -> TableExport {
+        TableExport { upper_halves: self.table.upper_halves(), exported: 0 }
+    }
+
+    /// Returns the next chunk, and whether it is the last. `probe` is an identity that shows whether two nodes hash alike.
+    pub fn export(
+        &self,
+        export: &mut TableExport,
+        probe: SeriesId,
+        now: Millis,
+    ) -> (Vec<u8>, bool) {
+        let (from, all) = (export.exported, export.upper_halves.len());
+        export.exported = all.min(from + CHUNK_ENTRIES);
+        let is_last = export.exported == all;
+        let mut chunk = Vec::with_capacity(HEAD_BYTES + (export.exported - from) * ENTRY_BYTES);
+        chunk.put_u128(probe.0);
+        chunk.put_u8(u8::from(is_last));
+        chunk.put_i64(self.floor.time);
+        chunk.put_i64(self.floor.whole_until);
+        chunk.put_u16(self.most_known.0 as u16);
+        chunk.put_u64(now.since(self.most_known.1).0);
+        let halves = export.upper_halves[from..export.exported].iter();
+        for (half, series) in halves.zip(self.table.entries_from(from)).filter(|it| *it.0 != FREE) {
+            chunk.put_u64(*half);
+            chunk.put_u64(series.key);
+            series.export(&mut chunk);
+        }
+        (chunk, is_last)
+    }
+
+    /// Takes in a chunk of a node that has these slots for these sources, unless it hashes otherwise. The last chunk
+    /// gives that node's floor, above which this table now knows everything.
+    pub fn import(
+        &mut self,
+        chunk: &[u8],
+        sources: &[(Slot, SourceId)],
+        probe: SeriesId,
+        now: Millis,
+    ) -> Option<Floor> {
+        let (mut head, entries) = chunk.split_at_checked(HEAD_BYTES)?;
+        (head.get_u128() == probe.0).then_some(())?;
+        let is_last = head.get_u8() == 1;
+        let floor = Floor {
+            time: head.get_i64().max(Floor::NONE.time).min(self.present),
+            whole_until: head.get_i64(),
+        };
+        let most_known = (usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
+        self.most_known = self.most_known.max(most_known);
+        let unknown = self.sources.unknown();
+        let slots =
+            sources.iter().filter_map(|(there, id)| Some((*there, self.sources.slot_of(*id)?)));
+        let slots: Vec<(Slot, Slot)> = slots.collect();
+        let slot_here = |there: Slot| slots.iter().find(|it| it.0 == there).map(|it| it.1);
+        for entry in entries.as_chunks::<ENTRY_BYTES>().0 {
+            let (id, exported) = (entry.first_chunk()?, entry.last_chunk()?);
+            let index = self.table.find_or_add(SeriesId(u128::from_be_bytes(*id)));
+            let series = &mut self.table[index];
+            series.import(exported, slot_here, unknown);
+            series.minute = minute_of(now);
+            if let Some(stored) = series.stored().newest {
+                let source = &mut self.sources[stored.source()];
+                source.duplicates_until =
+                    source.duplicates_until.max(stored.time().min(self.present));
+                let stored = UnixMillis(stored.time().min(self.present));
+                self.newest_stored = self.newest_stored.max(Some(stored));
+            }
+            self.drop_covered(index, now);
+        }
+        is_last.then_some(floor)
+    }
+
+    /// Returns the requests that `is_meant` names, the oldest first.
+    pub fn unsettled(&self, is_meant: impl Fn(RequestId) -> bool) -> Vec<Unsettled> {
+        let of = |held: &HeldRequest| {
+            let places = (0..).zip(&held.samples);
+            let in_doubt =
+                places.filter(|it| matches!(it.1.state, State::InFlight | State::Refused));
+            Unsettled {
+                request: held.id,
+                has_waiting: held.samples.iter().any(|it| it.state == State::Waiting),
+                in_doubt: in_doubt.map(|(place, _)| place).collect(),
+            }
+        };
+        let mut all: Vec<_> =
+            self.held.iter().filter(|it| is_meant(it.1.id)).map(|it| of(it.1)).collect();
+        all.sort_unstable_by_key(|it| it.request);
+        all
+    }
+
+    /// These samples come through another node, and their source may also push them to this one.
+    pub fn expect_duplicates(&mut self, source: SourceId, samples: &[Sample]) {
+        let (slot, newest) = (self.slot(source), samples.iter().map(time_of).max());
+        let until = &mut self.sources[slot].duplicates_until;
+        *until = newest.map_or(*until, |newest| newest.min(self.present).max(*until));
+    }
+
+    pub fn slot_of(&self, source: SourceId) -> Option<Slot> {
+        self.sources.slot_of(source)
+    }
+}
