@@ -8,7 +8,9 @@
 
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
-use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Quota, Room};
+use highlander::ledger::group_ledger::{
+    Admission, Answer, Batch, Ledger, LedgerSettings, Quota, Room,
+};
 use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
@@ -44,7 +46,12 @@ fn run(new_ledger: fn(LedgerSettings) -> Ledger, bytes: &[u8]) -> Vec<String> {
                 ranked.swap(0, choices.below(3));
                 ranked[choices.below(3)].is_live = !choices.once_in(2);
                 ledger.on_election(&ranked);
-                ledger.set_room(choices.one_of(&[Room::Enough, Room::Enough, Room::Short, Room::Full]));
+                ledger.set_room(choices.one_of(&[
+                    Room::Enough,
+                    Room::Enough,
+                    Room::Short,
+                    Room::Full,
+                ]));
             }
             1..12 if !in_flight.is_empty() => {
                 let retry_after = None;
@@ -54,7 +61,7 @@ fn run(new_ledger: fn(LedgerSettings) -> Ledger, bytes: &[u8]) -> Vec<String> {
                         Answer::Denied,
                         Answer::Rejected,
                         Answer::Throttled { retry_after, quota: Quota::Rate },
- Answer::Throttled { retry_after, quota: Quota::Series },
+                        Answer::Throttled { retry_after, quota: Quota::Series },
                     ]),
                     _ => Answer::Stored,
                 };
@@ -68,7 +75,7 @@ fn run(new_ledger: fn(LedgerSettings) -> Ledger, bytes: &[u8]) -> Vec<String> {
                 now = now.max(Millis(times[source].unsigned_abs()));
                 ledger.set_present(UnixMillis(now.0 as i64));
                 match ledger.on_request(SourceId(source as u64), &samples, now) {
-                                        Admission::Taken { batch, is_held, .. } => {
+                    Admission::Taken { batch, is_held, .. } => {
                         done.push(format!("{is_held} {:?}", batch.as_ref().map(|it| &it.places)));
                         in_flight.extend(batch);
                     }
