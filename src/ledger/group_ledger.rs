@@ -327,7 +327,7 @@ impl Ledger {
             }
             let may_end = match self.held[link].state {
                 State::Waiting => true,
-                State::Refused => self.duty == Duty::Follows,
+                State::Refused(_) => self.duty == Duty::Follows,
                 State::InFlight | State::Settled => false,
             };
             if !may_end || !self.rule(index, self.table[index].stored()).is_covered(link) {
@@ -342,7 +342,7 @@ impl Ledger {
         let HeldSample { series, state, .. } = self.held[link];
         let entry = &mut self.table[series];
         self.held.unlink(&mut entry.held, link);
-        if state == State::Refused {
+        if state.is_refused() {
             self.refused -= 1;
             entry.flight.remove_refused();
         }
@@ -362,7 +362,7 @@ impl Ledger {
             self.held.iter().filter(|(_, it)| it.oldest < time && is_meant(it.id))
         {
             let waits = |it: &HeldSample| {
-                matches!(it.state, State::Waiting | State::Refused) && it.time < time
+                matches!(it.state, State::Waiting | State::Refused(_)) && it.time < time
             };
             self.held.count_steps(held.samples.len());
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
@@ -533,7 +533,7 @@ impl Ledger {
 
     /// Returns whether all samples that have not ended are in flight for their sources.
     pub fn holds_nothing(&self) -> bool {
-        let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused);
+        let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         self.replays == 0 && !self.held.iter().any(|(_, it)| it.samples.iter().any(waits))
     }
 

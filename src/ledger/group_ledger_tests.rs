@@ -453,6 +453,70 @@ fn a_request_that_its_sender_has_dropped_is_tried_for_a_while_and_then_keeps_its
 }
 
 #[test]
+fn a_dropped_request_is_not_given_up_after_a_5xx() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let batch = scene.push(A, 48);
+    scene.refuse(batch, THROTTLED, 80);
+    scene.refuse(None, FAILED, 86);
+    assert!(matches!(scene.request(A, 64), Admission::Behind));
+    scene.drain_at(100);
+    assert_eq!((scene.counts(A).stored, scene.counts(A).throttled), (4, 0));
+}
+
+#[test]
+fn a_retry_that_is_acknowledged_while_its_first_try_is_under_way_is_never_given_up() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    let batch = scene.push(B, 52).expect("nobody is awaited");
+    scene.answer(batch, THROTTLED);
+    let replay = scene.poll_at(53);
+    scene.elect([true, true]);
+    assert!(replay.is_some() && scene.push(B, 52).is_none());
+    scene.refuse(replay, THROTTLED, 200);
+    // By then the sender no longer counts as one that repeats.
+    assert!(scene.push(B, 68).is_none());
+    assert_eq!(scene.counts(B).throttled, 0);
+}
+
+#[test]
+fn a_standby_that_repeats_a_request_at_the_limit_of_series_is_acknowledged_and_goes_on() {
+    let limited = Answer::Throttled { retry_after: None, quota: Quota::Series };
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert_eq!(scene.deliver(A, &[sample(8, 200)]), 1);
+    scene.deliver(A, &[sample(8, 216)]);
+    let batch = scene.push(B, 52).expect("the promoted source has passed the round");
+    scene.answer(batch, limited);
+    assert!(scene.push(B, 52).is_none());
+    let replay = scene.poll_at(217).expect("the storage decides about the retry");
+    scene.answer(replay, limited);
+    assert!(scene.push(B, 68).is_some());
+}
+
+#[test]
+fn an_uneven_series_of_the_promoted_source_waits_for_a_standbys_backlog() {
+    let mut scene = Scene::empty();
+    scene.play(&[0, 11, 27, 39, 56, 67].map(|second| (A, second)));
+    let batch = scene.push(A, 80);
+    assert!(scene.push(B, 90).is_none());
+    scene.refuse(batch, FAILED, 600);
+    assert!(matches!(scene.request(B, 190), Admission::Ahead));
+    scene.drain_at(610);
+    // The promoted source has restarted in the outage.
+    assert_eq!(scene.deliver(A, &[sample(7, 605)]), 0);
+    scene.deliver(B, &[sample(7, 190)]);
+    assert_eq!((scene.counts(B).filled, scene.counts(B).late), (2, 0));
+}
+
+#[test]
+fn a_backlog_that_the_series_has_gone_past_does_not_change_its_interval() {
+    let mut scene = Scene::empty();
+    scene.play(&[0, 32, 64, 96, 128, 160].map(|second| (A, second)));
+    scene.play(&[4, 12, 20, 28, 60, 92, 124, 170].map(|second| (B, second)));
+    scene.play(&[(A, 192)]);
+    assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (7, 0));
+}
+
+#[test]
 fn nothing_is_given_up_for_a_sender_that_repeats_a_throttled_request() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     for until in [50, 100] {

@@ -34,8 +34,21 @@ pub enum State {
     Waiting,
     InFlight,
     /// The endpoints may have stored it without saying so. It goes again, and no other in its place.
-    Refused,
+    Refused(RetryCause),
     Settled,
+}
+
+/// The endpoints' last answer to a sample that goes again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryCause {
+    Throttled,
+    Failed,
+}
+
+impl State {
+    pub fn is_refused(self) -> bool {
+        matches!(self, State::Refused(_))
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

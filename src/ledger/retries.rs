@@ -38,6 +38,10 @@ struct Throttled {
 pub struct Places(Vec<u64>);
 
 impl Places {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn has(&self, place: u32) -> bool {
         self.0.get(place as usize / 64).is_some_and(|bits| bits >> (place % 64) & 1 == 1)
     }

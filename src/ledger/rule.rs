@@ -271,14 +271,15 @@ impl Rule<'_> {
         };
         // The word takes two more rounds than a sample.
         let due = due.after(Millis(pace.map_or(0, |pace| 2 * pace.step.unsigned_abs())));
+        if let Word::Open(source, horizon) = word
+            && let Some(end) = self.wait_for(link, (source, horizon), due, now).filter(|_| may_wait)
+        {
+            // The wait for a backlog can last for hours, and ends soon after that source goes on.
+            let due = if now < due { now.after(WORD_ASKED_EVERY) } else { end };
+            return Next::Waits { link, awaited: Some((source, horizon)), due };
+        }
         match word {
             Word::Final if self.held[link].kind != Kind::StaleMarker => Next::Withheld(link),
-            Word::Open(source, horizon)
-                if may_wait && self.wait_for(link, (source, horizon), due, now).is_some() =>
-            {
-                let (awaited, due) = (Some((source, horizon)), now.after(WORD_ASKED_EVERY));
-                Next::Waits { link, awaited, due }
-            }
             Word::None | Word::Open(..) | Word::Final => Next::Goes(link, self.packed_pace(oldest)),
         }
     }
@@ -305,7 +306,7 @@ impl Rule<'_> {
     /// Returns an earlier end for the round of an uneven `up` with a failed scrape. That round is so wide that the
     /// same source's next scrape would hide the failure.
     fn before_scrape_after_down(&self, oldest: Link, end: i64, pace: Option<Pace>) -> Option<i64> {
-        let pace = pace.filter(|_| self.series.steps.is_uneven())?;
+        let pace = pace.filter(|it| it.is_uneven())?;
         let samples = self.held.chain(oldest).map(|link| &self.held[link]);
         let down = samples.take_while(|it| it.time <= end).find(|it| it.kind == Kind::Down)?;
         Some(end.min(down.time + pace.soonest() - 1))
@@ -329,7 +330,7 @@ impl Rule<'_> {
         };
         let is_better = |other| is_down || self.sources[other].rank < self.sources[own].rank;
         // Each distance of an uneven series could be a gap, and the promoted source must not wait for each.
-        let minds_gaps = !(self.series.steps.is_uneven() && self.sources.is_promoted(own));
+        let minds_gaps = !(pace.is_some_and(Pace::is_uneven) && self.sources.is_promoted(own));
         let leaves_gap = |pace: &Pace| {
             self.stored.newest.is_some()
                 && self.stored.value_time.is_none_or(|time| sample.time() > time + pace.gap)
@@ -345,23 +346,28 @@ impl Rule<'_> {
             true => round_end.max(self.floor.time + pace.map_or(0, |pace| pace.gap)),
             false => round_end,
         };
-        self.others(own).find_map(|other| {
-            let until = match is_better(other) && (sends(other) || !has_taken_over) {
-                true => round_end,
-                false => gap_end.or_else(|| self.start_in_backlog(other, sample, now))?,
-            };
+        let wait = |other: Slot, until: i64| {
+            self.unless_passed(link, (other, horizon(until, step)), self.due(link, pace), now)
+        };
+        let by_rounds = |other: Slot| {
+            let is_preferred = is_better(other) && (sends(other) || !has_taken_over);
+            let until = if is_preferred { round_end } else { gap_end? };
             let has_spoken = self.series.newest_of(other).is_some_and(|it| {
                 pace.map_or(it.time() >= sample.time(), |pace| it.time() + pace.soonest() > until)
             });
-            self.unless_passed(link, (other, horizon(until, step)), self.due(link, pace), now)
-                .filter(|_| !has_spoken)
-        })
-    }
-
-    /// Returns the time before a series' first sample, if the series may begin earlier in another source's backlog.
-    fn start_in_backlog(&self, other: Slot, first: Stamp, now: Millis) -> Option<i64> {
-        let is_behind = || self.sources[other].backlog.awaited_until(first.time(), now).is_some();
-        (self.stored.newest.is_none() && is_behind()).then(|| first.time() - 1)
+            wait(other, until).filter(|_| !has_spoken)
+        };
+        // Without known rounds, any backlog may have the series' beginning or fill a gap.
+        let has_rounds = self.stored.newest.is_some()
+            && self.series.steps.is_confirmed()
+            && pace.is_some_and(|it| !it.is_uneven());
+        let by_backlog = |other: Slot| {
+            let is_behind = self.series.newest_of(other).is_none_or(|it| it.time() < sample.time())
+                && self.sources[other].backlog.awaited_until(sample.time(), now).is_some();
+            wait(other, sample.time() - 1).filter(|_| is_behind)
+        };
+        self.others(own)
+            .find_map(|it| by_rounds(it).or_else(|| (!has_rounds).then(|| by_backlog(it))?))
     }
 
     fn awaited_by_marker(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Wait> {
@@ -415,9 +421,11 @@ impl Rule<'_> {
         if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
             return None;
         }
-        // A source that is further ahead is refused for this sample's sake, and the sample must not wait for it.
-        let window_end =
-            self.held[link].time.saturating_add(lead_max(self.series, self.hold_window));
+        // A source that is further ahead is refused for this series' sake, and the series must not wait for it.
+        // Samples before one that goes in this batch are about to end.
+        let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
+        let oldest = self.held[oldest.unwrap_or(link)].time;
+        let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
         Some(due)
             .filter(|due| now < *due)
             .or_else(|| backlog.awaited_until(horizon.min(window_end), now))

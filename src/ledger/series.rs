@@ -288,27 +288,25 @@ impl Series {
         is_punctual
     }
 
-    /// A source has sent a sample. `rank` orders the sources, the best first.
-    pub fn on_sample(&mut self, sample: Stamp, rank: impl Fn(Slot) -> usize) {
+    /// A source has sent a sample. `rank` orders the sources, the best first. Returns the sample's own interval if
+    /// it is of a backlog that the series has gone past: that says nothing about the present one.
+    pub fn on_sample(&mut self, sample: Stamp, rank: impl Fn(Slot) -> usize) -> Option<i64> {
         let is_own = |it: &&mut Stamp| it.some().is_some_and(|it| it.source() == sample.source());
         if let Some(last) = self.newest.iter_mut().find(is_own) {
             let distance = sample.time() - last.time();
             if distance <= 0 {
-                return;
+                return None;
             }
             let has_marker = std::mem::replace(last, sample).is_marker() || sample.is_marker();
-            let is_news = match self.steps.pace().unpack() {
-                None => true,
+            let is_past = self.stored.time() >= sample.time() + distance;
+            match self.steps.pace().unpack() {
                 // A scrape loop that was replaced writes its markers at the tick at which the new one scrapes.
-                Some(pace) if has_marker && distance <= pace.step - pace.soonest() => false,
-                Some(pace) if distance < pace.soonest() => true,
-                // A backlog may be of an earlier interval, and a step that is too long loses rounds.
-                Some(_) => self.newest().all(|other| other.time() < sample.time() + distance),
-            };
-            if is_news {
-                self.steps.on_distance(distance);
+                Some(pace) if has_marker && distance <= pace.step - pace.soonest() => {}
+                Some(_) if is_past && self.steps.is_confirmed() => return Some(distance),
+                Some(pace) if is_past && distance >= pace.soonest() => {}
+                Some(_) | None => self.steps.on_distance(distance),
             }
-            return;
+            return None;
         }
         // The sources that have stopped sending the series make room first, and then the worst.
         let recent = sample.time() - self.steps.pace().unpack().map_or(0, |pace| 2 * pace.gap);
@@ -317,6 +315,7 @@ impl Series {
         if let Some(victim) = victim.filter(|it| dispensability(**it) > dispensability(sample)) {
             *victim = sample;
         }
+        None
     }
 }
 

@@ -69,6 +69,10 @@ impl Pace {
         self.step / 2
     }
 
+    pub fn is_uneven(self) -> bool {
+        self.gap > self.step + self.half()
+    }
+
     /// A source's next sample comes no sooner than this after its last one.
     pub fn soonest(self) -> i64 {
         self.step - self.step / JITTER_PARTS
@@ -83,6 +87,16 @@ pub struct PackedPace {
 }
 
 impl PackedPace {
+    /// Returns the pace of an even series with this interval.
+    pub fn even(ms: i64) -> PackedPace {
+        PackedPace::of_step(Span::of(ms))
+    }
+
+    #[inline(always)]
+    fn of_step(step: Span) -> PackedPace {
+        PackedPace { step, gap: Span(step.0.saturating_add(step.0 / 2)) }
+    }
+
     pub fn unpack(self) -> Option<Pace> {
         Some(Pace { step: self.step.ms()?, gap: self.gap.ms()? })
     }
@@ -149,7 +163,7 @@ impl Steps {
         kept.unpack().or_else(|| self.pace().unpack())
     }
 
-    pub fn is_uneven(&self) -> bool {
+    fn is_uneven(&self) -> bool {
         self.unevenness() >= IRREGULAR
     }
 
@@ -167,8 +181,7 @@ impl Steps {
     #[inline(always)]
     pub fn even_pace(&self) -> Option<PackedPace> {
         let step = self.step();
-        let gap = Span(step.0.saturating_add(step.0 / 2));
-        (self.unevenness() == 0 && step.0 > 0).then_some(PackedPace { step, gap })
+        (self.unevenness() == 0 && step.0 > 0).then_some(PackedPace::of_step(step))
     }
 
     /// Takes a distance of an even series that leaves its step as it is. Returns false for any other.

@@ -22,7 +22,7 @@ const CHUNK_ENTRIES: usize = 4096;
 
 /// Place of an entry. It may be used again once its series is forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SeriesIndex(u32);
+pub struct SeriesIndex(pub(super) u32);
 
 impl SeriesIndex {
     /// Stands for a series that the table had no room for.

@@ -15,7 +15,7 @@
 use super::{Admission, Ledger, Room, time_of};
 use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX};
 use crate::base::time::Millis;
-use crate::ledger::held::State;
+use crate::ledger::held::{RetryCause, State};
 use crate::ledger::rule::{Duty, lead_max};
 use crate::ledger::series::Series;
 use crate::ledger::sources::Slot;
@@ -131,8 +131,13 @@ impl Ledger {
     fn give_up_dropped(&mut self, index: SeriesIndex, source: Slot, now: Millis) {
         let Some(link) = self.first_refused(index, self.table[index].held) else { return };
         let request = &self.held[link.request];
-        if request.source == source && request.throttled.is_some() {
-            let places = (0..).zip(&request.samples).filter(|(_, it)| it.state == State::Refused);
+        // After a 5xx the sender would not have dropped the sample.
+        let throttled = State::Refused(RetryCause::Throttled);
+        if request.source == source
+            && request.throttled.is_some()
+            && self.held[link].state == throttled
+        {
+            let places = (0..).zip(&request.samples).filter(|(_, it)| it.state == throttled);
             let places: Vec<u32> = places.map(|(place, _)| place).collect();
             self.give_up_throttled(link.request, &places, now);
         }

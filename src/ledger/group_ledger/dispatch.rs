@@ -3,7 +3,7 @@
 use super::{Answer, Batch, Ledger, Quota, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
-use crate::ledger::held::{HeldRequest, HeldSample, State};
+use crate::ledger::held::{HeldRequest, HeldSample, RetryCause, State};
 use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::missed::Miss;
 use crate::ledger::retries::Fingerprint;
@@ -14,6 +14,18 @@ use crate::ledger::word::is_always_final;
 /// One call looks at so many samples, some milliseconds of work. After an election a whole backlog is ready, and
 /// other groups must not wait for that.
 const POLLED_STEPS_MAX: u64 = 100_000;
+
+/// More series than a request with a long backlog has. Others are looked at twice, which does no harm.
+const RECENT_SERIES: usize = 64;
+
+struct RecentSeries([SeriesIndex; RECENT_SERIES]);
+
+impl RecentSeries {
+    /// Returns false if the series is known to be there already.
+    fn insert(&mut self, series: SeriesIndex) -> bool {
+        std::mem::replace(&mut self.0[series.0 as usize % RECENT_SERIES], series) != series
+    }
+}
 
 impl Ledger {
     /// Returns the next batch of held samples. To be called after each input and each tick, until there is none.
@@ -62,7 +74,7 @@ impl Ledger {
         if !flight.has_refused() {
             return None;
         }
-        let refused = self.held.chain(first).find(|it| self.held[*it].state == State::Refused);
+        let refused = self.held.chain(first).find(|it| self.held[*it].state.is_refused());
         if refused.is_none() {
             flight.clear_refused();
         }
@@ -84,6 +96,8 @@ impl Ledger {
         (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
         let (count, calm) = (request.samples.len(), self.calm(index));
         self.held.count_steps(count);
+        // A small sender's backlog has many rounds of few series in one request, and one look serves them all.
+        let mut seen = RecentSeries([SeriesIndex::NONE; RECENT_SERIES]);
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
             // A covered sample may be the one that another source's has waited for.
@@ -91,6 +105,7 @@ impl Ledger {
                 && series != SeriesIndex::NONE
                 && self.table[series].held != Link::NONE
                 && !calm.is_some_and(|calm| self.advance_steady(calm, link, &mut places, now))
+                && seen.insert(series)
             {
                 self.advance(series, Some((index, &mut places)), now);
             }
@@ -124,7 +139,7 @@ impl Ledger {
             match (next, &mut batch) {
                 (Next::Nothing, _) => break,
                 (Next::Goes(link, pace), Some((request, places))) if link.request == *request => {
-                    if self.held[link].state == State::Refused {
+                    if self.held[link].state.is_refused() {
                         self.refused -= 1;
                         self.table[index].flight.remove_refused();
                     } else {
@@ -223,7 +238,8 @@ impl Ledger {
             match answer {
                 Answer::Denied => self.on_denied(link),
                 _ if is_final => self.on_decided(link, answer, now),
-                _ => self.on_refused(link),
+                Answer::Throttled { .. } => self.on_refused(link, RetryCause::Throttled),
+                _ => self.on_refused(link, RetryCause::Failed),
             }
         }
         let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
@@ -328,8 +344,8 @@ impl Ledger {
         });
     }
 
-    pub(super) fn on_refused(&mut self, link: Link) {
-        self.held[link].state = State::Refused;
+    pub(super) fn on_refused(&mut self, link: Link, cause: RetryCause) {
+        self.held[link].state = State::Refused(cause);
         self.refused += 1;
         self.table[self.held[link].series].flight.add_refused();
         self.held.set_ready(link.request);

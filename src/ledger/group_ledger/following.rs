@@ -6,7 +6,7 @@
 use super::{Ledger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::held::{RequestId, State};
+use crate::ledger::held::{RequestId, RetryCause, State};
 use crate::ledger::link::Link;
 use crate::ledger::series::Stamp;
 use crate::wire::remote_write::samples::Sample;
@@ -23,7 +23,7 @@ impl Ledger {
         let (request, _) = self.take_in(self.slot(source), samples, now);
         for link in (0..samples.len() as u32).map(|place| Link { request, place }) {
             if self.held[link].state == State::Waiting {
-                self.on_refused(link);
+                self.on_refused(link, RetryCause::Failed);
             }
         }
         let id = self.held[request].id;

@@ -96,16 +96,29 @@ impl Ledger {
         now: Millis,
     ) -> Admission {
         let (index, untracked) = self.take_in_as(source, samples, push, now);
-        let batch = self.batch_of(index, untracked, now);
+        let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {
+            true => {
+                self.held.set_ready(index);
+                None
+            }
+            false => self.batch_of(index, untracked, now),
+        };
         let fingerprint = push.map(|it| it.fingerprint);
         let batch = batch.map(|batch| Batch { forwarded: fingerprint, ..batch });
         if let Some(Fingerprint { oldest, .. }) = fingerprint.filter(|_| batch.is_some()) {
             self.sources[source].on_forwarded(oldest);
         }
-        let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused);
+        let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         let (request, is_held) = (self.held[index].id, self.held[index].samples.iter().any(waits));
         self.held.unpin(index);
         Admission::Taken { request, batch, is_held }
+    }
+
+    /// Returns whether a standby repeats a request that the ledger has given up. Its samples go like held ones:
+    /// at a limit of series each try would get a 429, and the standby would fill nothing any more.
+    fn is_stuck_standby(&self, source: Slot, push: Option<Push>) -> bool {
+        let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
+        !self.sources.is_promoted(source) && given_up.is_some_and(|it| !it.is_empty())
     }
 
     /// Takes samples that this program has made for a source. They say nothing about how far that has come.
@@ -255,7 +268,7 @@ impl Ledger {
         let is_older = series.newest_of(stamp.source()).is_some_and(|it| it.time() > stamp.time());
         // The distance that ends a gap must not make that gap look usual.
         let (before, was_confirmed) = (series.steps.pace(), series.steps.is_confirmed());
-        series.on_sample(stamp, |source| self.sources.rank_of(source));
+        let own_step = series.on_sample(stamp, |source| self.sources.rank_of(source));
         let pace = series.steps.pace().min(before);
         // A series' first distance is its step, so a gap there shows only when a shorter one comes.
         if !was_confirmed
@@ -265,13 +278,23 @@ impl Ledger {
         {
             self.gaps.on_stored(index, values, pace, now);
         }
+        let pace = own_step.map_or(pace, |step| pace.min(PackedPace::even(step)));
         self.held[link].pace = series.steps.lasting(pace);
         self.held[link].is_backfill = is_older && !is_retry && !series.is_mixed();
         let twin = self.held.twin_of(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {
-            None => self.held.link(&mut series.held, link),
-            // The twin stays until it is acknowledged.
-            Some((_, HeldSample { state: State::InFlight, .. })) => self.held.settle(link),
+            None => {
+                self.held.link(&mut series.held, link);
+                // The series may have changed its interval since the samples around this one came.
+                if let Some(next) = self.held[link].next.some() {
+                    self.held[link].pace = self.held[link].pace.min(self.held[next].pace);
+                }
+            }
+            // The twin stays until it is stored. This try is acknowledged, so the twin must not be given up.
+            Some((twin, HeldSample { state: State::InFlight, .. })) => {
+                self.held[twin.request].throttled = None;
+                self.held.settle(link);
+            }
             // A retry takes over, so that its source gets the endpoints' answer.
             Some((twin, HeldSample { state, pace, is_backfill, is_passed_over, .. })) => {
                 self.held[link] =

@@ -133,7 +133,11 @@ impl Ledger {
                 && it.time > stored + pace.half()
                 && it.time <= stored + pace.gap
         };
-        if series.flight != Flight::IDLE || sample.next != Link::NONE || !is_of_round(&sample) {
+        if series.flight != Flight::IDLE
+            || !series.steps.is_confirmed()
+            || sample.next != Link::NONE
+            || !is_of_round(&sample)
+        {
             return false;
         }
         if calm.source != calm.best {

@@ -119,7 +119,7 @@ impl Ledger {
         let of = |held: &HeldRequest| {
             let places = (0..).zip(&held.samples);
             let in_doubt =
-                places.filter(|it| matches!(it.1.state, State::InFlight | State::Refused));
+                places.filter(|it| matches!(it.1.state, State::InFlight | State::Refused(_)));
             Unsettled {
                 request: held.id,
                 has_waiting: held.samples.iter().any(|it| it.state == State::Waiting),

@@ -19,7 +19,9 @@ pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
         return Err(format!("{lead} ms of a series are acknowledged in the outage from {time}"));
     }
     let (calm, [proxied, direct]) = (plan.faults_end(), record.behind_until);
-    let allowed = calm + CATCH_UP_TIMES_MAX * direct.saturating_sub(calm) + 2 * plan.hold_window;
+    // A sender that was told 503 has kept what its twin has dropped after a 429, and has to send that too.
+    let own_time = direct.saturating_sub(calm) + record.twin_dropped.values().max().unwrap_or(&0);
+    let allowed = calm + CATCH_UP_TIMES_MAX * own_time + 2 * plan.hold_window;
     if proxied > allowed {
         return Err(format!(
             "after {calm} the twins are behind until {direct}, the senders until {proxied}: {plan:?}"

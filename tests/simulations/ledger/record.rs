@@ -56,6 +56,8 @@ pub struct Record {
     pub delayed: Vec<Vec<u64>>,
     /// The last time at which a sender had a backlog: through the proxy, and writing directly.
     pub behind_until: [u64; 2],
+    /// The time that each shard of a twin has spent on requests that it dropped after a 429.
+    pub twin_dropped: BTreeMap<(usize, usize), u64>,
     /// The first time at which the series of all groups have filled the memory, and half of it.
     pub tables_full: Option<u64>,
     pub tables_half_full: Option<u64>,
@@ -84,6 +86,7 @@ impl Record {
             pushed: vec![Vec::new(); plan.senders.len()],
             delayed: vec![Vec::new(); plan.senders.len()],
             behind_until: [0; 2],
+            twin_dropped: BTreeMap::new(),
             tables_full: None,
             tables_half_full: None,
             traffic: 0,

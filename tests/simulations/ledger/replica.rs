@@ -69,7 +69,7 @@ pub struct Queue {
 #[derive(Clone, Copy, Debug)]
 pub struct Try {
     pub replica: usize,
-    shard: usize,
+    pub shard: usize,
     number: u64,
 }
 

@@ -5,6 +5,7 @@ use crate::ledger::plan::{Fault, Plan};
 use crate::ledger::record::Record;
 use crate::ledger::replica::Replica;
 use crate::ledger::storage::Reply;
+use crate::ledger::world::STEP;
 
 /// Sends one request of each shard that has one.
 pub fn write_directly(
@@ -23,6 +24,9 @@ pub fn write_directly(
         let reply = Reply::to(tried.replica, &points, plan, now, dice);
         let stored = points.iter().filter(|it| reply.stores(it, plan));
         stored.for_each(|point| record.on_twin_stored(tried.replica, point, now));
+        if reply.status() == 429 && !plan.senders[tried.replica].retries_throttled {
+            *record.twin_dropped.entry((tried.replica, tried.shard)).or_default() += STEP;
+        }
         replica.direct.on_status(tried, reply.status(), now);
     }
 }

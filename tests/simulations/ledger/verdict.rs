@@ -30,6 +30,8 @@ pub enum Limit {
     LateBehindFront,
     /// It is older than the second stored value of its series: by one round, or it came after that had left.
     AtBegin,
+    /// The promoted source has delivered the target's `up` without the series, which it had never sent.
+    Withheld,
     /// No replica had delivered two scrapes in a row, so nobody could know the interval.
     StepUnknown,
     /// The interval has changed within the last scrapes.
@@ -65,7 +67,8 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
         let kept = series.taken.iter().filter(|(_, way)| way.denied.is_none());
         let acknowledged: Vec<Sample> = kept.map(|(sample, _)| *sample).collect();
         let interval = |time| target.interval_for_judge(time, is_up);
-        let witness = Witness { plan, record, series, target, is_up };
+        let up = &record.series[number - number % SERIES_OF_TARGET];
+        let witness = Witness { plan, record, series, up, target, is_up };
         let case =
             Case { acknowledged: &acknowledged, stored: &series.stored, interval: &interval };
         // A twin has samples that never came to the proxy.
@@ -175,7 +178,8 @@ pub fn judge_relabelling(plan: &Plan, record: &Record) -> Result<(), String> {
         return Ok(());
     }
     let [old, new] = [old, new].map(|series| {
-        let witness = Witness { plan, record, series, target: &plan.targets[0], is_up: false };
+        let (up, target) = (&record.series[0], &plan.targets[0]);
+        let witness = Witness { plan, record, series, up, target, is_up: false };
         witness.describe(Finding::MissingMarker(*begin.min(end)))
     });
     Err(format!("the old series ends with {end:?}, the new one begins with {begin:?}\n{old}{new}"))
@@ -185,6 +189,8 @@ struct Witness<'w> {
     plan: &'w Plan,
     record: &'w Record,
     series: &'w SeriesRecord,
+    /// The series `up` of the target.
+    up: &'w SeriesRecord,
     target: &'w Target,
     is_up: bool,
 }
@@ -195,6 +201,7 @@ impl Witness<'_> {
         match finding {
             Finding::Missing { sample, before, after } => (self.at_begin(sample))
                 .or_else(|| self.late(sample).filter(|_| is_strict || self.is_time_taken(sample)))
+                .or_else(|| self.withheld(sample, after.filter(|_| before.is_none())?))
                 .or_else(|| self.denied_after_429(sample))
                 .or_else(|| self.step_unknown_for_missing(sample))
                 .or_else(|| self.step_changed(sample))
@@ -206,6 +213,7 @@ impl Witness<'_> {
                         .or_else(|| self.overtaken(sample))
                         .or_else(|| self.step_unknown_at(sample, self.waited_until(sample)))
                         .or_else(|| self.step_changed(sample))
+                        .or_else(|| self.step_changed_in_backlog(sample))
                 };
                 self.given_up_in_doubt(behind)
                     .or_else(|| late().filter(|_| !is_strict && !is_repeat))
@@ -282,10 +290,16 @@ impl Witness<'_> {
             .iter()
             .filter(|(time, it)| *it == dead && time.start as i64 >= sample.time);
         let died = deaths.map(|(time, _)| time.start).min()?;
+        // A sender that is cut off until its death gets no further than it was at the cut.
+        let is_last_cut = |(time, it): &&(Range<u64>, Fault)| {
+            *it == Fault::Cut(sample.replica) && time.contains(&died)
+        };
+        let stopped = self.plan.faults.iter().filter(is_last_cut).map(|it| it.0.start).min();
         let was_delayed = self.record.delayed[sample.replica]
             .iter()
             .any(|at| (sample.time as u64..=died + 100).contains(at));
-        (was_delayed || died <= arrived + 3 * RETRY_PAUSE_MAX).then_some(Limit::DiedWithBacklog)
+        (was_delayed || stopped.unwrap_or(died) <= arrived + 3 * RETRY_PAUSE_MAX)
+            .then_some(Limit::DiedWithBacklog)
     }
 
     /// Returns the distances between the samples of a replica that were taken before `now`, in their order.
@@ -320,8 +334,11 @@ impl Witness<'_> {
 
     fn step_changed(&self, sample: Sample) -> Option<Limit> {
         let Target { intervals: [old, new], changes, .. } = self.target;
+        // Scrapes that are still in a sender's backlog teach nothing.
+        let came = self.series.taken[&sample].taken;
         let scrapes = |replica: usize| {
-            let own = self.series.taken.keys().filter(|it| it.replica == replica && !it.is_marker);
+            let had = self.series.taken.iter().filter(|(_, way)| way.taken <= came).map(|it| it.0);
+            let own = had.filter(|it| it.replica == replica && !it.is_marker);
             own.filter(|it| (*changes as i64..sample.time).contains(&it.time)).count() as u64
         };
         let most = (0..self.plan.senders.len()).map(scrapes).max().unwrap_or_default();
@@ -348,10 +365,11 @@ impl Witness<'_> {
 
     fn uneven(&self, sample: Sample, before: Sample, after: Sample) -> Option<Limit> {
         let taken = |it: Sample| self.series.taken[&it].taken;
+        let chosen = self.series.taken[&after].sent?;
         let recent = |replica| {
             let earlier =
                 self.distances(replica, taken(before).min(taken(sample))).len().saturating_sub(4);
-            self.distances(replica, taken(after).max(taken(sample))).into_iter().skip(earlier)
+            self.distances(replica, chosen.max(taken(sample))).into_iter().skip(earlier)
         };
         let is_other = |distance: &i64| {
             before.replica != after.replica || *distance != after.time - before.time
@@ -383,6 +401,21 @@ impl Witness<'_> {
         (earlier.count() < 2 && (is_near || has_begun)).then_some(Limit::AtBegin)
     }
 
+    /// The promoted source has died between the `up` of a scrape and the first sample of a series, and is back
+    /// after one missed scrape. A reload that brings a new series looks the same.
+    fn withheld(&self, sample: Sample, first: Sample) -> Option<Limit> {
+        let interval = self.target.interval_at(sample.time as u64) as i64;
+        let mut ups = self.up.taken.keys().filter(|it| it.replica == first.replica);
+        let up = ups.find(|it| it.time < first.time && first.time - it.time < 3 * interval)?;
+        let has_died = self.plan.faults.iter().any(|(time, fault)| {
+            *fault == Fault::Dead(first.replica)
+                && (up.time..first.time).contains(&(time.start as i64))
+        });
+        let is_promoted = self.record.was_promoted(first.replica, self.series.taken[&first].taken);
+        (has_died && is_promoted && up.time <= sample.time + interval / 2)
+            .then_some(Limit::Withheld)
+    }
+
     /// Returns the time at which a newer sample of the series first left the proxy for good.
     fn waited_until(&self, sample: Sample) -> u64 {
         let newer = self.series.stored.iter().find(|it| it.time > sample.time);
@@ -404,7 +437,9 @@ impl Witness<'_> {
     fn late_for(&self, sample: Sample, gone: Sample) -> Option<Limit> {
         let (way, gone) = (self.series.taken[&sample], self.series.taken[&gone]);
         // One that was given up is chosen anew when its sender repeats it.
-        let sendings = [gone.sent?, gone.last_sent].into_iter().filter(|sent| *sent <= way.taken);
+        // A denied one is gone until its sender, which has not heard the denial, repeats it.
+        let came = if way.denied.is_some() { way.last_taken } else { way.taken };
+        let sendings = [gone.sent?, gone.last_sent].into_iter().filter(|sent| *sent <= came);
         sendings.filter_map(|sent| self.not_awaited(sample, gone.taken, sent)).next()
     }
 

@@ -21,7 +21,7 @@ use crate::ledger::replica::{Point, Replica, Try};
 use crate::ledger::storage::Reply;
 use crate::ledger::twin;
 
-const STEP: u64 = 100;
+pub const STEP: u64 = 100;
 /// The time after which a request to a mute storage is given up.
 const TIMEOUT: u64 = 10_000;
 /// A source that is silent for longer than two of its longest pauses and this is lost.
