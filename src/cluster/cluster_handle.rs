@@ -34,7 +34,7 @@ impl Default for ClusterHandle {
 }
 
 impl ClusterHandle {
-    /// True once this node knows how all groups stand. Until then it takes no requests.
+    /// True once this node knows how all groups stand, and grants leases if a majority has to.
     pub fn is_settled(&self) -> bool {
         // Relaxed: a lone flag that guards no other data.
         self.settled.load(Ordering::Relaxed)

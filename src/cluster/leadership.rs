@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 
 use crate::base::limits::{
     ASK_EVERY, CLAIM_PATIENCE, GOSSIP_WHOLE, GROUP_STATUS_EXPIRY, GROUP_STATUSES_MAX, GROUPS_MAX,
-    SEAT_TOLD_MAX,
+    LEASE, SEAT_TOLD_MAX,
 };
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{
@@ -113,6 +113,10 @@ impl Leadership {
     /// Allows this node to lead: all others have told how the groups stand, or can't be asked.
     pub fn settle(&mut self, now: Millis) {
         self.is_settled = true;
+        // A node that has not heard of this one yet takes itself for the first candidate.
+        for group in self.groups.values_mut().filter(|it| it.status.is_some()) {
+            group.yields_until = group.yields_until.max(now.after(ASK_EVERY.times(2)));
+        }
         self.decide_all(now);
     }
 
@@ -498,7 +502,14 @@ impl Leadership {
         let order = self.candidates(key);
         let place = order.iter().position(|node| *node == self.me).unwrap_or_default();
         let vacant_for = group.vacant_since.map_or(Millis(0), |since| now.since(since));
-        let patience = CLAIM_PATIENCE.times(place as u64);
+        let mut patience = CLAIM_PATIENCE.times(place as u64);
+        // The first candidate has the copies, and gets no lease before that of the last leader has run out.
+        if place > 0
+            && self.lease_requirement == LeaseRequirement::Required
+            && group.status.is_some()
+        {
+            patience = patience.max(LEASE.after(ASK_EVERY.times(2)));
+        }
         now < group.takeover_until || vacant_for >= patience && now >= group.yields_until
     }
 

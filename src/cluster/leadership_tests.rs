@@ -144,6 +144,19 @@ fn the_progress_that_a_dead_leader_has_told_is_known_to_the_next_but_not_that_of
 }
 
 #[test]
+fn a_node_that_has_just_started_lets_the_others_hear_of_it_before_it_claims() {
+    let name = group_of(1);
+    let mut first = Leadership::new(node(1), listen(1), LeaseRequirement::NotRequired);
+    first.on_members(node(1), [node(3)].into(), NOW);
+    first.on_status(status(&name, 3, 2), NOW);
+    first.on_group_added(&name, NOW);
+    first.settle(NOW);
+    assert_eq!(first.leader(&name), GroupLeader::Nobody);
+    first.on_time(NOW.after(Millis(500)));
+    assert_eq!(first.leader(&name), GroupLeader::ThisNode);
+}
+
+#[test]
 fn a_leader_that_begins_anew_is_followed_by_one_that_was_there() {
     let name = group_of(1);
     let again = Node { generation: 60_000, ..node(1) };
@@ -162,7 +175,7 @@ fn a_leader_that_begins_anew_is_followed_by_one_that_was_there() {
     assert_eq!(others.iter().filter(|leads| **leads).count(), 1, "one of them at once");
     assert_eq!(first.leader(&name), GroupLeader::Nobody);
     // Without other nodes the leader goes on itself, and so does one that was only taken for dead.
-    first.on_members(again, BTreeSet::new(), NOW);
+    first.on_members(again, BTreeSet::new(), NOW.after(Millis(1_000)));
     assert_eq!(first.leader(&name), GroupLeader::ThisNode);
     let mut suspected = one(1, 3, LeaseRequirement::NotRequired);
     suspected.on_status(status(&name, 3, 1), NOW);

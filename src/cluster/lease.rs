@@ -40,6 +40,11 @@ impl LeasePromises {
         LeasePromises { promises: BTreeMap::new(), silent_until: now.after(LEASE) }
     }
 
+    /// Returns whether the promises of earlier processes may still hold, so that this one gives none.
+    pub fn is_silent(&self, now: Millis) -> bool {
+        now < self.silent_until
+    }
+
     /// Promises a group to `holder`, unless another node has a valid promise or the request is an
     /// old one.
     pub fn give(
@@ -53,7 +58,7 @@ impl LeasePromises {
             given.holder != holder && now < given.until
                 || given.request > request && given.holder == holder
         };
-        if now < self.silent_until || self.promises.get(&key).is_some_and(is_another) {
+        if self.is_silent(now) || self.promises.get(&key).is_some_and(is_another) {
             return false;
         }
         self.promises.insert(key, LeasePromise { holder, request, until: now.after(LEASE) });

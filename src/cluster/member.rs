@@ -261,6 +261,11 @@ impl ClusterMember {
         Ok(())
     }
 
+    /// Returns whether the next node of a rolling restart may stop. Its successor needs this node's promise.
+    pub fn is_ready(&self, now: Millis) -> bool {
+        self.leadership.is_settled() && !(self.majority.is_some() && self.promises.is_silent(now))
+    }
+
     pub fn on_time(&mut self, now: Millis) {
         let stood = now.since(std::mem::replace(&mut self.last_time, now));
         self.swim.on_time(now);

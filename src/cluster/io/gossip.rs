@@ -138,10 +138,7 @@ impl GossipThread {
                 apply_effects(&mut member, &mut sync, &mut lease_sync, now);
             }
             sync.update_lease_ends(&member);
-            handle.publish(
-                member.leadership().is_settled(),
-                member.others().iter().map(|node| node.address),
-            );
+            handle.publish(member.is_ready(now), member.others().iter().map(|node| node.address));
             if now >= next_release {
                 next_release = now.after(MARKS_EVERY);
                 sync.release_covered(&member);
