@@ -524,6 +524,11 @@ impl RequestLedger {
         self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
     }
 
+    /// See [`Ledger::steps`].
+    pub fn steps(&self) -> u64 {
+        self.ledger.steps()
+    }
+
     fn room(&self) -> Room {
         self.context.memory.room_for(self.reported)
     }

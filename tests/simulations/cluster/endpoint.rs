@@ -18,6 +18,21 @@ pub enum Mood {
     Slow,
     /// Answers 400. The storage has decided, so the samples count as stored.
     Rejecting,
+    /// Answers 429 and stores nothing.
+    Throttling,
+    /// Answers 429, and stores half of the series.
+    ThrottlingPart,
+}
+
+impl Mood {
+    /// Returns whether the storage has this sample of a request afterwards.
+    pub fn stores(self, point: &Point) -> bool {
+        match self {
+            Mood::Well | Mood::Mute | Mood::Slow | Mood::Rejecting => true,
+            Mood::Failing | Mood::Gone | Mood::Throttling => false,
+            Mood::ThrottlingPart => point.series.is_multiple_of(2),
+        }
+    }
 }
 
 pub fn read(protocol: Protocol, body: &[u8]) -> Vec<Point> {

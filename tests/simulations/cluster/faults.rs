@@ -1,5 +1,6 @@
 //! Faults of a run, and their repair.
 
+use crate::cluster::disturbances::Cause;
 use crate::cluster::node::{Node, Relayed};
 use crate::cluster::plan::{Fault, LOST_PERCENT_HEAVY, Leased};
 use crate::cluster::requests::Conn;
@@ -14,11 +15,13 @@ impl World {
         // If a second's datagrams are all lost by chance, that is a cut too.
         let is_cut = matches!(fault, Fault::Cut(..) | Fault::Lose(LOST_PERCENT_HEAVY));
         self.may_split |= is_cut && self.plan.leased == Leased::Not;
+        self.note_disturbance(fault);
         match fault {
+            Fault::Terminate(place) => self.terminate(place),
             Fault::Kill(place) => self.kill(place),
             Fault::KillAll => (0..self.plan.nodes).for_each(|place| self.kill(place)),
             Fault::Vanish(place) => {
-                self.bury(place);
+                self.bury(place, Cause::Failed(place));
                 self.places[place].has_vanished = true;
                 self.places[place].folder = None;
             }
@@ -76,33 +79,55 @@ impl World {
         }
     }
 
+    /// Notes the begin or end of a disturbance that lasts. Those of dead processes are noted where they die.
+    fn note_disturbance(&mut self, fault: Fault) {
+        let (all, now) = (&mut self.record.disturbances, self.now);
+        match fault {
+            Fault::Stop(place, until) => all.add(Cause::Failed(place), now..=until),
+            Fault::Cut(..) => all.begin(Cause::Cut, now),
+            Fault::Mend => all.end(Cause::Cut, now),
+            Fault::Lose(LOST_PERCENT_HEAVY) => all.begin(Cause::Lossy, now),
+            Fault::Lose(_) => all.end(Cause::Lossy, now),
+            Fault::Freeze(it) | Fault::Isolate(it) => all.begin(Cause::Away(it), now),
+            Fault::Thaw(it) | Fault::Reach(it) => all.end(Cause::Away(it), now),
+            _ => {}
+        }
+    }
+
+    fn terminate(&mut self, place: usize) {
+        if let Some(node) = &mut self.places[place].node {
+            node.enter(self.now);
+            node.terminate();
+            self.record.disturbances.begin(Cause::Absent(place), self.now);
+        }
+    }
+
     /// Stops the next node of a rolling restart, once the last one is ready again.
     pub fn roll_on(&mut self) {
         if let Some((place, generation)) = self.rollout.1 {
             self.plan.calm = self.plan.calm.max(self.now);
-            let node = self.places[place].node.as_ref().filter(|it| it.generation == generation);
-            if !node.is_some_and(|node| node.member.leadership().is_settled()) {
+            let node = self.places[place].node.as_ref().filter(|it| it.generation >= generation);
+            if !node.is_some_and(|node| node.member.is_ready(node.now())) {
                 return;
             }
         }
         self.rollout.1 = self.rollout.0.pop().map(|place| (place, self.places[place].lives + 1));
-        if let Some(node) = self.rollout.1.and_then(|(place, _)| self.places[place].node.as_mut()) {
-            node.enter(self.now);
-            node.terminate();
-        }
+        self.rollout.1.into_iter().for_each(|(place, _)| self.terminate(place));
     }
 
     /// A planned stop has come to its end, and the node is started again.
     pub fn on_stopped(&mut self, place: usize) {
-        self.kill(place);
+        self.bury(place, Cause::Absent(place));
+        self.reset(place, 15);
         let starts = self.now + self.plan.dice.between(1_000, 12_000);
+        self.plan.calm = self.plan.calm.max(starts);
         self.plan.faults.push((starts, Fault::Start(place)));
         self.at(starts, Happens::Fault(self.plan.faults.len() - 1));
     }
 
     /// Ends a process: every peer of its connections notices.
     pub fn kill(&mut self, place: usize) {
-        self.bury(place);
+        self.bury(place, Cause::Failed(place));
         self.reset(place, 15);
     }
 
@@ -128,8 +153,11 @@ impl World {
         }
     }
 
-    pub fn bury(&mut self, place: usize) {
+    pub fn bury(&mut self, place: usize, cause: Cause) {
+        self.record.disturbances.begin(cause, self.now);
+        self.record.disturbances.end(Cause::ShortOfMemory(place), self.now);
         if let Some(node) = self.places[place].node.take() {
+            self.record.steps += node.steps();
             self.record.on_death((place, node.generation), self.now);
             self.places[place].folder = node.journal.folder;
         }
@@ -153,7 +181,12 @@ impl World {
     }
 
     pub fn crash(&mut self, replica: usize, queue: Queue) {
+        self.record.disturbances.begin(Cause::Away(replica), self.now);
         for number in self.queues_of(replica) {
+            if queue == Queue::Lost {
+                self.record.died_with_sender.extend(self.queues[number].unsent());
+                self.twin_queues[replica].clear();
+            }
             self.queues[number].crash(queue);
             let shards = self.queues[number].shards.len();
             for shard in 0..shards {
@@ -166,6 +199,7 @@ impl World {
     }
 
     pub fn restart(&mut self, replica: usize) {
+        self.record.disturbances.end(Cause::Away(replica), self.now);
         for queue in self.queues_of(replica) {
             self.queues[queue].alive = true;
         }

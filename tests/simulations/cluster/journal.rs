@@ -29,7 +29,7 @@ use crate::cluster::record::News;
 use crate::cluster::world::At;
 use crate::queue::disk::SimDisk;
 
-/// Small enough that a run begins several files, and deletes some.
+/// For each minute of faults. Small enough that a run begins several files, and deletes some.
 const HOLD_DIR_BYTES: u64 = 2 << 20;
 
 type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
@@ -58,6 +58,7 @@ pub struct Folder {
 
 pub struct Journal {
     pub folder: Option<Folder>,
+    bytes_max: u64,
     /// One for each core.
     dirs: Vec<HoldDir<SimDisk>>,
     pub copies: Option<ClusterMode>,
@@ -78,7 +79,8 @@ impl Journal {
     pub fn new(plan: &Plan) -> Journal {
         let (dirs, outboxes, batches, waiters, transfers) = Default::default();
         let copies = plan.has_copies.then_some(plan.mode);
-        Journal { folder: None, dirs, copies, outboxes, batches, waiters, transfers }
+        let bytes_max = HOLD_DIR_BYTES * plan.calm.div_ceil(60_000);
+        Journal { folder: None, bytes_max, dirs, copies, outboxes, batches, waiters, transfers }
     }
 
     pub fn on_beat(&mut self) {
@@ -224,7 +226,7 @@ impl Node {
     /// Takes in the journal of the earlier processes on this machine.
     pub fn recover(&mut self, folder: Folder) {
         let settings = HoldDirSettings {
-            bytes_max: HOLD_DIR_BYTES,
+            bytes_max: self.journal.bytes_max,
             memory_bytes_max: usize::MAX,
             cores: self.cores,
             replica_labels: Arc::default(),

@@ -1,9 +1,11 @@
 //! A cluster under one seed: production logic on each node, with simulated threads, network,
-//! senders and endpoint, before the [judge](crate::judge). The known limits are in [`verdict`].
+//! senders and endpoint, before the [judge](crate::judge). The known limits are in [`verdict`]. Each replica also
+//! writes to the storage of its [`twin`], and a round that any twin has must not be missing.
 //!
 //! `CLUSTER_SEEDS=n` runs so many seeds, from `CLUSTER_FROM=n` on; `CLUSTER_SEED=n` runs one alone,
 //! and `CLUSTER_TRACE=1` prints its steps. A failure prints the seed and how to run it again.
 
+mod disturbances;
 mod endpoint;
 mod faults;
 mod journal;
@@ -17,6 +19,7 @@ mod requests;
 mod sender;
 mod sending;
 mod sources;
+mod twin;
 mod verdict;
 mod world;
 
@@ -59,7 +62,8 @@ fn planned_stops_and_sources_that_reach_one_mirror_cost_nothing() {
         let limits = world::World::new(Plan::without_failed_nodes(seed, mutation)).run()?;
         // These are limits of a single process too.
         let is_usual = |it: &&Limit| {
-            matches!(it, Limit::AtBegin | Limit::StepUnknown | Limit::LateOfLostSource)
+            use Limit::{AtBegin, DiedWithBacklog, LateOfLostSource, StepUnknown};
+            matches!(it, AtBegin | StepUnknown | LateOfLostSource | DiedWithBacklog)
         };
         limits.iter().find(|it| !is_usual(it)).map_or(Ok(()), |limit| Err(format!("{limit:?}")))
     };

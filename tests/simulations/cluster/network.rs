@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 
 use highlander::base::limits::{COPIES_DEADLINE, PARK_MAX, TRANSFER_STEP_MAX};
-use highlander::ledger::group_ledger::Answer;
+use highlander::ledger::group_ledger::{Answer, Quota};
 use highlander::wire::seal::Stamp;
 
+use crate::cluster::disturbances::Cause;
 use crate::cluster::endpoint::Mood;
 use crate::cluster::journal::CopyId;
 use crate::cluster::node::{NodeConn, place_of};
@@ -78,9 +79,20 @@ impl World {
             self.after(timeout.0, failed);
         } else if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             self.after(delay, Happens::ToNode((to, it.lives), ToNode::Copies(at, id, bytes)));
+            self.copying.insert((at, id), self.now);
             self.after(timeout.0, failed);
         } else {
             self.after(delay, failed);
+        }
+    }
+
+    pub fn answer_copy(&mut self, from: At, to: At, id: CopyId, result: Result<(), ()>) {
+        let (left, delay) = (self.copying.remove(&(to, id)).unwrap_or(self.now), self.delay());
+        if !id.is_transfer && self.now + delay >= left + COPIES_DEADLINE.0 {
+            self.record.disturbances.add(Cause::Slow, left..=self.now + delay);
+        }
+        if self.is_joined(from.0, to.0) {
+            self.after(delay, Happens::ToNode(to, ToNode::Copied(id, result)));
         }
     }
 
@@ -127,14 +139,15 @@ impl World {
     }
 
     pub fn reach(&mut self, at: At, job: u64) {
-        if !matches!(self.mood, Mood::Failing | Mood::Gone) {
-            self.record.on_stored((at, job));
-        }
+        self.record.on_reached((at, job), self.mood);
         let (answer, delay) = match self.mood {
             Mood::Well => (Answer::Stored, self.delay()),
             Mood::Slow => (Answer::Stored, self.plan.dice.between(300, 2500)),
             Mood::Failing => (UNANSWERED, self.delay()),
             Mood::Rejecting => (Answer::Rejected, self.delay()),
+            Mood::Throttling | Mood::ThrottlingPart => {
+                (Answer::Throttled { retry_after: None, quota: Quota::Rate }, self.delay())
+            }
             Mood::Mute | Mood::Gone => return,
         };
         self.after(delay, Happens::ToNode(at, ToNode::Returned(job, answer)));

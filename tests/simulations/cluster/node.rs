@@ -117,6 +117,8 @@ pub struct Node {
     /// The state of the data as the node had been told it when it last took the lead.
     pub told: Told,
     pub is_mirror: bool,
+    /// A planned stop has begun.
+    pub is_terminated: bool,
     /// The node has left, takes no more requests, and ends when its ledgers allow it.
     pub is_draining: bool,
     cluster_sync: ClusterSync,
@@ -151,7 +153,7 @@ impl Node {
         let ledgers = Arc::new(Ledgers::new(LedgerContext {
             groups: groups.clone(),
             settings: shared_settings.clone(),
-            memory: Arc::new(HoldMemory::new(usize::MAX)),
+            memory: Arc::new(HoldMemory::new(plan.memory)),
             history: Arc::default(),
             losses: Arc::default(),
             searches: Default::default(),
@@ -186,6 +188,7 @@ impl Node {
             world: born,
             told: Told::default(),
             is_mirror: plan.mode == ClusterMode::Mirror,
+            is_terminated: false,
             is_draining: false,
             cluster_sync: ClusterSync {
                 groups: groups.clone(),
@@ -282,6 +285,7 @@ impl Node {
 
     /// Begins a planned stop.
     pub fn terminate(&mut self) {
+        self.is_terminated = true;
         self.cluster_sync.transfers.leave(self.now());
     }
 
@@ -301,6 +305,10 @@ impl Node {
             }
         }
         has_stopped
+    }
+
+    pub fn steps(&self) -> u64 {
+        self.ledgers.all().values().map(|it| it.lock().steps()).sum()
     }
 
     /// The cluster has given the node the lead: it may have no group yet.

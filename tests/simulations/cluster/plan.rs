@@ -14,6 +14,8 @@ pub enum Fault {
     Kill(usize),
     /// A node's machine is gone with its disk: nothing answers any more.
     Vanish(usize),
+    /// A node is stopped on purpose, and started again a while after it has ended.
+    Terminate(usize),
     Start(usize),
     /// A node stands still until this time.
     Stop(usize, u64),
@@ -63,6 +65,8 @@ pub struct Plan {
     /// The leader copies its records to the node that would lead next.
     pub has_copies: bool,
     pub has_hold_dir: bool,
+    /// `--hold-memory` of each node.
+    pub memory: usize,
     pub cores: usize,
     pub nodes: usize,
     /// How much faster each node's clock runs, in thousandths.
@@ -101,6 +105,7 @@ impl Plan {
             leased: if is_leased { Leased::ByMajority } else { Leased::Not },
             has_copies: dice.chance(75),
             has_hold_dir: dice.chance(50),
+            memory: if dice.chance(20) { dice.one_of(&[32_000, 64_000]) } else { usize::MAX },
             cores: dice.between(1, 2) as usize,
             nodes,
             drifts: (0..nodes).map(|_| dice.between(0, 20) as i64 - 10).collect(),
@@ -118,6 +123,9 @@ impl Plan {
         };
         plan.make_sources(&mut dice);
         let mut at = FIRST + dice.between(0, 25_000);
+        if dice.chance(4) {
+            at = plan.add_long_outage(&mut dice, at);
+        }
         for _ in 0..dice.one_of(&[1, 1, 2, 3]) {
             plan.add_fault(&mut dice, at);
             at += dice.between(0, 15_000);
@@ -173,8 +181,18 @@ impl Plan {
                 batch_max,
                 batch_wait,
                 missed_percent,
+                retries_throttled: dice.chance(30),
             });
         }
+    }
+
+    /// Adds an outage of several windows, now and then of hours. Returns a time in it for further faults.
+    fn add_long_outage(&mut self, dice: &mut Dice, at: u64) -> u64 {
+        let longest = if dice.chance(1) { 2 * 3_600_000 } else { 150_000 };
+        let end = at + dice.between(longest / 3, longest);
+        let mood = dice.one_of(&[Mood::Failing, Mood::Failing, Mood::Throttling]);
+        self.faults.extend([(at, Fault::Endpoint(mood)), (end, Fault::Endpoint(Mood::Well))]);
+        dice.between(at, end)
     }
 
     fn add_fault(&mut self, dice: &mut Dice, at: u64) {
@@ -182,7 +200,7 @@ impl Plan {
         let source = dice.between(0, self.sources.len() as u64 - 1) as usize;
         let length_max = dice.one_of(&[3_000, 12_000, 12_000, 30_000]);
         let length = dice.between(300, length_max);
-        let (begin, end) = match dice.between(0, 119) {
+        let (begin, end) = match dice.between(0, 137) {
             0..20 => (Fault::Kill(node), Fault::Start(node)),
             20..28 => (Fault::Vanish(node), Fault::Start(node)),
             28..42 => (Fault::Stop(node, at + length), Fault::Mend),
@@ -207,8 +225,11 @@ impl Plan {
             }
             96..100 => (Fault::StopSender(length), Fault::Mend),
             100..110 => (Fault::KillAll, Fault::Revive),
+            110..122 => return self.faults.push((at, Fault::Terminate(node))),
+            122..124 => return self.faults.push((at, Fault::RollingRestart(node))),
             _ => {
-                let all = [Mood::Failing, Mood::Mute, Mood::Gone, Mood::Slow, Mood::Rejecting];
+                use Mood::{Failing, Gone, Mute, Rejecting, Slow, Throttling, ThrottlingPart};
+                let all = [Failing, Mute, Gone, Slow, Rejecting, Throttling, ThrottlingPart];
                 (Fault::Endpoint(dice.one_of(&all)), Fault::Endpoint(Mood::Well))
             }
         };

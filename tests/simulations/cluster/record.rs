@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highlander::base::limits::COPIES_DEADLINE;
 
+use crate::cluster::disturbances::Disturbances;
+use crate::cluster::endpoint::Mood;
 use crate::cluster::node::EXPIRY;
 use crate::cluster::sender::Point;
 use crate::cluster::world::{At, is_traced};
@@ -76,6 +78,16 @@ pub struct Told {
 #[derive(Debug, Default)]
 pub struct Record {
     pub acknowledged: BTreeSet<Point>,
+    /// The samples that the storages of the twins have.
+    pub twins: BTreeSet<Point>,
+    /// The samples for which a sender's queue has got a 429, and no acknowledgement since.
+    pub throttled: BTreeSet<(Point, usize)>,
+    /// The samples that a sender had when it died.
+    pub died_with_sender: BTreeSet<Point>,
+    pub disturbances: Disturbances,
+    /// The number of samples that have reached or left a process, and the ledgers' visits to samples.
+    pub traffic: u64,
+    pub steps: u64,
     /// The samples of each series at the endpoint, in the order of their arrival.
     pub stored: BTreeMap<usize, Vec<(Point, JobId)>>,
     /// The samples of each job, and the time and the turn at which they were chosen.
@@ -89,18 +101,20 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn on_acknowledged(&mut self, points: &[Point]) {
+    pub fn on_acknowledged(&mut self, points: &[Point], queue: usize) {
+        points.iter().for_each(|point| _ = self.throttled.remove(&(*point, queue)));
         self.acknowledged.extend(points);
     }
 
     pub fn on_chosen(&mut self, job: JobId, points: Vec<Point>, now: u64) {
         self.turn += 1;
+        self.traffic += points.len() as u64;
         self.processes.entry(job.0).or_default().note(&points, now, |it| &mut it.sent);
         self.jobs.insert(job, (points, now, self.turn));
     }
 
-    pub fn on_stored(&mut self, job: JobId) {
-        for point in &self.jobs[&job].0 {
+    pub fn on_reached(&mut self, job: JobId, mood: Mood) {
+        for point in self.jobs[&job].0.iter().filter(|it| mood.stores(it)) {
             self.stored.entry(point.series).or_default().push((*point, job));
         }
     }
@@ -128,6 +142,7 @@ impl Record {
         | News::Sent(_, points) = &news
         {
             process.note(points, turn, |it| &mut it.had_turn);
+            self.traffic += points.len() as u64;
         }
         if !matches!(news, News::Returned(_))
             && process.last_news.replace(now).is_some_and(|last| now - last >= EXPIRY.expiry_max.0)
@@ -143,7 +158,10 @@ impl Record {
                     known.pushed.get_or_insert(now);
                 }
             }
-            News::Refused(points) => process.heard.push((now, turn, points[0].replica())),
+            News::Refused(points) => {
+                process.heard.push((now, turn, points[0].replica()));
+                self.traffic += points.len() as u64;
+            }
             News::Returned(job) => process.note_stored(&self.jobs[&(at, job)].0, now, turn),
             News::Held(points) | News::Transferred(points) => {
                 process.note(&points, now, |it| &mut it.inherited)

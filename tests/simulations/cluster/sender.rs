@@ -25,6 +25,8 @@ pub struct Source {
     pub batch_wait: u64,
     /// Percentage of its scrapes that bring nothing.
     pub missed_percent: u64,
+    /// Sends a request again after a 429, as vmagent does. Prometheus drops it.
+    pub retries_throttled: bool,
 }
 
 /// Unacknowledged samples of a Prometheus that dies.
@@ -69,10 +71,14 @@ pub struct Shard {
 }
 
 impl Shard {
+    pub fn sending(&self) -> &[Point] {
+        self.out.as_ref().map_or(&[], |batch| &batch.points)
+    }
+
     /// Returns the samples that `status` acknowledges, and the pause before the next attempt.
-    pub fn on_answer(&mut self, status: u16) -> (Vec<Point>, u64) {
+    pub fn on_answer(&mut self, status: u16, source: &Source) -> (Vec<Point>, u64) {
         self.awaited = None;
-        if status >= 500 {
+        if status >= 500 || status == 429 && source.retries_throttled {
             self.backoff = (self.backoff * 2).clamp(30, 5000);
             return (Vec::new(), self.backoff);
         }
@@ -131,11 +137,11 @@ impl Replica {
 
     /// Time of the oldest sample that is not acknowledged.
     pub fn oldest_unsent(&self) -> Option<i64> {
-        let of = |shard: &Shard| {
-            let out = shard.out.iter().flat_map(|batch| &batch.points);
-            out.chain(&shard.queue).map(|point| point.at).min()
-        };
-        self.shards.iter().filter_map(of).min()
+        self.unsent().map(|point| point.at).min()
+    }
+
+    pub fn unsent(&self) -> impl Iterator<Item = &Point> {
+        self.shards.iter().flat_map(|it| it.sending().iter().chain(&it.queue))
     }
 
     pub fn crash(&mut self, queue: Queue) {

@@ -114,9 +114,10 @@ impl Node {
         let status = match answer {
             Answer::Stored => 204,
             Answer::Rejected => 400,
-            Answer::Denied | Answer::Throttled { .. } | Answer::Failed { .. } => 503,
+            Answer::Throttled { .. } => 429,
+            Answer::Denied | Answer::Failed { .. } => 503,
         };
-        if status < 500 {
+        if status < 429 {
             self.outs.push(Out::Learned(News::Returned(number)));
             self.record_job(&job, RecordContent::sent(&job.request, &[]).answered(), None);
         }

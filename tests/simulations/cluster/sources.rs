@@ -37,6 +37,8 @@ impl World {
             return;
         }
         let point = Point { series, at: stamp(self.now, replica) };
+        self.twin_queues[replica].push(point);
+        self.write_directly(replica);
         for queue in queues {
             let shard = self.queues[queue].scrape(point);
             let delay = self.plan.dice.between(0, self.plan.sources[replica].batch_wait);
@@ -128,11 +130,17 @@ impl World {
             // The answer lies in the socket until the source goes on.
             return self.after(200, Happens::Answer(who, status));
         }
-        let (points, delay) = source.shards[shard].on_answer(status);
+        if status == 429 {
+            self.record
+                .throttled
+                .extend(source.shards[shard].sending().iter().map(|it| (*it, queue)));
+        }
+        let settings = &self.plan.sources[queue / self.per_replica];
+        let (points, delay) = source.shards[shard].on_answer(status, settings);
         if is_traced() && status >= 300 {
             println!("{}: queue {queue} shard {shard} is told {status}", self.now);
         }
-        self.record.on_acknowledged(&points);
+        self.record.on_acknowledged(&points, queue);
         self.after(delay, Happens::Send(queue, shard, generation));
         if matches!(status, 502 | 504) {
             // The shard opens a new connection.

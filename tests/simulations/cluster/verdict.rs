@@ -1,7 +1,8 @@
 //! The judge's findings of a run, less those that the world recognises as a known limit.
 //!
 //! Each finding goes back to one choice: a process has picked a sample for the endpoint. A limit is something
-//! that had not reached this process by then. A process that had all it needed has no excuse.
+//! that had not reached this process by then. A process that had all it needed has no excuse. Nor has one that
+//! another node should have told, unless the world has [disturbed](super::disturbances) that.
 
 use std::collections::BTreeSet;
 
@@ -50,8 +51,12 @@ pub enum Limit {
     OverlapUntold,
     /// All sources were silent for so long that the group was forgotten, and with it the last stored sample.
     Forgotten,
-    /// Two nodes of a cluster without leases led at once.
+    /// Two nodes of a cluster without leases led at once. That doubles samples, and loses none.
     TwoLeaders,
+    /// A sender has got a 429 for a sample of the round, and has dropped it or died with it.
+    DroppedBySender,
+    /// Only a twin or a mirror has it: its sender has died before a leader took it.
+    DiedWithBacklog,
 }
 
 /// A process has picked a sample for the endpoint.
@@ -92,15 +97,23 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
         let end = record.newest_stored(series);
         let own = record.acknowledged.iter().filter(|it| it.series == series && Some(it.at) <= end);
         let acknowledged: Vec<Sample> = own.copied().map(sample_of).collect();
+        let until = end.min(Some(plan.calm as i64));
+        let direct = record.twins.iter().filter(|it| it.series == series && Some(it.at) <= until);
+        let direct = direct.filter(|it| !record.acknowledged.contains(it));
+        let direct: Vec<Sample> = direct.copied().map(sample_of).collect();
+        for finding in
+            (Case { acknowledged: &direct, stored: &stored, interval: &interval }).findings()
+        {
+            if let Finding::Missing { .. } = finding {
+                let limit = witness.limit_of(finding);
+                limits.push(limit.ok_or_else(|| witness.report("a twin has more", finding))?);
+            }
+        }
         for finding in
             (Case { acknowledged: &acknowledged, stored: &stored, interval: &interval }).findings()
         {
-            limits.push(witness.limit_of(finding).ok_or_else(|| {
-                format!(
-                    "series {series}: {finding:?}{}",
-                    witness.describe(&witness.points_of(finding))
-                )
-            })?);
+            let limit = witness.limit_of(finding);
+            limits.push(limit.ok_or_else(|| witness.report("acknowledged", finding))?);
         }
     }
     Ok(limits)
@@ -128,12 +141,45 @@ impl Witness<'_> {
 
     fn limit_of(&self, finding: Finding) -> Option<Limit> {
         let points = self.points_of(finding);
-        let limit = match finding {
-            Finding::Missing { sample, before, after } => self.missing(sample, before, after?),
-            Finding::Doubled(..) | Finding::OutOfOrder { .. } => self.overlap(points[0], points[1]),
+        match finding {
+            Finding::Missing { sample, before, after } => (self.dropped_by_sender(points[0]))
+                .or_else(|| self.unsent(points[0]))
+                .or_else(|| self.missing(sample, before, after?)),
+            Finding::Doubled(..) | Finding::OutOfOrder { .. } => {
+                self.two_leaders(&points).or_else(|| self.overlap(points[0], points[1]))
+            }
             Finding::FalseMarker { .. } | Finding::MissingMarker(_) => None,
+        }
+    }
+
+    /// Recognises a sample that its sender has not brought to a leader.
+    fn unsent(&self, point: Point) -> Option<Limit> {
+        let has_led_with =
+            |term: &Term| self.known(term.leader, point).since().is_some_and(|it| it <= term.to);
+        let is_unsent = self.record.died_with_sender.contains(&point)
+            && !(self.record.acknowledged.contains(&point)
+                && self.record.terms.iter().any(has_led_with));
+        is_unsent.then_some(Limit::DiedWithBacklog)
+    }
+
+    /// A sample that got a 429 keeps its round, since the storage may have it.
+    fn dropped_by_sender(&self, point: Point) -> Option<Limit> {
+        let near = |by: i64| Point { at: point.at + by * (self.plan.interval as i64 - 1), ..point };
+        let is_dropped = |(it, _): &(Point, usize)| {
+            !self.plan.sources[it.replica()].retries_throttled
+                || self.record.died_with_sender.contains(it)
         };
-        self.two_leaders(&points).or(limit)
+        let mut throttled = self.record.throttled.range((near(-1), 0)..(near(1), usize::MAX));
+        throttled.any(is_dropped).then_some(Limit::DroppedBySender)
+    }
+
+    /// Returns whether the world has given a leader a reason to lack what another node knew of this sample.
+    fn is_disturbed(&self, point: Point, choice: Choice) -> bool {
+        let (all, time) = (&self.record.disturbances, point.at as u64..=choice.when);
+        // A source that is alone in its group needs no copies.
+        let mut others = (0..self.plan.sources.len()).filter(|it| *it != point.replica());
+        let was_alone = others.all(|it| all.was_away(it, point.at as u64));
+        all.has_failure(&time) && (!self.plan.has_copies || was_alone || all.hinders_copies(&time))
     }
 
     fn missing(&self, sample: Sample, before: Option<Sample>, after: Sample) -> Option<Limit> {
@@ -142,11 +188,13 @@ impl Witness<'_> {
         }
         let (point, after) = (self.point(sample), self.point(after));
         let choice = self.first_choice(after)?;
+        let is_disturbed = self.is_disturbed(point, choice);
+        let has_failed = self.record.disturbances.has_failure(&(point.at as u64..=choice.when));
         let limit = match self.had(choice, point) {
             true => None,
-            false => (self.held_elsewhere(point, choice))
+            false => (self.held_elsewhere(point, choice).filter(|_| is_disturbed))
                 .or_else(|| self.late(point, after, choice))
-                .or_else(|| self.unseen_hole(after, choice)),
+                .or_else(|| self.unseen_hole(after, choice).filter(|_| has_failed)),
         };
         // A sample is dropped as soon as the one before it is stored, which may be before the interval shows.
         let covered = before.and_then(|it| self.known(choice.by, self.point(it)).stored_turn);
@@ -154,7 +202,7 @@ impl Witness<'_> {
         let dropped = Choice { turn: dropped.unwrap_or(u64::MAX).min(choice.turn), ..choice };
         (limit.or_else(|| self.step_unknown(choice)))
             .or_else(|| self.step_unknown(dropped))
-            .or_else(|| self.below_floor(point, choice))
+            .or_else(|| self.below_floor(point, choice).filter(|_| has_failed))
     }
 
     fn held_elsewhere(&self, point: Point, choice: Choice) -> Option<Limit> {
@@ -188,13 +236,22 @@ impl Witness<'_> {
         };
         if self.is_lost(point.replica(), choice) {
             Some(Limit::LateOfLostSource)
-        } else if is_unknown {
+        } else if is_unknown || self.was_seated_apart(point, after, choice) {
             Some(Limit::LateOfUnknownSource)
         } else if self.all_had(choice).any(is_front) {
             Some(Limit::LateBehindFront)
         } else {
             (self.by_fastest_clock(waited) >= HOLD_WINDOW.0).then_some(Limit::LateBeyondWindow)
         }
+    }
+
+    /// Returns whether the later sample was taken by a second leader that had no sample of the other's source. It
+    /// has given them different seats, and no samples of one time have shown the next leader otherwise.
+    fn was_seated_apart(&self, point: Point, after: Point, choice: Choice) -> bool {
+        let is_near = |it: Point| {
+            it.replica() == point.replica() && it.at.abs_diff(point.at) <= HOLD_WINDOW.0
+        };
+        self.two_leaders(&[after]).is_some() && !self.all_had(choice).any(is_near)
     }
 
     /// Returns whether a replica has been silent for the expiry while a node listened, and ever since.
@@ -256,7 +313,8 @@ impl Witness<'_> {
         } else if sent < Some(choice.when) || others().any(is_unanswered) {
             Some(Limit::RepeatInFlight)
         } else {
-            self.is_after_told(point, choice).then_some(Limit::RepeatUntold)
+            (self.is_after_told(point, choice) && self.is_disturbed(point, choice))
+                .then_some(Limit::RepeatUntold)
         };
         self.two_leaders(&[point]).or(limit)
     }
@@ -274,6 +332,7 @@ impl Witness<'_> {
         }
         let is_untold = self.known(choice.by, earlier).sent.is_none_or(|sent| sent > choice.when);
         let limit = (is_untold
+            && self.is_disturbed(earlier, choice)
             && [earlier, later].iter().any(|it| self.is_after_told(*it, choice)))
         .then_some(Limit::OverlapUntold);
         limit.or_else(|| self.step_unknown(choice))
@@ -369,11 +428,16 @@ impl Witness<'_> {
         all.filter(move |point| self.had(choice, *point))
     }
 
+    fn report(&self, what: &str, finding: Finding) -> String {
+        let described = self.describe(&self.points_of(finding));
+        format!("series {}, {what}: {finding:?}{described}", self.series)
+    }
+
     fn describe(&self, points: &[Point]) -> String {
-        let Plan { mode, leased, has_copies, has_hold_dir, interval, faults, .. } = self.plan;
+        let Plan { mode, leased, has_copies, has_hold_dir, memory, interval, faults, .. } =
+            self.plan;
         let mut text = format!(
-            "\n  {mode:?}, leased {leased:?}, copies {has_copies}, hold dir {has_hold_dir}, every {interval} ms\n  {:?}",
-            &faults[..faults.len() - self.plan.nodes]
+            "\n  {mode:?}, leased {leased:?}, copies {has_copies}, hold dir {has_hold_dir}, memory {memory}, every {interval} ms\n  {faults:?}"
         );
         for Term { leader, from, to, told } in &self.record.terms {
             text += &format!("\n  {leader:?} leads {from}..{to}, {told:?}");

@@ -10,13 +10,14 @@ use highlander::ledger::group_ledger::Answer;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::seal::Stamp;
 
+use crate::cluster::disturbances::{Cause, RECOVERY};
 use crate::cluster::endpoint::Mood;
 use crate::cluster::journal::{CopyId, Folder};
 use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, group_name, listen, place_of};
 use crate::cluster::plan::{Fault, Plan};
 use crate::cluster::record::Record;
 use crate::cluster::requests::{Conn, Origin};
-use crate::cluster::sender::Replica;
+use crate::cluster::sender::{Point, Replica};
 use crate::cluster::verdict::{Limit, verdict};
 
 /// A node's number and its generation, which a restart raises.
@@ -80,12 +81,16 @@ pub struct World {
     /// The queues of all replicas, one after the other.
     pub queues: Vec<Replica>,
     pub per_replica: usize,
+    /// The samples that each replica has yet to write to its [twin](super::twin).
+    pub twin_queues: Vec<Vec<Point>>,
     /// The node that each shard of a queue pushes to.
     pub conns: BTreeMap<(usize, usize), At>,
     /// Requests that nodes have relayed and wait for, with the node that has them.
     pub relaying: BTreeMap<Relayed, usize>,
     /// Connections between nodes that were accepted.
     pub links: BTreeSet<NodeConn>,
+    /// The time at which each batch of copies has left its node.
+    pub copying: BTreeMap<(At, CopyId), u64>,
     pub mood: Mood,
     pub record: Record,
     /// A cluster without leases has been cut, so two nodes may lead.
@@ -101,11 +106,13 @@ const BEAT: u64 = 100;
 /// The longest pause between two runs of the gossip thread.
 const GOSSIP_EVERY_MAX: u64 = 50;
 /// The cluster has one leader at the latest this long after the last fault.
-const AT_ONE: u64 = 10_000;
+const AT_ONE: u64 = RECOVERY;
 /// A run goes on until each series is stored this far beyond the last fault.
 const STORED_BEYOND: u64 = AT_ONE + 3_000;
-/// The data has caught up at the latest this long after the last fault.
+/// The data has caught up at the latest this long after the last fault, and as long as the faults have lasted.
 const CAUGHT_UP: u64 = 120_000;
+/// Visits to samples, for each sample that has reached or left a process.
+const STEPS_PER_SAMPLE_MAX: u64 = 40;
 
 pub fn is_traced() -> bool {
     static TRACED: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
@@ -137,9 +144,11 @@ impl World {
             lost_percent: plan.lost_percent,
             queues: plan.sources.iter().flat_map(of_one).collect(),
             per_replica,
+            twin_queues: vec![Vec::new(); plan.sources.len()],
             conns: BTreeMap::new(),
             relaying: BTreeMap::new(),
             links: BTreeSet::new(),
+            copying: BTreeMap::new(),
             mood: Mood::Well,
             record: Record::default(),
             may_split: false,
@@ -157,6 +166,7 @@ impl World {
         for place in 0..self.plan.nodes {
             let begins = self.plan.dice.between(0, 300);
             self.plan.faults.push((begins, Fault::Start(place)));
+            self.record.disturbances.begin(Cause::Absent(place), 0);
         }
         for (replica, place) in self.plan.unreached.clone() {
             self.queues[replica * self.per_replica + place].cut();
@@ -178,18 +188,29 @@ impl World {
                 return Err(format!("at {at} ms: {violation}"));
             }
         }
+        let Record { steps, traffic, .. } = self.record;
+        let steps = steps + self.nodes().map(Node::steps).sum::<u64>();
+        if steps > STEPS_PER_SAMPLE_MAX * traffic {
+            return Err(format!("{steps} steps for {traffic} samples"));
+        }
         verdict(&self.plan, &self.record)
     }
 
     fn check(&mut self) {
         let until = (self.plan.calm + STORED_BEYOND) as i64;
-        let is_pushed = |queue: &Replica| {
-            queue.cut || queue.oldest_unsent().is_none_or(|oldest| oldest > until)
+        // A mirror without the memory for half a minute of all sources keeps their queues to it behind.
+        let may_lag = |place: usize| {
+            let node = self.places[place].node.as_ref();
+            self.plan.memory < usize::MAX && node.is_some_and(|it| it.is_mirror && !it.leads())
+        };
+        let is_pushed = |(number, queue): (usize, &Replica)| {
+            let is_past = queue.oldest_unsent().is_none_or(|oldest| oldest > until);
+            queue.cut || is_past || may_lag(number % self.plan.nodes)
         };
         let is_stored = |series| self.record.newest_stored(series) > Some(until);
-        if self.queues.iter().all(is_pushed) && (0..self.plan.series).all(is_stored) {
+        if self.queues.iter().enumerate().all(is_pushed) && (0..self.plan.series).all(is_stored) {
             self.happens.clear();
-        } else if self.now > self.plan.calm + CAUGHT_UP {
+        } else if self.now > 2 * self.plan.calm + CAUGHT_UP {
             self.violation.get_or_insert("the data does not catch up".into());
         } else {
             self.after(1_000, Happens::Check);
@@ -312,6 +333,16 @@ impl World {
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
         let (told, has_stopped) = (node.told, is_gossip && node.has_stopped());
+        if node.is_terminated {
+            self.plan.calm = self.plan.calm.max(self.now);
+        } else if is_gossip && node.member.is_ready(node.now()) {
+            self.record.disturbances.end(Cause::Failed(place), self.now);
+            self.record.disturbances.end(Cause::Absent(place), self.now);
+        }
+        match node.ledgers.context.memory.is_short() {
+            true => self.record.disturbances.begin(Cause::ShortOfMemory(place), self.now),
+            false => self.record.disturbances.end(Cause::ShortOfMemory(place), self.now),
+        }
         self.record.on_step(at, node.leads().then_some(told), self.now);
         if let Some(due) =
             next_gossip.filter(|due| is_gossip || *due < self.places[place].next_gossip)
@@ -358,12 +389,7 @@ impl World {
             Out::Job(job, waited) => self.job(at, job, waited),
             Out::Learned(news) => self.record.on_learned(at, news, self.now),
             Out::Copies(id, bytes) => self.copy(at, id, bytes),
-            Out::Copied(to, id, result) => {
-                if self.is_joined(at.0, to.0) {
-                    let delay = self.delay();
-                    self.after(delay, Happens::ToNode(to, ToNode::Copied(id, result)));
-                }
-            }
+            Out::Copied(to, id, result) => self.answer_copy(at, to, id, result),
             Out::Answer(who, status) => {
                 let delay = self.delay();
                 self.after(delay, Happens::Answer(who, status));
