@@ -591,7 +591,7 @@ fn mirrored_a_source_that_dies_with_the_leader_is_lost_as_soon_as_its_silence_sa
         if stored(&endpoint).iter().any(|it| it.1 == 2.0) {
             break;
         }
-        assert!(begun.elapsed() < Duration::from_secs(8), "the standby is not promoted");
+        assert!(begun.elapsed() < PATIENCE, "the standby is not promoted");
         std::thread::sleep(Duration::from_millis(100));
     }
     nodes.remove(0).running.stop();

@@ -39,5 +39,6 @@ mod tenants;
 mod tls;
 mod tls_faults;
 mod told;
+mod transfers;
 mod trouble;
 mod versions;

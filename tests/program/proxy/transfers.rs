@@ -1,0 +1,170 @@
+//! Planned stops and mirrors, seen from outside: each round is stored once, whichever node had it.
+//! `a` is promoted. Both scrape once a second, and push that faster.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::sleep;
+use std::time::Duration;
+
+use highlander::base::limits::COPIES_BATCH_BYTES;
+use highlander::runtime::metrics::Counter;
+
+use crate::proxy::cluster::{ask, first_to_lead, node, ports};
+use crate::proxy::handover::now_ms;
+use crate::proxy::storage::*;
+use crate::support::*;
+
+const MODES: [&str; 2] = ["relay", "mirror"];
+const A: usize = 0;
+const B: usize = 1;
+/// The rounds that both have delivered before anything happens.
+const HEALTHY: i64 = 5;
+
+struct Scene {
+    storage: Storage,
+    is_down: Arc<AtomicBool>,
+    ports: Vec<u16>,
+    mode: &'static str,
+    names: Vec<String>,
+    start: i64,
+}
+
+impl Scene {
+    fn new(mode: &'static str, series: usize) -> Scene {
+        let is_down = Arc::new(AtomicBool::new(false));
+        let asked = is_down.clone();
+        let storage = Storage::start(move |got| match asked.load(Ordering::SeqCst) {
+            true if !got.points.is_empty() => Verdict::refuse(503, "down"),
+            _ => Verdict::take(),
+        });
+        let (names, start) = (names(series), now_ms() - 60_000);
+        Scene { storage, is_down, ports: ports(2), mode, names, start }
+    }
+
+    /// Starts a node without copies, so that only a transfer can tell it anything.
+    fn node(&self, place: usize) -> Proxy {
+        let proxy = Proxy::with("epoll", self.storage.endpoint.address, |cli| {
+            node(&self.ports, place)(cli);
+            cli.cluster_mode = Some(self.mode.into());
+            cli.health_expiry_max = Some("10s".into());
+            cli.cluster_copies = Some("false".into());
+        });
+        // A request without samples, of another group: it is taken once the node has heard its peer.
+        let other = request("a", 1, "X-Scope-OrgID: other\r\n", &[]);
+        assert_eq!(ask(&proxy, &other).status, 204);
+        proxy
+    }
+
+    fn round(&self, replica: usize, round: i64) -> Vec<u8> {
+        let (name, weight) = [("a", 5), ("b", 1)][replica];
+        let time = self.start + 1000 * round + 300 * replica as i64;
+        request(name, weight, "", &scrape(&self.names, time))
+    }
+
+    fn push(&self, node: &Proxy, replica: usize, round: i64) {
+        assert_eq!(ask(node, &self.round(replica, round)).status, 204);
+    }
+
+    fn push_healthy(&self, node: &Proxy) {
+        (0..HEALTHY).for_each(|round| [A, B].into_iter().for_each(|it| self.push(node, it, round)));
+    }
+
+    /// Restarts both nodes, of which the first leads. The group moves twice, each time to a new process.
+    fn restart_in_turn(&self, leader: Proxy) -> Proxy {
+        let other = self.node(1);
+        leader.running.stop();
+        let first = self.node(0);
+        other.running.stop();
+        first
+    }
+
+    fn assert_each_round_once(&self, end: i64) {
+        for name in [&self.names[0], &self.names[self.names.len() - 1]] {
+            let rounds = || self.storage.times(name).into_iter().map(|it| (it - self.start) / 1000);
+            until("the last round is stored", || {
+                sleep(Duration::from_millis(50));
+                rounds().next_back() >= Some(end - 1)
+            });
+            assert_eq!(Vec::from_iter(rounds()), Vec::from_iter(0..end), "{}", self.mode);
+        }
+    }
+}
+
+#[test]
+fn after_a_rolling_restart_the_standbys_late_rounds_are_covered_by_a_table_of_several_chunks() {
+    for mode in MODES {
+        // An entry has more than 50 bytes.
+        let scene = Scene::new(mode, COPIES_BATCH_BYTES / 50);
+        let leader = scene.node(0);
+        scene.push_healthy(&leader);
+        (HEALTHY..7).for_each(|round| scene.push(&leader, A, round));
+        let leader = scene.restart_in_turn(leader);
+        // The promoted source has died meanwhile.
+        (HEALTHY..9).for_each(|round| scene.push(&leader, B, round));
+        scene.assert_each_round_once(9);
+        leader.running.stop();
+    }
+}
+
+#[test]
+fn a_rolling_restart_in_an_outage_with_a_dead_promoted_source_keeps_the_standbys_rounds() {
+    for mode in MODES {
+        let scene = Scene::new(mode, 10);
+        let leader = scene.node(0);
+        scene.push_healthy(&leader);
+        scene.is_down.store(true, Ordering::SeqCst);
+        let mut open = leader.connect();
+        assert_eq!(open.ask(&scene.round(A, HEALTHY)).status, 503);
+        (HEALTHY..20).for_each(|round| scene.push(&leader, B, round));
+        drop(open);
+        let leader = scene.restart_in_turn(leader);
+        scene.is_down.store(false, Ordering::SeqCst);
+        scene.assert_each_round_once(20);
+        leader.running.stop();
+    }
+}
+
+#[test]
+fn a_lost_source_is_not_promoted_again_because_a_node_has_left() {
+    let scene = Scene::new("relay", 10);
+    let leader = scene.node(0);
+    scene.push_healthy(&leader);
+    let (other, mut standby, mut round) = (scene.node(1), leader.connect(), HEALTHY);
+    let mut push_standby = || {
+        assert_eq!(standby.ask(&scene.round(B, round)).status, 204);
+        sleep(Duration::from_millis(200));
+        round += 1;
+    };
+    let hand_overs = || leader.running.count(Counter::HandOvers);
+    until("the standby takes over", || {
+        push_standby();
+        hand_overs() > 0
+    });
+    let before = hand_overs();
+    other.running.stop();
+    (0..15).for_each(|_| push_standby());
+    assert_eq!(hand_overs(), before);
+    scene.assert_each_round_once(round);
+    leader.running.stop();
+}
+
+#[test]
+fn a_mirror_that_alone_is_pushed_to_gets_all_that_it_has_acknowledged_stored() {
+    let scene = Scene::new("mirror", 10);
+    let nodes = [0, 1].map(|place| scene.node(place));
+    let first = first_to_lead(&scene.ports);
+    scene.push(&nodes[first], A, 0);
+    let mut clients = [A, B].map(|_| nodes[1 - first].connect());
+    let mut round = 1;
+    while scene.storage.times("s0").len() < 5 {
+        assert!(round < 120, "nothing is stored");
+        for replica in [A, B] {
+            let request = scene.round(replica, round);
+            until("it is taken", || clients[replica].ask(&request).status == 204);
+        }
+        sleep(Duration::from_millis(500));
+        round += 1;
+    }
+    scene.assert_each_round_once(round);
+    nodes.into_iter().for_each(|node| node.running.stop());
+}
