@@ -469,12 +469,17 @@ fn a_retry_that_is_acknowledged_while_its_first_try_is_under_way_is_never_given_
     scene.elect([false, true]);
     let batch = scene.push(B, 52).expect("nobody is awaited");
     scene.answer(batch, THROTTLED);
+    // The sender never repeats this one, so in the end it counts as one that drops its requests.
+    let Admission::Taken { batch, .. } = scene.ledger.on_request(B, &[sample(8, 52)], scene.now)
+    else {
+        panic!("it is refused");
+    };
+    scene.answer(batch.expect("nobody is awaited"), THROTTLED);
     let replay = scene.poll_at(53);
     scene.elect([true, true]);
     assert!(replay.is_some() && scene.push(B, 52).is_none());
     scene.refuse(replay, THROTTLED, 200);
-    // By then the sender no longer counts as one that repeats.
-    assert!(scene.push(B, 68).is_none());
+    assert!(matches!(scene.request(B, 132), Admission::Ahead));
     assert_eq!(scene.counts(B).throttled, 0);
 }
 

@@ -62,8 +62,17 @@ fn planned_stops_and_sources_that_reach_one_mirror_cost_nothing() {
         let limits = world::World::new(Plan::without_failed_nodes(seed, mutation)).run()?;
         // These are limits of a single process too.
         let is_usual = |it: &&Limit| {
-            use Limit::{AtBegin, DiedWithBacklog, LateOfLostSource, StepUnknown};
-            matches!(it, AtBegin | StepUnknown | LateOfLostSource | DiedWithBacklog)
+            use Limit::*;
+            // Without a failure, the verdict grants the last two only to the cluster's first leader.
+            matches!(
+                it,
+                AtBegin
+                    | StepUnknown
+                    | LateOfLostSource
+                    | DiedWithBacklog
+                    | BelowFloor
+                    | UnseenHole
+            )
         };
         limits.iter().find(|it| !is_usual(it)).map_or(Ok(()), |limit| Err(format!("{limit:?}")))
     };

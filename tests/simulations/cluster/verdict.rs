@@ -236,22 +236,13 @@ impl Witness<'_> {
         };
         if self.is_lost(point.replica(), choice) {
             Some(Limit::LateOfLostSource)
-        } else if is_unknown || self.was_seated_apart(point, after, choice) {
+        } else if is_unknown {
             Some(Limit::LateOfUnknownSource)
         } else if self.all_had(choice).any(is_front) {
             Some(Limit::LateBehindFront)
         } else {
             (self.by_fastest_clock(waited) >= HOLD_WINDOW.0).then_some(Limit::LateBeyondWindow)
         }
-    }
-
-    /// Returns whether the later sample was taken by a second leader that had no sample of the other's source. It
-    /// has given them different seats, and no samples of one time have shown the next leader otherwise.
-    fn was_seated_apart(&self, point: Point, after: Point, choice: Choice) -> bool {
-        let is_near = |it: Point| {
-            it.replica() == point.replica() && it.at.abs_diff(point.at) <= HOLD_WINDOW.0
-        };
-        self.two_leaders(&[after]).is_some() && !self.all_had(choice).any(is_near)
     }
 
     /// Returns whether a replica has been silent for the expiry while a node listened, and ever since.
