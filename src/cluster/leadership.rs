@@ -113,7 +113,7 @@ impl Leadership {
     /// Allows this node to lead: all others have told how the groups stand, or can't be asked.
     pub fn settle(&mut self, now: Millis) {
         self.is_settled = true;
-        // A node that has not heard of this one yet takes itself for the first candidate.
+        // Wait before claiming: a peer that has not heard of this node yet may claim the same group.
         for group in self.groups.values_mut().filter(|it| it.status.is_some()) {
             group.yields_until = group.yields_until.max(now.after(ASK_EVERY.times(2)));
         }

@@ -285,7 +285,7 @@ impl Ledger {
         match twin.map(|twin| (twin, self.held[twin])) {
             None => {
                 self.held.link(&mut series.held, link);
-                // The series may have changed its interval since the samples around this one came.
+                // A sample of a backlog takes the interval of its successor, which came before any later change.
                 if let Some(next) = self.held[link].next.some() {
                     self.held[link].pace = self.held[link].pace.min(self.held[next].pace);
                 }
