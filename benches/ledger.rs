@@ -127,8 +127,10 @@ impl Pair {
             self.next_tick = now.after(BEAT);
             ledger.on_tick(now);
         }
-        while let Some(batch) = ledger.poll_batch(now) {
-            ledger.on_answer(batch, Answer::Stored, now);
+        while ledger.has_due(now) {
+            if let Some(batch) = ledger.poll_batch(now) {
+                ledger.on_answer(batch, Answer::Stored, now);
+            }
         }
         while ledger.poll_released().is_some() {}
         sent

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
@@ -29,6 +29,7 @@ use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::Event;
 use crate::election::identity::IdentityConfig;
 use crate::election::io::publish::publish;
+use crate::election::source::GroupId;
 use crate::election::thread_settings::MergeMode;
 use crate::journal::io::writer::HoldDirWriter;
 use crate::journal::outbox::Outbox;
@@ -80,6 +81,8 @@ pub struct Core {
     pub drained_cores: Arc<AtomicUsize>,
     /// Number of held requests that this core is sending.
     pub replays: Cell<usize>,
+    /// The groups whose held requests a task of this core is working through.
+    pub replaying: RefCell<BTreeSet<GroupId>>,
     pub parked: ParkedTasks,
     pub journal: CoreJournal,
     pub appends: PendingAppends,

@@ -62,6 +62,7 @@ pub fn is_done(core: &Core) -> bool {
     };
     let own = core.ledgers.all();
     core.replays.get() == 0
+        && core.replaying.borrow().is_empty()
         && (is_on_disk && is_alone || own.values().filter(|it| is_home(core, it)).all(is_sent))
 }
 
@@ -69,17 +70,39 @@ fn is_home(core: &Core, ledger: &SharedLedger) -> bool {
     ledger.home_core(core.cores) == core.handle.index
 }
 
+/// Sends what is due, one request in each turn of the core: a backlog must not hold up other groups.
 fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
-    while let Some(outgoing) = { shared.lock().poll_outgoing(core.moment()) } {
-        core.replays.set(core.replays.get() + 1);
-        let (core, shared) = (core.clone(), shared.clone());
-        monoio::spawn(async move {
-            let answer = send_held(&core, &shared.group, &outgoing).await;
-            shared.lock().on_answer(outgoing, answer, core.moment());
-            core.replays.set(core.replays.get() - 1);
-            send_due(&core, &shared);
-        });
+    if core.replaying.borrow().contains(&shared.group.id) || !send_next(core, shared) {
+        return;
     }
+    core.replaying.borrow_mut().insert(shared.group.id);
+    let (core, shared) = (core.clone(), shared.clone());
+    monoio::spawn(async move {
+        let slot = core.deadlines.slot();
+        slot.yield_to_others().await;
+        while send_next(&core, &shared) {
+            slot.yield_to_others().await;
+        }
+        core.replaying.borrow_mut().remove(&shared.group.id);
+    });
+}
+
+/// Returns whether more may be due.
+fn send_next(core: &Rc<Core>, shared: &Arc<SharedLedger>) -> bool {
+    let mut ledger = shared.lock();
+    let Some(outgoing) = ledger.poll_outgoing(core.moment()) else {
+        return ledger.has_due(core.now());
+    };
+    drop(ledger);
+    core.replays.set(core.replays.get() + 1);
+    let (core, shared) = (core.clone(), shared.clone());
+    monoio::spawn(async move {
+        let answer = send_held(&core, &shared.group, &outgoing).await;
+        shared.lock().on_answer(outgoing, answer, core.moment());
+        core.replays.set(core.replays.get() - 1);
+        send_due(&core, &shared);
+    });
+    true
 }
 
 /// Tries a request once.

@@ -135,6 +135,7 @@ fn new_core(
         cores: start.cores,
         drained_cores: start.drained_cores,
         replays: Cell::new(0),
+        replaying: RefCell::default(),
         parked: ParkedTasks::default(),
         journal: CoreJournal {
             hold_dir: start.hold_dir,

@@ -146,7 +146,7 @@ impl DeadlineSlot {
 
     /// Waits until the core has run its other tasks. A task that woke itself would be the next to
     /// run.
-    async fn yield_to_others(&self) {
+    pub async fn yield_to_others(&self) {
         let mut is_back = false;
         let round = poll_fn(|context| {
             if std::mem::replace(&mut is_back, true) {

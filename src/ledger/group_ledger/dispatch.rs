@@ -11,9 +11,9 @@ use crate::ledger::rule::{Duty, Next};
 use crate::ledger::table::SeriesIndex;
 use crate::ledger::word::is_always_final;
 
-/// One call looks at so many samples, some milliseconds of work. After an election a whole backlog is ready, and
+/// One call looks at so many samples, about a millisecond of work. After an election a whole backlog is ready, and
 /// other groups must not wait for that.
-const POLLED_STEPS_MAX: u64 = 100_000;
+const POLLED_STEPS_MAX: u64 = 10_000;
 
 /// More series than a request with a long backlog has. Others are looked at twice, which does no harm.
 const RECENT_SERIES: usize = 64;
@@ -28,13 +28,15 @@ impl RecentSeries {
 }
 
 impl Ledger {
-    /// Returns the next batch of held samples. To be called after each input and each tick, until there is none.
+    /// Returns whether [`Ledger::poll_batch`] has requests to look at.
+    pub fn has_due(&self, now: Millis) -> bool {
+        self.duty == Duty::Leads && !self.backoff.is_paused(now) && self.held.has_ready()
+    }
+
+    /// Returns the next batch of held samples. To be called after each input and each tick, while some are due.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
         let steps_max = self.held.steps() + POLLED_STEPS_MAX;
-        while self.duty == Duty::Leads
-            && !self.backoff.is_paused(now)
-            && self.held.steps() < steps_max
-        {
+        while self.has_due(now) && self.held.steps() < steps_max {
             let index = self.held.poll_ready()?;
             let request = &mut self.held[index];
             if now < request.retried_until && self.sources[request.source].is_live {

@@ -441,13 +441,20 @@ impl RequestLedger {
 
     /// Returns the next request of this program's own. Only the group's home core asks.
     pub fn poll_outgoing(&mut self, at: Moment) -> Option<Outgoing> {
-        if self.in_flight.len() >= OWN_REQUESTS_IN_FLIGHT_MAX || !self.group.may_send(|| at.now) {
-            return None;
-        }
+        self.may_send(at.now).then_some(())?;
         let outgoing = self.poll_held(at.now).or_else(|| self.poll_others(at.now));
         self.unanswered += usize::from(outgoing.is_some());
         self.release();
         outgoing
+    }
+
+    /// Returns whether [`RequestLedger::poll_outgoing`] has more to look at. One call does a bounded part of that.
+    pub fn has_due(&self, now: Millis) -> bool {
+        self.ledger.has_due(now) && self.may_send(now)
+    }
+
+    fn may_send(&self, now: Millis) -> bool {
+        self.in_flight.len() < OWN_REQUESTS_IN_FLIGHT_MAX && self.group.may_send(|| now)
     }
 
     fn poll_held(&mut self, now: Millis) -> Option<Outgoing> {

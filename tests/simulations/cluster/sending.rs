@@ -56,7 +56,13 @@ impl Node {
 
     /// Sends the samples that have waited in a ledger.
     pub fn send_due(&mut self, shared: &SharedLedger) {
-        while let Some(outgoing) = { shared.lock().poll_outgoing(self.moment()) } {
+        loop {
+            let outgoing = shared.lock().poll_outgoing(self.moment());
+            let outgoing = match outgoing {
+                Some(outgoing) => outgoing,
+                None if shared.lock().has_due(self.now()) => continue,
+                None => return,
+            };
             let seat = self.seat_of(&shared.group, &outgoing.source);
             let job = self.job_of(&seat, shared.home_core(self.cores), outgoing);
             self.send(job);

@@ -311,8 +311,10 @@ impl<'p> World<'p> {
     }
 
     fn poll(&mut self) {
-        while let Some(batch) = self.ledger.poll_batch(Millis(self.now)) {
-            self.send(batch, None);
+        while self.ledger.has_due(Millis(self.now)) {
+            if let Some(batch) = self.ledger.poll_batch(Millis(self.now)) {
+                self.send(batch, None);
+            }
         }
         self.release();
     }
