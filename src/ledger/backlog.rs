@@ -41,9 +41,14 @@ impl Backlog {
             }
             (_, last) => (last.map(|(_, slowest)| slowest), Some((now, position))),
         };
-        if Some(position) < self.piled_until {
+        if self.has_piled_up(position) {
             self.await_next(position, due);
         }
+    }
+
+    /// Returns whether a request at this position has had to wait for the endpoints.
+    pub fn has_piled_up(&self, position: i64) -> bool {
+        Some(position) < self.piled_until
     }
 
     /// Returns the position of the source's slowest shard, as of a minute or two ago.

@@ -79,7 +79,7 @@ pub enum Admission {
         /// Some samples wait, so the request has to be written to the journal.
         is_held: bool,
     },
-    /// The request would wait behind refused samples. Its source gets 503, and keeps it.
+    /// The request would wait behind refused samples, or behind its own backlog. Its source gets 503, and keeps it.
     Behind,
     /// Its source is a window ahead of the stored samples, and gets 503.
     Ahead,
@@ -380,6 +380,11 @@ impl Ledger {
         self.held.set_ready_where(|request| {
             now >= request.due || request.awaited.iter().any(has_passed)
         });
+        self.sources.iter_mut().for_each(|source| source.awaited_up_to = None);
+        for (source, horizon) in self.held.iter().flat_map(|(_, request)| &request.awaited) {
+            let awaited = &mut self.sources[*source].awaited_up_to;
+            *awaited = Some(*horizon).max(*awaited);
+        }
         let due = now.0 / SWEEP_EVERY.0;
         let parts = self.swept.max(due.saturating_sub(PARTS as u64))..due;
         let parts = parts.map(|part| part as usize % PARTS);

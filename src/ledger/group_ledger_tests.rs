@@ -933,3 +933,37 @@ fn memory_stays_bounded_when_each_scrape_brings_new_targets_that_are_down() {
     let most = |rounds: &[usize]| rounds.iter().copied().max().unwrap_or_default();
     assert!(most(&bytes[120..]) <= most(&bytes[60..120]) * 11 / 10, "{bytes:?}");
 }
+
+#[test]
+fn without_room_a_standbys_shard_is_not_taken_because_another_shard_of_the_promoted_source_is_ahead()
+ {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.on_request(A, &[sample(8, 100)], scene.now);
+    assert!(scene.push(B, 52).is_none() && scene.poll_at(52).is_none());
+    scene.ledger.set_room(Room::Short);
+    assert!(matches!(scene.request(B, 68), Admission::Full));
+    assert!(scene.push(A, 48).is_some());
+}
+
+#[test]
+fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_forwarded() {
+    let mut scene = Scene::empty();
+    let push = |scene: &mut Scene, source, second| {
+        let sample = |series: u128| Sample { target: TargetId::NONE, ..sample(series, second) };
+        (0..100).for_each(|series| _ = scene.deliver(source, &[sample(series)]));
+    };
+    for second in (0..=64).step_by(16) {
+        push(&mut scene, A, second);
+        push(&mut scene, B, second + 4);
+    }
+    scene.ledger.set_present(UnixMillis(1_000_000));
+    let batch = scene.push(A, 80).expect("it goes");
+    scene.answer(batch, FAILED);
+    let retry = scene.push(A, 80).expect("it goes again");
+    scene.answer(retry, Answer::Stored);
+    push(&mut scene, A, 112);
+    assert!(matches!(scene.request(A, 128), Admission::Behind));
+    push(&mut scene, B, 84);
+    push(&mut scene, B, 100);
+    assert!(scene.push(A, 128).is_some());
+}

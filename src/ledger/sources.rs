@@ -66,6 +66,8 @@ pub struct Source {
     resumed: (Millis, i64),
     pub retries: Retries,
     pub backlog: Backlog,
+    /// The latest [`horizon`] that a held sample waits for this source to pass, as of the last tick.
+    pub awaited_up_to: Option<i64>,
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
@@ -193,6 +195,7 @@ impl Sources {
             resumed: (Millis(0), i64::MIN),
             retries: Retries::default(),
             backlog: Backlog::default(),
+            awaited_up_to: None,
             held_requests: 0,
             counts,
         };

@@ -6,14 +6,17 @@
 //! | a request is refused as | if |
 //! |---|---|
 //! | [`Admission::Behind`] | it is the promoted source's, and would wait behind samples that the endpoints have refused |
+//! | [`Admission::Behind`] | it is of a large backlog, and its source has the round before it held |
 //! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series |
 //! | [`Admission::Full`] | the group has its share of the memory, and nobody needs the request to get on |
 //!
-//! The source that is furthest behind is refused only while the endpoints are the obstacle. So a catch-up is a
+//! A request that held samples wait for is refused only while the endpoints are the obstacle. So a catch-up is a
 //! merge of ordered streams, and two sources never wait for each other.
 
 use super::{Admission, Ledger, Room, time_of};
-use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX};
+use crate::base::limits::{
+    OWN_REQUESTS_IN_FLIGHT_MAX, SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX,
+};
 use crate::base::time::Millis;
 use crate::ledger::held::{RetryCause, State};
 use crate::ledger::rule::{Duty, lead_max};
@@ -31,11 +34,13 @@ struct Obstacles {
     refused: bool,
     /// A held sample is more than a window older.
     window: bool,
-    /// The request's source has an earlier sample held.
-    own_sample: bool,
+    /// The number of samples before which the request's source has another one held.
+    own_samples: usize,
     /// A round is missing before the sample.
     gap: bool,
     unknown_series: bool,
+    /// A held sample may wait for the request to show its series' interval.
+    unknown_step: bool,
 }
 
 impl Ledger {
@@ -44,30 +49,41 @@ impl Ledger {
         &mut self,
         source: Slot,
         samples: &[Sample],
-        position: i64,
+        (oldest, position): (i64, i64),
         now: Millis,
     ) -> Option<Admission> {
         let leads = self.duty == Duty::Leads;
         let is_promoted = leads && self.sources.is_promoted(source);
         let may_be_behind = is_promoted && (self.refused > 0 || self.backoff.is_refusing(now));
         let may_be_ahead = self.held.oldest_position().saturating_add(self.window_ms()) < position;
-        if !may_be_behind && !may_be_ahead && self.room < Room::Short {
+        // A catch-up that piles up takes the memory that the merge needs, and three times the work of forwarding.
+        let may_pile_up = leads
+            && !self.backoff.is_failing()
+            && self.sources[source].held_requests > OWN_REQUESTS_IN_FLIGHT_MAX
+            && self.sources[source].backlog.has_piled_up(position);
+        if !may_be_behind && !may_be_ahead && !may_pile_up && self.room < Room::Short {
             return None;
         }
         let met = self.obstacles(source, samples, position, now);
+        let is_needed = !self.is_sending()
+            && (met.unknown_step || self.sources[source].awaited_up_to >= Some(oldest));
+        let piles_up = may_pile_up && !is_needed && 2 * met.own_samples > samples.len();
+        let has_own = met.own_samples > 0;
         let lacks_room = match (self.is_furthest_behind(source, position, now), is_promoted) {
             _ if self.room < Room::Short => false,
             _ if !leads => true,
             (_, false) if self.room == Room::Full && met.unknown_series => true,
-            (true, true) => self.is_sending() && met.own_sample,
-            (true, false) => self.is_sending() && (met.own_sample || self.backoff.is_failing()),
-            (false, true) => met.own_sample || met.gap,
+            _ if is_needed => false,
+            (true, true) => has_own,
+            (true, false) => has_own || self.is_sending() && self.backoff.is_failing(),
+            (false, true) => has_own || met.gap,
             (false, false) => true,
         };
         match () {
             () if is_promoted && met.refused => Some(Admission::Behind),
             () if met.window => Some(Admission::Ahead),
-            () => lacks_room.then_some(Admission::Full),
+            () if lacks_room => Some(Admission::Full),
+            () => piles_up.then_some(Admission::Behind),
         }
     }
 
@@ -122,7 +138,8 @@ impl Ledger {
             let is_awaited = is_promoted && stored.newest.is_none() && oldest <= self.floor.time;
             met.window |=
                 !is_awaited && oldest.saturating_add(self.lead_max(series)) < time.min(position);
-            met.own_sample |= sent.is_some_and(|it| it.time() >= oldest);
+            met.unknown_step |= pace.is_none();
+            met.own_samples += usize::from(sent.is_some_and(|it| it.time() >= oldest));
         }
         met
     }

@@ -36,7 +36,8 @@ impl Ledger {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
         if let Some(Push { fingerprint, position }) = push
-            && let Some(refusal) = self.refusal(source, samples, position, now)
+            && let Some(refusal) =
+                self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
             self.sources[source].retries.on_failed(fingerprint);
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.

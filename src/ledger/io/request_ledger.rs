@@ -90,7 +90,7 @@ pub enum Intake {
     /// The source gets the answer to `outgoing`, or 204 if there is none. The request has to be written to the
     /// journal before, if it is held.
     Taken { outgoing: Option<Outgoing>, is_held: bool },
-    /// The request would wait behind samples that the endpoints have refused.
+    /// The request would wait behind samples that the endpoints have refused, or behind its own backlog.
     Behind,
     /// The request's source is a window ahead of the stored samples.
     Ahead,
