@@ -967,3 +967,15 @@ fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_
     push(&mut scene, B, 100);
     assert!(scene.push(A, 128).is_some());
 }
+
+#[test]
+fn a_source_that_is_only_refused_shows_whose_replica_it_is() {
+    let mut scene = Scene::empty();
+    scene.elect([false, true]);
+    scene.play(&[(B, 4), (B, 20)]);
+    let batch = scene.push(B, 36).expect("it goes");
+    scene.answer(batch, FAILED);
+    scene.elect([true, true]);
+    assert!(matches!(scene.request(A, 48), Admission::Behind));
+    assert_eq!(scene.ledger.census(A).map(|it| it.percent_with(B)), Some(100));
+}

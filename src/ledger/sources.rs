@@ -71,6 +71,8 @@ pub struct Source {
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
+    /// The time that its requests have reached without those that were refused.
+    pub taken_until: i64,
     /// The oldest sample of its first request since it was lost.
     pub back_since: Option<i64>,
     /// Its samples up to this time have come through another node. They may come again, and are no backfill.
@@ -183,6 +185,7 @@ impl Sources {
             first: None,
             back_since: None,
             newest: i64::MIN,
+            taken_until: i64::MIN,
             duplicates_until: i64::MIN,
             predecessor: None,
             census: None,

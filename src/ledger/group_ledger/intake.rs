@@ -40,6 +40,7 @@ impl Ledger {
                 self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
             self.sources[source].retries.on_failed(fingerprint);
+            self.count_refused_in_census(source, samples, now);
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
             if self.is_sending() || self.duty == Duty::Follows {
                 self.on_delayed(source, position, now);
@@ -197,10 +198,12 @@ impl Ledger {
         }
         self.held.set_position(request, push.map_or(self.held[request].oldest, |it| it.position));
         self.held[request].is_retry = is_retry;
+        let taken_until = &mut self.sources[source].taken_until;
+        *taken_until = samples.last().map_or(*taken_until, |it| time_of(it).max(*taken_until));
         // The sender has not dropped these after all, so the storage decides about them.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
-        let census_every = if samples.len() < CENSUS_WHOLE_MAX { 1 } else { CENSUS_EVERY };
+        let census_every = census_every(samples);
         for link in order_of(samples).map(|place| Link { request, place }) {
             let (series, stamp) = (self.held[link].series, self.held.stamp(link));
             if series == SeriesIndex::NONE {
@@ -308,6 +311,21 @@ impl Ledger {
         is_older
     }
 
+    /// A source that is only refused would otherwise seem to have no series in common with its replicas.
+    fn count_refused_in_census(&mut self, source: Slot, samples: &[Sample], now: Millis) {
+        let every = census_every(samples);
+        for sample in samples.iter().step_by(every as usize) {
+            // A series whose senders are all gone says nothing about those that are refused.
+            let has_sender = |index: &SeriesIndex| {
+                self.table[*index].newest().any(|it| self.sources[it.source()].is_live)
+            };
+            if let Some(index) = self.table.find(sample.series).filter(has_sender) {
+                let stamp = Stamp::new(time_of(sample), source, sample.kind);
+                self.count_in_census(index, stamp, (false, every), now);
+            }
+        }
+    }
+
     fn count_in_census(
         &mut self,
         index: SeriesIndex,
@@ -320,9 +338,10 @@ impl Ledger {
             return;
         };
         let mut census = self.sources[own].census.take().unwrap_or_else(|| Census::new(now));
-        // A source that is behind, or silent, has not given up its series.
+        // A source that is behind, silent or refused has not given up its series.
         let sends = |it: &Stamp| {
-            let front = self.sources[it.source()].front().unwrap_or(i64::MIN);
+            let other = &self.sources[it.source()];
+            let front = other.front().unwrap_or(i64::MIN).min(other.taken_until);
             it.source() != own
                 && !it.is_marker()
                 && horizon(it.time() + 2 * pace.gap, pace.step) >= sample.time().min(front)
@@ -334,6 +353,10 @@ impl Ledger {
         }
         self.sources[own].census = Some(census);
     }
+}
+
+fn census_every(samples: &[Sample]) -> u32 {
+    if samples.len() < CENSUS_WHOLE_MAX { 1 } else { CENSUS_EVERY }
 }
 
 /// Returns the places of a request's samples, in the order in which they are taken in.

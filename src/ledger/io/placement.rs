@@ -15,6 +15,7 @@ use crate::election::replica_notes::ReplicaNote;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::ledger::census::Census;
+use crate::ledger::group_ledger::Ledger;
 use crate::ledger::io::context::LedgerContext;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::label_watch::LabelWatch;
@@ -46,7 +47,7 @@ impl Placement {
         &mut self,
         id: SourceId,
         census: Census<SourceId>,
-        (group, ranking): (&Arc<GroupState>, &Ranking),
+        (group, ranking, ledger): (&Arc<GroupState>, &Ranking, &Ledger),
         context: &LedgerContext,
     ) {
         let Some((seat, source)) = ranking.find(id) else { return };
@@ -66,7 +67,14 @@ impl Placement {
         source.on_census(others.any(lacks));
         // A promoted source that this process has not heard yet has no series in common with anybody.
         let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
-        let can_compare = promoted.is_none_or(|(_, it)| it.newest_sample().is_some());
+        // One that has just come back may show in its running census what the finished ones have missed.
+        let is_undecided = |other: SourceId| {
+            let so_far = ledger.census(other).map(|it| it.percent_with(id));
+            self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
+                && so_far >= Some(REPLICA_PERCENT_MIN)
+        };
+        let can_compare =
+            promoted.is_none_or(|(_, it)| it.newest_sample().is_some() && !is_undecided(it.id));
         if can_compare && self.place(seat, source, group, context).is_some() {
             source.on_placed();
         }

@@ -33,7 +33,8 @@ impl RequestLedger {
         self.follow_lead(at);
         self.ledger.on_tick(at.now);
         while let Some((source, census)) = self.ledger.poll_census(at.now) {
-            self.placement.on_census(source, census, (&self.group, &self.ranking), &self.context);
+            let known = (&self.group, &self.ranking, &self.ledger);
+            self.placement.on_census(source, census, known, &self.context);
             self.follow_election(None, at);
         }
         self.shrink_sparse(reader, counters, at.now);
