@@ -979,3 +979,20 @@ fn a_source_that_is_only_refused_shows_whose_replica_it_is() {
     assert!(matches!(scene.request(A, 48), Admission::Behind));
     assert_eq!(scene.ledger.census(A).map(|it| it.percent_with(B)), Some(100));
 }
+
+#[test]
+fn held_and_sent_records_that_lie_far_apart_are_inherited_in_linear_time() {
+    let steps_per_round = |lead: i64| {
+        let (mut scene, now) = (Scene::empty(), Millis(0));
+        scene.ledger.set_duty(Duty::Follows, now);
+        for round in 0..2 * lead {
+            scene.ledger.on_acknowledged(A, &[sample(7, 16 * round)], now);
+            if round >= lead {
+                scene.ledger.on_sent_elsewhere(A, &[sample(7, 16 * (round - lead))], now);
+            }
+        }
+        scene.ledger.steps() / lead as u64
+    };
+    let [short, long] = [100, 2_000].map(steps_per_round);
+    assert!(long <= short + 1, "{short}, {long}");
+}

@@ -108,6 +108,13 @@ impl HeldRequest {
     }
 }
 
+/// A source's new samples may take turns with old ones: its retries, or those that another process has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cursor {
+    Newer,
+    Older,
+}
+
 #[derive(Debug, Default)]
 pub struct HeldRequests {
     all: Vec<Option<HeldRequest>>,
@@ -117,7 +124,7 @@ pub struct HeldRequests {
     /// Ready requests that wait for the answer to another one's batch, so that they go in one piece.
     deferred: BTreeMap<(RequestIndex, RequestId), RequestIndex>,
     /// The place in a long chain at which a source's sample was last looked for.
-    cursors: BTreeMap<(SeriesIndex, Slot), Link>,
+    cursors: BTreeMap<(SeriesIndex, Slot, Cursor), Link>,
     /// No request has an earlier position. `None`: none has come since the last count.
     oldest_position: Option<i64>,
     /// See [`HeldRequests::steps`].
@@ -237,8 +244,10 @@ impl HeldRequests {
 
     /// Returns the last sample of the chain from `first` that is older than `time`.
     fn last_before(&mut self, first: Link, time: i64, source: Slot) -> Option<Link> {
-        let key = (self[first.some()?].series, source);
+        let series = self[first.some()?].series;
         let is_before = |link: &Link| self[*link].time < time;
+        let is_newer = self.cursors.get(&(series, source, Cursor::Newer)).is_none_or(is_before);
+        let key = (series, source, if is_newer { Cursor::Newer } else { Cursor::Older });
         let cursor = self.cursors.get(&key).copied().filter(is_before);
         let walk = self.chain(cursor.unwrap_or(first)).take_while(is_before);
         let (steps, last) = walk.enumerate().last()?;
@@ -275,7 +284,7 @@ impl HeldRequests {
             None => *first = next,
         }
         let series = self[link].series;
-        let all = (series, Slot(0))..=(series, Slot(u16::MAX));
+        let all = (series, Slot(0), Cursor::Newer)..=(series, Slot(u16::MAX), Cursor::Older);
         while let Some((&key, _)) = self.cursors.range(all.clone()).find(|(_, it)| **it == link) {
             match before {
                 Some(before) => _ = self.cursors.insert(key, before),
