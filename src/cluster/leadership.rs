@@ -514,16 +514,20 @@ impl Leadership {
     }
 
     /// Living nodes, the best leader for this group first. A leader whose process began anew comes
-    /// last: it has lost the requests that it held, and the others may still hold them.
+    /// last: it has lost the requests that it held, and the others may still hold them. A leader that was only
+    /// taken for dead comes first: no other node knows as well what is stored.
     pub fn candidates(&self, key: GroupKey) -> Vec<Node> {
         let leader = self.groups.get(&key).and_then(|it| it.status.as_ref()).map(|it| it.leader);
         let began_anew =
             |node: &Node| leader.is_some_and(|leader| node.is_later_process_than(leader));
+        let is_back = |node: &Node| {
+            leader.is_some_and(|it| it.address == node.address && it.generation < node.generation)
+        };
         let mut nodes: Vec<Node> =
             self.others.iter().copied().chain((!self.is_leaving).then_some(self.me)).collect();
         nodes.sort_by_key(|node| {
             let score = std::cmp::Reverse((key.score(node.address), node.address));
-            (began_anew(node), score)
+            (began_anew(node), !is_back(node), score)
         });
         nodes
     }

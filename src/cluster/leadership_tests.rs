@@ -157,6 +157,19 @@ fn a_node_that_has_just_started_lets_the_others_hear_of_it_before_it_claims() {
 }
 
 #[test]
+fn a_leader_that_was_taken_for_dead_comes_before_the_first_in_order() {
+    let (name, back) = (group_of(1), Node { generation: 2, ..node(2) });
+    let mut first = one(1, 3, LeaseRequirement::NotRequired);
+    first.on_status(status(&name, 3, 2), NOW);
+    first.on_members(node(1), [back, node(3)].into(), NOW);
+    assert_eq!(first.leader(&name), GroupLeader::Nobody);
+    let mut second = one(2, 3, LeaseRequirement::NotRequired);
+    second.on_status(status(&name, 3, 2), NOW);
+    second.on_members(back, [node(1), node(3)].into(), NOW);
+    assert_eq!(second.leader(&name), GroupLeader::ThisNode);
+}
+
+#[test]
 fn a_leader_that_begins_anew_is_followed_by_one_that_was_there() {
     let name = group_of(1);
     let again = Node { generation: 60_000, ..node(1) };
