@@ -79,7 +79,7 @@ pub struct ClusterMember {
     others: BTreeSet<Node>,
     /// Addresses at which other nodes take copies. Those of earlier releases take none.
     copies_at: BTreeMap<Node, SocketAddr>,
-    transfers_at: BTreeMap<Node, SocketAddr>,
+    transfers_at: BTreeMap<Node, Peer>,
     /// Reports of other nodes that nobody has taken yet.
     heard_sources: Vec<(Node, Vec<(SourceKey, Millis)>)>,
     addresses: BTreeMap<Node, NodeAddresses>,
@@ -211,7 +211,8 @@ impl ClusterMember {
             ClusterMessage::TakesTransfers(from, listen) => {
                 // The announcement may come before the membership protocol knows the node.
                 self.transfers_at.retain(|node, _| self.others.contains(node));
-                self.transfers_at.insert(from, listen);
+                let peer = Peer { listen, generation: from.generation, known_since: now };
+                self.transfers_at.entry(from).or_insert(peer);
             }
             ClusterMessage::HeardSources(from, sources) => self.heard_sources.push((from, sources)),
             ClusterMessage::Addresses(from, addresses) => {
@@ -430,8 +431,7 @@ impl ClusterMember {
 
     /// Returns a living node as the receiver of transfers. `None`: it has not said that it takes them.
     pub fn peer(&self, node: Node) -> Option<Peer> {
-        let listen = *self.transfers_at.get(&node).filter(|_| self.others.contains(&node))?;
-        Some(Peer { listen, generation: node.generation })
+        self.transfers_at.get(&node).copied().filter(|_| self.others.contains(&node))
     }
 
     /// Tells all others which sources push to this node, each with its silence.

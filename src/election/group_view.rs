@@ -72,6 +72,8 @@ pub struct Peer {
     pub listen: SocketAddr,
     /// A node that has restarted has another one, and may have lost what it was given.
     pub generation: u64,
+    /// Requests that sources have pushed before may have gone to an earlier process of the node.
+    pub known_since: Millis,
 }
 
 /// Number of a view. A higher epoch is a later decision.

@@ -7,13 +7,15 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use crate::base::limits::BEAT;
+use crate::base::limits::{BEAT, SENDER_BATCH_WAIT_MAX};
 use crate::base::time::Millis;
 
 #[derive(Debug, Default)]
 pub struct MirrorState {
     /// The last request that no other node has relayed. 0: there was none.
     heard_directly: AtomicU64,
+    /// The last time at which a leader is known to have heard the source.
+    heard_by_leader: AtomicU64,
     reach: AtomicU8,
 }
 
@@ -40,6 +42,16 @@ impl MirrorState {
         Some(Millis(self.heard_directly.load(Ordering::Relaxed))).filter(|it| *it > Millis(0))
     }
 
+    pub fn on_heard_by_leader(&self, heard: Millis) {
+        self.heard_by_leader.fetch_max(heard.0, Ordering::Relaxed);
+    }
+
+    /// Returns whether no leader has confirmed a request that has come at this time.
+    pub fn is_unconfirmed(&self, arrived: Millis) -> bool {
+        let heard = Millis(self.heard_by_leader.load(Ordering::Relaxed));
+        self.reach() != Reach::Both && arrived.after(SENDER_BATCH_WAIT_MAX) > heard
+    }
+
     pub fn reach(&self) -> Reach {
         let all = [Reach::Both, Reach::Unconfirmed, Reach::OnlyHere, Reach::Relayed];
         all[usize::from(self.reach.load(Ordering::Relaxed))]
@@ -56,5 +68,20 @@ impl MirrorState {
     pub fn on_transferred(&self) {
         let (from, to) = (Reach::OnlyHere as u8, Reach::Relayed as u8);
         let _ = self.reach.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_that_a_leader_has_confirmed_stay_confirmed() {
+        let state = MirrorState::default();
+        state.on_heard_by_leader(Millis(20_000));
+        assert!(!state.is_unconfirmed(Millis(21_000)));
+        state.set_reach(Reach::Unconfirmed);
+        let arrivals = [3_000, 19_000, 21_000].map(Millis);
+        assert_eq!(arrivals.map(|it| state.is_unconfirmed(it)), [false, true, true]);
     }
 }

@@ -969,6 +969,33 @@ fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_
 }
 
 #[test]
+fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_source() {
+    let mut scene = Scene::empty();
+    scene.ledger.set_floor(Floor { time: 60_000, whole_until: i64::MAX });
+    let first = scene.push(A, 0).expect("the promoted source's sample goes");
+    assert!([4, 20].iter().all(|second| scene.push(B, *second).is_none()));
+    scene.ledger.on_settled_elsewhere(UnixMillis(5_000), |_| true);
+    scene.drain_at(20);
+    scene.answer(first, FAILED);
+    scene.elect([false, true]);
+    scene.drain_at(40);
+    assert_eq!(scene.counts(B).stored, 1);
+}
+
+#[test]
+fn a_sample_in_doubt_that_the_leaders_mark_ends_still_covers_its_round() {
+    let (mut scene, now) = (Scene::empty(), Millis(0));
+    scene.ledger.set_duty(Duty::Follows, now);
+    let had = scene.ledger.on_sent_elsewhere(A, &[sample(7, 0), sample(7, 16)], now);
+    assert!([20, 36].iter().all(|second| scene.push(B, *second).is_none()));
+    scene.ledger.on_settled_elsewhere(UnixMillis(18_000), |request| request <= had);
+    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.elect([false, true]);
+    scene.drain_at(60);
+    assert_eq!((scene.counts(B).covered, scene.counts(B).stored), (1, 1));
+}
+
+#[test]
 fn a_source_that_is_only_refused_shows_whose_replica_it_is() {
     let mut scene = Scene::empty();
     scene.elect([false, true]);

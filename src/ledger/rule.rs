@@ -39,8 +39,8 @@ const WORD_ASKED_EVERY: Millis = Millis(1_000);
 
 /// The time up to which the storage may have samples that the ledger has never seen.
 ///
-/// A standby's sample below it is covered if the promoted source has the series. Else a standby's backlog
-/// would be stored a second time.
+/// A standby's sample below it is covered once the promoted source has reached its round in that series. Else a
+/// standby's backlog would be stored a second time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Floor {
     pub time: i64,
@@ -158,7 +158,10 @@ impl Rule<'_> {
         self.is_below_floor(link) && {
             let promoted = self.sources[self.held[link.request].source].replicas[0];
             // A sample that has ended without being stored, as after a 401, covers nothing.
-            self.series.newest_of(promoted).map(Stamp::time) > self.sources[promoted].denied_until
+            let sent = self.series.newest_of(promoted).map(Stamp::time);
+            // The promoted source sends in order, so it can't have delivered a round that it has not reached.
+            let round = self.held[link].time - self.pace(link).map_or(0, Pace::half);
+            sent > self.sources[promoted].denied_until && sent >= Some(round)
         }
     }
 

@@ -51,8 +51,8 @@ pub fn on_batch(
                 if is_transfer {
                     let (ledger, inherited, reading) =
                         read(ledgers, reader, (&seat, &source), inherited);
-                    let taken =
-                        ledger.lock().on_transferred_request(&source, &inherited, reading, at);
+                    let request = (&inherited, record.time);
+                    let taken = ledger.lock().on_transferred_request(&source, request, reading, at);
                     taken.map_err(|Moving| Refusal::ShuttingDown)?;
                 } else {
                     inherit(ledgers, reader, (&seat, &source), inherited, at);

@@ -46,6 +46,7 @@ impl MirrorWatch {
                 heard_here.extend((leader == Some(member.me())).then(|| (key, now.since(heard))));
                 let since = other.and_then(|leader| {
                     let there = self.heard_elsewhere.get(&(leader, key));
+                    there.iter().for_each(|(there, _)| source.mirror.on_heard_by_leader(*there));
                     there
                         .is_none_or(|(there, _)| there.after(SENDER_BATCH_WAIT_MAX) < heard)
                         .then_some(())?;

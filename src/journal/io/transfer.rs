@@ -22,7 +22,7 @@ pub fn encode(
     time: UnixMillis,
 ) -> Vec<u8> {
     let (seats, mut bytes) = (groups.seats_of(group), Vec::new());
-    let mut put = |source: &SourceState, content: RecordContent<'_>| {
+    let mut put = |source: &SourceState, content: RecordContent<'_>, time| {
         let seat = seats.iter().find(|seat| source.is_in(seat.id)).unwrap_or(group);
         let mut record = record_of(seat, source, content, time);
         if !source.is_live() {
@@ -32,17 +32,17 @@ pub fn encode(
     };
     for (source, slot) in &batch.sources {
         let slot = slot.map_or(u64::MAX, |slot| slot.0.into());
-        put(source, RecordContent::plain(RecordKind::Source, slot, &[]));
+        put(source, RecordContent::plain(RecordKind::Source, slot, &[]), time);
     }
     if let Some((chunk, (source, _))) = batch.table.as_ref().zip(batch.sources.first()) {
-        put(source, RecordContent::plain(RecordKind::Table, 0, chunk));
+        put(source, RecordContent::plain(RecordKind::Table, 0, chunk), time);
     }
-    for (source, inherited) in &batch.requests {
+    for (source, inherited, recorded) in &batch.requests {
         // No head of ours is unreadable.
         let Some(head) = inherited.request().and_then(&common_head) else { continue };
         match inherited {
-            Inherited::Held(request) => put(source, RecordContent::held(request, &head)),
-            Inherited::Sent(request) => put(source, RecordContent::sent(request, &head)),
+            Inherited::Held(request) => put(source, RecordContent::held(request, &head), *recorded),
+            Inherited::Sent(request) => put(source, RecordContent::sent(request, &head), *recorded),
             Inherited::Answered(_) => {}
         }
     }

@@ -46,6 +46,10 @@ impl Ledger {
     /// All older samples have ended at the other process, of the requests that it had by then.
     pub fn on_settled_elsewhere(&mut self, before: UnixMillis, had: impl Fn(RequestId) -> bool) {
         for link in self.waiting_before(before.0, had) {
+            // A sample that was sent keeps its round, also against one that has come later.
+            if self.held[link].state.is_refused() {
+                self.table[self.held[link].series].on_stored_elsewhere(self.held.stamp(link));
+            }
             self.end(link, |counts| counts.covered += 1);
         }
     }

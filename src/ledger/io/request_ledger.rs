@@ -173,6 +173,8 @@ struct Transfers {
     is_draining: bool,
     /// The floor of a leader whose whole table has come, and when.
     floor: Option<(Floor, Millis)>,
+    /// The last time at which a leader's table has come.
+    table_came: Option<Millis>,
     /// Since then a transfer of the lead waits for the endpoints' answers.
     waits_since: Option<Millis>,
 }
@@ -561,6 +563,13 @@ impl HeldBody {
         let (source, request) = (source.clone(), request.clone());
         let (arrived, recorded) = (at.now, at.unix_now);
         HeldBody { source, request, arrived, recorded, only_samples: None, also_at }
+    }
+
+    /// Returns the request's arrival, if a leader's low mark after that time says that its older samples have ended.
+    fn recorded_for_leader(&self) -> Option<UnixMillis> {
+        let is_unheard =
+            self.also_at == AlsoAt::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
+        (!is_unheard).then_some(self.recorded)
     }
 
     fn outgoing(&self, part: Option<Part>, patience: Patience, ticket: Ticket) -> Outgoing {

@@ -38,6 +38,14 @@ impl Disturbances {
         }
     }
 
+    /// A node stands still. It can't end a split of the cluster before it runs again.
+    pub fn prolong_splits(&mut self, time: RangeInclusive<u64>) {
+        let (from, to) = time.into_inner();
+        if self.during(&(from..=from)).any(|it| matches!(it, Cause::Cut | Cause::Lossy)) {
+            self.0.push((Cause::Cut, from, to));
+        }
+    }
+
     pub fn end(&mut self, cause: Cause, now: u64) {
         self.0.iter_mut().filter(|it| it.0 == cause && it.2 == u64::MAX).for_each(|it| it.2 = now);
     }

@@ -83,7 +83,12 @@ impl World {
     fn note_disturbance(&mut self, fault: Fault) {
         let (all, now) = (&mut self.record.disturbances, self.now);
         match fault {
-            Fault::Stop(place, until) => all.add(Cause::Failed(place), now..=until),
+            Fault::Stop(place, until) => {
+                all.add(Cause::Failed(place), now..=until);
+                if self.plan.leased == Leased::Not {
+                    all.prolong_splits(now..=until);
+                }
+            }
             Fault::Cut(..) => all.begin(Cause::Cut, now),
             Fault::Mend => all.end(Cause::Cut, now),
             Fault::Lose(LOST_PERCENT_HEAVY) => all.begin(Cause::Lossy, now),

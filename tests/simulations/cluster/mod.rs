@@ -34,6 +34,8 @@ use verdict::Limit;
 const SEEDS: u64 = 1_000;
 /// At least one of these seeds must find each mutation.
 const SEEDS_OF_MUTATION: u64 = 400;
+/// Seeds of a scene that few of the others come upon.
+const SEEDS_OF_SCENE: u64 = 200;
 
 const CLUSTER: Seeds = Seeds { prefix: "CLUSTER", module: "cluster" };
 
@@ -78,6 +80,12 @@ fn planned_stops_and_sources_that_reach_one_mirror_cost_nothing() {
     };
     CLUSTER.assert_all_hold(SEEDS_OF_MUTATION, |seed| run(seed, Mutation::None));
     CLUSTER.assert_all_caught(SEEDS_OF_MUTATION, Mutation::OF_TRANSFERS, run);
+}
+
+#[test]
+fn two_deaths_in_one_outage_violate_no_promise() {
+    let run = |seed| world::World::new(Plan::with_two_deaths_in_an_outage(seed)).run();
+    CLUSTER.assert_all_hold(SEEDS_OF_SCENE, run);
 }
 
 #[test]

@@ -166,6 +166,25 @@ impl Plan {
         plan
     }
 
+    /// Two leaders die in one long outage, each with the promoted source, and the first is back at once.
+    pub fn with_two_deaths_in_an_outage(seed: u64) -> Plan {
+        let mut plan = Plan::of(seed, Mutation::None);
+        let dice = &mut plan.dice;
+        let begin = FIRST + dice.between(5_000, 15_000);
+        let first = begin + dice.between(35_000, 50_000);
+        let second = first + dice.between(5_000, 15_000);
+        plan.calm = second + dice.between(5_000, 20_000);
+        plan.faults = vec![
+            (begin, Fault::Endpoint(Mood::Failing)),
+            (first, Fault::KillBoth),
+            (first + dice.between(300, 3_000), Fault::Revive),
+            (second, Fault::KillBoth),
+            (second + dice.between(300, 5_000), Fault::Mend),
+            (plan.calm, Fault::Endpoint(Mood::Well)),
+        ];
+        plan
+    }
+
     fn make_sources(&mut self, dice: &mut Dice) {
         let count = dice.one_of(&[2, 2, 3]);
         let one_weight = dice.chance(60);

@@ -38,6 +38,8 @@ pub struct Known {
     pub pushed_again: Option<u64>,
     /// A record had the sample.
     pub inherited: Option<u64>,
+    /// That record, or a later one, was of a transfer.
+    pub transferred: Option<u64>,
     /// The process has chosen it for the endpoint, or has heard that another one has.
     pub sent: Option<u64>,
     pub stored: Option<u64>,
@@ -163,8 +165,10 @@ impl Record {
                 self.traffic += points.len() as u64;
             }
             News::Returned(job) => process.note_stored(&self.jobs[&(at, job)].0, now, turn),
-            News::Held(points) | News::Transferred(points) => {
-                process.note(&points, now, |it| &mut it.inherited)
+            News::Held(points) => process.note(&points, now, |it| &mut it.inherited),
+            News::Transferred(points) => {
+                process.note(&points, now, |it| &mut it.inherited);
+                process.note(&points, now, |it| &mut it.transferred);
             }
             News::Sent(digest, points) => {
                 process.note(&points, now, |it| &mut it.inherited);

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use highlander::base::limits::{LOW_MARK_SLACK, PROGRESS_LATE, SENDER_BATCH_WAIT_MAX};
 use highlander::cluster::io::cluster_sync::ClusterMode;
 
 use crate::cluster::node::{EXPIRY, HOLD_WINDOW};
@@ -15,6 +14,14 @@ use crate::cluster::record::{JobId, Known, Record, Term};
 use crate::cluster::sender::{Point, REPLICAS_MAX};
 use crate::cluster::world::At;
 use crate::judge::{Case, Finding, Interval, Sample};
+
+// These are the manual's numbers. If they came from the program, it could widen its own limits.
+/// The time for which a sender lets a batch wait.
+const BATCH_WAIT: u64 = 5_000;
+/// A new leader may send samples again that are so much older than the last low mark.
+const UNTOLD: i64 = 10_000;
+/// The age of a leader's last report when it dies.
+const TOLD_LATE: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
@@ -206,21 +213,20 @@ impl Witness<'_> {
     }
 
     fn held_elsewhere(&self, point: Point, choice: Choice) -> Option<Limit> {
-        // A mirror gets each sample from its source, whatever other nodes have.
-        let is_on_its_way = |by: &At| self.plan.mode == ClusterMode::Relay || by.0 == choice.by.0;
         let holders = || {
             self.record.processes.keys().filter(|by| self.had(Choice { by: **by, ..choice }, point))
         };
-        holders().find(|by| is_on_its_way(by))?;
-        let has_copy = |by: &At| {
-            self.known(*by, point).inherited.is_some()
-                && self.record.processes[by].died.is_none_or(|died| died > choice.when)
-        };
+        let lives = |by: &At| self.record.processes[by].died.is_none_or(|died| died > choice.when);
+        // A mirror gets each sample from its source while that lives, whatever other nodes have.
+        let is_gone = self.record.died_with_sender.contains(&point) && !holders().any(lives);
+        let is_relay = self.plan.mode == ClusterMode::Relay;
+        holders().find(|by| is_relay || is_gone || by.0 == choice.by.0)?;
+        let has_copy = |by: &At| self.known(*by, point).inherited.is_some() && lives(by);
         Some(if holders().any(has_copy) { Limit::CopyElsewhere } else { Limit::HeldWithoutCopy })
     }
 
     fn late(&self, point: Point, after: Point, choice: Choice) -> Option<Limit> {
-        let passed = point.at + (SENDER_BATCH_WAIT_MAX.0 + self.plan.interval) as i64;
+        let passed = point.at + (BATCH_WAIT + self.plan.interval) as i64;
         let is_front = |it: Point| {
             it.replica() == point.replica()
                 && it.at > if it.series == point.series { point.at } else { passed }
@@ -250,7 +256,14 @@ impl Witness<'_> {
         let is_mirror = self.plan.mode == ClusterMode::Mirror;
         let listeners =
             self.record.processes.iter().filter(|(by, _)| !is_mirror || **by == choice.by);
-        let heard = listeners.flat_map(|(_, process)| &process.heard);
+        // A leader on one side of a cut can't know whom the other side hears.
+        let has_led = |when: u64| {
+            let mut terms = self.record.terms.iter();
+            terms.any(|it| it.leader == choice.by && (it.from..=it.to).contains(&when))
+        };
+        let heard = listeners.flat_map(|(by, process)| {
+            process.heard.iter().filter(move |(when, ..)| *by == choice.by || !has_led(*when))
+        });
         let own = heard.filter(|(_, turn, from)| *from == replica && *turn < choice.turn);
         let last = own.map(|(when, ..)| *when).max().unwrap_or_default();
         let listened = |term: &Term| term.to.min(choice.when).saturating_sub(term.from.max(last));
@@ -310,8 +323,14 @@ impl Witness<'_> {
         self.two_leaders(&[point]).or(limit)
     }
 
+    /// Later tries have to follow a first choice. But a try that never reaches the endpoint does no harm.
     fn overlap(&self, one: Point, other: Point) -> Option<Limit> {
-        let mut both = [(one, self.first_choice(one)?), (other, self.first_choice(other)?)];
+        [Witness::first_choice, Witness::stored_choice].iter().find_map(|choice_of| {
+            self.overlap_of([(one, choice_of(self, one)?), (other, choice_of(self, other)?)])
+        })
+    }
+
+    fn overlap_of(&self, mut both: [(Point, Choice); 2]) -> Option<Limit> {
         both.sort_by_key(|(_, choice)| choice.when);
         let [(earlier, first), (later, choice)] = both;
         let Known { pushed, pushed_again, .. } = self.known(choice.by, later);
@@ -330,13 +349,19 @@ impl Witness<'_> {
     }
 
     /// Returns whether the leader had not been told that this sample is delivered. A low mark says nothing of
-    /// old samples that come after its time.
+    /// old samples that come after its time, to this node or to one that transfers them.
     fn is_after_told(&self, point: Point, choice: Choice) -> bool {
         let machine = self.record.processes.keys().filter(|by| by.0 == choice.by.0);
         let arrived = machine.filter_map(|by| self.known(*by, point).since()).min();
         let time = arrived.map(|it| it as i64 + self.plan.skews[choice.by.0]).max(Some(point.at));
+        let transferred = self.known(choice.by, point).transferred.filter(|it| *it <= choice.when);
+        let elsewhere = self.record.processes.keys().filter_map(|by| {
+            let pushed = self.known(*by, point).pushed.filter(|it| Some(*it) < transferred)?;
+            Some(pushed as i64 + self.plan.skews[by.0])
+        });
+        let time = time.max(elsewhere.max());
         let low_mark = self.term_of(choice).and_then(|term| term.told.low_mark);
-        low_mark.is_none_or(|told| time >= Some(told - LOW_MARK_SLACK.0 as i64))
+        low_mark.is_none_or(|told| time >= Some(told - UNTOLD))
     }
 
     fn is_forgotten(&self, learned: Option<u64>, choice: Choice) -> bool {
@@ -358,7 +383,10 @@ impl Witness<'_> {
         let floor = self.newest_recorded(term).map_or(floor, |newest| newest.max(floor));
         // The ledger knows an interval to 16 ms.
         let is_below = point.at <= floor + self.plan.interval.next_multiple_of(16) as i64 / 2;
-        (is_below && self.knows_nothing_stored(choice)).then_some(Limit::BelowFloor)
+        // The sample may be dropped as soon as the leader has it, long before the next one is chosen.
+        let since = self.known(choice.by, point).since().map(|it| it.max(term.from));
+        let dropped = Choice { when: since.unwrap_or(u64::MAX).min(choice.when), ..choice };
+        (is_below && self.knows_nothing_stored(dropped)).then_some(Limit::BelowFloor)
     }
 
     /// Returns the newest sample that an earlier leader has sent, if records may have told its time.
@@ -369,7 +397,7 @@ impl Witness<'_> {
     }
 
     fn unseen_hole(&self, after: Point, choice: Choice) -> Option<Limit> {
-        let pause = 2 * self.plan.interval + SENDER_BATCH_WAIT_MAX.0 + PROGRESS_LATE.0;
+        let pause = 2 * self.plan.interval + BATCH_WAIT + TOLD_LATE;
         let is_usual =
             self.term_of(choice)?.told.newest.is_none_or(|it| after.at <= it + pause as i64);
         (is_usual && self.knows_nothing_stored(choice)).then_some(Limit::UnseenHole)
@@ -404,6 +432,13 @@ impl Witness<'_> {
     fn first_choice(&self, point: Point) -> Option<Choice> {
         let jobs = self.record.jobs.iter().filter(|(_, (points, ..))| points.contains(&point));
         jobs.map(|(&(by, _), &(_, when, turn))| Choice { by, when, turn }).min_by_key(|it| it.turn)
+    }
+
+    /// Returns the choice of the try that has reached the endpoint first.
+    fn stored_choice(&self, point: Point) -> Option<Choice> {
+        let (_, job) = self.record.stored[&point.series].iter().find(|(it, _)| *it == point)?;
+        let (_, when, turn) = self.record.jobs[job];
+        Some(Choice { by: job.0, when, turn })
     }
 
     fn known(&self, by: At, point: Point) -> Known {

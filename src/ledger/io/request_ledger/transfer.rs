@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | the leader | its successor | at a planned stop, or for an operator | the table and all held requests |
 //! | a follower | the leader | it has led, has restarted, or finds a new leader | the requests that the leader may lack |
-//! | a mirror | the leader | it stops, or the leader does not hear a source | the requests that it has acknowledged |
+//! | a mirror | the leader | it stops, or the leader has just started or does not hear a source | the requests that it has acknowledged |
 //!
 //! The sender keeps everything, and the receiver drops what it has already. So a transfer may fail, or be repeated.
 
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use super::inherited::Inherited;
 use super::{AlsoAt, HeldBody, RequestLedger, Transfer, Transfers};
 use crate::base::limits::{COPIES_BATCH_BYTES, COPIES_PAUSE, TRANSFER_MAX, TRANSFER_STEP_MAX};
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::LeadTransfer;
 use crate::election::group_view::Peer;
 use crate::election::mirror_state::Reach;
@@ -40,7 +40,8 @@ pub struct TransferBatch {
     /// At least one, with the slots by which the table names them.
     pub sources: Vec<(Arc<SourceState>, Option<Slot>)>,
     pub table: Option<Vec<u8>>,
-    pub requests: Vec<(Arc<SourceState>, Inherited)>,
+    /// Each with its arrival, by which the receiver drops what an earlier leader has ended.
+    pub requests: Vec<(Arc<SourceState>, Inherited, UnixMillis)>,
 }
 
 /// This node gives the group away itself, and would lose what it is given.
@@ -71,7 +72,9 @@ impl RequestLedger {
         match body.also_at {
             AlsoAt::Nobody => true,
             AlsoAt::Mirror => {
-                self.transfers.is_draining || body.source.mirror.reach() >= Reach::OnlyHere
+                self.transfers.is_draining
+                    || body.arrived < leader.known_since
+                    || body.source.mirror.reach() >= Reach::OnlyHere
             }
             AlsoAt::Node(node) => node != leader,
         }
@@ -93,7 +96,7 @@ impl RequestLedger {
             (None, Some(lead)) => self.begin_lead_transfer(lead, at.now)?,
             (None, None) => self.begin_transfer_to(leader?, at.now)?,
         };
-        let batch = self.next_batch(&mut transfer, reader, at.now);
+        let batch = self.next_batch(&mut transfer, reader, at);
         match batch {
             Some(_) => (self.transfers.current, self.transfers.is_sending) = (Some(transfer), true),
             None => self.end_transfer(transfer),
@@ -158,26 +161,28 @@ impl RequestLedger {
         &self,
         transfer: &mut Transfer,
         reader: &mut BodyReader,
-        now: Millis,
+        at: Moment,
     ) -> Option<TransferBatch> {
         let (to, sources) = (transfer.to.listen, transfer.sources.clone());
         if let Some(export) = &mut transfer.table {
-            let (chunk, is_last) = self.ledger.export(export, self.hash_probe(), now);
+            let (chunk, is_last) = self.ledger.export(export, self.hash_probe(), at.now);
             transfer.table.take_if(|_| is_last);
             return Some(TransferBatch { to, sources, table: Some(chunk), requests: Vec::new() });
         }
         let (mut requests, mut bytes) = (Vec::new(), 0);
         while bytes < COPIES_BATCH_BYTES
-            && let Some((HeldBody { source, request, only_samples, .. }, in_doubt)) =
-                transfer.unsent.pop_front()
+            && let Some((body, in_doubt)) = transfer.unsent.pop_front()
         {
+            let recorded = body.recorded_for_leader().unwrap_or(at.unix_now);
+            let HeldBody { source, request, only_samples, .. } = body;
             bytes += request.bytes_allocated();
             let sent = in_doubt.and_then(|samples| {
                 let part = (only_samples != Some(samples.len()))
                     .then(|| Part { samples, ..Part::default() });
                 reader.write(&request, None, part.as_ref()).ok()
             });
-            requests.push((source, sent.map_or(Inherited::Held(request), Inherited::Sent)));
+            let inherited = sent.map_or(Inherited::Held(request), Inherited::Sent);
+            requests.push((source, inherited, recorded));
         }
         (!requests.is_empty()).then_some(TransferBatch { to, sources, table: None, requests })
     }
@@ -214,6 +219,7 @@ impl RequestLedger {
         self.ledger.set_present(at.unix_now);
         let floor = self.ledger.import(chunk, sources, self.hash_probe(), at.now);
         self.transfers.floor = floor.map(|floor| (floor, at.now));
+        self.transfers.table_came = Some(at.now);
         self.release();
         Ok(())
     }
@@ -222,7 +228,7 @@ impl RequestLedger {
     pub fn on_transferred_request(
         &mut self,
         source: &Arc<SourceState>,
-        inherited: &Inherited,
+        (inherited, recorded): (&Inherited, UnixMillis),
         reading: Option<Reading>,
         at: Moment,
     ) -> Result<(), Moving> {
@@ -232,14 +238,29 @@ impl RequestLedger {
         self.follow_lead(at);
         let is_copied =
             |it: &HeldBody| inherited.request().is_some_and(|new| new.body() == it.request.body());
-        match (self.ledger.duty(), inherited) {
+        if let Some(reading) = &reading {
+            if self.ranking.find(source.id).is_none() {
+                self.follow_election(Some(source), at);
+            }
+            self.ledger.expect_duplicates(source.id, &reading.samples);
+        }
+        let (leads, before) = (self.ledger.duty() == Duty::Leads, self.ledger.last_request());
+        match inherited {
             // A lone source has been forwarded for a whole window, so older samples are too late.
-            (Duty::Leads, _) if self.reads_since.is_none() => {}
-            (Duty::Leads, Inherited::Sent(request)) => {
+            _ if leads && self.reads_since.is_none() => {}
+            Inherited::Sent(request) if leads => {
                 self.take_inherited(source, &Inherited::Held(request.clone()), reading, at);
             }
             _ if reading.is_none() && self.unread.iter().any(is_copied) => {}
             _ => self.take_inherited(source, inherited, reading, at),
+        }
+        let (id, floor) = (self.ledger.last_request(), self.group.marks.inherited_floor.time());
+        if let Some(body) = self.bodies.get_mut(&id).filter(|_| id != before) {
+            body.recorded = body.recorded.min(recorded);
+            if body.recorded < floor {
+                self.ledger.on_settled_elsewhere(floor, |request| request == id);
+                self.release();
+            }
         }
         Ok(())
     }

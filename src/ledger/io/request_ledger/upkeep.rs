@@ -7,7 +7,6 @@ use super::{AlsoAt, HeldBody, LedgerStatus, RequestLedger};
 use crate::base::limits::{LOW_MARK_SPAN, SAMPLE_EVERY, SENDER_BATCH_WAIT_MAX, SENDER_RETURN_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_view::NodeRole;
-use crate::election::mirror_state::Reach;
 use crate::election::progress::GroupProgress;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
@@ -111,10 +110,9 @@ impl RequestLedger {
     /// that it does not hear.
     fn follow_floor(&mut self) {
         let floor = self.group.marks.inherited_floor.time();
-        let is_unheard =
-            |it: &HeldBody| it.also_at == AlsoAt::Mirror && it.source.mirror.reach() != Reach::Both;
         let had = |request| {
-            self.bodies.get(&request).is_none_or(|it| it.recorded < floor && !is_unheard(it))
+            let recorded = self.bodies.get(&request).map(HeldBody::recorded_for_leader);
+            recorded.is_none_or(|it| it.is_some_and(|recorded| recorded < floor))
         };
         self.ledger.on_settled_elsewhere(floor, had);
     }
@@ -281,7 +279,10 @@ impl RequestLedger {
         let has_losses =
             self.ledger.has_uncounted_drops() || self.reports.losses.iter().any(Option::is_some);
         let holds = leads && (held_since.is_some() || !under_way.is_empty());
-        self.group.set_holds_requests(holds || has_losses);
+        // The last leader would have kept its table for silent sources, which this node has never heard.
+        let remembered = self.context.settings.load().expiry.expiry_max;
+        let has_table = self.transfers.table_came.is_some_and(|it| at.now.since(it) < remembered);
+        self.group.set_holds_requests(holds || has_losses || leads && has_table);
         let (low, newest) = match self.reads_since {
             _ if !leads => (None, None),
             Some(_) => (self.ledger.low_mark(), self.ledger.newest_stored()),
