@@ -971,12 +971,12 @@ fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_
 #[test]
 fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_source() {
     let mut scene = Scene::empty();
+    scene.ledger.set_duty(Duty::Follows, scene.now);
+    scene.play(&[(A, 0), (A, 16), (B, 36)]);
+    scene.ledger.on_settled_elsewhere(UnixMillis(25_000), |_| true);
     scene.ledger.set_floor(Floor { time: 60_000, whole_until: i64::MAX });
-    let first = scene.push(A, 0).expect("the promoted source's sample goes");
-    assert!([4, 20].iter().all(|second| scene.push(B, *second).is_none()));
-    scene.ledger.on_settled_elsewhere(UnixMillis(5_000), |_| true);
-    scene.drain_at(20);
-    scene.answer(first, FAILED);
+    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.drain_at(36);
     scene.elect([false, true]);
     scene.drain_at(40);
     assert_eq!(scene.counts(B).stored, 1);
