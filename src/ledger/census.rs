@@ -22,11 +22,14 @@ pub struct Census<S> {
     twice: u64,
     /// The shortest and the longest step.
     steps: [i64; 2],
+    /// Some samples were taken. A refused request comes again and again, and shows few of its source's series.
+    pub has_taken: bool,
 }
 
 impl<S: Copy + Eq> Census<S> {
     pub fn new(began: Millis) -> Census<S> {
-        Census { began, samples: 0, common: Vec::new(), twice: 0, steps: [i64::MAX, 0] }
+        let steps = [i64::MAX, 0];
+        Census { began, samples: 0, common: Vec::new(), twice: 0, steps, has_taken: false }
     }
 
     /// Counts a sample of a series that the `others` send too, as `weight` samples.
@@ -66,8 +69,8 @@ impl<S: Copy + Eq> Census<S> {
 
     /// Gives the other sources other names.
     pub fn renamed<T>(&self, name: impl Fn(S) -> T) -> Census<T> {
-        let Census { began, samples, twice, steps, .. } = *self;
+        let Census { began, samples, twice, steps, has_taken, .. } = *self;
         let common = self.common.iter().map(|(other, count)| (name(*other), *count)).collect();
-        Census { began, samples, common, twice, steps }
+        Census { began, samples, common, twice, steps, has_taken }
     }
 }

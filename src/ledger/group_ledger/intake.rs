@@ -220,6 +220,7 @@ impl Ledger {
                 self.count_in_census(series, stamp, (is_older && !is_retry, census_every), now);
             }
         }
+        self.sources[source].census.iter_mut().for_each(|census| census.has_taken = true);
         // Only now: a later sample of the request may have shown a shorter step.
         for link in early {
             if !calm.is_some_and(|calm| self.drop_steady(calm, link, minute)) {

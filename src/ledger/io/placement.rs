@@ -33,6 +33,8 @@ const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
 pub struct Placement {
     /// The last whole census of each source.
     censuses: BTreeMap<SourceId, Census<SourceId>>,
+    /// A later census of refused requests alone. It can keep two sources together, and decides nothing else.
+    of_refused: BTreeMap<SourceId, Census<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
     /// A withheld series of each standby, and when it was seen.
@@ -51,6 +53,11 @@ impl Placement {
         context: &LedgerContext,
     ) {
         let Some((seat, source)) = ranking.find(id) else { return };
+        if !census.has_taken {
+            self.of_refused.insert(id, census);
+            return;
+        }
+        self.of_refused.remove(&id);
         source.set_interval(census.shortest_step());
         self.censuses.insert(id, census);
         if group.view().role != NodeRole::Leader {
@@ -67,9 +74,11 @@ impl Placement {
         source.on_census(others.any(lacks));
         // A promoted source that this process has not heard yet has no series in common with anybody.
         let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
-        // One that has just come back may show in its running census what the finished ones have missed.
+        // One that has just come back, or is refused, may show what the whole censuses have missed.
         let is_undecided = |other: SourceId| {
-            let so_far = ledger.census(other).map(|it| it.percent_with(id));
+            let running = ledger.census(other);
+            let unfinished = running.iter().chain(self.of_refused.get(&other));
+            let so_far = unfinished.map(|it| it.percent_with(id)).max();
             self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
                 && so_far >= Some(REPLICA_PERCENT_MIN)
         };
@@ -139,6 +148,7 @@ impl Placement {
         now: Millis,
     ) {
         self.censuses.retain(|id, _| ranking.find(*id).is_some());
+        self.of_refused.retain(|id, _| ranking.find(*id).is_some());
         self.missing.retain(|id, _| ranking.find(*id).is_some());
         self.withheld.retain(|_, (_, seen)| now.since(*seen) < WITHHELD_SHOWN);
         self.logged.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);

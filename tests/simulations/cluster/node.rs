@@ -93,10 +93,11 @@ pub fn place_of(address: SocketAddr) -> usize {
     }
 }
 
-/// Only events that must never happen are printed.
+/// Without a trace, only events that must never happen are printed.
 pub fn log() -> Log {
     static LOG: OnceLock<Log> = OnceLock::new();
-    LOG.get_or_init(|| Log::start(Level::Error, Format::Text).expect("a thread")).clone()
+    let level = if is_traced() { Level::Info } else { Level::Error };
+    LOG.get_or_init(|| Log::start(level, Format::Text).expect("a thread")).clone()
 }
 
 pub struct Node {
