@@ -4,6 +4,8 @@
 //! metadata is dropped, exemplars go once a sample of their series is stored from it, and a body that can't be
 //! read is kept for a failover.
 
+#[cfg(test)]
+mod follower_tests;
 pub mod inherited;
 mod reports;
 pub mod transfer;

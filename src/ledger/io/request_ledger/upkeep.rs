@@ -278,7 +278,11 @@ impl RequestLedger {
         // A forgotten group would take its losses with it.
         let has_losses =
             self.ledger.has_uncounted_drops() || self.reports.losses.iter().any(Option::is_some);
-        let holds = leads && (held_since.is_some() || !under_way.is_empty());
+        // Nobody else may have a follower's held requests while there is no leader, or the leader lacks them.
+        let is_orphaned =
+            matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
+        let holds = held_since.is_some() && (leads || is_orphaned || self.has_untransferred())
+            || leads && !under_way.is_empty();
         // The last leader would have kept its table for silent sources, which this node has never heard.
         let remembered = self.context.settings.load().expiry.expiry_max;
         let has_table = self.transfers.table_came.is_some_and(|it| at.now.since(it) < remembered);
