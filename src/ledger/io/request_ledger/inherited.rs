@@ -56,9 +56,7 @@ impl RequestLedger {
         reading: Option<Reading>,
         at: Moment,
     ) {
-        if self.ranking.find(source.id).is_none() {
-            self.follow_election(Some(source), at);
-        }
+        self.add_to_ranking(source, at);
         let leads = self.ledger.duty() != Duty::Follows;
         // At a start no leader is known, so the requests of `--hold-dir` count as nobody else's.
         let also_at = self.group.other_leader().map_or(AlsoAt::Nobody, AlsoAt::Node);
@@ -85,6 +83,12 @@ impl RequestLedger {
             }
         }
         self.release();
+    }
+
+    pub(super) fn add_to_ranking(&mut self, source: &Arc<SourceState>, at: Moment) {
+        if self.ranking.find(source.id).is_none() {
+            self.follow_election(Some(source), at);
+        }
     }
 
     fn on_sent(&mut self, body: HeldBody, mut reading: Reading, at: Moment) {

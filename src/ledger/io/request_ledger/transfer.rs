@@ -238,13 +238,12 @@ impl RequestLedger {
         self.follow_lead(at);
         let is_copied =
             |it: &HeldBody| inherited.request().is_some_and(|new| new.body() == it.request.body());
-        if let Some(reading) = &reading {
-            if self.ranking.find(source.id).is_none() {
-                self.follow_election(Some(source), at);
-            }
+        let (leads, before) = (self.ledger.duty() == Duty::Leads, self.ledger.last_request());
+        // A leader expects duplicates of all that it inherits, and a follower only of a transfer.
+        if let Some(reading) = reading.as_ref().filter(|_| !leads) {
+            self.add_to_ranking(source, at);
             self.ledger.expect_duplicates(source.id, &reading.samples);
         }
-        let (leads, before) = (self.ledger.duty() == Duty::Leads, self.ledger.last_request());
         match inherited {
             // A lone source has been forwarded for a whole window, so older samples are too late.
             _ if leads && self.reads_since.is_none() => {}
