@@ -72,7 +72,7 @@ pub struct Peer {
     pub listen: SocketAddr,
     /// A node that has restarted has another one, and may have lost what it was given.
     pub generation: u64,
-    /// Requests that sources have pushed before may have gone to an earlier process of the node.
+    /// The time at which this node first heard of that process. Older requests may have gone to an earlier one.
     pub known_since: Millis,
 }
 

@@ -71,7 +71,7 @@ pub struct Source {
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
-    /// The time that its requests have reached without those that were refused.
+    /// The newest timestamp at the end of an accepted request. Unlike `newest`, a refused one does not move it.
     pub taken_until: i64,
     /// The oldest sample of its first request since it was lost.
     pub back_since: Option<i64>,

@@ -6,7 +6,7 @@
 //! | a request is refused as | if |
 //! |---|---|
 //! | [`Admission::Behind`] | it is the promoted source's, and would wait behind samples that the endpoints have refused |
-//! | [`Admission::Behind`] | it is of a large backlog, and its source has the round before it held |
+//! | [`Admission::Behind`] | its source catches up, has many requests held, and among them the round before |
 //! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series |
 //! | [`Admission::Full`] | the group has its share of the memory, and nobody needs the request to get on |
 //!
@@ -34,7 +34,7 @@ struct Obstacles {
     refused: bool,
     /// A held sample is more than a window older.
     window: bool,
-    /// The number of samples before which the request's source has another one held.
+    /// The number of samples whose series already holds an earlier sample of the same source.
     own_samples: usize,
     /// A round is missing before the sample.
     gap: bool,
@@ -56,7 +56,7 @@ impl Ledger {
         let is_promoted = leads && self.sources.is_promoted(source);
         let may_be_behind = is_promoted && (self.refused > 0 || self.backoff.is_refusing(now));
         let may_be_ahead = self.held.oldest_position().saturating_add(self.window_ms()) < position;
-        // A catch-up that piles up takes the memory that the merge needs, and three times the work of forwarding.
+        // A catch-up that piles up takes the memory that the merge needs, and more work than forwarding.
         let may_pile_up = leads
             && !self.backoff.is_failing()
             && self.sources[source].held_requests > OWN_REQUESTS_IN_FLIGHT_MAX

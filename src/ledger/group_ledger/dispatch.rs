@@ -11,8 +11,8 @@ use crate::ledger::rule::{Duty, Next};
 use crate::ledger::table::SeriesIndex;
 use crate::ledger::word::is_always_final;
 
-/// One call looks at so many samples, about a millisecond of work. After an election a whole backlog is ready, and
-/// other groups must not wait for that.
+/// One call looks at about so many samples. After an election a whole backlog is ready, and other groups
+/// must not wait for that.
 const POLLED_STEPS_MAX: u64 = 10_000;
 
 /// More series than a request with a long backlog has. Others are looked at twice, which does no harm.

@@ -567,7 +567,7 @@ impl HeldBody {
         HeldBody { source, request, arrived, recorded, only_samples: None, also_at }
     }
 
-    /// Returns the request's arrival, if a leader's low mark after that time says that its older samples have ended.
+    /// Returns the request's arrival, to compare with a leader's low mark. `None`: the leader may never have got it.
     fn recorded_for_leader(&self) -> Option<UnixMillis> {
         let is_unheard =
             self.also_at == AlsoAt::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
