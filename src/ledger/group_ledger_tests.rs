@@ -1023,3 +1023,35 @@ fn held_and_sent_records_that_lie_far_apart_are_inherited_in_linear_time() {
     let [short, long] = [100, 2_000].map(steps_per_round);
     assert!(long <= short + 1, "{short}, {long}");
 }
+
+#[test]
+fn a_sample_in_flight_at_the_end_of_a_long_chain_is_not_looked_for_by_each_request() {
+    let steps_per_round = |rounds: i64| {
+        let (mut scene, now) = (Scene::empty(), Millis(0));
+        scene.ledger.set_duty(Duty::Follows, now);
+        scene.ledger.on_sent_elsewhere(A, &[sample(7, 16 * rounds)], now);
+        for round in 0..rounds {
+            scene.ledger.on_acknowledged(B, &[sample(7, 16 * round + 4)], now);
+        }
+        scene.ledger.set_duty(Duty::Leads, now);
+        let _in_flight = scene.poll_at(1).expect("the sample in doubt goes again");
+        (0..rounds).for_each(|_| assert!(scene.ledger.poll_batch(scene.now).is_none()));
+        scene.ledger.steps() / rounds as u64
+    };
+    let [short, long] = [100, 2_000].map(steps_per_round);
+    assert!(long <= short + 1, "{short}, {long}");
+}
+
+#[test]
+fn a_request_with_many_rounds_of_many_series_looks_at_each_series_once() {
+    let steps_per_sample = |rounds: i64| {
+        let (mut scene, now) = (Scene::empty(), Millis(0));
+        let scrape = |second| (0..128).map(move |it| sample(it, second));
+        scene.ledger.on_sent_elsewhere(A, &Vec::from_iter(scrape(16 * rounds)), now);
+        let backlog = Vec::from_iter((0..rounds).flat_map(|round| scrape(16 * round + 4)));
+        scene.ledger.on_acknowledged(B, &backlog, now);
+        scene.ledger.steps() / backlog.len() as u64
+    };
+    let [short, long] = [50, 400].map(steps_per_sample);
+    assert!(long <= short + 1, "{short}, {long}");
+}

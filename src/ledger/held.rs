@@ -121,8 +121,8 @@ pub struct HeldRequests {
     free: Vec<RequestIndex>,
     /// Requests of which a sample may go, the oldest first.
     ready: BTreeMap<RequestId, RequestIndex>,
-    /// Ready requests that wait for the answer to another one's batch, so that they go in one piece.
-    deferred: BTreeMap<(RequestIndex, RequestId), RequestIndex>,
+    /// Ready requests that wait for the answer about one of their series, so that they go in one piece.
+    deferred: BTreeMap<(SeriesIndex, RequestId), RequestIndex>,
     /// The place in a long chain at which a source's sample was last looked for.
     cursors: BTreeMap<(SeriesIndex, Slot, Cursor), Link>,
     /// No request has an earlier position. `None`: none has come since the last count.
@@ -350,16 +350,25 @@ impl HeldRequests {
         !self.ready.is_empty()
     }
 
-    /// Lets a request wait for the answer to the batch of `blocker`, if there is one. Returns whether it waits.
-    pub fn defer(&mut self, index: RequestIndex, blocker: Option<RequestIndex>) -> bool {
+    /// Lets a request wait for the answer about the series `blocker`, if there is one. Returns whether it waits.
+    pub fn defer(&mut self, index: RequestIndex, blocker: Option<SeriesIndex>) -> bool {
         let blocker = blocker.filter(|_| self[index].deferrals < DEFERRALS_MAX);
         self[index].deferrals = blocker.map_or(0, |_| self[index].deferrals + 1);
         self.deferred.extend(blocker.map(|blocker| ((blocker, self[index].id), index)));
         blocker.is_some()
     }
 
-    /// A batch of `blocker` has been answered.
-    pub fn resume_deferred(&mut self, blocker: RequestIndex) {
+    /// The samples at these places of a request have been answered.
+    pub fn resume_deferred(&mut self, request: RequestIndex, places: &[u32]) {
+        for &place in places {
+            if self.deferred.is_empty() {
+                return;
+            }
+            self.resume_behind(self[Link { request, place }].series);
+        }
+    }
+
+    fn resume_behind(&mut self, blocker: SeriesIndex) {
         let all = (blocker, RequestId(0))..=(blocker, RequestId(u64::MAX));
         while let Some((&key, &index)) = self.deferred.range(all.clone()).next() {
             let (_, id) = key;

@@ -105,8 +105,10 @@ pub struct Flight(u8);
 impl Flight {
     pub const IDLE: Flight = Flight(0);
     const UNDER_WAY: u8 = 0x80;
+    /// Set only while one batch is put together.
+    const VISITED: u8 = 0x40;
     /// The other bits count the refused samples. At this number they stop, and stand for "some".
-    const MANY_REFUSED: u8 = 0x7f;
+    const MANY_REFUSED: u8 = 0x3f;
 
     /// Returns whether a batch with samples of the series is under way.
     pub fn is_under_way(self) -> bool {
@@ -119,6 +121,17 @@ impl Flight {
 
     pub fn on_answered(&mut self) {
         self.0 &= !Flight::UNDER_WAY;
+    }
+
+    /// Returns false if the series was marked already.
+    pub fn mark_visited(&mut self) -> bool {
+        let is_new = self.0 & Flight::VISITED == 0;
+        self.0 |= Flight::VISITED;
+        is_new
+    }
+
+    pub fn clear_visited(&mut self) {
+        self.0 &= !Flight::VISITED;
     }
 
     pub fn has_refused(self) -> bool {
@@ -136,7 +149,7 @@ impl Flight {
 
     /// The series is known to have no refused sample left.
     pub fn clear_refused(&mut self) {
-        self.0 &= Flight::UNDER_WAY;
+        self.0 &= !Flight::MANY_REFUSED;
     }
 }
 

@@ -15,18 +15,6 @@ use crate::ledger::word::is_always_final;
 /// must not wait for that.
 const POLLED_STEPS_MAX: u64 = 10_000;
 
-/// More series than a request with a long backlog has. Others are looked at twice, which does no harm.
-const RECENT_SERIES: usize = 64;
-
-struct RecentSeries([SeriesIndex; RECENT_SERIES]);
-
-impl RecentSeries {
-    /// Returns false if the series is known to be there already.
-    fn insert(&mut self, series: SeriesIndex) -> bool {
-        std::mem::replace(&mut self.0[series.0 as usize % RECENT_SERIES], series) != series
-    }
-}
-
 impl Ledger {
     /// Returns whether [`Ledger::poll_batch`] has requests to look at.
     pub fn has_due(&self, now: Millis) -> bool {
@@ -41,7 +29,7 @@ impl Ledger {
             let request = &mut self.held[index];
             if now < request.retried_until && self.sources[request.source].is_live {
                 (request.awaited, request.due) = (Vec::new(), request.retried_until);
-            } else if !self.held.defer(index, self.batch_before(index)) {
+            } else if !self.held.defer(index, self.series_under_way(index)) {
                 self.held.pin(index);
                 for place in 0..self.held[index].samples.len() {
                     let HeldSample { state, series, .. } = self.held[index].samples[place];
@@ -60,14 +48,12 @@ impl Ledger {
         None
     }
 
-    /// Returns a request whose answer a sample of this one waits for. Sent piece by piece, each round of a backlog
+    /// Returns a series of this request that has a batch under way. Sent piece by piece, each round of a backlog
     /// would take more requests than the one before.
-    fn batch_before(&self, index: RequestIndex) -> Option<RequestIndex> {
-        let mut samples = self.held[index].samples.iter().inspect(|_| self.held.count_steps(1));
-        let behind = samples
-            .find(|it| it.state != State::Settled && self.table[it.series].flight.is_under_way())?;
-        let mut chain = self.held.chain(self.table[behind.series].held);
-        Some(chain.find(|it| self.held[*it].state == State::InFlight)?.request)
+    fn series_under_way(&self, index: RequestIndex) -> Option<SeriesIndex> {
+        let samples = self.held[index].samples.iter().inspect(|_| self.held.count_steps(1));
+        let mut series = samples.filter(|it| it.state != State::Settled).map(|it| it.series);
+        series.find(|it| self.table[*it].flight.is_under_way())
     }
 
     /// Returns the first refused sample of a series from `first` on. None lies before that.
@@ -99,7 +85,7 @@ impl Ledger {
         let (count, calm) = (request.samples.len(), self.calm(index));
         self.held.count_steps(count);
         // A small sender's backlog has many rounds of few series in one request, and one look serves them all.
-        let mut seen = RecentSeries([SeriesIndex::NONE; RECENT_SERIES]);
+        let mut seen = Vec::new();
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
             // A covered sample may be the one that another source's has waited for.
@@ -107,11 +93,13 @@ impl Ledger {
                 && series != SeriesIndex::NONE
                 && self.table[series].held != Link::NONE
                 && !calm.is_some_and(|calm| self.advance_steady(calm, link, &mut places, now))
-                && seen.insert(series)
+                && self.table[series].flight.mark_visited()
             {
+                seen.push(series);
                 self.advance(series, Some((index, &mut places)), now);
             }
         }
+        seen.into_iter().for_each(|series| self.table[series].flight.clear_visited());
         if places.is_empty() {
             return None;
         }
@@ -217,6 +205,7 @@ impl Ledger {
             self.note_given_up(request, &places);
         }
         self.held.count_steps(places.len());
+        self.held.resume_deferred(request, &places);
         let calm = self.calm(request).filter(|calm| answer == Answer::Stored && calm.is_of_best());
         let (mut links, mut steady, minute) = (Vec::new(), 0, minute_of(now));
         for link in places.into_iter().map(|place| Link { request, place }) {
@@ -247,7 +236,6 @@ impl Ledger {
         let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
         series.iter().for_each(|index| self.table[*index].flight.on_answered());
         self.go_on_with(series, now);
-        self.held.resume_deferred(request);
         self.held.unpin(request);
     }
 
