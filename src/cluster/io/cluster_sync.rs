@@ -13,7 +13,7 @@ use crate::cluster::io::lead_transfers::LeadTransfers;
 use crate::cluster::io::mirror_watch::MirrorWatch;
 use crate::cluster::io::seat_statuses::{GroupMap, seat_statuses, source_status};
 use crate::cluster::leadership::LedGroup;
-use crate::cluster::member::ClusterMember;
+use crate::cluster::member::{ClusterMember, MemberEffect};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Epoch, Event, GroupView, HeardSource, NodeRole, PriorLead};
 use crate::election::io::inheritance::Inheritance;
@@ -369,6 +369,20 @@ impl ClusterSync {
         if self.mode == ClusterMode::Relay {
             let until = now.after(RECONNECT_MAX);
             self.groups.all().values().for_each(|group| group.set_reconnects_until(until));
+        }
+    }
+
+    /// Stops all groups from sending that have lost their lead. Call this before applying the effects:
+    /// the first changed group wakes the cores, and with them the parked requests of every group.
+    pub fn fence_lost_groups(&self, effects: &[MemberEffect]) {
+        let groups = self.groups.all();
+        for effect in effects {
+            if let MemberEffect::LeaderChanged(name, leader, _) = effect
+                && *leader != GroupLeader::ThisNode
+                && let Some(group) = groups.get(name)
+            {
+                set_lease(group, None);
+            }
         }
     }
 

@@ -193,7 +193,9 @@ fn apply_effects(
     now: Millis,
 ) {
     let mut released = Vec::new();
-    for effect in member.take_effects() {
+    let effects = member.take_effects();
+    sync.fence_lost_groups(&effects);
+    for effect in effects {
         match effect {
             MemberEffect::LeaderChanged(group, leader, status) => {
                 sync.on_leader_changed(member, &group, leader, status, now);

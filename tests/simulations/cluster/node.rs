@@ -332,7 +332,9 @@ impl Node {
             self.is_draining |= self.cluster_sync.transfers.has_left(&self.member, now);
         }
         self.member.on_time(now);
-        for outcome in self.member.take_effects() {
+        let effects = self.member.take_effects();
+        self.cluster_sync.fence_lost_groups(&effects);
+        for outcome in effects {
             if let Follows::LeaderChanged(group, lead, status) = outcome {
                 self.on_led(&group, lead, status, now);
             }
