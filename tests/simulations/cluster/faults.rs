@@ -1,6 +1,7 @@
 //! Faults of a run, and their repair.
 
 use crate::cluster::disturbances::Cause;
+use crate::cluster::group::Group;
 use crate::cluster::node::{Node, Relayed};
 use crate::cluster::plan::{Fault, LOST_PERCENT_HEAVY, Leased};
 use crate::cluster::requests::Conn;
@@ -61,16 +62,16 @@ impl World {
                 self.rollout.0 = (0..nodes).map(|it| (first + it) % nodes).collect();
             }
             Fault::CrashPromoted => {
-                let promoted = self.nodes().find(|node| node.leads()).and_then(promoted_source);
+                let promoted = self.main_leader().and_then(promoted_source);
                 promoted.into_iter().for_each(|replica| self.crash(replica, Queue::Lost));
             }
             Fault::GiveAway => {
-                let leader = self.nodes().find(|node| node.leads()).map(|node| node.place);
+                let leader = self.main_leader().map(|node| node.place);
                 let node = leader.and_then(|place| self.places[place].node.as_mut());
                 node.into_iter().for_each(Node::give_away);
             }
             Fault::KillBoth => {
-                let leader = self.nodes().find(|node| node.leads());
+                let leader = self.main_leader();
                 let both = leader.and_then(|node| Some((node.place, promoted_source(node)?)));
                 let Some((place, replica)) = both else { return };
                 self.kill(place);
@@ -79,9 +80,13 @@ impl World {
         }
     }
 
+    fn main_leader(&self) -> Option<&Node> {
+        self.nodes().find(|node| node.leads(Group::Main))
+    }
+
     /// Notes the begin or end of a disturbance that lasts. Those of dead processes are noted where they die.
     fn note_disturbance(&mut self, fault: Fault) {
-        let (all, now) = (&mut self.record.disturbances, self.now);
+        let (all, now) = (&mut self.disturbances, self.now);
         match fault {
             Fault::Stop(place, until) => {
                 all.add(Cause::Failed(place), now..=until);
@@ -103,7 +108,7 @@ impl World {
         if let Some(node) = &mut self.places[place].node {
             node.enter(self.now);
             node.terminate();
-            self.record.disturbances.begin(Cause::Absent(place), self.now);
+            self.disturbances.begin(Cause::Absent(place), self.now);
         }
     }
 
@@ -159,11 +164,13 @@ impl World {
     }
 
     pub fn bury(&mut self, place: usize, cause: Cause) {
-        self.record.disturbances.begin(cause, self.now);
-        self.record.disturbances.end(Cause::ShortOfMemory(place), self.now);
+        self.disturbances.begin(cause, self.now);
+        self.disturbances.end(Cause::ShortOfMemory(place), self.now);
         if let Some(node) = self.places[place].node.take() {
-            self.record.steps += node.steps();
-            self.record.on_death((place, node.generation), self.now);
+            for (group, record) in self.plan.groups.iter().zip(&mut self.records) {
+                record.steps += node.steps(*group);
+                record.on_death((place, node.generation), self.now);
+            }
             self.places[place].folder = node.journal.folder;
         }
     }
@@ -186,10 +193,11 @@ impl World {
     }
 
     pub fn crash(&mut self, replica: usize, queue: Queue) {
-        self.record.disturbances.begin(Cause::Away(replica), self.now);
+        self.disturbances.begin(Cause::Away(replica), self.now);
+        let group = self.group_of(replica);
         for number in self.queues_of(replica) {
             if queue == Queue::Lost {
-                self.record.died_with_sender.extend(self.queues[number].unsent());
+                self.records[group as usize].died_with_sender.extend(self.queues[number].unsent());
                 self.twin_queues[replica].clear();
             }
             self.queues[number].crash(queue);
@@ -204,7 +212,7 @@ impl World {
     }
 
     pub fn restart(&mut self, replica: usize) {
-        self.record.disturbances.end(Cause::Away(replica), self.now);
+        self.disturbances.end(Cause::Away(replica), self.now);
         for queue in self.queues_of(replica) {
             self.queues[queue].alive = true;
         }

@@ -22,6 +22,7 @@ use highlander::proxy::inheriting::{inherit, on_batch};
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
+use crate::cluster::group::Group;
 use crate::cluster::mutation::Mutation;
 use crate::cluster::node::{Node, Out};
 use crate::cluster::plan::Plan;
@@ -53,7 +54,7 @@ pub enum Waiter {
 /// The `--hold-dir` of a machine, and all that the world has seen written there.
 pub struct Folder {
     disk: SimDisk,
-    written: Vec<News>,
+    written: Vec<(Group, News)>,
 }
 
 pub struct Journal {
@@ -211,14 +212,15 @@ impl Node {
         for (bytes, seat) in &kept {
             Records::of(bytes, COPY_SALT).for_each(|mut it| self.append(id.core, &mut it, seat));
         }
-        let news = Records::of(bytes, COPY_SALT).filter_map(|it| news_of(&it.content));
-        for news in news.filter(|_| taken.is_ok()) {
-            self.outs.push(Out::Learned(match news {
+        let news = Records::of(bytes, COPY_SALT).filter_map(|it| news_of(&it));
+        for (group, news) in news.filter(|_| taken.is_ok()) {
+            let news = match news {
                 News::Held(points) | News::Sent(_, points) if id.is_transfer => {
                     News::Transferred(points)
                 }
                 news => news,
-            }));
+            };
+            self.outs.push(Out::Learned(group, news));
         }
         self.outs.push(Out::Copied(from, id, taken.map_err(drop)));
     }
@@ -235,7 +237,7 @@ impl Node {
         let opened = recovery::open(folder.disk.clone(), &settings, &self.groups, clock);
         let opened = opened.expect("the disk works");
         assert!(opened.warnings.is_empty(), "{:?}", opened.warnings);
-        self.outs.extend(folder.written.iter().cloned().map(Out::Learned));
+        self.outs.extend(folder.written.iter().map(|(group, it)| Out::Learned(*group, it.clone())));
         (self.journal.folder, self.journal.dirs) = (Some(folder), opened.dirs);
         if self.mutation != Mutation::IgnoreJournal {
             for (seat, source, inherited, time) in opened.records {
@@ -258,19 +260,20 @@ impl Node {
     fn append(&mut self, core: usize, record: &mut Record<'_>, seat: &Arc<GroupState>) {
         self.pass_nanosecond();
         let Some(folder) = &mut self.journal.folder else { return };
-        folder.written.extend(news_of(&record.content));
+        folder.written.extend(news_of(record));
         self.journal.dirs[core]
             .append(record, &self.groups.first_seat(seat))
             .expect("there is room");
     }
 }
 
-fn news_of(content: &RecordContent<'_>) -> Option<News> {
-    let RecordContent { kind, protocol, id, body, .. } = *content;
-    Some(match kind {
+fn news_of(record: &Record<'_>) -> Option<(Group, News)> {
+    let RecordContent { kind, protocol, id, body, .. } = record.content;
+    let news = match kind {
         RecordKind::Held | RecordKind::HeldWithLabels => News::Held(read(protocol, body)),
         RecordKind::Sent => News::Sent(id, read(protocol, body)),
         RecordKind::Answered => News::Answered(id),
         RecordKind::Source | RecordKind::Table => return None,
-    })
+    };
+    Some((Group::of(&record.source.group), news))
 }

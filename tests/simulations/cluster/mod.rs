@@ -1,6 +1,7 @@
 //! A cluster under one seed: production logic on each node, with simulated threads, network,
 //! senders and endpoint, before the [judge](crate::judge). The known limits are in [`verdict`]. Each replica also
-//! writes to the storage of its [`twin`], and a round that any twin has must not be missing.
+//! writes to the storage of its [`twin`], and a round that any twin has must not be missing. Every fifth
+//! seed has a second [`group`].
 //!
 //! `CLUSTER_SEEDS=n` runs so many seeds, from `CLUSTER_FROM=n` on; `CLUSTER_SEED=n` runs one alone,
 //! and `CLUSTER_TRACE=1` prints its steps. A failure prints the seed and how to run it again.
@@ -8,6 +9,7 @@
 mod disturbances;
 mod endpoint;
 mod faults;
+mod group;
 mod journal;
 mod mutation;
 mod network;

@@ -8,6 +8,7 @@ use highlander::wire::seal::Stamp;
 
 use crate::cluster::disturbances::Cause;
 use crate::cluster::endpoint::Mood;
+use crate::cluster::group::Group;
 use crate::cluster::journal::CopyId;
 use crate::cluster::node::{NodeConn, place_of};
 use crate::cluster::plan::Fault;
@@ -36,12 +37,12 @@ impl World {
     }
 
     /// A node has chosen samples for the endpoint.
-    pub fn on_chosen(&mut self, at: At, job: u64, points: Vec<Point>) {
+    pub fn on_chosen(&mut self, at: At, group: Group, job: u64, points: Vec<Point>) {
         if is_traced() {
-            println!("{}: node {} chooses job {job} {points:?}", self.now, at.0);
+            println!("{}: node {} chooses job {job} of {group:?} {points:?}", self.now, at.0);
         }
-        self.check_lead(at.0);
-        self.record.on_chosen((at, job), points, self.now);
+        self.check_lead(at.0, group);
+        self.records[group as usize].on_chosen((at, job), points, self.now);
         if let Some(length) = self.armed.take() {
             self.plan.calm = self.plan.calm.max(self.now + length);
             self.fault(Fault::Stop(at.0, self.now + length));
@@ -49,23 +50,24 @@ impl World {
     }
 
     /// Sends a request to the endpoint.
-    pub fn job(&mut self, at: At, job: u64, waited: u64) {
+    pub fn job(&mut self, at: At, group: Group, job: u64, waited: u64) {
         // After a short wait for its copy a request is under way: the margin of a lease covers that.
         if waited * 2 >= COPIES_DEADLINE.0 {
-            self.check_lead(at.0);
+            self.check_lead(at.0, group);
         }
         let conn = self.plan.dice.between(1, 30);
-        self.after(conn, Happens::Reach(at, job));
+        self.after(conn, Happens::Reach(at, group, job));
         self.after(REMOTE_TIMEOUT, Happens::ToNode(at, ToNode::Returned(job, UNANSWERED)));
     }
 
     /// Checks that a node that sends may lead, and no other.
-    fn check_lead(&mut self, place: usize) {
-        if !self.places[place].node.as_ref().is_some_and(|node| node.leads()) {
-            self.violation.get_or_insert(format!("node {place} sends and may not lead"));
+    fn check_lead(&mut self, place: usize, group: Group) {
+        if !self.places[place].node.as_ref().is_some_and(|node| node.leads(group)) {
+            self.violation.get_or_insert(format!("node {place} sends {group:?} and may not lead"));
         }
-        if let Some(other) = self.other_leader(place).filter(|_| !self.may_split) {
-            self.violation.get_or_insert(format!("node {place} sends and {other} leads too"));
+        if let Some(other) = self.other_leader(place, group).filter(|_| !self.may_split) {
+            self.violation
+                .get_or_insert(format!("node {place} sends {group:?} and {other} leads too"));
         }
     }
 
@@ -89,19 +91,19 @@ impl World {
     pub fn answer_copy(&mut self, from: At, to: At, id: CopyId, result: Result<(), ()>) {
         let (left, delay) = (self.copying.remove(&(to, id)).unwrap_or(self.now), self.delay());
         if !id.is_transfer && self.now + delay >= left + COPIES_DEADLINE.0 {
-            self.record.disturbances.add(Cause::Slow, left..=self.now + delay);
+            self.disturbances.add(Cause::Slow, left..=self.now + delay);
         }
         if self.is_joined(from.0, to.0) {
             self.after(delay, Happens::ToNode(to, ToNode::Copied(id, result)));
         }
     }
 
-    pub fn other_leader(&mut self, place: usize) -> Option<usize> {
+    pub fn other_leader(&mut self, place: usize, group: Group) -> Option<usize> {
         let now = self.now;
         let mut others = self.places.iter_mut().filter_map(|place| place.node.as_mut());
         others.find_map(|node| {
             node.world = now;
-            (node.place != place && node.leads()).then_some(node.place)
+            (node.place != place && node.leads(group)).then_some(node.place)
         })
     }
 
@@ -127,9 +129,8 @@ impl World {
             self.after(RELAY_TIMEOUT, Happens::ToNode(at, late));
             let relayed = (at.0, at.1, serial);
             self.relaying.insert(relayed, to);
-            let source = (received.replica, received.weight);
             let (conn, origin) = (Conn::Node(link), Origin::Relayed(relayed));
-            let request = ToNode::Request(conn, origin, source, received.push);
+            let request = ToNode::Request(conn, origin, received.sender, received.push);
             self.after(delay, Happens::ToNode((to, generation), request));
         } else if !has_vanished && self.is_joined(at.0, to) {
             self.after(delay, Happens::ToNode(at, late));
@@ -138,9 +139,17 @@ impl World {
         }
     }
 
-    pub fn reach(&mut self, at: At, job: u64) {
-        self.record.on_reached((at, job), self.mood);
-        let (answer, delay) = match self.mood {
+    pub fn mood_of(&self, group: Group) -> Mood {
+        match group {
+            Group::Main => self.mood,
+            Group::Neighbour => Mood::Well,
+        }
+    }
+
+    pub fn reach(&mut self, at: At, group: Group, job: u64) {
+        let mood = self.mood_of(group);
+        self.records[group as usize].on_reached((at, job), mood);
+        let (answer, delay) = match mood {
             Mood::Well => (Answer::Stored, self.delay()),
             Mood::Slow => (Answer::Stored, self.plan.dice.between(300, 2500)),
             Mood::Failing => (UNANSWERED, self.delay()),

@@ -34,6 +34,7 @@ use highlander::runtime::log::{Format, Level, Log};
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::seal::Stamp;
 
+use crate::cluster::group::Group;
 use crate::cluster::journal::{CopyId, Journal};
 use crate::cluster::mutation::Mutation;
 use crate::cluster::plan::{Leased, Plan};
@@ -51,10 +52,10 @@ const TICK: u64 = 1000;
 pub enum Out {
     Datagram(SocketAddr, Stamp, Vec<u8>),
     /// The samples of a request for the endpoint, which may have to wait for its copy.
-    Chosen(u64, Vec<Point>),
+    Chosen(Group, u64, Vec<Point>),
     /// The request leaves, after so many milliseconds.
-    Job(u64, u64),
-    Learned(News),
+    Job(Group, u64, u64),
+    Learned(Group, News),
     Copies(CopyId, Vec<u8>),
     Copied(At, CopyId, Result<(), ()>),
     Answer(Who, u16),
@@ -73,10 +74,6 @@ pub type NodeConn = (usize, u64, u64);
 
 /// A relayed request: the node that relays it, that node's generation, and a number there.
 pub type Relayed = (usize, u64, u64);
-
-pub fn group_name() -> GroupName {
-    GroupName { tenant: Box::default(), group: (*b"g").into() }
-}
 
 pub fn address(place: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, place as u8 + 1], 6746))
@@ -115,8 +112,8 @@ pub struct Node {
     pub inbox: Vec<(Stamp, Vec<u8>)>,
     /// The simulated time, the same for all nodes.
     pub world: u64,
-    /// The state of the data as the node had been told it when it last took the lead.
-    pub told: Told,
+    /// The state of each group's data as the node had been told it when it last took the lead.
+    pub told: [Told; Group::ALL.len()],
     pub is_mirror: bool,
     /// A planned stop has begun.
     pub is_terminated: bool,
@@ -187,7 +184,7 @@ impl Node {
             outs: Vec::new(),
             inbox: Vec::new(),
             world: born,
-            told: Told::default(),
+            told: Default::default(),
             is_mirror: plan.mode == ClusterMode::Mirror,
             is_terminated: false,
             is_draining: false,
@@ -269,19 +266,20 @@ impl Node {
         self.next_number
     }
 
-    /// Returns the first seat of the only group.
-    pub fn group(&self) -> Option<Arc<GroupState>> {
-        self.groups.all().values().find(|group| group.seat_of.is_none()).cloned()
+    /// Returns the first seat of a group.
+    pub fn group(&self, group: Group) -> Option<Arc<GroupState>> {
+        let all = self.groups.all();
+        all.values().find(|it| it.seat_of.is_none() && Group::of(&it.name) == group).cloned()
     }
 
     /// The view says that the node leads, and the node acts on it.
-    pub fn leads(&self) -> bool {
-        self.group().is_some_and(|group| group.may_send(|| self.now()))
+    pub fn leads(&self, group: Group) -> bool {
+        self.group(group).is_some_and(|group| group.may_send(|| self.now()))
     }
 
-    /// Moves the lead to another node, as an operator does.
+    /// Moves the main group's lead to another node, as an operator does.
     pub fn give_away(&mut self) {
-        self.cluster_sync.transfers.request(group_name(), self.now());
+        self.cluster_sync.transfers.request(Group::Main.name(), self.now());
     }
 
     /// Begins a planned stop.
@@ -308,14 +306,16 @@ impl Node {
         has_stopped
     }
 
-    pub fn steps(&self) -> u64 {
-        self.ledgers.all().values().map(|it| it.lock().steps()).sum()
+    pub fn steps(&self, group: Group) -> u64 {
+        let all = self.ledgers.all();
+        let own = all.values().filter(|it| Group::of(&it.group.name) == group);
+        own.map(|it| it.lock().steps()).sum()
     }
 
     /// The cluster has given the node the lead: it may have no group yet.
-    pub fn has_lead(&self) -> bool {
+    pub fn has_lead(&self, group: Group) -> bool {
         let now = self.now();
-        self.member.led_groups().any(|led| now < led.until)
+        self.member.led_groups().any(|led| Group::of(led.group) == group && now < led.until)
     }
 
     /// Runs the gossip thread once.
@@ -380,18 +380,24 @@ impl Node {
         if lead == Led::ThisNode {
             let low_mark = status.as_ref().and_then(|status| status.low_mark);
             let newest = self.member.leadership().progress(group).map(|it| it.newest.0);
-            self.told = Told { low_mark: low_mark.map(|it| it.0), newest };
+            self.told[Group::of(group) as usize] =
+                Told { low_mark: low_mark.map(|it| it.0), newest };
         }
         if let Some(status) = status.as_mut().filter(|_| self.mutation == Mutation::IgnoreFloor) {
             status.low_mark = None;
         }
         if let (Mutation::RaiseFloor, Led::ThisNode, Some(group)) =
-            (self.mutation, lead, self.group())
+            (self.mutation, lead, self.group(Group::of(group)))
         {
             group.marks.inherited_floor.raise(self.unix_now());
         }
         if is_traced() {
-            println!("{}: node {} {lead:?} {status:?}", self.world, self.place);
+            println!(
+                "{}: node {} {:?} {lead:?} {status:?}",
+                self.world,
+                self.place,
+                Group::of(group)
+            );
         }
         self.cluster_sync.on_leader_changed(&self.member, group, lead, status, now);
         if self.mutation == Mutation::ForgetProgress
@@ -461,12 +467,13 @@ impl Node {
         if is_tick {
             self.next_tick = now.after(Millis(TICK));
         }
-        let before = self.group().map(|group| group.view().epoch);
+        let epochs = is_traced()
+            .then(|| Group::ALL.map(|it| (it, self.group(it).map(|it| it.view().epoch))));
         self.ticker.beat(&mut self.monitors, now, now >= self.distrust_until, is_tick);
-        if let Some(group) =
-            self.group().filter(|it| is_traced() && before != Some(it.view().epoch))
-        {
-            println!("{}: node {} {:?}", self.world, self.place, group.view());
+        for (group, before) in epochs.into_iter().flatten() {
+            if let Some(seat) = self.group(group).filter(|it| before != Some(it.view().epoch)) {
+                println!("{}: node {} {group:?} {:?}", self.world, self.place, seat.view());
+            }
         }
         self.journal.on_beat();
         let at = self.moment();

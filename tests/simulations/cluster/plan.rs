@@ -4,8 +4,9 @@ use highlander::cluster::io::cluster_sync::ClusterMode;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::cluster::endpoint::Mood;
+use crate::cluster::group::Group;
 use crate::cluster::mutation::Mutation;
-use crate::cluster::sender::{Queue, Source};
+use crate::cluster::sender::{Queue, Sender, Source};
 use crate::dice::Dice;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +77,8 @@ pub struct Plan {
     pub lost_percent: u64,
     pub interval: u64,
     pub series: usize,
+    pub groups: &'static [Group],
+    /// The replicas of all groups, the main group's first.
     pub sources: Vec<Source>,
     pub faults: Vec<(u64, Fault)>,
     /// The time at which the faults have stopped.
@@ -92,6 +95,8 @@ pub struct Plan {
 pub const LOST_PERCENT_HEAVY: u64 = 30;
 /// The earliest fault: by then a leader is known.
 const FIRST: u64 = 8_000;
+/// Multiples of this seed have a second group, so that `CLUSTER_STEP` can select them.
+const NEIGHBOUR_EVERY: u64 = 5;
 
 impl Plan {
     pub fn of(seed: u64, mutation: Mutation) -> Plan {
@@ -113,6 +118,7 @@ impl Plan {
             lost_percent: dice.one_of(&[0, 0, 1]),
             interval,
             series: dice.between(1, 4) as usize,
+            groups: &[Group::Main],
             sources: Vec::new(),
             faults: Vec::new(),
             calm: 0,
@@ -121,7 +127,8 @@ impl Plan {
             hash_seed: seed,
             dice: dice.clone(),
         };
-        plan.make_sources(&mut dice);
+        let replicas = dice.one_of(&[2, 2, 3]);
+        plan.add_sources(&mut dice, Group::Main, replicas);
         let mut at = FIRST + dice.between(0, 25_000);
         if dice.chance(4) {
             at = plan.add_long_outage(&mut dice, at);
@@ -136,6 +143,10 @@ impl Plan {
         }
         plan.faults.sort_by_key(|(at, _)| *at);
         plan.calm = plan.faults.last().map_or(FIRST, |(at, _)| *at);
+        if seed.is_multiple_of(NEIGHBOUR_EVERY) {
+            plan.groups = &Group::ALL;
+            plan.add_sources(&mut dice, Group::Neighbour, 2);
+        }
         plan.dice = dice;
         plan
     }
@@ -185,15 +196,15 @@ impl Plan {
         plan
     }
 
-    fn make_sources(&mut self, dice: &mut Dice) {
-        let count = dice.one_of(&[2, 2, 3]);
+    fn add_sources(&mut self, dice: &mut Dice, group: Group, count: usize) {
         let one_weight = dice.chance(60);
         let (shards, batch_max) = (dice.one_of(&[1, 2, 3]), dice.one_of(&[1, 3, 8]));
         let batch_wait = dice.one_of(&[50, 50, 800]);
         let missed_percent = dice.one_of(&[0, 0, 5]);
-        for number in 0..count {
+        for replica in 0..count {
+            let weight = if one_weight || replica > 0 { 10 } else { 50 };
             self.sources.push(Source {
-                weight: if one_weight { 10 } else { [50, 10, 10][number] },
+                sender: Sender { group, replica, weight },
                 phase: dice.between(0, self.interval - 1),
                 shards,
                 protocol: if dice.chance(70) { Protocol::V1 } else { Protocol::V2 },

@@ -1,14 +1,13 @@
-//! Everything that the world has seen of a run: at the sources, at the endpoint, and at the door of each process.
+//! Everything that the world has seen of a group: at the sources, at the endpoint, and at the door of each process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highlander::base::limits::COPIES_DEADLINE;
 
-use crate::cluster::disturbances::Disturbances;
 use crate::cluster::endpoint::Mood;
 use crate::cluster::node::EXPIRY;
 use crate::cluster::sender::Point;
-use crate::cluster::world::{At, is_traced};
+use crate::cluster::world::At;
 
 /// A request to the endpoint: its process, and its number there.
 pub type JobId = (At, u64);
@@ -86,7 +85,6 @@ pub struct Record {
     pub throttled: BTreeSet<(Point, usize)>,
     /// The samples that a sender had when it died.
     pub died_with_sender: BTreeSet<Point>,
-    pub disturbances: Disturbances,
     /// The number of samples that have reached or left a process, and the ledgers' visits to samples.
     pub traffic: u64,
     pub steps: u64,
@@ -126,9 +124,6 @@ impl Record {
     }
 
     pub fn on_learned(&mut self, at: At, news: News, now: u64) {
-        if is_traced() {
-            println!("{now}: node {} learns {news:?}", at.0);
-        }
         // A leader's records that come so long after the next lead has begun count as lost on their way.
         let leads_since = self.leading.get(&at).map(|term| self.terms[*term].from);
         if matches!(news, News::Held(_) | News::Sent(..))

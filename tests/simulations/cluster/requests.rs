@@ -17,9 +17,10 @@ use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
 use crate::cluster::mutation::Mutation;
-use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, group_name, log};
+use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, log};
 use crate::cluster::record::News;
 use crate::cluster::relay::Relaying;
+use crate::cluster::sender::Sender;
 use crate::cluster::sending::Job;
 
 /// A connection: a source's queue and shard, or one from another node.
@@ -40,8 +41,7 @@ pub enum Origin {
 #[derive(Clone, Debug)]
 pub struct Received {
     pub origin: Origin,
-    pub replica: usize,
-    pub weight: u64,
+    pub sender: Sender,
     pub push: WriteRequest,
     pub core: usize,
     pub source: Arc<SourceState>,
@@ -83,8 +83,8 @@ pub fn name(replica: usize) -> SourceName {
     SourceName::Named(vec![b'a' + replica as u8].into())
 }
 
-fn address_of(replica: usize) -> SocketAddr {
-    SocketAddr::from(([10, 1, 0, replica as u8], 1))
+fn address_of(sender: Sender) -> SocketAddr {
+    SocketAddr::from(([10, 1, sender.group as u8, sender.replica as u8], 1))
 }
 
 impl Node {
@@ -108,25 +108,19 @@ impl Node {
     }
 
     /// Takes a request that has been read whole.
-    pub fn on_request(
-        &mut self,
-        conn: Conn,
-        origin: Origin,
-        (replica, weight): (usize, u64),
-        push: WriteRequest,
-    ) {
+    pub fn on_request(&mut self, conn: Conn, origin: Origin, sender: Sender, push: WriteRequest) {
         let (now, id) = (self.now(), self.number());
         let core = match conn {
             Conn::Direct(queue, shard) => (queue * 7 + shard) % self.cores,
             Conn::Node((from, _, link)) => (from + link as usize) % self.cores,
         };
-        let name = name(replica);
+        let name = name(sender.replica);
         if self.requests.known.get(&conn).is_some_and(|(_, source)| source.name != name) {
             self.on_closed(|other| *other == conn);
         }
         let (group, source) = self.requests.known.entry(conn).or_insert_with(|| {
-            let attached =
-                self.groups.attach(&group_name(), &name, Weight(weight), address_of(replica));
+            let (group, weight) = (sender.group.name(), Weight(sender.weight));
+            let attached = self.groups.attach(&group, &name, weight, address_of(sender));
             let (seat, source) = attached.expect("there is room");
             (self.groups.first_seat(&seat), source)
         });
@@ -137,8 +131,7 @@ impl Node {
         }
         let received = Received {
             origin,
-            replica,
-            weight,
+            sender,
             push,
             core,
             source: source.clone(),
@@ -158,7 +151,7 @@ impl Node {
     }
 
     fn judge(&self, seat: &GroupState, received: &Received) -> RouteDecision {
-        let (source, weight) = (&*received.source, Weight(received.weight));
+        let (source, weight) = (&*received.source, Weight(received.sender.weight));
         match self.mutation {
             Mutation::IgnoreUntil => seat.view().judge(source.id, weight, Payload::RemoteWrite),
             _ => seat.judge((source, weight), Payload::RemoteWrite, || self.now()),
@@ -171,8 +164,8 @@ impl Node {
         if self.judge(&seat, &received) == RouteDecision::Elect {
             let heard = HeardSource {
                 source: received.source.id,
-                weight: Weight(received.weight),
-                address: address_of(received.replica),
+                weight: Weight(received.sender.weight),
+                address: address_of(received.sender),
                 payload: Payload::RemoteWrite,
             };
             publish(&self.groups, &log(), &seat, Event::Heard(heard), Millis(0));
@@ -193,22 +186,22 @@ impl Node {
     }
 
     fn forward_unread(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
-        let Received { push, source, core, .. } = received;
+        let Received { sender, push, source, core, .. } = received;
         let points = read(push.protocol(), push.body());
         source.on_sample(core, UnixMillis(points[0].at), self.unix_now());
         source.on_sent(core);
-        self.outs.push(Out::Learned(News::Pushed(points)));
+        self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
         self.send(Job::unread(id, seat, core, push));
     }
 
     fn merge(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
         let path =
             if self.is_mirror && received.is_relayed() { Path::ThroughMirror } else { Path::Usual };
-        let Received { push, source, core, .. } = received;
+        let Received { sender, push, source, core, .. } = received;
         let (shared, at) = (self.ledgers.of(seat), self.moment());
         let points = read(push.protocol(), push.body());
-        if self.mutation == Mutation::AcknowledgeBeforeHolding && !self.leads() {
-            self.outs.push(Out::Learned(News::Pushed(points)));
+        if self.mutation == Mutation::AcknowledgeBeforeHolding && !self.leads(sender.group) {
+            self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
             return self.answer(id, 204);
         }
         let reading = self.body_reader.read(&push, None, &shared.aliases()).ok();
@@ -216,10 +209,10 @@ impl Node {
         source.on_sample(core, reading.samples[reading.samples.len() / 2].time, at.unix_now);
         let intake = shared.lock().on_request((seat, &source), &push, Some(reading), path, at);
         let Intake::Taken { outgoing, is_held } = intake else {
-            self.outs.push(Out::Learned(News::Refused(points)));
+            self.outs.push(Out::Learned(sender.group, News::Refused(points)));
             return self.answer(id, 503);
         };
-        self.outs.push(Out::Learned(News::Pushed(points)));
+        self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
         source.on_sent(core);
         let awaits_copy = is_held && self.record_held(id, core, (seat, &source), &push);
         if let Some(received) = self.requests.received.get_mut(&id) {

@@ -9,13 +9,24 @@ use highlander::wire::remote_write::snappy::BlockEncoder;
 use highlander::wire::remote_write::v1::Sample;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
-/// The most replicas. The time of a sample modulo this is the number of its replica.
+use crate::cluster::group::Group;
+
+/// The most replicas of a group. The time of a sample modulo this is the number of its replica.
 pub const REPLICAS_MAX: usize = 4;
+
+/// A Prometheus as a node sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender {
+    pub group: Group,
+    /// The replica's number within its group.
+    pub replica: usize,
+    pub weight: u64,
+}
 
 /// Settings of one Prometheus.
 #[derive(Clone, Debug)]
 pub struct Source {
-    pub weight: u64,
+    pub sender: Sender,
     /// The first scrape's place within the interval.
     pub phase: u64,
     pub shards: usize,

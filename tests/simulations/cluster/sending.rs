@@ -14,6 +14,7 @@ use highlander::ledger::io::shared_ledger::SharedLedger;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
+use crate::cluster::group::Group;
 use crate::cluster::journal::Waiter;
 use crate::cluster::mutation::Mutation;
 use crate::cluster::network::UNANSWERED;
@@ -84,10 +85,11 @@ impl Node {
 
     pub fn send(&mut self, job: Job) {
         let (number, Job { request, .. }) = (self.number(), &job);
-        self.outs.push(Out::Chosen(number, read(request.protocol(), request.body())));
+        let group = Group::of(&job.seat.name);
+        self.outs.push(Out::Chosen(group, number, read(request.protocol(), request.body())));
         let content = RecordContent::sent(request, request.head());
         if !self.record_job(&job, content, Some(Waiter::Job(number))) {
-            self.outs.push(Out::Job(number, 0));
+            self.outs.push(Out::Job(group, number, 0));
         }
         self.requests.jobs.insert(number, job);
     }
@@ -110,7 +112,7 @@ impl Node {
         let is_late = waited.times(2) >= COPIES_DEADLINE && !seat.may_send(|| self.now());
         match is_late && self.mutation != Mutation::SendLate {
             true => self.on_returned(number, UNANSWERED),
-            false => self.outs.push(Out::Job(number, waited.0)),
+            false => self.outs.push(Out::Job(Group::of(&seat.name), number, waited.0)),
         }
     }
 
@@ -124,7 +126,7 @@ impl Node {
             Answer::Denied | Answer::Failed { .. } => 503,
         };
         if status < 429 {
-            self.outs.push(Out::Learned(News::Returned(number)));
+            self.outs.push(Out::Learned(Group::of(&job.seat.name), News::Returned(number)));
             self.record_job(&job, RecordContent::sent(&job.request, &[]).answered(), None);
         }
         let shared = self.ledgers.of(&job.seat);

@@ -2,6 +2,7 @@
 
 use highlander::cluster::io::cluster_sync::ClusterMode;
 
+use crate::cluster::group::Group;
 use crate::cluster::node::Who;
 use crate::cluster::requests::{Conn, Origin};
 use crate::cluster::sender::{Point, stamp};
@@ -14,6 +15,10 @@ const CHECKED: u64 = 1_000;
 impl World {
     pub fn replica_of(&self, queue: usize) -> usize {
         queue / self.per_replica
+    }
+
+    pub fn group_of(&self, replica: usize) -> Group {
+        self.plan.sources[replica].sender.group
     }
 
     pub fn queues_of(&self, replica: usize) -> std::ops::Range<usize> {
@@ -36,7 +41,8 @@ impl World {
         if is_missed || !self.queues[queues.start].is_running() {
             return;
         }
-        let point = Point { series, at: stamp(self.now, replica) };
+        let point =
+            Point { series, at: stamp(self.now, self.plan.sources[replica].sender.replica) };
         self.twin_queues[replica].push(point);
         self.write_directly(replica);
         for queue in queues {
@@ -69,8 +75,8 @@ impl World {
         let replica = self.replica_of(queue);
         if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             let origin = Origin::Direct((queue, shard, ticket));
-            let source = (replica, self.plan.sources[replica].weight);
-            let request = ToNode::Request(Conn::Direct(queue, shard), origin, source, push);
+            let sender = self.plan.sources[replica].sender;
+            let request = ToNode::Request(Conn::Direct(queue, shard), origin, sender, push);
             self.after(delay, Happens::ToNode(at, request));
         } else if !it.has_vanished {
             self.after(delay, Happens::Answer((queue, shard, ticket), 502));
@@ -130,17 +136,16 @@ impl World {
             // The answer lies in the socket until the source goes on.
             return self.after(200, Happens::Answer(who, status));
         }
-        if status == 429 {
-            self.record
-                .throttled
-                .extend(source.shards[shard].sending().iter().map(|it| (*it, queue)));
-        }
         let settings = &self.plan.sources[queue / self.per_replica];
+        let record = &mut self.records[settings.sender.group as usize];
+        if status == 429 {
+            record.throttled.extend(source.shards[shard].sending().iter().map(|it| (*it, queue)));
+        }
         let (points, delay) = source.shards[shard].on_answer(status, settings);
         if is_traced() && status >= 300 {
             println!("{}: queue {queue} shard {shard} is told {status}", self.now);
         }
-        self.record.on_acknowledged(&points, queue);
+        record.on_acknowledged(&points, queue);
         self.after(delay, Happens::Send(queue, shard, generation));
         if matches!(status, 502 | 504) {
             // The shard opens a new connection.

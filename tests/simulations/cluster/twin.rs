@@ -12,13 +12,15 @@ impl World {
         if !is_reached || !self.queues[self.queues_of(replica).start].is_running() {
             return;
         }
+        let group = self.group_of(replica);
+        let mood = self.mood_of(group);
         let queued = &mut self.twin_queues[replica];
-        self.record.twins.extend(queued.iter().filter(|it| self.mood.stores(it)));
-        let is_repeated = match self.mood {
+        self.records[group as usize].twins.extend(queued.iter().filter(|it| mood.stores(it)));
+        let is_repeated = match mood {
             Mood::Well | Mood::Slow | Mood::Rejecting => false,
             Mood::Failing | Mood::Mute | Mood::Gone => true,
             Mood::Throttling | Mood::ThrottlingPart => self.plan.sources[replica].retries_throttled,
         };
-        queued.retain(|it| is_repeated && !self.mood.stores(it));
+        queued.retain(|it| is_repeated && !mood.stores(it));
     }
 }

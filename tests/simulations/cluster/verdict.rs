@@ -1,4 +1,4 @@
-//! The judge's findings of a run, less those that the world recognises as a known limit.
+//! The judge's findings of a group, less those that the world recognises as a known limit.
 //!
 //! Each finding goes back to one choice: a process has picked a sample for the endpoint. A limit is something
 //! that had not reached this process by then. A process that had all it needed has no excuse. Nor has one that
@@ -8,10 +8,12 @@ use std::collections::BTreeSet;
 
 use highlander::cluster::io::cluster_sync::ClusterMode;
 
+use crate::cluster::disturbances::Disturbances;
+use crate::cluster::group::Group;
 use crate::cluster::node::{EXPIRY, HOLD_WINDOW};
 use crate::cluster::plan::{Leased, Plan};
 use crate::cluster::record::{JobId, Known, Record, Term};
-use crate::cluster::sender::{Point, REPLICAS_MAX};
+use crate::cluster::sender::{Point, REPLICAS_MAX, Source};
 use crate::cluster::world::At;
 use crate::judge::{Case, Finding, Interval, Sample};
 
@@ -76,21 +78,31 @@ struct Choice {
 
 struct Witness<'w> {
     plan: &'w Plan,
+    disturbances: &'w Disturbances,
+    /// The group's replicas, each with its place in the plan.
+    sources: &'w [(usize, &'w Source)],
     record: &'w Record,
     series: usize,
 }
 
 /// Returns the limits that were met, or the first finding that is none.
-pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
+pub fn verdict(
+    plan: &Plan,
+    disturbances: &Disturbances,
+    group: Group,
+    record: &Record,
+) -> Result<Vec<Limit>, String> {
     let is_taken =
         |point: &Point| record.processes.values().any(|it| it.samples.contains_key(point));
     if let Some(point) = record.acknowledged.iter().find(|point| !is_taken(point)) {
         return Err(format!("{point:?} was acknowledged, and no ledger has taken it"));
     }
+    let sources = plan.sources.iter().enumerate().filter(|(_, it)| it.sender.group == group);
+    let sources = &Vec::from_iter(sources);
     let mut limits = Vec::new();
     let interval = |_| Interval::even(plan.interval as i64, REPLICAS_MAX as i64);
     for (&series, arrivals) in &record.stored {
-        let witness = Witness { plan, record, series };
+        let witness = Witness { plan, disturbances, sources, record, series };
         let (mut stored, mut seen) = (Vec::new(), BTreeSet::new());
         for &(point, job) in arrivals {
             match seen.insert(point) {
@@ -173,7 +185,7 @@ impl Witness<'_> {
     fn dropped_by_sender(&self, point: Point) -> Option<Limit> {
         let near = |by: i64| Point { at: point.at + by * (self.plan.interval as i64 - 1), ..point };
         let is_dropped = |(it, _): &(Point, usize)| {
-            !self.plan.sources[it.replica()].retries_throttled
+            !self.sources[it.replica()].1.retries_throttled
                 || self.record.died_with_sender.contains(it)
         };
         let mut throttled = self.record.throttled.range((near(-1), 0)..(near(1), usize::MAX));
@@ -182,10 +194,10 @@ impl Witness<'_> {
 
     /// Returns whether the world has given a leader a reason to lack what another node knew of this sample.
     fn is_disturbed(&self, point: Point, choice: Choice) -> bool {
-        let (all, time) = (&self.record.disturbances, point.at as u64..=choice.when);
+        let (all, time) = (self.disturbances, point.at as u64..=choice.when);
         // A source that is alone in its group needs no copies.
-        let mut others = (0..self.plan.sources.len()).filter(|it| *it != point.replica());
-        let was_alone = others.all(|it| all.was_away(it, point.at as u64));
+        let mut others = self.sources.iter().filter(|(_, it)| it.sender.replica != point.replica());
+        let was_alone = others.all(|(place, _)| all.was_away(*place, point.at as u64));
         all.has_failure(&time) && (!self.plan.has_copies || was_alone || all.hinders_copies(&time))
     }
 
@@ -196,7 +208,7 @@ impl Witness<'_> {
         let (point, after) = (self.point(sample), self.point(after));
         let choice = self.first_choice(after)?;
         let is_disturbed = self.is_disturbed(point, choice);
-        let has_failed = self.record.disturbances.has_failure(&(point.at as u64..=choice.when));
+        let has_failed = self.disturbances.has_failure(&(point.at as u64..=choice.when));
         let limit = match self.had(choice, point) {
             true => None,
             false => (self.held_elsewhere(point, choice).filter(|_| is_disturbed))

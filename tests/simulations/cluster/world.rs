@@ -10,14 +10,15 @@ use highlander::ledger::group_ledger::Answer;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::seal::Stamp;
 
-use crate::cluster::disturbances::{Cause, RECOVERY};
+use crate::cluster::disturbances::{Cause, Disturbances, RECOVERY};
 use crate::cluster::endpoint::Mood;
+use crate::cluster::group::Group;
 use crate::cluster::journal::{CopyId, Folder};
-use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, group_name, listen, place_of};
+use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, listen, place_of};
 use crate::cluster::plan::{Fault, Plan};
 use crate::cluster::record::Record;
 use crate::cluster::requests::{Conn, Origin};
-use crate::cluster::sender::{Point, Replica};
+use crate::cluster::sender::{Point, Replica, Sender};
 use crate::cluster::verdict::{Limit, verdict};
 
 /// A node's number and its generation, which a restart raises.
@@ -32,7 +33,7 @@ pub enum Happens {
     /// Attempt, status.
     Answer(Who, u16),
     ToNode(At, ToNode),
-    Reach(At, u64),
+    Reach(At, Group, u64),
     Fault(usize),
     /// The run ends if the data has caught up.
     Check,
@@ -45,7 +46,7 @@ pub enum ToNode {
     Datagram(Stamp, Vec<u8>),
     Copies(At, CopyId, Vec<u8>),
     Copied(CopyId, Result<(), ()>),
-    Request(Conn, Origin, (usize, u64), WriteRequest),
+    Request(Conn, Origin, Sender, WriteRequest),
     Close(Conn),
     CloseAll(At),
     Returned(u64, Answer),
@@ -91,8 +92,11 @@ pub struct World {
     pub links: BTreeSet<NodeConn>,
     /// The time at which each batch of copies has left its node.
     pub copying: BTreeMap<(At, CopyId), u64>,
+    /// The mood of the main group's storage.
     pub mood: Mood,
-    pub record: Record,
+    /// One for each group.
+    pub records: Vec<Record>,
+    pub disturbances: Disturbances,
     /// A cluster without leases has been cut, so two nodes may lead.
     pub may_split: bool,
     /// The time for which the next node stands still that is about to send a request.
@@ -150,7 +154,8 @@ impl World {
             links: BTreeSet::new(),
             copying: BTreeMap::new(),
             mood: Mood::Well,
-            record: Record::default(),
+            records: plan.groups.iter().map(|_| Record::default()).collect(),
+            disturbances: Disturbances::default(),
             may_split: false,
             armed: None,
             rollout: (Vec::new(), None),
@@ -166,7 +171,7 @@ impl World {
         for place in 0..self.plan.nodes {
             let begins = self.plan.dice.between(0, 300);
             self.plan.faults.push((begins, Fault::Start(place)));
-            self.record.disturbances.begin(Cause::Absent(place), 0);
+            self.disturbances.begin(Cause::Absent(place), 0);
         }
         for (replica, place) in self.plan.unreached.clone() {
             self.queues[replica * self.per_replica + place].cut();
@@ -188,27 +193,38 @@ impl World {
                 return Err(format!("at {at} ms: {violation}"));
             }
         }
-        let Record { steps, traffic, .. } = self.record;
-        let steps = steps + self.nodes().map(Node::steps).sum::<u64>();
+        let mut limits = Vec::new();
+        for &group in self.plan.groups {
+            limits.extend(self.judge(group).map_err(|what| format!("{group:?}: {what}"))?);
+        }
+        Ok(limits)
+    }
+
+    fn judge(&self, group: Group) -> Result<Vec<Limit>, String> {
+        let record @ Record { steps, traffic, .. } = &self.records[group as usize];
+        let steps = steps + self.nodes().map(|node| node.steps(group)).sum::<u64>();
         if steps > STEPS_PER_SAMPLE_MAX * traffic {
             return Err(format!("{steps} steps for {traffic} samples"));
         }
-        verdict(&self.plan, &self.record)
+        verdict(&self.plan, &self.disturbances, group, record)
     }
 
     fn check(&mut self) {
         let until = (self.plan.calm + STORED_BEYOND) as i64;
         // A mirror without the memory for half a minute of all sources keeps their queues to it behind.
-        let may_lag = |place: usize| {
-            let node = self.places[place].node.as_ref();
-            self.plan.memory < usize::MAX && node.is_some_and(|it| it.is_mirror && !it.leads())
+        let may_lag = |queue: usize| {
+            let node = self.places[queue % self.plan.nodes].node.as_ref();
+            let group = self.group_of(self.replica_of(queue));
+            self.plan.memory < usize::MAX && node.is_some_and(|it| it.is_mirror && !it.leads(group))
         };
         let is_pushed = |(number, queue): (usize, &Replica)| {
             let is_past = queue.oldest_unsent().is_none_or(|oldest| oldest > until);
-            queue.cut || is_past || may_lag(number % self.plan.nodes)
+            queue.cut || is_past || may_lag(number)
         };
-        let is_stored = |series| self.record.newest_stored(series) > Some(until);
-        if self.queues.iter().enumerate().all(is_pushed) && (0..self.plan.series).all(is_stored) {
+        let is_stored = |record: &Record| {
+            (0..self.plan.series).all(|series| record.newest_stored(series) > Some(until))
+        };
+        if self.queues.iter().enumerate().all(is_pushed) && self.records.iter().all(is_stored) {
             self.happens.clear();
         } else if self.now > 2 * self.plan.calm + CAUGHT_UP {
             self.violation.get_or_insert("the data does not catch up".into());
@@ -245,7 +261,7 @@ impl World {
             Happens::Send(queue, shard, generation) => self.send(queue, shard, generation),
             Happens::Answer(who, status) => self.answer(who, status),
             Happens::ToNode(at, what) => self.on_node(at, what),
-            Happens::Reach(at, job) => self.reach(at, job),
+            Happens::Reach(at, group, job) => self.reach(at, group, job),
             Happens::Check => self.check(),
             Happens::Fault(number) => self.fault(self.plan.faults[number].1),
         }
@@ -320,8 +336,8 @@ impl World {
             }
             ToNode::Copies(from, id, bytes) => node.on_copies(from, id, &bytes),
             ToNode::Copied(id, result) => node.on_copied(id, result),
-            ToNode::Request(conn, origin, source, push) => {
-                node.on_request(conn, origin, source, push);
+            ToNode::Request(conn, origin, sender, push) => {
+                node.on_request(conn, origin, sender, push);
             }
             ToNode::Close(conn) => node.on_closed(|other| *other == conn),
             ToNode::CloseAll(of) => node.on_closed(|conn| match conn {
@@ -332,18 +348,20 @@ impl World {
             ToNode::RelayAnswered(serial, status) => node.on_relay_answered(serial, status),
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
-        let (told, has_stopped) = (node.told, is_gossip && node.has_stopped());
+        let has_stopped = is_gossip && node.has_stopped();
         if node.is_terminated {
             self.plan.calm = self.plan.calm.max(self.now);
         } else if is_gossip && node.member.is_ready(node.now()) {
-            self.record.disturbances.end(Cause::Failed(place), self.now);
-            self.record.disturbances.end(Cause::Absent(place), self.now);
+            self.disturbances.end(Cause::Failed(place), self.now);
+            self.disturbances.end(Cause::Absent(place), self.now);
         }
         match node.ledgers.context.memory.is_short() {
-            true => self.record.disturbances.begin(Cause::ShortOfMemory(place), self.now),
-            false => self.record.disturbances.end(Cause::ShortOfMemory(place), self.now),
+            true => self.disturbances.begin(Cause::ShortOfMemory(place), self.now),
+            false => self.disturbances.end(Cause::ShortOfMemory(place), self.now),
         }
-        self.record.on_step(at, node.leads().then_some(told), self.now);
+        for (&group, record) in self.plan.groups.iter().zip(&mut self.records) {
+            record.on_step(at, node.leads(group).then_some(node.told[group as usize]), self.now);
+        }
         if let Some(due) =
             next_gossip.filter(|due| is_gossip || *due < self.places[place].next_gossip)
         {
@@ -358,7 +376,7 @@ impl World {
         }
         self.roll_on();
         if self.now >= self.plan.calm + AT_ONE && is_gossip {
-            self.is_at_one();
+            self.plan.groups.iter().for_each(|group| self.is_at_one(*group));
         }
     }
 
@@ -385,9 +403,14 @@ impl World {
     fn carry_out(&mut self, at: At, out: Out) {
         match out {
             Out::Datagram(to, stamp, payload) => self.post(at.0, place_of(to), stamp, payload),
-            Out::Chosen(job, points) => self.on_chosen(at, job, points),
-            Out::Job(job, waited) => self.job(at, job, waited),
-            Out::Learned(news) => self.record.on_learned(at, news, self.now),
+            Out::Chosen(group, job, points) => self.on_chosen(at, group, job, points),
+            Out::Job(group, job, waited) => self.job(at, group, job, waited),
+            Out::Learned(group, news) => {
+                if is_traced() {
+                    println!("{}: node {} learns of {group:?} {news:?}", self.now, at.0);
+                }
+                self.records[group as usize].on_learned(at, news, self.now);
+            }
             Out::Copies(id, bytes) => self.copy(at, id, bytes),
             Out::Copied(to, id, result) => self.answer_copy(at, to, id, result),
             Out::Answer(who, status) => {
@@ -413,17 +436,17 @@ impl World {
         }
     }
 
-    /// Checks that there is one leader, and that all nodes name it.
-    fn is_at_one(&mut self) {
-        let now = self.now;
+    /// Checks that a group has one leader, and that all nodes name it.
+    fn is_at_one(&mut self, group: Group) {
+        let (now, name) = (self.now, group.name());
         let nodes = self.places.iter_mut().filter_map(|place| place.node.as_mut());
         nodes.for_each(|node| node.world = now);
         let leaders: Vec<usize> =
-            self.nodes().filter(|node| node.has_lead()).map(|node| node.place).collect();
+            self.nodes().filter(|node| node.has_lead(group)).map(|node| node.place).collect();
         let named: Vec<(usize, GroupLeader)> = self
             .nodes()
-            .filter(|node| node.groups.all().contains_key(&group_name()))
-            .map(|node| (node.place, node.member.leadership().leader(&group_name())))
+            .filter(|node| node.groups.all().contains_key(&name))
+            .map(|node| (node.place, node.member.leadership().leader(&name)))
             .collect();
         let is_right = |(place, lead): &(usize, GroupLeader)| match lead {
             GroupLeader::ThisNode => leaders == [*place],
@@ -431,19 +454,20 @@ impl World {
             GroupLeader::Nobody => false,
         };
         if leaders.len() != 1 || !named.iter().all(is_right) {
-            let violation = format!("not at one: {leaders:?} lead, and they say {named:?}");
+            let violation =
+                format!("not at one: {leaders:?} lead {group:?}, and they say {named:?}");
             self.violation.get_or_insert(violation);
         }
-        let has_next = |node: &Node| node.group().is_some_and(|it| it.next_leader().is_some());
-        if self.plan.has_copies && self.nodes().any(|node| node.leads() && !has_next(node)) {
+        let has_next = |node: &Node| node.group(group).is_some_and(|it| it.next_leader().is_some());
+        if self.plan.has_copies && self.nodes().any(|node| node.leads(group) && !has_next(node)) {
             self.violation.get_or_insert("the leader knows no node for its copies".into());
         }
     }
 }
 
-/// The promoted source, as a node sees it.
+/// The main group's promoted source, as a node sees it.
 pub fn promoted_source(node: &Node) -> Option<usize> {
-    let group = node.group()?;
+    let group = node.group(Group::Main)?;
     match group.source_name(group.view().promoted?.source)? {
         SourceName::Named(name) => Some(usize::from(name[0] - b'a')),
         SourceName::Address(..) | SourceName::Connection(..) => None,
