@@ -7,7 +7,6 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use highlander::base::limits::COPIES_BATCH_BYTES;
-use highlander::runtime::metrics::Counter;
 
 use crate::proxy::cluster::{ask, first_to_lead, node, ports};
 use crate::proxy::handover::now_ms;
@@ -135,16 +134,20 @@ fn a_lost_source_is_not_promoted_again_because_a_node_has_left() {
         sleep(Duration::from_millis(200));
         round += 1;
     };
-    let hand_overs = || leader.running.count(Counter::HandOvers);
+    // The tenant "other" loses its only source at about the same time, which is a hand-over too.
+    let promoted = || -> Vec<String> {
+        let own = leader.running.history().into_iter().filter(|it| it.group.tenant.is_empty());
+        own.map(|it| it.to).collect()
+    };
     until("the standby takes over", || {
         push_standby();
-        hand_overs() > 0
+        promoted().last().is_some_and(|it| it == "b")
     });
-    let before = hand_overs();
+    let before = promoted();
     other.running.stop();
     (0..15).for_each(|_| push_standby());
-    assert_eq!(hand_overs(), before);
     scene.assert_each_round_once(round);
+    assert_eq!(promoted(), before);
     leader.running.stop();
 }
 
