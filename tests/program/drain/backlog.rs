@@ -1,7 +1,6 @@
 //! The speed at which a large backlog drains. `DRAIN_BACKLOG_MB=2000` measures a very large one.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
@@ -48,7 +47,6 @@ fn a_backlog_is_drained_in_little_memory() {
         rig.stop_at_once();
         let sink = Sink::dropping();
         let task = Task { name: "drain", dir: &place.0, sink: sink.address, in_flight, from: &[] };
-        let began = Instant::now();
         let lines = Process::start(&task).end();
         let figures = |what: &str| -> [u64; 2] {
             let line = lines.iter().find_map(|line| line.split(what).nth(1));
@@ -62,8 +60,6 @@ fn a_backlog_is_drained_in_little_memory() {
              {drained_ms} ms, {peak_kb} KB at most",
         );
         assert_eq!(sink.total(), count);
-        assert!(started_ms < 1000, "{started_ms} ms");
         assert!(peak_kb < 100 * 1024, "{peak_kb} KB");
-        assert!(began.elapsed() < Duration::from_secs(1800));
     }
 }

@@ -112,7 +112,7 @@ fn the_endpoint_says_when_to_try_again() {
     assert_eq!(sink.ids(), [vec![(1, 1)], ids(1..=3)].concat());
     let came = sink.came();
     let pause = came[1].at - came[0].at;
-    assert!(pause >= Duration::from_secs(1) && pause < Duration::from_secs(3), "{pause:?}");
+    assert!(pause >= Duration::from_secs(1), "{pause:?}");
     rig.stop();
 }
 

@@ -52,14 +52,13 @@ impl TwoNodes {
         TwoNodes { endpoint, nodes, relays }
     }
 
-    /// Pushes to a node until it accepts the request, and returns the time that took.
-    fn await_taken(&self, node: usize, wait_max: Duration) -> Duration {
+    /// Pushes to a node until it accepts the request.
+    fn await_taken(&self, node: usize, wait_max: Duration) {
         let start = Instant::now();
         while self.nodes[node].connect().ask(&push(1, b"x")).status != 204 {
             assert!(start.elapsed() < wait_max, "node {node} takes nothing");
             sleep(Duration::from_millis(20));
         }
-        start.elapsed()
     }
 
     fn relayed(&self, node: usize) -> u64 {
@@ -126,9 +125,10 @@ fn a_leader_that_stops_gives_its_lease_back_at_once() {
     let leader = two.leader();
     two.await_taken(1 - leader, WAIT);
     let stopped = two.nodes.remove(leader);
+    let expired = server.expired_leases();
     stopped.running.stop();
-    let waited = two.await_taken(0, WAIT);
-    assert!(waited < Duration::from(LEASE_TTL), "{waited:?}");
+    two.await_taken(0, WAIT);
+    assert_eq!(server.expired_leases(), expired, "it did not wait for the lease to end");
 }
 
 /// Long enough for the other node to try for the key, and too short for a lease to end.

@@ -93,13 +93,11 @@ fn a_key_that_is_given_back_goes_to_the_other_at_once() {
 
     a.ask(LeaseCommand::Release(vec![other]));
     b.wait("the released key", |node| node.until(other).is_some());
-    a.take_in();
-    assert!(b.granted_at(other) < a.until(other), "it did not wait for the lease to end");
     assert_eq!(b.until(KEY), None);
 
-    let promised = a.stop();
+    a.stop();
     b.wait("the key of the one that stopped", |node| node.until(KEY).is_some());
-    assert!(b.granted_at(KEY) < promised.until(KEY), "it did not wait for the lease to end");
+    assert_eq!(server.expired_leases(), 0, "it did not wait for the lease to end");
 }
 
 #[test]
@@ -121,7 +119,7 @@ fn a_node_that_is_cut_off_is_followed_only_after_its_promise_has_ended() {
     b.wait("the key", |node| node.until(KEY).is_some());
     a.take_in();
     never_two(&a, &b);
-    assert!(b.granted_at(KEY) < a.until(KEY).map(|end| end.after(LEASE_TTL)), "nor long after");
+    assert!(server.expired_leases() > 0, "the lease has run out");
 
     relay.heal();
     a.wait("its loss", |node| node.had_event(&LeaseEvent::Lost { key: KEY }));

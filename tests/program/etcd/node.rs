@@ -65,23 +65,16 @@ impl Node {
         }
     }
 
-    /// Stops the node in good order, and records its last events.
-    pub fn stop(mut self) -> Node {
-        self.take_in();
+    /// Stops the node in good order.
+    pub fn stop(mut self) {
         let started = Instant::now();
         self.etcd.take().expect("it was not stopped").stop();
         assert!(started.elapsed() < crate::support::PATIENCE, "the stop hangs");
-        self
     }
 
     /// The latest end of a promise of `key`, whatever later events say.
     pub fn until(&self, key: GroupKey) -> Option<Millis> {
         self.promises(key).map(|(_, until)| until).max()
-    }
-
-    /// The time of the first promise of `key`.
-    pub fn granted_at(&self, key: GroupKey) -> Option<Millis> {
-        self.promises(key).map(|(at, _)| at).min()
     }
 
     /// The number of promises so far.

@@ -138,6 +138,14 @@ impl Server {
         }
     }
 
+    /// Counts the leases that have run out. A lease that its holder gives back is not among them.
+    pub fn expired_leases(&self) -> u64 {
+        let answer = ureq::get(format!("http://{}/metrics", self.host)).call();
+        let metrics = answer.and_then(|mut it| it.body_mut().read_to_string()).expect("it runs");
+        let name = "etcd_debugging_server_lease_expired_total ";
+        metrics.lines().find_map(|it| it.strip_prefix(name)?.parse().ok()).expect("it counts them")
+    }
+
     fn post(&self, path: &str, body: &Value) {
         let url = format!("http://{}{path}", self.host);
         let answer = ureq::post(url).send(body.to_string());

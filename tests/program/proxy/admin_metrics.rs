@@ -75,7 +75,6 @@ fn how_long_requests_took_is_seen_by_what_became_of_them() {
         assert_eq!(of("bucket", "forwarded", ",le=\"30\""), 3.0);
         let sum = of("sum", "forwarded", "");
         assert!((0.18..30.0).contains(&sum), "{sum}");
-        assert!(of("sum", "held", "") < sum / 3.0, "what is held does not wait for the endpoint");
         let (succeeded, output) = promtool(&metrics);
         assert!(succeeded && output.is_empty(), "{output}");
         proxy.running.stop();

@@ -135,7 +135,7 @@ fn a_client_that_sends_without_end_after_a_refusal_is_cut_off() {
         let start = Instant::now();
         let much = vec![0; 1 << 20];
         while endless.stream.write_all(&much).is_ok() {
-            assert!(start.elapsed() < Duration::from_secs(10), "it is still being read");
+            assert!(start.elapsed() < PATIENCE, "it is still being read");
         }
     });
 }

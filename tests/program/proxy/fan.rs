@@ -263,10 +263,7 @@ fn one_that_hangs_costs_the_source_its_answer_and_the_others_nothing() {
             let answer = client.ask(&opaque(&body(20_000_000)));
             let (took, came) = (began.elapsed(), arrived.lock().expect("no panic").pop());
             assert_eq!(answer.status, 504);
-            assert!(
-                took >= Duration::from_millis(2900) && took < Duration::from_secs(15),
-                "{took:?}"
-            );
+            assert!(took >= Duration::from_millis(2900) && took < PATIENCE, "{took:?}");
             let came = came.expect("it has got it").duration_since(began);
             assert!(came < took - Duration::from_millis(300), "{came:?} of {took:?}");
         }

@@ -263,7 +263,7 @@ fn after_a_restart_the_group_waits_for_its_promoted_source() {
         let proxy = Proxy::with(driver, endpoint.address, keeping);
         let mut a = proxy.connect();
         assert_eq!(a.ask(&write("a", 1, Protocol::V1, now_ms(), 1.0)).status, 204);
-        let deadline = Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + PATIENCE;
         while !std::fs::read_to_string(&file).is_ok_and(|text| text.contains("named\ta")) {
             assert!(Instant::now() < deadline, "nobody wrote it down");
             std::thread::sleep(Duration::from_millis(20));

@@ -40,7 +40,7 @@ impl Pod {
              Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\r\n",
             body.len()
         );
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + PATIENCE;
         loop {
             let answer = self.client.ask(&[head.as_bytes(), &body].concat());
             // Without a leader nobody can take it.
