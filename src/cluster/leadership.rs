@@ -525,7 +525,7 @@ impl Leadership {
         };
         let mut nodes: Vec<Node> =
             self.others.iter().copied().chain((!self.is_leaving).then_some(self.me)).collect();
-        nodes.sort_by_key(|node| {
+        nodes.sort_by_cached_key(|node| {
             let score = std::cmp::Reverse((key.score(node.address), node.address));
             (began_anew(node), !is_back(node), score)
         });

@@ -269,6 +269,11 @@ impl Swim {
 
     /// Takes the changes since the last call.
     pub fn take_changes(&mut self) -> Vec<MembershipChange> {
+        let is_same = self.members().count() == self.reported.len()
+            && self.members().all(|node| self.reported.contains(&node));
+        if is_same {
+            return Vec::new();
+        }
         let members: BTreeSet<Node> = self.members().collect();
         let told = std::mem::replace(&mut self.reported, members);
         let down = told.difference(&self.reported).map(|node| MembershipChange::Down(*node));

@@ -393,8 +393,7 @@ impl Witness<'_> {
         let began = heard.find(|when| *when >= term.from).unwrap_or(term.from);
         let floor = term.told.newest.unwrap_or(began as i64 + self.plan.skews[choice.by.0]);
         let floor = self.newest_recorded(term).map_or(floor, |newest| newest.max(floor));
-        // The ledger knows an interval to 16 ms.
-        let is_below = point.at <= floor + self.plan.interval.next_multiple_of(16) as i64 / 2;
+        let is_below = point.at <= floor + self.plan.interval as i64 / 2;
         // The sample may be dropped as soon as the leader has it, long before the next one is chosen.
         let since = self.known(choice.by, point).since().map(|it| it.max(term.from));
         let dropped = Choice { when: since.unwrap_or(u64::MAX).min(choice.when), ..choice };
