@@ -1055,3 +1055,17 @@ fn a_request_with_many_rounds_of_many_series_looks_at_each_series_once() {
     let [short, long] = [50, 400].map(steps_per_sample);
     assert!(long <= short + 1, "{short}, {long}");
 }
+
+#[test]
+fn without_room_a_request_that_another_source_has_overtaken_in_most_series_is_taken() {
+    for (overtaken, is_taken) in [(&[8, 9][..], true), (&[8], false)] {
+        let mut scene = Scene::new(OutOfOrder::Refused);
+        assert!(scene.push(A, 64).is_none());
+        let ahead = overtaken.iter().flat_map(|series| [100, 116].map(|it| sample(*series, it)));
+        scene.ledger.on_request(B, &Vec::from_iter(ahead), scene.now);
+        scene.ledger.set_room(Room::Short);
+        let request = [7, 8, 9].map(|series| sample(series, 80));
+        let admission = scene.ledger.on_request(A, &request, scene.now);
+        assert_eq!(matches!(admission, Admission::Taken { .. }), is_taken, "{admission:?}");
+    }
+}

@@ -36,6 +36,8 @@ struct Obstacles {
     window: bool,
     /// The number of samples whose series already holds an earlier sample of the same source.
     own_samples: usize,
+    /// The number of samples that another source has already gone past in their series.
+    overtaken_samples: usize,
     /// A round is missing before the sample.
     gap: bool,
     unknown_series: bool,
@@ -65,8 +67,10 @@ impl Ledger {
             return None;
         }
         let met = self.obstacles(source, samples, position, now);
-        let is_needed = !self.is_sending()
-            && (met.unknown_step || self.sources[source].awaited_up_to >= Some(oldest));
+        let is_awaited = met.unknown_step
+            || 2 * met.overtaken_samples > samples.len()
+            || self.sources[source].awaited_up_to >= Some(oldest);
+        let is_needed = is_awaited && !self.is_sending();
         let piles_up = may_pile_up && !is_needed && 2 * met.own_samples > samples.len();
         let has_own = met.own_samples > 0;
         let lacks_room = match (self.is_furthest_behind(source, position, now), is_promoted) {
@@ -130,6 +134,7 @@ impl Ledger {
             let series = &self.table[index];
             let (stored, pace) = (series.stored(), series.steps.pace().unpack());
             met.gap |= stored.value_time.zip(pace).is_some_and(|(last, it)| time > last + it.gap);
+            met.overtaken_samples += usize::from(series.newest().any(|it| it.time() > time));
             let Some(oldest) = series.held.some().map(|link| self.held[link].time) else {
                 continue;
             };
