@@ -5,6 +5,9 @@
 //! source's value in, and asks the ledger whether that source sends the result. If so, an [`Alias`]
 //! gives both series one identity.
 //!
+//! The machines of a fleet also send the same series but for one label, such as `host`. So a label counts only if
+//! something else speaks for replicas: common targets, different weights, or the label's name.
+//!
 //! The first request must be enough to find a pair, and four examples can mislead: two shards may
 //! both scrape themselves. So a pair is checked again as long as both sources push, and dissolved
 //! if it no longer holds.
@@ -52,6 +55,9 @@ const REPLICAS_MAX: usize = 3;
 /// Labels that tell targets apart, and never replicas: a source may have only one target.
 const TARGET_LABELS: [&[u8]; 3] = [b"__name__", b"instance", b"job"];
 
+/// All usual names of replica labels have this in them: `__replica__`, `prometheus_replica`, `rule_replica`.
+const USUAL_NAME: &[u8] = b"replica";
+
 /// External labels of servers that are one of several pairs: Mimir asks for the first one, and the
 /// prometheus-operator sets the second one to namespace and name of its `Prometheus` object.
 const PAIR_LABELS: [&str; 2] = ["cluster", "prometheus"];
@@ -73,6 +79,8 @@ pub struct WatchContext<'c> {
     /// True if the ledger knows that a source sends a series. It has taken in the current request
     /// already.
     pub sends: &'c dyn Fn(SourceId, SeriesId) -> bool,
+    /// True if the operator has given two sources different weights.
+    pub differ_in_weight: &'c dyn Fn([SourceId; 2]) -> bool,
     /// The operator has named the replica labels, so all other labels count.
     pub has_replica_labels: bool,
     pub now: Millis,
@@ -182,6 +190,8 @@ impl LabelWatch {
         differences: &[Difference],
         context: &WatchContext<'_>,
     ) -> bool {
+        let is_usual = |it: &Difference| memchr::memmem::find(&it.name, USUAL_NAME).is_some();
+        let are_meant = (context.differ_in_weight)(sources) || differences.iter().any(is_usual);
         [(0, 1), (1, 0)].into_iter().any(|(own, other)| {
             let changes: Vec<_> =
                 differences.iter().map(|it| (&*it.name, &*it.values[other])).collect();
@@ -191,7 +201,8 @@ impl LabelWatch {
                 let sends = |side: usize, series| (context.sends)(sources[side], series);
                 // A source that sends both series shows that the label tells series apart.
                 let is_apart = real != twin && (sends(own, twin) || sends(other, real));
-                sends(other, twin) && !is_apart
+                let has_target = !value_of(example, b"instance").is_empty();
+                sends(other, twin) && !is_apart && (are_meant || has_target)
             };
             percent(self.sources[&sources[own]].requests.back().into_iter().flatten(), is_twin)
                 >= 50
@@ -463,6 +474,9 @@ mod tests {
         reader: SampleReader,
         sent: HashSet<(SourceId, SeriesId)>,
         has_replica_labels: bool,
+        has_weights: bool,
+        /// The label that tells the series of one source apart.
+        target_label: &'static str,
         now: Millis,
     }
 
@@ -473,6 +487,8 @@ mod tests {
                 reader: SampleReader::new(SeriesHasher::new(7)),
                 sent: HashSet::new(),
                 has_replica_labels: false,
+                has_weights: false,
+                target_label: "instance",
                 now: Millis(0),
             }
         }
@@ -489,7 +505,8 @@ mod tests {
                 sets.iter().flat_map(|set| targets.clone().map(move |it| (set, it)))
             {
                 let instance = target.to_string();
-                let labels = [&[("__name__", "up"), ("instance", &*instance)], *set].concat();
+                let labels =
+                    [&[("__name__", "up"), (self.target_label, &*instance)], *set].concat();
                 message.push(&labels, &[Sample { value: 1.0, timestamp_ms: 1 }]);
             }
             let reading =
@@ -500,6 +517,7 @@ mod tests {
             let context = WatchContext {
                 hasher: &SeriesHasher::new(7),
                 sends: &|source, series| self.sent.contains(&(source, series)),
+                differ_in_weight: &|_| self.has_weights,
                 has_replica_labels: self.has_replica_labels,
                 now: self.now,
             };
@@ -552,6 +570,18 @@ mod tests {
             group.push(A, &[&[(name, "a")]], 0..50);
             group.push(B, &[&[(name, "b")]], targets);
             assert_eq!(group.watch.aliases(), []);
+        }
+    }
+
+    #[test]
+    fn senders_without_targets_are_replicas_only_by_their_weights_or_the_name_of_their_label() {
+        for (name, has_weights, is_pair) in
+            [("host", false, false), ("host", true, true), ("rule_replica", false, true)]
+        {
+            let mut group = Group { has_weights, target_label: "cpu", ..Group::new() };
+            group.push(A, &[&[(name, "a")]], 0..50);
+            group.push(B, &[&[(name, "b")]], 0..50);
+            assert_eq!(group.watch.has_unnamed_label(B), is_pair, "{name}");
         }
     }
 
