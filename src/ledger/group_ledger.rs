@@ -147,6 +147,24 @@ pub enum Patience {
     Full,
 }
 
+/// Names a sample, in whichever request it has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SampleName {
+    source: Slot,
+    series: SeriesIndex,
+    time: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// The sample or an older one of its series waits, or is on its way to the endpoints.
+    Held,
+    /// It is the newest that the endpoints have of its series.
+    NewestStored,
+    /// It was not needed, or its series has gone on.
+    Gone,
+}
+
 /// The state of an alert's series at the endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlertState {
@@ -493,16 +511,38 @@ impl Ledger {
             .is_some_and(|it| !it.is_marker())
     }
 
-    /// Returns whether a series' newest stored sample is this source's. `None`: one of the source's still waits.
-    pub fn is_stored_from(&self, source: SourceId, series: SeriesId) -> Option<bool> {
-        let Some((slot, index)) = self.sources.slot_of(source).zip(self.table.find(series)) else {
-            return Some(false);
-        };
-        let series = &self.table[index];
-        if series.stored().newest.is_some_and(|newest| newest.source() == slot) {
-            return Some(true);
+    /// Returns a source's sample of a series, at this time or else its newest.
+    pub fn find_sample(
+        &self,
+        source: SourceId,
+        series: SeriesId,
+        time: Option<UnixMillis>,
+    ) -> Option<SampleName> {
+        let (source, series) = self.sources.slot_of(source).zip(self.table.find(series))?;
+        let time = time.map(|it| it.0).or(self.table[series].newest_of(source).map(Stamp::time))?;
+        Some(SampleName { source, series, time })
+    }
+
+    /// Returns whether a sample of this source may be waiting. Those that are on their way do not.
+    pub fn has_waiting(&self, source: SourceId) -> bool {
+        let slot = self.slot(source);
+        self.held.iter().any(|(_, it)| it.source == slot && it.has_waited)
+    }
+
+    pub fn samples_of(&self, batch: &Batch) -> impl Iterator<Item = SampleName> {
+        let request = &self.held[batch.index];
+        let samples = batch.places.iter().map(|place| &request.samples[*place as usize]);
+        samples.map(|it| SampleName { source: request.source, series: it.series, time: it.time })
+    }
+
+    pub fn fate_of(&self, SampleName { source, series, time }: SampleName) -> Fate {
+        let is_meant = |it: Stamp| (it.source(), it.time()) == (source, time);
+        let series = &self.table[series];
+        match series.stored().newest.is_some_and(is_meant) {
+            true => Fate::NewestStored,
+            false if series.held.some().is_some_and(|it| self.held[it].time <= time) => Fate::Held,
+            false => Fate::Gone,
         }
-        self.held.chain(series.held).all(|it| self.held[it.request].source != slot).then_some(false)
     }
 
     /// `silence` is the time since the promoted source has sent the series. Its rules may be written late.

@@ -678,7 +678,8 @@ fn an_alert_that_only_the_standby_has_is_not_stored_and_any_other_series_is() {
         scene.deliver(B, &[of_b(7), Sample { role: Role::Alert, ..of_b(8) }]);
     }
     assert_eq!(scene.counts(B).stored, 20);
-    let is_stored = |series| scene.ledger.is_stored_from(B, SeriesId(series)) == Some(true);
+    let facts = |series| scene.ledger.explain(SeriesId(series), scene.now);
+    let is_stored = |series| facts(series).is_some_and(|it| it.stored.is_some());
     assert_eq!([7, 8].map(is_stored), [true, false]);
 }
 

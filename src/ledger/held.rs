@@ -88,6 +88,8 @@ pub struct HeldRequest {
     deferrals: u8,
     /// The source has sent these samples before.
     pub is_retry: bool,
+    /// Some of its samples have not gone at once.
+    pub has_waited: bool,
     /// The source has got a 5xx, and is expected to retry the request until then.
     pub retried_until: Millis,
     /// The sources that its samples wait for, each with the earliest [horizon](super::sources::horizon).
@@ -154,6 +156,7 @@ impl HeldRequests {
             throttled: None,
             deferrals: 0,
             is_retry: false,
+            has_waited: false,
             retried_until: Millis(0),
         };
         let index = self.free.pop().unwrap_or_else(|| {

@@ -112,6 +112,7 @@ impl Ledger {
         }
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         let (request, is_held) = (self.held[index].id, self.held[index].samples.iter().any(waits));
+        self.held[index].has_waited = is_held;
         self.held.unpin(index);
         Admission::Taken { request, batch, is_held }
     }

@@ -6,12 +6,14 @@
 //! * [`ranking`]: the election's sources as the ledger ranks them; [`placement`]: seats by its counts.
 //! * [`handovers`], [`history`]: a change of the promoted source as operators see it.
 //! * [`alerts`]: stale markers for alerts that the promoted source no longer has.
+//! * [`exemplars`]: those that wait for their samples.
 //! * [`searches`]: the series that operators ask about.
 //! * [`context`]: all that the ledgers of a process share, as their [`memory`].
 
 pub mod alerts;
 pub mod body_reader;
 pub mod context;
+pub mod exemplars;
 pub mod handovers;
 pub mod history;
 pub mod memory;

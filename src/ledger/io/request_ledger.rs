@@ -1,8 +1,7 @@
 //! The ledger of one group with the bodies of its requests: says which part of which request goes out.
 //!
-//! Points that are no samples follow their source. Those of a promoted one go with its request. Of a standby,
-//! metadata is dropped, exemplars go once a sample of their series is stored from it, and a body that can't be
-//! read is kept for a failover.
+//! Points that are no samples follow their source. Metadata goes with a promoted source's request, and a standby's
+//! is dropped. Exemplars follow their samples. A standby's body that can't be read is kept for a failover.
 
 #[cfg(test)]
 mod follower_tests;
@@ -34,6 +33,7 @@ use crate::ledger::held::RequestId;
 use crate::ledger::io::alerts::Alerts;
 use crate::ledger::io::body_reader::Part;
 use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::exemplars::Exemplars;
 use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
 use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
@@ -46,7 +46,6 @@ use crate::ledger::timeline::Timeline;
 use crate::queue::settings::OutOfOrder;
 use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::{Alias, Reading, Sample};
-use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Pause before a body that can't be read is tried again.
@@ -146,7 +145,7 @@ enum Ticket {
     /// The source waits for the answer.
     Forwarded(Option<Batch>),
     Held(Batch),
-    /// A standby's exemplars are tried once.
+    /// Exemplars that have waited are tried once.
     Exemplars,
     /// The first of the bodies that can't be read.
     Unread,
@@ -224,9 +223,7 @@ pub struct RequestLedger {
     alerts: Alerts,
     reports: Reports,
     bodies: BTreeMap<RequestId, HeldBody>,
-    /// Requests of standbys with exemplars whose samples have not ended, by their index and series.
-    exemplars: VecDeque<(HeldBody, Vec<(u32, SeriesId)>)>,
-    due_exemplars: VecDeque<(HeldBody, Vec<u32>)>,
+    exemplars: Exemplars,
     unread: VecDeque<HeldBody>,
     /// The time of the next try of the first of them; the greatest while it is under way.
     unread_due: Millis,
@@ -276,8 +273,7 @@ impl RequestLedger {
             alerts: Alerts::default(),
             reports: Reports::default(),
             bodies: BTreeMap::new(),
-            exemplars: VecDeque::new(),
-            due_exemplars: VecDeque::new(),
+            exemplars: Exemplars::default(),
             unread: VecDeque::new(),
             unread_due: Millis(0),
             sent_elsewhere: BTreeMap::new(),
@@ -383,24 +379,27 @@ impl RequestLedger {
         let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
         body.only_samples = (!has_extras).then_some(reading.samples.len());
         let samples = batch.as_ref().map_or(&[][..], |batch| &batch.places);
-        let is_whole = samples.len() == reading.samples.len() && (is_promoted || !has_extras);
-        let part = (!is_whole).then(|| Part {
-            samples: samples.to_vec(),
-            exemplar_series: (0..reading.exemplar_series.len() as u32)
-                .filter(|_| is_promoted)
-                .collect(),
-            has_metadata: reading.has_metadata && is_promoted,
-        });
-        let goes = batch.is_some() || is_promoted && (is_whole || has_extras);
+        let (entries, has_metadata) =
+            (reading.exemplar_series.len(), reading.has_metadata && is_promoted);
+        // Exemplars are not worth a refusal, so without room none waits.
+        let may_wait = entries > 0
+            && self.room() == Room::Enough
+            && (!is_promoted || self.ledger.has_waiting(source.id));
+        let exemplar_series = match may_wait {
+            true => {
+                let pushed = (source, request, &reading);
+                self.exemplars.on_request(pushed, batch.as_ref(), is_promoted, &self.ledger)
+            }
+            false => (0..entries as u32).filter(|_| is_promoted).collect(),
+        };
+        let is_whole = samples.len() == reading.samples.len()
+            && exemplar_series.len() == entries
+            && has_metadata == reading.has_metadata;
+        let goes = batch.is_some()
+            || is_promoted && (is_whole || has_metadata || !exemplar_series.is_empty());
+        let part =
+            (!is_whole).then(|| Part { samples: samples.to_vec(), exemplar_series, has_metadata });
         let outgoing = goes.then(|| forwarded(&body, part, batch));
-        let mut exemplars: Vec<_> =
-            (0..).zip(reading.exemplar_series).filter(|_| !is_promoted).collect();
-        exemplars
-            .retain(|(_, series)| self.ledger.is_stored_from(source.id, *series) != Some(false));
-        if !exemplars.is_empty() {
-            self.body_bytes += body.bytes();
-            self.exemplars.push_back((body.clone(), exemplars));
-        }
         self.keep(id, body);
         Intake::Taken { outgoing, is_held }
     }
@@ -473,9 +472,10 @@ impl RequestLedger {
     }
 
     fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
-        if let Some((body, exemplar_series)) = self.due_exemplars.pop_front() {
-            let part = Part { exemplar_series, ..Part::default() };
-            return Some(body.outgoing(Some(part), Patience::None, Ticket::Exemplars));
+        if let Some((source, request, exemplar_series)) = self.exemplars.poll_due() {
+            let part = Some(Part { exemplar_series, ..Part::default() });
+            let (patience, ticket) = (Patience::None, Ticket::Exemplars);
+            return Some(Outgoing { source, request, part, patience, ticket });
         }
         let first = self.first_unread().filter(|_| now >= self.unread_due)?;
         let body = self.unread.remove(first)?;
@@ -500,8 +500,14 @@ impl RequestLedger {
             self.rejected.truncate(REJECTED_MAX - 1);
             self.rejected.push_front((outgoing.request.digest(), at.now));
         }
+        if let Ticket::Forwarded(Some(batch)) | Ticket::Held(batch) = &outgoing.ticket
+            && answer == Answer::Stored
+        {
+            self.exemplars.on_stored(batch, &self.ledger);
+        }
         match outgoing.ticket {
-            Ticket::Forwarded(None) | Ticket::Exemplars => {}
+            Ticket::Forwarded(None) => {}
+            Ticket::Exemplars => self.exemplars.is_under_way = false,
             Ticket::Forwarded(Some(batch)) => self.ledger.on_answer(batch, answer, at.now),
             Ticket::Held(batch) => {
                 let place = self.in_flight.iter().position(|it| *it == batch.request);
@@ -547,7 +553,7 @@ impl RequestLedger {
     }
 
     fn bytes(&self) -> usize {
-        self.ledger.bytes() + self.alerts.bytes() + self.body_bytes
+        self.ledger.bytes() + self.alerts.bytes() + self.exemplars.bytes() + self.body_bytes
     }
 }
 

@@ -316,6 +316,7 @@ fn check_reading(
         let (id, role) = (identity(hasher, &labels), role(&labels));
         if samples(series).count() == 0 {
             expected.exemplar_series.push(id);
+            expected.exemplar_places.push(expected.samples.len() as u32);
             continue;
         }
         let real = LabelSet::of(series.labels.iter().map(|(name, value)| (name, value)));
@@ -337,6 +338,7 @@ fn check_reading(
     assert_eq!(reading.samples, expected.samples);
     assert_eq!(reading.counts, expected.counts);
     assert_eq!(reading.exemplar_series, expected.exemplar_series);
+    assert_eq!(reading.exemplar_places, expected.exemplar_places);
     assert_eq!(reading.has_metadata, expected.has_metadata);
     assert_eq!(reading.alerts, expected.alerts);
     assert!(reading.examples.len() <= 4);

@@ -63,6 +63,8 @@ pub struct Reading {
     pub counts: Counts,
     /// Series entries with exemplars but no sample or histogram, in the order of the body.
     pub exemplar_series: Vec<SeriesId>,
+    /// The number of samples that stand before each of those entries.
+    pub exemplar_places: Vec<u32>,
     /// The request has metadata entries of version 1, or series entries without any point.
     pub has_metadata: bool,
     /// Identity and real labels of each series entry that has samples of [`Role::Alert`].
@@ -262,8 +264,9 @@ impl<'b> Walk<'_, 'b> {
         labels.and_then(|()| self.on_identified(series, &sum))?;
         let Identity { series: id, target, role } = sum.identity();
         if !has_samples {
-            self.spend(size_of::<SeriesId>())?;
+            self.spend(size_of::<SeriesId>() + size_of::<u32>())?;
             self.reading.exemplar_series.push(id);
+            self.reading.exemplar_places.push(place as u32);
             return Ok(());
         }
         for sample in &mut self.reading.samples[place..] {

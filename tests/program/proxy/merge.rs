@@ -207,23 +207,54 @@ fn a_source_of_version_2_of_which_a_part_goes_is_told_the_counts_of_the_whole() 
     assert_eq!((part.samples, pair.proxy.running.count(Counter::Filtered)), (1, 1));
 }
 
+/// Returns a message with an exemplar of the series `work`, in an entry without samples.
+fn exemplar(replica: usize, time: i64) -> Vec<u8> {
+    let (mut series, mut point, mut message) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, value) in [("__name__", "work"), ("instance", "i"), ("job", "j")] {
+        let mut label = Vec::new();
+        put_bytes(&mut label, 1, name.as_bytes());
+        put_bytes(&mut label, 2, value.as_bytes());
+        put_bytes(&mut series, 1, &label);
+    }
+    put_double(&mut point, 2, replica as f64);
+    put_int64(&mut point, 3, time);
+    put_bytes(&mut series, 3, &point);
+    put_bytes(&mut message, 1, &series);
+    message
+}
+
+#[test]
+fn a_filled_sample_has_its_exemplar_before_that_of_the_promoted_sources_next_sample() {
+    for is_one_request in [true, false] {
+        let (mut pair, mut all, mut due) = (Pair::start("series"), Vec::new(), Vec::new());
+        // The promoted source misses round 6, and its round 7 comes before the standby's round 6.
+        let pushes = (0..6).flat_map(|round| [(0, round), (1, round)]);
+        for (replica, round) in pushes.chain([(0, 7), (1, 6), (1, 7)]) {
+            let scrape = pair.scrape(replica, round, &[("work", 1.0)]);
+            let exemplar = exemplar(replica, pair.time(replica, round));
+            let messages = match is_one_request {
+                true => vec![[&scrape[..], &exemplar].concat()],
+                false => vec![scrape, exemplar.clone()],
+            };
+            messages.iter().for_each(|it| _ = pair.send(replica, "prometheus.WriteRequest", it));
+            due.extend((replica == 0 || round == 6).then_some((round, replica)));
+            all.push(((round, replica), exemplar));
+        }
+        let stored = || {
+            let of_message = |message: Vec<u8>| {
+                all.iter().find(|(_, it)| find(&message, it).is_some()).map(|(name, _)| *name)
+            };
+            Vec::from_iter(pair.messages().into_iter().filter_map(of_message))
+        };
+        due.sort_unstable();
+        until("all exemplars are sent", || stored().len() >= due.len());
+        assert_eq!(stored(), due, "{is_one_request}");
+    }
+}
+
 #[test]
 fn exemplars_in_a_request_of_their_own_go_with_the_samples_of_their_source() {
     let mut pair = Pair::start("series");
-    let exemplar = |replica: usize, time: i64| {
-        let (mut series, mut point, mut message) = (Vec::new(), Vec::new(), Vec::new());
-        for (name, value) in [("__name__", "work"), ("instance", "i"), ("job", "j")] {
-            let mut label = Vec::new();
-            put_bytes(&mut label, 1, name.as_bytes());
-            put_bytes(&mut label, 2, value.as_bytes());
-            put_bytes(&mut series, 1, &label);
-        }
-        put_double(&mut point, 2, replica as f64);
-        put_int64(&mut point, 3, time);
-        put_bytes(&mut series, 3, &point);
-        put_bytes(&mut message, 1, &series);
-        message
-    };
     let mut due = Vec::new();
     (0..2).for_each(|replica| pair.push(replica, 0, &[("work", 1.0)]));
     for round in 1..4 {

@@ -146,7 +146,7 @@ impl RequestLedger {
                 .iter()
                 .for_each(|it| source.set_interval(it.shortest_step()));
         }
-        self.sort_exemplars(at.now);
+        self.exemplars.drop_needless(&self.ledger, self.ledger.duty() == Duty::Leads);
         self.forget_old(at.now);
         self.report(at);
         if self.ledger.duty() == Duty::Follows {
@@ -162,23 +162,6 @@ impl RequestLedger {
             self.mark_abandoned_alerts(at);
         }
         self.stop_reading_if_alone(at.now);
-    }
-
-    fn sort_exemplars(&mut self, now: Millis) {
-        let leads = self.ledger.duty() != Duty::Follows;
-        self.exemplars.retain_mut(|(body, waiting)| {
-            let mut due = Vec::new();
-            waiting.retain(|(index, series)| {
-                let is_stored = self.ledger.is_stored_from(body.source.id, *series);
-                due.extend((leads && is_stored == Some(true)).then_some(*index));
-                is_stored.is_none()
-            });
-            self.due_exemplars.extend((!due.is_empty()).then(|| (body.clone(), due)));
-            let stays =
-                !waiting.is_empty() && now.since(body.arrived) < self.ledger.settings.hold_window;
-            self.body_bytes -= if stays { 0 } else { body.bytes() };
-            stays
-        });
     }
 
     fn forget_old(&mut self, now: Millis) {

@@ -1,0 +1,132 @@
+//! Exemplars that come in series entries of their own, as Prometheus sends them, and wait for their samples.
+//!
+//! Such an exemplar belongs to the last sample of its series that its source has sent before. It goes when that sample
+//! is stored, and is dropped with it. A storage refuses an exemplar that is older than its series' last, so they go
+//! in the order in which their samples were stored, one request at a time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
+use crate::ledger::group_ledger::{Batch, Fate, Ledger, SampleName};
+use crate::wire::remote_write::samples::Reading;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Memory of a waiting exemplar, with the unused room in the map.
+const EXEMPLAR_BYTES: usize = 96;
+
+#[derive(Debug, Default)]
+pub struct Exemplars {
+    /// The requests by their numbers, each with the count of its entries that have not gone or ended.
+    requests: BTreeMap<u64, (Arc<SourceState>, WriteRequest, usize)>,
+    /// The request and the index of the entries that wait for each sample.
+    waiting: BTreeMap<SampleName, Vec<(u64, u32)>>,
+    due: VecDeque<(u64, Vec<u32>)>,
+    pub is_under_way: bool,
+    last_number: u64,
+    bytes: usize,
+}
+
+impl Exemplars {
+    /// Sorts the exemplars of a request that the ledger has taken, of which `batch` goes now. Returns the indices of
+    /// those that go with it.
+    pub fn on_request(
+        &mut self,
+        (source, request, reading): (&Arc<SourceState>, &WriteRequest, &Reading),
+        batch: Option<&Batch>,
+        is_promoted: bool,
+        ledger: &Ledger,
+    ) -> Vec<u32> {
+        let (mut at_once, mut due, mut count) = (Vec::new(), Vec::new(), 0);
+        self.last_number += 1;
+        for (index, (place, sample)) in (0..).zip(samples_before(source.id, reading, ledger)) {
+            let goes_now =
+                batch.zip(place).is_some_and(|(it, at)| it.places.binary_search(&at).is_ok());
+            match sample.filter(|_| !goes_now).map(|it| (it, ledger.fate_of(it))) {
+                Some((sample, Fate::Held)) => {
+                    self.waiting.entry(sample).or_default().push((self.last_number, index));
+                    count += 1;
+                }
+                Some((_, Fate::NewestStored)) if !is_promoted => due.push(index),
+                Some(_) | None => at_once.extend((is_promoted || goes_now).then_some(index)),
+            }
+        }
+        count += due.len();
+        if count > 0 {
+            self.bytes += request.bytes_allocated() + count * EXEMPLAR_BYTES;
+            self.requests.insert(self.last_number, (source.clone(), request.clone(), count));
+            self.due.extend((!due.is_empty()).then_some((self.last_number, due)));
+        }
+        at_once
+    }
+
+    /// The endpoints have stored the samples of a batch.
+    pub fn on_stored(&mut self, batch: &Batch, ledger: &Ledger) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let stored = ledger.samples_of(batch).filter_map(|it| self.waiting.remove(&it));
+        let mut entries = Vec::from_iter(stored.flatten());
+        entries.sort_unstable();
+        let of_request = |same: &[(u64, u32)]| (same[0].0, same.iter().map(|it| it.1).collect());
+        self.due.extend(entries.chunk_by(|one, next| one.0 == next.0).map(of_request));
+    }
+
+    /// Returns a request with its source, and the indices of its entries that go now.
+    pub fn poll_due(&mut self) -> Option<(Arc<SourceState>, WriteRequest, Vec<u32>)> {
+        let (number, indices) = (!self.is_under_way).then(|| self.due.pop_front())??;
+        let (source, request, _) = self.requests.get(&number)?.clone();
+        self.end(number, indices.len());
+        self.is_under_way = true;
+        Some((source, request, indices))
+    }
+
+    /// Drops the exemplars of samples that have ended unsent. A node that does not lead sends none.
+    pub fn drop_needless(&mut self, ledger: &Ledger, leads: bool) {
+        let mut ended = Vec::new();
+        self.waiting.retain(|sample, entries| {
+            let stays = ledger.fate_of(*sample) == Fate::Held;
+            ended.extend(entries.iter().filter(|_| !stays).map(|(number, _)| (*number, 1)));
+            stays
+        });
+        if !leads {
+            ended.extend(self.due.drain(..).map(|(number, indices)| (number, indices.len())));
+        }
+        ended.into_iter().for_each(|(number, count)| self.end(number, count));
+    }
+
+    fn end(&mut self, number: u64, count: usize) {
+        let Some((_, request, left)) = self.requests.get_mut(&number) else { return };
+        *left -= count;
+        self.bytes -= count * EXEMPLAR_BYTES;
+        if *left == 0 {
+            self.bytes -= request.bytes_allocated();
+            self.requests.remove(&number);
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+/// Returns the sample of each entry with exemplars, and its place if it is of the same request.
+fn samples_before(
+    source: SourceId,
+    reading: &Reading,
+    ledger: &Ledger,
+) -> Vec<(Option<u32>, Option<SampleName>)> {
+    let mut last =
+        BTreeMap::from_iter(reading.exemplar_series.iter().map(|series| (*series, None)));
+    let mut passed = 0;
+    let of_entry = |(series, before): (&_, &u32)| {
+        for place in std::mem::replace(&mut passed, *before)..*before {
+            last.entry(reading.samples[place as usize].series).and_modify(|it| *it = Some(place));
+        }
+        let place = last[series];
+        let time = place.map(|place| reading.samples[place as usize].time);
+        (place, ledger.find_sample(source, *series, time))
+    };
+    reading.exemplar_series.iter().zip(&reading.exemplar_places).map(of_entry).collect()
+}
