@@ -171,7 +171,7 @@ pub enum AlertState {
     /// The series has a stale marker, or nothing was stored.
     Ended,
     Open,
-    /// The promoted source has pushed for two steps without it, and owes it a stale marker of this time.
+    /// The promoted source does not know it, has pushed for two steps without it, and owes it a stale marker of this time.
     Abandoned(SourceId, UnixMillis),
 }
 
@@ -561,9 +561,14 @@ impl Ledger {
         // A marker is stored only in a time for which its source has the word.
         let time = (stored.time() + step / 2).max(self.sources.speaks_since(promoted));
         let end = horizon(time.max(stored.time() + 2 * step), step);
-        let has_abandoned = self.sources[promoted].has_passed(end)
+        // A server that has sent the alert and has not restarted since ends it itself, however slow its rule is.
+        let (sent, since) = (series.newest_of(promoted), self.sources[promoted].scrapes_since);
+        let knows =
+            sent.zip(since).is_some_and(|(it, since)| !it.is_marker() && since <= it.time());
+        let has_abandoned = !knows
+            && self.sources[promoted].has_passed(end)
             && silence.0 >= end.abs_diff(stored.time())
-            && series.newest_of(promoted).is_none_or(|it| it.time() <= stored.time());
+            && sent.is_none_or(|it| it.time() <= stored.time());
         match has_abandoned {
             true => AlertState::Abandoned(self.sources[promoted].id, UnixMillis(time)),
             false => AlertState::Open,

@@ -317,6 +317,19 @@ fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
     }
 }
 
+#[test]
+fn an_alert_is_abandoned_after_a_restart_and_not_because_its_rule_is_slow() {
+    for has_restarted in [false, true] {
+        let mut scene = Scene::empty();
+        for second in (0..400).step_by(16).filter(|it| !(has_restarted && *it == 96)) {
+            let alert = (second < 96).then_some(Sample { role: Role::Alert, ..sample(7, second) });
+            scene.deliver(A, &Vec::from_iter([up(second)].into_iter().chain(alert)));
+        }
+        let state = scene.ledger.alert_state(SeriesId(7), Millis(300_000));
+        assert_eq!(matches!(state, AlertState::Abandoned(..)), has_restarted, "{state:?}");
+    }
+}
+
 /// Plays values, and markers at the negative seconds, in a healthy pair. Returns the number of late samples.
 fn late_of(role: Role, samples: &[(SourceId, i64)]) -> u64 {
     let mut scene = Scene::empty();

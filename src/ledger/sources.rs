@@ -75,6 +75,8 @@ pub struct Source {
     pub taken_until: i64,
     /// The oldest sample of its first request since it was lost.
     pub back_since: Option<i64>,
+    /// Its first scrape, or the newest after a missed one. It has not restarted since. `None`: it scrapes nothing.
+    pub scrapes_since: Option<i64>,
     /// Its samples up to this time have come through another node. They may come again, and are no backfill.
     pub duplicates_until: i64,
     /// The source that was promoted before this one, and its newest sample at the change.
@@ -184,6 +186,7 @@ impl Sources {
             denied_until: None,
             first: None,
             back_since: None,
+            scrapes_since: None,
             newest: i64::MIN,
             taken_until: i64::MIN,
             duplicates_until: i64::MIN,

@@ -247,6 +247,12 @@ impl Ledger {
         let time = time_of(sample);
         if sample.role == Role::Up && series != SeriesIndex::NONE {
             let pace = self.table[series].steps.pace().unpack();
+            let last = self.targets.run(scope, source).map(|it| it.failed.unwrap_or(it.newest));
+            let has_missed = last.zip(pace).is_some_and(|(last, pace)| time > last + pace.gap);
+            let since = &mut self.sources[source].scrapes_since;
+            if since.is_none() || has_missed && sample.kind != Kind::StaleMarker {
+                *since = Some(time.min(self.present)).max(*since);
+            }
             self.targets.on_up(scope, Stamp::new(time, source, sample.kind), sample.kind, pace);
         }
         let kind = match sample.kind {
