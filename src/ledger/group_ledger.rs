@@ -36,6 +36,7 @@ use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
 use crate::ledger::targets::{Scope, Targets};
 use crate::ledger::tentative::TentativeSamples;
 use crate::queue::settings::OutOfOrder;
+use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -128,11 +129,9 @@ pub enum Quota {
 }
 
 impl Quota {
-    /// Reads the error message of a 429. Mimir and Thanos name their "active series limit".
+    /// Reads the error message of a 429.
     pub fn named_in(message: &str) -> Quota {
-        let message = message.to_ascii_lowercase();
-        let has = |wanted| message.split(|it: char| !it.is_alphabetic()).any(|word| word == wanted);
-        if has("series") && !has("rate") && !has("second") { Quota::Series } else { Quota::Rate }
+        if names_series_limit(message) { Quota::Series } else { Quota::Rate }
     }
 }
 

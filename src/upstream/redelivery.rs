@@ -13,7 +13,7 @@ use crate::upstream::exchange::{self, SendError};
 use crate::upstream::formats::RequestFormats;
 use crate::upstream::loss_list::LossCause;
 use crate::upstream::recipient::Recipient;
-use crate::wire::http::answer::WriteStatus;
+use crate::wire::http::answer::{WriteStatus, names_series_limit};
 use crate::wire::http::credentials::Credentials;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -127,6 +127,30 @@ impl Redelivery {
             }
         }
         Ok(self.losses.clone())
+    }
+
+    /// Like [`Redelivery::try_once`], but drops each piece that meets the endpoint's limit of series, as a Prometheus
+    /// does. Mimir has stored the known series then, and a retry would keep all later requests waiting.
+    pub async fn try_within_series_limit(
+        &mut self,
+        to: Recipient<'_>,
+    ) -> Result<Losses, FailedTry> {
+        loop {
+            match self.try_once(to).await {
+                Err(FailedTry { status: Some(WriteStatus::Throttled), words, .. })
+                    if names_series_limit(&words) =>
+                {
+                    let piece = self.pieces.pop().expect("a failed try leaves its piece");
+                    self.on_rejected(
+                        &piece,
+                        LossCause::Throttled,
+                        Rejection::ByEndpoint(words),
+                        to,
+                    );
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Gives up what is left, as if the endpoint had rejected it with these words.

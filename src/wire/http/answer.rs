@@ -338,6 +338,14 @@ fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
         - 719_468
 }
 
+/// Returns whether the error message of a 429 is about the number of series, so that no retry would help. Mimir and
+/// Thanos name their "active series limit".
+pub fn names_series_limit(message: &str) -> bool {
+    let message = message.to_ascii_lowercase();
+    let has = |wanted| message.split(|it: char| !it.is_alphabetic()).any(|word| word == wanted);
+    has("series") && !has("rate") && !has("second")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -51,6 +51,7 @@ fn refused_samples_are_listed_with_group_times_number_words_and_examples() {
         (Way::Queued, "series", 409, "rejected"),
         (Way::Direct, "series", 401, "denied"),
         (Way::Direct, "off", 429, "throttled"),
+        (Way::Queued, "series", 429, "throttled"),
     ];
     for (way, merge, code, cause) in cases {
         let storage = Storage::start(move |got| match got.header("X-Scope-OrgID") {

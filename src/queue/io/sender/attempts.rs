@@ -3,8 +3,8 @@
 //! | the endpoint | the record |
 //! | --- | --- |
 //! | takes it | ends |
-//! | rejects it, as with 400 and 409 | ends, and is counted |
-//! | answers 429, 3xx or 5xx, or not at all | is tried again for ever, and the queue waits |
+//! | rejects it, as with 400, 409, and 429 at a limit of series | ends, and is counted |
+//! | answers another 429, 3xx or 5xx, or not at all | is tried again for ever, and the queue waits |
 //! | denies it with 401, 403 or 404 | is tried again, and then [set aside](crate::queue::set_aside) |
 
 use std::io;
@@ -125,7 +125,7 @@ impl QueueSenderState {
         // After its deadline a sender must not begin another piece.
         let may_send = || self.stop_time.get().is_none_or(|deadline| self.now() < deadline);
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        let mut failed = match redelivery.try_once(to).await {
+        let mut failed = match redelivery.try_within_series_limit(to).await {
             Ok(losses) => {
                 self.count_ended(request, losses);
                 return Ok(());
