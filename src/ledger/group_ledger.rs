@@ -344,7 +344,11 @@ impl Ledger {
             }
             let may_end = match self.held[link].state {
                 State::Waiting => true,
-                State::Refused(_) => self.duty == Duty::Follows,
+                // The leader has chosen it, perhaps by an interval that a follower does not know yet.
+                State::Refused(_) => {
+                    self.duty == Duty::Follows
+                        && self.table[index].stored().is_past(self.held.stamp(link))
+                }
                 State::InFlight | State::Settled => false,
             };
             if !may_end || !self.rule(index, self.table[index].stored()).is_covered(link) {

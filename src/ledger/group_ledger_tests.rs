@@ -1010,6 +1010,21 @@ fn a_sample_in_doubt_that_the_leaders_mark_ends_still_covers_its_round() {
 }
 
 #[test]
+fn a_sample_in_doubt_keeps_its_round_though_a_follower_has_learned_too_long_an_interval() {
+    let (mut scene, now) = (Scene::empty(), Millis(0));
+    scene.ledger.set_duty(Duty::Follows, now);
+    for second in [0, 32] {
+        scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
+        scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
+    }
+    scene.ledger.on_sent_elsewhere(B, &[sample(7, 44)], now);
+    assert!(scene.push(A, 48).is_none());
+    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.drain_at(50);
+    assert_eq!((scene.counts(B).stored, scene.counts(A).stored), (1, 0));
+}
+
+#[test]
 fn a_source_that_is_only_refused_shows_whose_replica_it_is() {
     let mut scene = Scene::empty();
     scene.elect([false, true]);

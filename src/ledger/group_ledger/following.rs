@@ -8,6 +8,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::held::{RequestId, RetryCause, State};
 use crate::ledger::link::Link;
+use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::wire::remote_write::samples::Sample;
 
@@ -20,12 +21,17 @@ impl Ledger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (request, _) = self.take_in(self.slot(source), samples, now);
+        let (request, _, mut series) = self.link_request(self.slot(source), samples, None, now);
+        // A leader would send again whatever is in doubt, so it first drops what it has covered itself.
+        if self.duty == Duty::Leads {
+            series.drain(..).for_each(|series| self.drop_covered(series, now));
+        }
         for link in (0..samples.len() as u32).map(|place| Link { request, place }) {
             if self.held[link].state == State::Waiting {
                 self.on_refused(link, RetryCause::Failed);
             }
         }
+        series.into_iter().for_each(|series| self.drop_covered(series, now));
         let id = self.held[request].id;
         self.held.unpin(request);
         id

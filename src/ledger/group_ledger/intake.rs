@@ -25,7 +25,7 @@ const CENSUS_EVERY: u32 = 16;
 
 /// A request that has come, before the ledger takes its samples.
 #[derive(Clone, Copy, Debug)]
-struct Push {
+pub(super) struct Push {
     fingerprint: Fingerprint,
     /// See [`backlog`](crate::ledger::backlog).
     position: i64,
@@ -139,7 +139,7 @@ impl Ledger {
     }
 
     /// Returns the request, pinned, and the places of the samples whose series the table has no room for.
-    pub(super) fn take_in(
+    fn take_in(
         &mut self,
         source: Slot,
         samples: &[Sample],
@@ -155,6 +155,19 @@ impl Ledger {
         push: Option<Push>,
         now: Millis,
     ) -> (RequestIndex, Vec<u32>) {
+        let (request, untracked, unusual) = self.link_request(source, samples, push, now);
+        unusual.into_iter().for_each(|series| self.drop_covered(series, now));
+        (request, untracked)
+    }
+
+    /// Like [`Ledger::take_in`], but leaves covered samples in their series, and returns those series too.
+    pub(super) fn link_request(
+        &mut self,
+        source: Slot,
+        samples: &[Sample],
+        push: Option<Push>,
+        now: Millis,
+    ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
         let request = self.held.add(source, samples.len(), now);
         self.held.count_steps(samples.len());
         self.sources[source].held_requests += 1;
@@ -228,8 +241,7 @@ impl Ledger {
                 unusual.push(self.held[link].series);
             }
         }
-        unusual.into_iter().for_each(|series| self.drop_covered(series, now));
-        (request, untracked)
+        (request, untracked, unusual)
     }
 
     #[inline(always)]
