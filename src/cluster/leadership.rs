@@ -118,6 +118,32 @@ impl Leadership {
             group.yields_until = group.yields_until.max(now.after(ASK_EVERY.times(2)));
         }
         self.decide_all(now);
+        if self.lease_requirement == LeaseRequirement::Required {
+            return;
+        }
+        // Later candidates may be at the end of their patience. Within the wait they either hear this, or their
+        // claim arrives.
+        let later = self.vacant_groups().flat_map(|key| self.candidates_after(key, self.me));
+        for node in later.collect::<BTreeSet<Node>>() {
+            let settled = ClusterMessage::Settled(self.me);
+            self.effects.push(LeadershipEffect::Send(node.address, settled));
+        }
+    }
+
+    /// Another node may lead from now on. This one waits anew for the groups in which it comes later.
+    pub fn on_settled(&mut self, from: Node, now: Millis) {
+        let is_later = |key: &GroupKey| self.candidates_after(*key, from).any(|it| it == self.me);
+        for key in self.vacant_groups().filter(is_later).collect::<Vec<GroupKey>>() {
+            self.groups.entry(key).and_modify(|group| group.vacant_since = Some(now));
+        }
+    }
+
+    fn vacant_groups(&self) -> impl Iterator<Item = GroupKey> {
+        self.groups.iter().filter(|(_, it)| it.vacant_since.is_some()).map(|(key, _)| *key)
+    }
+
+    fn candidates_after(&self, key: GroupKey, node: Node) -> impl Iterator<Item = Node> {
+        self.candidates(key).into_iter().skip_while(move |it| *it != node).skip(1)
     }
 
     /// Stops all leading: other nodes may have taken over unheard.

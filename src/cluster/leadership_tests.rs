@@ -209,6 +209,28 @@ fn if_the_first_cannot_the_next_one_does_after_a_while() {
 }
 
 #[test]
+fn the_next_one_waits_anew_when_the_first_has_just_settled() {
+    let name = group_of(1);
+    let mut first = Leadership::new(node(1), listen(1), LeaseRequirement::NotRequired);
+    first.on_members(node(1), [node(2)].into(), NOW);
+    let mut second = one(2, 2, LeaseRequirement::NotRequired);
+    [&mut first, &mut second].into_iter().for_each(|it| it.on_status(status(&name, 3, 3), NOW));
+    // The first one's own wait ends with the second one's patience.
+    let due = NOW.after(CLAIM_PATIENCE);
+    let settled = due.since(ASK_EVERY.times(2));
+    first.settle(settled);
+    let told = LeadershipEffect::Send(node(2).address, ClusterMessage::Settled(node(1)));
+    assert_eq!(first.take_effects(), [told]);
+    second.on_settled(node(1), settled);
+    first.on_settled(node(2), settled);
+    [&mut first, &mut second].into_iter().for_each(|it| it.on_time(due));
+    assert_eq!(first.leader(&name), GroupLeader::ThisNode);
+    assert_eq!(second.leader(&name), GroupLeader::Nobody);
+    second.on_time(settled.after(CLAIM_PATIENCE));
+    assert_eq!(second.leader(&name), GroupLeader::ThisNode, "it has heard of no claim");
+}
+
+#[test]
 fn of_two_leaders_the_one_with_the_higher_term_stays_and_the_other_is_told() {
     let name = group_of(1);
     let mut one = one(1, 3, LeaseRequirement::NotRequired);

@@ -215,6 +215,7 @@ impl ClusterMember {
                 self.transfers_at.entry(from).or_insert(peer);
             }
             ClusterMessage::HeardSources(from, sources) => self.heard_sources.push((from, sources)),
+            ClusterMessage::Settled(from) => self.leadership.on_settled(from, now),
             ClusterMessage::Addresses(from, addresses) => {
                 self.addresses.insert(from, addresses);
                 self.addresses.retain(|node, _| self.others.contains(node));

@@ -60,6 +60,8 @@ pub enum ClusterMessage {
     TakesTransfers(Node, SocketAddr),
     /// Sources that push to the sender, each with its silence there.
     HeardSources(Node, Vec<(SourceKey, Millis)>),
+    /// The sender has just settled, and is about to claim the groups for which it comes first.
+    Settled(Node),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,6 +194,10 @@ impl ClusterMessage {
                     buf.put_u64(silence.0);
                 }
             }
+            ClusterMessage::Settled(from) => {
+                buf.put_u8(18);
+                put_node(from, &mut buf);
+            }
         }
         buf
     }
@@ -272,6 +278,7 @@ impl ClusterMessage {
                     |buf: &mut &[u8]| Ok((SourceKey(read_u64(buf)?), Millis(read_u64(buf)?)));
                 ClusterMessage::HeardSources(read_node(&mut buf)?, read_list(&mut buf, source)?)
             }
+            18 => ClusterMessage::Settled(read_node(&mut buf)?),
             _ => return Err(CodecError::Unknown),
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }
@@ -564,6 +571,7 @@ mod tests {
             ClusterMessage::Progress(node, vec![(GroupKey(1), PROGRESS)]),
             ClusterMessage::Seat(node, GroupKey(1), seat(3, 2)),
             ClusterMessage::ReadsUrlTenants(node),
+            ClusterMessage::Settled(node),
             ClusterMessage::TakesTransfers(node, address),
             ClusterMessage::HeardSources(
                 node,
