@@ -218,6 +218,17 @@ fn a_sample_that_was_passed_over_stays_so_when_its_source_sends_it_again() {
 }
 
 #[test]
+fn a_series_begins_with_a_standbys_first_sample_only_if_its_second_has_shown_the_interval() {
+    for (known, filled) in [(&[(B, 1)][..], 0), (&[(B, 1), (B, 2)], 2)] {
+        let mut scene = Scene::empty();
+        scene.play(known);
+        scene.play(&[(A, 6), (B, 7), (A, 7)]);
+        scene.drain_at(200);
+        assert_eq!((scene.counts(B).filled, scene.counts(A).stored), (filled, 2));
+    }
+}
+
+#[test]
 fn a_gap_in_the_first_distance_of_a_series_is_filled_or_counted() {
     for (out_of_order, expected) in [(OutOfOrder::Allowed, (1, 0)), (OutOfOrder::Refused, (0, 1))] {
         let mut scene = Scene::empty_with(out_of_order);

@@ -20,7 +20,7 @@ const BATCH_WAIT_MS: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Limit {
-    /// The series begins one round after its first sample, or with a sample that has overtaken it in an
+    /// The series begins one round after its first sample, or with a sample that has overtaken the first two in an
     /// earlier batch.
     AtBegin,
     /// A replica scraped the sample while it was lost: after its restart, or cut off.
@@ -56,6 +56,8 @@ pub struct SceneVerdict {
 struct Witness<'w> {
     labels: &'w Labels,
     job: &'w Job,
+    /// With every try, and whatever its answer was.
+    pushed: Vec<Recorded>,
     acknowledged: Vec<Recorded>,
     /// In the order of arrival, each with the replica that has pushed it.
     stored: Vec<Recorded>,
@@ -137,7 +139,10 @@ impl SceneVerdict {
                 }
             };
             if period.contains(&sample.time) {
-                self.note(series, limit, &finding);
+                let is_near = |it: &&Recorded| (it.time - sample.time).abs() <= 2 * BATCH_WAIT_MS;
+                let near = series.pushed.iter().filter(is_near);
+                let pushes = near.map(|it| (it.replica, it.time, it.status, it.answered_ms));
+                self.note(series, limit, &(finding, pushes.collect::<Vec<_>>()));
             }
         }
         let values = series.stored.iter().filter(|it| period.contains(&it.time) && !it.is_marker());
@@ -234,9 +239,10 @@ impl<'w> Witness<'w> {
             Some((it.time, rest.min(interval - rest)))
         });
         let deviations = deviations.collect();
-        pushed.retain(Recorded::is_acknowledged);
-        pushed.dedup_by_key(|it| (it.time, it.replica));
-        Witness { labels, job, acknowledged: pushed, stored, deviations }
+        let mut acknowledged = pushed.clone();
+        acknowledged.retain(Recorded::is_acknowledged);
+        acknowledged.dedup_by_key(|it| (it.time, it.replica));
+        Witness { labels, job, pushed, acknowledged, stored, deviations }
     }
 
     fn name(&self) -> &str {
@@ -267,10 +273,13 @@ impl<'w> Witness<'w> {
         JITTER_MIN_MS + self.deviation_at(time).min(self.interval_ms() / 10)
     }
 
-    /// Returns whether a sample was still in its replica's batch when a later one was stored.
+    /// Returns whether a sample, or its replica's second one, was still in a batch when a later one was stored.
+    /// Without the second one nobody knows the interval, and so whether the two are of one round.
     fn is_overtaken(&self, sample: Sample, by: Sample) -> bool {
-        let own = self.acknowledged.iter().find(|it| for_judge(it) == sample);
-        by.time - sample.time <= BATCH_WAIT_MS && own.is_some_and(|it| it.answered_ms >= by.time)
+        let mut own = self.pushed.iter().filter(|it| it.replica == Some(sample.replica));
+        let first = own.clone().next().map(|it| it.time);
+        let needed = own.find(|it| it.time >= sample.time && Some(it.time) > first);
+        needed.is_some_and(|it| by.time - it.time <= BATCH_WAIT_MS && it.answered_ms >= by.time)
     }
 
     /// Returns the acknowledged samples of the rounds about this time. Where a replica has just resumed the
