@@ -189,6 +189,8 @@ pub struct Ledger {
     present: i64,
     /// The end of the last time in which another process led.
     leads_since: Millis,
+    /// The wall clock at `leads_since`. The other process may have stored any source's samples up to it.
+    inherited_until: i64,
     table: SeriesTable,
     targets: Targets,
     sources: Sources,
@@ -229,6 +231,7 @@ impl Ledger {
             most_known: (0, Millis(0)),
             present: Stamp::TIME_MAX,
             leads_since: Millis(0),
+            inherited_until: i64::MIN,
             table,
             targets,
             sources,
@@ -270,7 +273,7 @@ impl Ledger {
     pub fn set_duty(&mut self, duty: Duty, now: Millis) {
         match (std::mem::replace(&mut self.duty, duty), duty) {
             (Duty::Follows, Duty::Leads) => {
-                self.leads_since = now;
+                (self.leads_since, self.inherited_until) = (now, self.present);
                 self.held.set_ready_where(|_| true);
             }
             (Duty::Leads, Duty::Follows) => self.count_all_drops(now),

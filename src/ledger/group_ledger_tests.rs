@@ -733,6 +733,30 @@ fn a_sources_own_older_samples_go_and_its_retry_does_not() {
 }
 
 #[test]
+fn after_a_failover_a_sources_own_older_samples_go_unless_the_other_has_filled_their_round() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    // The requests of a collector overtake each other, so the distances look twice as long.
+    let sent = [68, 52, 100, 84, 132, 116, 164, 148, 196, 180, 228, 212, 260, 244, 36];
+    let went = sent.map(|second| scene.deliver(B, &[sample(7, second)]));
+    assert_eq!(went, sent.map(|second| usize::from(second > 36)));
+}
+
+#[test]
+fn a_new_leader_sends_no_older_sample_of_a_time_that_the_last_one_may_have_filled() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_duty(Duty::Follows, scene.now);
+    scene.ledger.on_stored_elsewhere(B, &[sample(7, 52)], scene.now);
+    scene.ledger.set_present(UnixMillis(60_000));
+    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.ledger.set_present(UnixMillis(200_000));
+    let went = [64, 48, 96, 80].map(|second| scene.deliver(A, &[sample(7, second)]));
+    assert_eq!(went[1], 0, "the round has the standby's sample");
+    scene.drain_at(400);
+    assert_eq!(scene.counts(A).stored, 3 + 3);
+}
+
+#[test]
 fn a_time_in_the_future_does_not_cover_the_present() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_present(UnixMillis(48_000));

@@ -73,6 +73,8 @@ pub struct Source {
     pub newest: i64,
     /// The newest timestamp at the end of an accepted request. Unlike `newest`, a refused one does not move it.
     pub taken_until: i64,
+    /// Its newest sample that has gone to the endpoints, in any series.
+    pub sent_until: i64,
     /// The oldest sample of its first request since it was lost.
     pub back_since: Option<i64>,
     /// Its first scrape, or the newest after a missed one. It has not restarted since. `None`: it scrapes nothing.
@@ -189,6 +191,7 @@ impl Sources {
             scrapes_since: None,
             newest: i64::MIN,
             taken_until: i64::MIN,
+            sent_until: i64::MIN,
             duplicates_until: i64::MIN,
             predecessor: None,
             census: None,
@@ -267,6 +270,17 @@ impl Sources {
     pub fn has_undenied_replica(&self, slot: Slot) -> bool {
         let mut others = self.live().filter(|it| *it != slot).map(|it| &self[it]);
         others.any(|it| it.seat == self[slot].seat && it.front().is_some() && !it.is_denied)
+    }
+
+    /// Returns a time after which only `own` has sent samples of a series to the endpoints. `newest_of` gives the
+    /// newest sample of each sender that the series remembers.
+    pub fn others_sent_until(&self, own: Slot, newest_of: impl Fn(Slot) -> Option<i64>) -> i64 {
+        let others = (0..self.0.len() as u16).map(Slot).filter(|it| *it != own);
+        let until = |other: Slot| match newest_of(other) {
+            Some(newest) => Some(newest.min(self[other].sent_until)),
+            None => (self[other].seat == self[own].seat).then_some(self[other].sent_until),
+        };
+        others.filter_map(until).max().unwrap_or(i64::MIN)
     }
 
     /// Returns the source itself, or the promoted one of its seat if it is forgotten and has no metrics any more.

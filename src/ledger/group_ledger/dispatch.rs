@@ -104,6 +104,10 @@ impl Ledger {
             return None;
         }
         places.sort_unstable();
+        let HeldRequest { source, samples, .. } = &self.held[index];
+        let newest = places.iter().map(|it| samples[*it as usize].time).fold(i64::MIN, i64::max);
+        let sent_until = &mut self.sources[*source].sent_until;
+        *sent_until = newest.min(self.present).max(*sent_until);
         self.held.pin(index);
         Some(Batch { request: self.held[index].id, places, index, forwarded: None })
     }

@@ -10,7 +10,7 @@ use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
-use crate::ledger::steps::PackedPace;
+use crate::ledger::steps::{Pace, PackedPace};
 use crate::ledger::table::{PREFETCHED_MAX, SeriesIndex};
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
@@ -97,7 +97,7 @@ impl Ledger {
         push: Option<Push>,
         now: Millis,
     ) -> Admission {
-        let (index, untracked) = self.take_in_as(source, samples, push, now);
+        let (index, untracked) = self.take_in(source, samples, push, now);
         let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {
             true => {
                 self.held.set_ready(index);
@@ -131,7 +131,7 @@ impl Ledger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (index, _) = self.take_in(self.slot(source), samples, now);
+        let (index, _) = self.take_in(self.slot(source), samples, None, now);
         let request = self.held[index].id;
         self.held.set_ready(index);
         self.held.unpin(index);
@@ -140,15 +140,6 @@ impl Ledger {
 
     /// Returns the request, pinned, and the places of the samples whose series the table has no room for.
     fn take_in(
-        &mut self,
-        source: Slot,
-        samples: &[Sample],
-        now: Millis,
-    ) -> (RequestIndex, Vec<u32>) {
-        self.take_in_as(source, samples, None, now)
-    }
-
-    fn take_in_as(
         &mut self,
         source: Slot,
         samples: &[Sample],
@@ -304,7 +295,8 @@ impl Ledger {
         }
         let pace = own_step.map_or(pace, |step| pace.min(PackedPace::even(step)));
         self.held[link].pace = series.steps.lasting(pace);
-        self.held[link].is_backfill = is_older && !is_retry && !series.is_mixed();
+        self.held[link].is_backfill = is_older && !is_retry && self.is_own_round(index, stamp);
+        let series = &mut self.table[index];
         let twin = self.held.twin_of(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {
             None => {
@@ -329,6 +321,18 @@ impl Ledger {
             }
         }
         is_older
+    }
+
+    /// Returns whether the endpoints can have no other source's sample in the round of this one.
+    fn is_own_round(&self, index: SeriesIndex, sample: Stamp) -> bool {
+        let series = &self.table[index];
+        if !series.is_mixed() {
+            return true;
+        }
+        let newest_of = |other| series.newest_of(other).map(Stamp::time);
+        let others = self.sources.others_sent_until(sample.source(), newest_of);
+        let half = series.steps.pace().unpack().map_or(0, Pace::half);
+        sample.time() - half > others.max(self.inherited_until).max(self.floor.time)
     }
 
     /// A source that is only refused would otherwise seem to have no series in common with its replicas.
