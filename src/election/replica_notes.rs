@@ -22,6 +22,8 @@ enum Oddity {
     Shared(Option<String>),
     /// Servers of several pairs have one name, and another value of this label.
     Pairs(&'static str),
+    /// Two shards have series in common, such as this one.
+    Shards(String),
 }
 
 impl ReplicaNote {
@@ -53,6 +55,11 @@ impl ReplicaNote {
     /// Whole requests of the source differ in `label`, which names a pair of servers.
     pub fn pairs(source: &str, label: &'static str) -> ReplicaNote {
         ReplicaNote::new(source, source, Oddity::Pairs(label))
+    }
+
+    /// The shard of `labelled` sends series of another one, and gets its replica label back in these.
+    pub fn shards(labelled: &str, other: &str, example: String) -> ReplicaNote {
+        ReplicaNote::new(labelled, other, Oddity::Shards(example))
     }
 
     fn new(standby: &str, promoted: &str, oddity: Oddity) -> ReplicaNote {
@@ -92,6 +99,13 @@ impl fmt::Display for ReplicaNote {
                 "source '{promoted}' sends whole requests under one value of the label '{label}', and others \
                  under another, as servers of several clusters or namespaces do that have one name. While one of \
                  them is down, the others hide it, and its data is missing. Give each a highlander_group"
+            ),
+            Oddity::Shards(example) => write!(
+                f,
+                "sources '{promoted}' and '{standby}' scrape different targets, as shards do, and have series \
+                 in common{}. Both are stored: the shard of '{standby}' keeps its replica label in these \
+                 series. Give each shard an external label of its own",
+                such_as(example)
             ),
             Oddity::Missing(tenths, example) => write!(
                 f,

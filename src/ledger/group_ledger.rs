@@ -517,6 +517,31 @@ impl Ledger {
             .is_some_and(|it| !it.is_marker())
     }
 
+    /// Returns whether a source has sent any `up`.
+    pub fn scrapes(&self, source: SourceId) -> bool {
+        self.sources.slot_of(source).is_some_and(|it| self.sources[it].scrapes_since.is_some())
+    }
+
+    /// Returns the live sources besides `own` that send a sample's series at its time, each with the time within which
+    /// it sends the series again.
+    pub fn other_senders(
+        &self,
+        own: SourceId,
+        sample: &Sample,
+    ) -> impl Iterator<Item = (SourceId, Millis)> {
+        let series = self.table.find(sample.series).map(|index| &self.table[index]);
+        let time = time_of(sample);
+        series.into_iter().flat_map(move |series| {
+            let pace = series.steps.pace().unpack();
+            let reach = pace.map_or(MINUTE.0 as i64, |it| horizon(it.gap, it.step));
+            let values =
+                series.newest().filter(move |it| !it.is_marker() && it.time() + reach >= time);
+            let others = values.map(|it| &self.sources[it.source()]);
+            let others = others.filter(move |it| it.is_live && it.id != own);
+            others.map(move |it| (it.id, Millis(reach.unsigned_abs())))
+        })
+    }
+
     /// Returns a source's sample of a series, at this time or else its newest.
     pub fn find_sample(
         &self,

@@ -7,6 +7,7 @@
 //! * [`handovers`], [`history`]: a change of the promoted source as operators see it.
 //! * [`alerts`]: stale markers for alerts that the promoted source no longer has.
 //! * [`exemplars`]: those that wait for their samples.
+//! * [`shard_series`]: results of one rule in several shards, which get their replica label back.
 //! * [`searches`]: the series that operators ask about.
 //! * [`context`]: all that the ledgers of a process share, as their [`memory`].
 
@@ -21,4 +22,5 @@ pub mod placement;
 pub mod ranking;
 pub mod request_ledger;
 pub mod searches;
+pub mod shard_series;
 pub mod shared_ledger;

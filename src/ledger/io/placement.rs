@@ -18,6 +18,7 @@ use crate::ledger::census::Census;
 use crate::ledger::group_ledger::Ledger;
 use crate::ledger::io::context::LedgerContext;
 use crate::ledger::io::ranking::Ranking;
+use crate::ledger::io::shard_series::ShardSeries;
 use crate::ledger::label_watch::LabelWatch;
 use crate::runtime::log::Log;
 use crate::wire::remote_write::samples::LabelSet;
@@ -143,7 +144,7 @@ impl Placement {
         &mut self,
         seats: &[Arc<GroupState>],
         ranking: &Ranking,
-        labels: &LabelWatch,
+        (labels, shard_series): (&LabelWatch, &ShardSeries),
         log: &Log,
         now: Millis,
     ) {
@@ -161,6 +162,15 @@ impl Placement {
                 let is_twice = self.censuses.get(&source.id).is_some_and(Census::is_sent_twice);
                 let twice = || is_twice.then(|| ReplicaNote::twice(name));
                 notes.extend(labels.oddity(source.id, name).or_else(twice));
+                let shard =
+                    shard_series.seat(seat.id).filter(|_| seat.view().is_promoted(source.id));
+                notes.extend(shard.map(|it| {
+                    ReplicaNote::shards(
+                        &it.value,
+                        &it.beside,
+                        it.example.clone().unwrap_or_default(),
+                    )
+                }));
                 let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
                 notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
                 if notes.len() > before && self.logged.insert(source.id, now).is_none() {

@@ -38,6 +38,7 @@ use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
 use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
+use crate::ledger::io::shard_series::ShardSeries;
 use crate::ledger::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::Slot;
@@ -219,6 +220,7 @@ pub struct RequestLedger {
     clocks: Clocks,
     labels: LabelWatch,
     placement: Placement,
+    shard_series: ShardSeries,
     handovers: Handovers,
     alerts: Alerts,
     reports: Reports,
@@ -269,6 +271,7 @@ impl RequestLedger {
             clocks: Clocks::default(),
             labels: LabelWatch::default(),
             placement: Placement::default(),
+            shard_series: ShardSeries::default(),
             handovers: Handovers::default(),
             alerts: Alerts::default(),
             reports: Reports::default(),
@@ -289,6 +292,24 @@ impl RequestLedger {
             unanswered: 0,
             transfers: Transfers::default(),
         }
+    }
+
+    /// Returns the places of a request's samples that get their [replica label back](super::shard_series), and its
+    /// value. The caller adds it before [`RequestLedger::on_request`].
+    pub fn shard_label(
+        &mut self,
+        source: &SourceState,
+        (request, reading): (&WriteRequest, &Reading),
+        now: Millis,
+    ) -> Option<(Vec<u32>, String)> {
+        let (pushed, known) = ((source, &reading.samples[..]), (&self.ledger, &self.ranking));
+        let (places, seat) = self.shard_series.on_request(pushed, known, now)?;
+        if seat.example.is_none() {
+            let limit = self.context.settings.load().decoded_bytes_max;
+            let labels = reports::labels_at(request, &places[..1], limit).pop();
+            seat.example = Some(labels.map(|it| it.describe()).unwrap_or_default());
+        }
+        Some((places, seat.value.clone()))
     }
 
     /// Takes a request of a source in this seat. `reading` is `None` if its body can't be read.
@@ -538,7 +559,7 @@ impl RequestLedger {
         while let Some(request) = self.ledger.poll_released() {
             self.body_bytes -= self.bodies.remove(&request).map_or(0, |body| body.bytes());
         }
-        let table = self.ledger.table_bytes() + self.alerts.bytes();
+        let table = self.ledger.table_bytes() + self.alerts.bytes() + self.shard_series.bytes();
         let used = MemoryUse { table, held: self.bytes() - table };
         self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
     }
@@ -553,7 +574,8 @@ impl RequestLedger {
     }
 
     fn bytes(&self) -> usize {
-        self.ledger.bytes() + self.alerts.bytes() + self.exemplars.bytes() + self.body_bytes
+        let lists = self.alerts.bytes() + self.shard_series.bytes() + self.exemplars.bytes();
+        self.ledger.bytes() + lists + self.body_bytes
     }
 }
 

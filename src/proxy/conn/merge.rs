@@ -14,7 +14,7 @@ use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::has_lone_source;
 use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::body_reader::{BodyReader, Opened};
+use crate::ledger::io::body_reader::{BodyReader, Message, Opened};
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::request_ledger::{Intake, Outgoing, Path};
 use crate::ledger::io::shared_ledger::SharedLedger;
@@ -29,8 +29,12 @@ use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::exchange;
 use crate::wire::http::head::Persistence;
 use crate::wire::http::reply::Refusal;
+use crate::wire::remote_write::added_label::with_label;
+use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::points::{Counts, first_timestamp};
 use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::replica_labels::ReplicaLabels;
+use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// A request on its way to the ledger, in a form that the [side reader](crate::proxy::side_reader) can take.
@@ -44,6 +48,7 @@ struct Arrival {
     core: Arc<CoreHandle>,
     clock: Clock,
     decoded_bytes_max: usize,
+    replica_labels: Arc<ReplicaLabels>,
 }
 
 /// A request that the ledger has taken.
@@ -52,6 +57,8 @@ struct Taken {
     goes: Option<(Outgoing, WriteRequest)>,
     is_held: bool,
     counts: Option<Counts>,
+    /// The whole request as the ledger has it. Some of its series may have got a label.
+    request: WriteRequest,
 }
 
 impl WriteRequestHandler<'_> {
@@ -68,16 +75,17 @@ impl WriteRequestHandler<'_> {
             core: core.handle.clone(),
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
+            replica_labels: core.config().identity_config.replica_labels.clone(),
         };
         let place = ReaderPlace::of(self.request.body());
-        let Taken { goes, is_held, counts } =
+        let Taken { goes, is_held, counts, request } =
             core.with_reader(place, |reader| arrival.ask_ledger(reader)).await?;
         let (seat, source) = (self.conn.resolver.group(), self.conn.resolver.source());
         // The data of the promoted source goes on whatever a disk does.
         let is_promoted = self.conn.resolver.is_promoted();
         let wait = if is_promoted { WriteWait::WhileQuick } else { WriteWait::UntilWritten };
         let recorded = (is_held && core.journal.is_on())
-            .then(|| journaling::on_held(&core, seat, source, (&self.request, path), wait));
+            .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
         let answer = match goes {
             Some((outgoing, request)) => Some(self.send(outgoing, &request, is_held).await?),
             None => None,
@@ -134,10 +142,8 @@ impl WriteRequestHandler<'_> {
 
 impl Arrival {
     fn ask_ledger(mut self, reader: &mut BodyReader) -> Result<Taken, Refusal> {
-        let opened = self.opened.take();
+        let read = reader.limited(self.decoded_bytes_max, |it| self.read(it));
         let Arrival { request, ledger, seat, source, core, .. } = &self;
-        let read = reader
-            .limited(self.decoded_bytes_max, |it| it.read(request, opened, &ledger.aliases()));
         let (message, reading) = match read {
             Ok(Opened { message, reading }) => (Some(message), reading),
             Err(_) => (None, None),
@@ -170,7 +176,36 @@ impl Arrival {
             let written = written.unwrap_or_else(|_| request.clone());
             (outgoing, written)
         });
-        Ok(Taken { goes, is_held, counts })
+        Ok(Taken { goes, is_held, counts, request: self.request })
+    }
+
+    /// Reads the request. Series that [another shard sends too](crate::ledger::io::shard_series) get their replica
+    /// label back first.
+    fn read(&mut self, reader: &mut BodyReader) -> Result<Opened, BodyError> {
+        let aliases = self.ledger.aliases();
+        let opened = reader.read(&self.request, self.opened.take(), &aliases)?;
+        let labelled = opened.reading.as_ref().and_then(|it| self.with_shard_label(it, reader));
+        let Some((request, message)) = labelled else { return Ok(opened) };
+        self.request = request;
+        let opened = Opened { message: Message::Whole(message), reading: None };
+        reader.read(&self.request, Some(opened), &aliases)
+    }
+
+    /// Returns the request and its message with the label. `None`: no series needs it, or the message can't take it.
+    fn with_shard_label(
+        &self,
+        reading: &Reading,
+        BodyReader { decoder, encoder, decoded_bytes_max, .. }: &mut BodyReader,
+    ) -> Option<(WriteRequest, Vec<u8>)> {
+        let Arrival { request, ledger, source, clock, .. } = self;
+        let name = self.replica_labels.name_to_keep()?;
+        let (places, value) = ledger.lock().shard_label(source, (request, reading), clock.now())?;
+        let message = request.message(decoder, *decoded_bytes_max).ok()?;
+        let message = with_label(request.protocol(), &message, &places, (name, value.as_bytes()));
+        // A held request is decoded again, under the same limit.
+        let message = message.ok().filter(|it| it.len() <= *decoded_bytes_max)?;
+        let labelled = request.with_body(&encoder.encode(&message).ok()?);
+        Some((labelled.with_received_digest(request.received_digest()), message))
     }
 }
 

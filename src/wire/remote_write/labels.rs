@@ -102,7 +102,7 @@ pub(super) fn take_reference(references: &mut &[u8]) -> Result<u64, ProtobufErro
     take_varint(references)
 }
 
-const REQUEST_SYMBOL: u32 = 4;
+pub(super) const REQUEST_SYMBOL: u32 = 4;
 
 /// Symbols that the table may keep room for between two requests. A request of 2000 samples has
 /// some thousands.

@@ -3,6 +3,7 @@
 //! [`samples`] reads a decoded request for the ledger, and [`selection`] builds a request from a
 //! part of one. Each step has a bound, and borrows instead of copying.
 
+pub mod added_label;
 pub mod announcement;
 #[cfg(any(test, feature = "reference"))]
 pub mod bodies;

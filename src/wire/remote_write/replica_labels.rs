@@ -66,6 +66,11 @@ impl ReplicaLabels {
         self.names().map(|name| value(name).unwrap_or_default()).collect()
     }
 
+    /// Returns the name that a series gets back. A storage may drop labels that begin with two underscores.
+    pub fn name_to_keep(&self) -> Option<&[u8]> {
+        self.names().min_by_key(|name| name.starts_with(b"__"))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }

@@ -107,7 +107,10 @@ impl<'s> Picker<'s> {
 
 /// Returns the number of samples and histograms in a series, and the number of exemplars.
 #[inline]
-fn count_points(protocol: Protocol, series: &[u8]) -> Result<(usize, usize), ProtobufError> {
+pub(super) fn count_points(
+    protocol: Protocol,
+    series: &[u8],
+) -> Result<(usize, usize), ProtobufError> {
     let (mut samples, mut exemplars) = (0, 0);
     for field in Fields::of(after_labels(series)) {
         match protocol.point(field?.0) {

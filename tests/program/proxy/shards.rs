@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::series_labels::each_series;
-use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::proxy::admin::{admin, get};
@@ -25,9 +25,23 @@ struct Pod {
     client: Client,
 }
 
+/// The result of a rule, which has no `instance`.
+const RECORDED: &str = "job:up:count";
+
 impl Pod {
     fn push(&mut self, timestamp_ms: i64) {
+        self.push_after(WriteRequestBuilder::new(), timestamp_ms);
+    }
+
+    /// Pushes a scrape, and the number of its targets as a rule records it.
+    fn push_with_rule(&mut self, timestamp_ms: i64) {
         let mut message = WriteRequestBuilder::new();
+        let labels = [("__name__", RECORDED), ("job", "j"), ("prometheus_replica", self.name)];
+        message.push(&labels, &[Sample { value: self.targets.len() as f64, timestamp_ms }]);
+        self.push_after(message, timestamp_ms);
+    }
+
+    fn push_after(&mut self, mut message: WriteRequestBuilder, timestamp_ms: i64) {
         for target in self.targets.clone() {
             let instance = format!("node{target}");
             let labels =
@@ -55,10 +69,14 @@ impl Pod {
 
 /// Waits until a round is due, and has all pods push it.
 fn push_round(pods: &mut [Pod], start: i64, round: usize) {
+    push_round_by(Pod::push, pods, start, round);
+}
+
+fn push_round_by(push: fn(&mut Pod, i64), pods: &mut [Pod], start: i64, round: usize) {
     let due = start + (ROUND.as_millis() as usize * round) as i64;
     let wait = u64::try_from(due - now_ms()).unwrap_or(0);
     std::thread::sleep(Duration::from_millis(wait));
-    pods.iter_mut().enumerate().for_each(|(place, pod)| pod.push(due + 10 * place as i64));
+    pods.iter_mut().enumerate().for_each(|(place, pod)| push(pod, due + 10 * place as i64));
 }
 
 /// The rounds that are stored of each target, counted from `start`.
@@ -140,6 +158,65 @@ fn each_shard_behind_one_url_is_stored_whole_and_has_a_failover_of_its_own() {
     for (target, rounds) in stored {
         assert_eq!(rounds, expected, "{target}");
     }
+}
+
+/// Returns round and value of the stored results of the rule, by the value of their replica label.
+fn recorded(endpoint: &Endpoint, start: i64) -> BTreeMap<String, Vec<(i64, f64)>> {
+    let mut all: BTreeMap<String, Vec<(i64, f64)>> = BTreeMap::new();
+    for got in endpoint.got() {
+        let message = encoding::decode(&got.body, 1 << 20).expect("it can be read");
+        let walked = v1::walk(&message, &mut |series| {
+            if series.labels().any(|it| it == (b"__name__", RECORDED.as_bytes())) {
+                let replica = series.labels().find(|it| it.0 == b"prometheus_replica");
+                let replica = String::from_utf8_lossy(replica.map_or(b"", |it| it.1));
+                let round = |it: Sample| (it.timestamp_ms - start) / ROUND.as_millis() as i64;
+                let results = series.samples().map(|it| (round(it), it.value));
+                all.entry(replica.into_owned()).or_default().extend(results);
+            }
+        });
+        walked.expect("it can be read");
+    }
+    all
+}
+
+#[test]
+fn the_results_of_one_rule_in_two_shards_stay_two_series_through_a_failover() {
+    let endpoint = Endpoint::storage();
+    let proxy = start(&endpoint);
+    let pod = |(name, targets)| Pod { name, targets, client: proxy.connect() };
+    // The names decide which shard gets the label, and not the order in which they come.
+    let names = [("1-a", 5..12), ("0-a", 0..5), ("1-b", 5..12), ("0-b", 0..5)];
+    let mut pods: Vec<Pod> = names.into_iter().map(pod).collect();
+    let (start, failover) = (now_ms(), PLACED + 4);
+    (0..failover).for_each(|round| push_round_by(Pod::push_with_rule, &mut pods, start, round));
+    let wrong = status(&proxy)["wrong"].to_string();
+    assert!(wrong.contains("the shard of '1-a' keeps its replica label"), "{wrong}");
+    assert!(wrong.contains(RECORDED), "{wrong}");
+    pods.remove(0);
+    let mut rounds = failover..failover + 80;
+    let due = |value| Vec::from_iter((PLACED..failover + 6).map(|round| (round as i64, value)));
+    let judged = |label: &str| {
+        let results = recorded(&endpoint, start).remove(label).unwrap_or_default().into_iter();
+        Vec::from_iter(results.filter(|it| (PLACED..failover + 6).contains(&(it.0 as usize))))
+    };
+    while [judged(""), judged("1-a")] != [due(5.0), due(7.0)] {
+        let round = rounds.next().unwrap_or_else(|| panic!("{:?}", recorded(&endpoint, start)));
+        push_round_by(Pod::push_with_rule, &mut pods, start, round);
+    }
+    assert_eq!(Vec::from_iter(recorded(&endpoint, start).into_keys()), ["", "1-a"]);
+}
+
+#[test]
+fn a_series_without_an_instance_is_stored_once_from_agents_that_share_a_target() {
+    let endpoint = Endpoint::storage();
+    let proxy = start(&endpoint);
+    let pod = |(name, targets)| Pod { name, targets, client: proxy.connect() };
+    let mut pods: Vec<Pod> = [("a", 0..20), ("b", 19..39)].into_iter().map(pod).collect();
+    let start = now_ms();
+    (0..PLACED).for_each(|round| push_round_by(Pod::push_with_rule, &mut pods, start, round));
+    assert_eq!(promoted(&proxy), ["a", "b"]);
+    let due = Vec::from_iter((0..PLACED as i64).map(|round| (round, 20.0)));
+    assert_eq!(recorded(&endpoint, start), [(String::new(), due)].into());
 }
 
 /// Promoted sources of a node's groups.

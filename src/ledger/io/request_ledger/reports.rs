@@ -152,20 +152,8 @@ impl RequestLedger {
         }
     }
 
-    /// Returns the labels of the samples at these places, which ascend. Two of one series entry get one.
     pub(super) fn labels_at(&self, request: &WriteRequest, samples: &[u32]) -> Vec<LabelSet> {
-        let (mut decoder, mut all) = (Decoder::default(), Vec::new());
-        let selection = Selection { samples, exemplar_series: &[], has_metadata: false };
-        let message = request.message(&mut decoder, self.context.settings.load().decoded_bytes_max);
-        // The body was read when it came. Should it fail now, a report lacks a name.
-        let _ = message
-            .and_then(|message| select(request.protocol(), &message, selection))
-            .and_then(|series| {
-                each_series(request.protocol(), &series, |labels, _| {
-                    all.push(LabelSet::of(labels.iter().copied()))
-                })
-            });
-        all
+        labels_at(request, samples, self.context.settings.load().decoded_bytes_max)
     }
 
     /// Returns the state of the series with exactly these labels.
@@ -181,6 +169,25 @@ impl RequestLedger {
         let reading = reader.read(Protocol::V1, &message, self.labels.aliases(), bytes_max).ok()?;
         self.ledger.explain(reading.samples.first()?.series, now)
     }
+}
+
+/// Returns the labels of the samples at these places, which ascend. Two of one series entry get one.
+pub(super) fn labels_at(
+    request: &WriteRequest,
+    samples: &[u32],
+    decoded_bytes_max: usize,
+) -> Vec<LabelSet> {
+    let (mut decoder, mut all) = (Decoder::default(), Vec::new());
+    let selection = Selection { samples, exemplar_series: &[], has_metadata: false };
+    // The body was read when it came. Should it fail now, a report lacks a name.
+    let _ = (request.message(&mut decoder, decoded_bytes_max))
+        .and_then(|message| select(request.protocol(), &message, selection))
+        .and_then(|series| {
+            each_series(request.protocol(), &series, |labels, _| {
+                all.push(LabelSet::of(labels.iter().copied()))
+            })
+        });
+    all
 }
 
 #[cfg(test)]

@@ -131,10 +131,11 @@ impl RequestLedger {
 
     fn once_a_second(&mut self, at: Moment) {
         let seats = self.context.groups.seats_of(&self.group);
+        self.shard_series.on_time(at.now);
         self.placement.publish_notes(
             &seats,
             &self.ranking,
-            &self.labels,
+            (&self.labels, &self.shard_series),
             &self.context.log,
             at.now,
         );

@@ -1,0 +1,170 @@
+//! Series that several shards send, each with a result of its own.
+//!
+//! The prometheus-operator gives all shards the same rules, and no label of the shard. `count by (job) (up)` is then 5
+//! in one shard and 7 in the other, and only the replica label tells the two apart. Without it one would cover the
+//! other. So one shard keeps the series, and each other one gets the label back before the ledger takes its request.
+//!
+//! The value of the label is the seat's least source name, for all of its replicas: a failover does not begin a new
+//! series. The seat with the least name of all goes without, so that a restart of this process changes nothing.
+//!
+//! Agents that scrape each target twice share series too, and those must be stored once. Such agents have `up` series
+//! in common, and shards have none.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::base::limits::{SCRAPE_INTERVAL_MAX, SENDER_BATCH_WAIT_MAX};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::{GroupId, SourceId};
+use crate::election::source_state::SourceState;
+use crate::ledger::group_ledger::Ledger;
+use crate::ledger::io::ranking::Ranking;
+use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
+use crate::wire::remote_write::series::SeriesId;
+
+/// Entries of a group. The rules of a large Kubernetes give some thousand series without an `instance`.
+const ENTRIES_MAX: usize = 500_000;
+/// Memory of an entry, with the unused room in the map.
+const ENTRY_BYTES: usize = 96;
+/// A series that a seat has not sent for so long has ended.
+const ENDED_AFTER: Millis = Millis(SCRAPE_INTERVAL_MAX.0 + 60_000);
+/// The time between two searches for entries that have ended.
+const SWEEP_EVERY: Millis = Millis(60_000);
+
+#[derive(Debug, Default)]
+pub struct ShardSeries {
+    seats: BTreeMap<GroupId, LabelledSeat>,
+    /// Series that another source sends too: the time of the first such sample, and the arrival of the last.
+    overlaps: HashMap<(SourceId, SeriesId), (UnixMillis, Millis)>,
+    /// Two sources, the lesser first, and the time until which they count as having a target in common.
+    common_targets: BTreeMap<[SourceId; 2], Millis>,
+    next_sweep: Millis,
+}
+
+/// A seat that has series with the label.
+#[derive(Debug)]
+pub struct LabelledSeat {
+    pub value: String,
+    /// The least source name of a seat that has sent the same series.
+    pub beside: String,
+    pub example: Option<String>,
+    /// Without the label, each with the arrival of its last sample.
+    series: HashMap<SeriesId, Millis>,
+}
+
+impl ShardSeries {
+    /// Returns the places of the samples whose series get the label, and their seat. To be called before the ledger
+    /// takes the request.
+    pub fn on_request(
+        &mut self,
+        (source, samples): (&SourceState, &[Sample]),
+        (ledger, ranking): (&Ledger, &Ranking),
+        now: Millis,
+    ) -> Option<(Vec<u32>, &mut LabelledSeat)> {
+        let seat = ranking.find(source.id)?.0.id;
+        // A source that has no seat yet is watched too, so that its series have the label as soon as it has one.
+        let may_be_shard = |other: &SourceId| {
+            let found = ranking.find(*other).filter(|_| ledger.scrapes(*other));
+            found.is_some_and(|(at, it)| at.id != seat || !it.is_placed() || !source.is_placed())
+        };
+        let mut others = ranking.sources.iter().map(|(_, it)| it.id).filter(|it| *it != source.id);
+        let scrapes = ledger.scrapes(source.id);
+        if !(self.seats.contains_key(&seat) || scrapes && others.any(|it| may_be_shard(&it))) {
+            return None;
+        }
+        let mut places = Vec::new();
+        for (place, sample) in (0..).zip(samples) {
+            let others =
+                || ledger.other_senders(source.id, sample).filter(|it| may_be_shard(&it.0));
+            if sample.role == Role::Up {
+                for (other, known_for) in others() {
+                    self.common_targets.insert(pair(source.id, other), now.after(known_for));
+                }
+            } else if sample.target == TargetId::NONE {
+                let known = self.seats.get_mut(&seat).filter(|_| source.is_placed());
+                if let Some(seen) = known.and_then(|it| it.series.get_mut(&sample.series)) {
+                    *seen = now;
+                    places.push(place);
+                } else if sample.kind != Kind::StaleMarker
+                    && scrapes
+                    && others().any(|it| self.on_overlap((source, sample), it.0, ranking, now))
+                {
+                    places.push(place);
+                }
+            }
+        }
+        let seat = self.seats.get_mut(&seat).filter(|_| !places.is_empty())?;
+        Some((places, seat))
+    }
+
+    /// Another source sends the series of a sample too. Returns whether the series has the label from now on.
+    fn on_overlap(
+        &mut self,
+        (source, sample): (&SourceState, &Sample),
+        other: SourceId,
+        ranking: &Ranking,
+        now: Millis,
+    ) -> bool {
+        let key = (source.id, sample.series);
+        if self.common_targets.get(&pair(source.id, other)).is_some_and(|until| now < *until)
+            || self.entries() >= ENTRIES_MAX && !self.overlaps.contains_key(&key)
+        {
+            return false;
+        }
+        let (since, seen) = self.overlaps.entry(key).or_insert((sample.time, now));
+        *seen = now;
+        // By then both sources have sent the `up` of a common target.
+        let has_lasted = sample.time > since.after(SENDER_BATCH_WAIT_MAX);
+        let seats = [source.id, other].map(|it| least_name(it, ranking));
+        let [Some((seat, value)), Some((_, beside))] = seats else { return false };
+        if !has_lasted || value <= beside {
+            return false;
+        }
+        self.overlaps.remove(&key);
+        let new = || LabelledSeat {
+            value: value.to_owned(),
+            beside: beside.to_owned(),
+            example: None,
+            series: HashMap::new(),
+        };
+        self.seats.entry(seat).or_insert_with(new).series.insert(sample.series, now);
+        true
+    }
+
+    pub fn seat(&self, seat: GroupId) -> Option<&LabelledSeat> {
+        self.seats.get(&seat)
+    }
+
+    /// Forgets the series that have ended.
+    pub fn on_time(&mut self, now: Millis) {
+        if now < self.next_sweep {
+            return;
+        }
+        self.next_sweep = now.after(SWEEP_EVERY);
+        self.common_targets.retain(|_, until| now < *until);
+        self.overlaps.retain(|_, (_, seen)| now.since(*seen) < ENDED_AFTER);
+        self.overlaps.shrink_to_fit();
+        self.seats.retain(|_, seat| {
+            seat.series.retain(|_, seen| now.since(*seen) < ENDED_AFTER);
+            !seat.series.is_empty()
+        });
+    }
+
+    fn entries(&self) -> usize {
+        self.overlaps.len() + self.seats.values().map(|it| it.series.len()).sum::<usize>()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.entries() * ENTRY_BYTES
+    }
+}
+
+fn pair(one: SourceId, other: SourceId) -> [SourceId; 2] {
+    [one.min(other), one.max(other)]
+}
+
+/// Returns the seat of a source, and the least name in it. `None`: the source has no seat yet.
+fn least_name(source: SourceId, ranking: &Ranking) -> Option<(GroupId, &str)> {
+    let (seat, _) = ranking.find(source).filter(|(_, it)| it.is_placed())?;
+    let own = ranking.sources.iter().filter(|(at, it)| at.id == seat.id && it.is_placed());
+    Some((seat.id, own.map(|(_, it)| &*it.name_without_port).min()?))
+}
