@@ -13,9 +13,10 @@ use highlander::base::time::UnixMillis;
 use highlander::wire::remote_write::bodies::{MadeSeries, Random};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::reference;
-use highlander::wire::remote_write::samples::{Alias, Kind, Sample, SampleReader};
+use highlander::wire::remote_write::samples::{Alias, Kind, RoughValue, Sample, SampleReader};
 use highlander::wire::remote_write::selection::stale_markers;
 use highlander::wire::remote_write::series::SeriesHasher;
+use highlander::wire::remote_write::v1::STALE_MARKER;
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::made::{Body, World, spoil};
 use libfuzzer_sys::fuzz_target;
@@ -72,6 +73,7 @@ fn check_stale_markers(body: &Body, aliases: &[Alias]) {
     let time = UnixMillis(1_700_000_000_000);
     let markers = stale_markers(reading.examples.iter().map(|(_, labels)| (labels, time)));
     let expected = reading.examples.iter().map(|(place, _)| reading.samples[*place as usize]);
-    let expected = expected.map(|sample| Sample { time, kind: Kind::StaleMarker, ..sample });
+    let (kind, value) = (Kind::StaleMarker, RoughValue::of_bits(STALE_MARKER));
+    let expected = expected.map(|sample| Sample { time, kind, value, ..sample });
     assert_eq!(read(Protocol::V1, &markers).samples, expected.collect::<Vec<_>>());
 }

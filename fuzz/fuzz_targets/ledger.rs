@@ -13,7 +13,7 @@ use highlander::ledger::group_ledger::{
 };
 use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
-use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
+use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 use highlander_fuzz::choices::Choices;
 use libfuzzer_sys::fuzz_target;
@@ -109,6 +109,7 @@ fn scrape(choices: &mut Choices<'_>, time: &mut i64) -> Vec<Sample> {
             target: TargetId(1),
             kind,
             role,
+            value: RoughValue::default(),
         };
         let (up, other) =
             if odd == 5 { (Kind::Down, Kind::StaleMarker) } else { (Kind::Value, Kind::Value) };

@@ -24,6 +24,8 @@ enum Oddity {
     Pairs(&'static str),
     /// Two shards have series in common, such as this one.
     Shards(String),
+    /// The source has other totals than its replicas in some counters, such as this one.
+    OwnCounters(String),
 }
 
 impl ReplicaNote {
@@ -60,6 +62,11 @@ impl ReplicaNote {
     /// The shard of `labelled` sends series of another one, and gets its replica label back in these.
     pub fn shards(labelled: &str, other: &str, example: String) -> ReplicaNote {
         ReplicaNote::new(labelled, other, Oddity::Shards(example))
+    }
+
+    /// The source counts some counters for itself. The `example` may be empty.
+    pub fn own_counters(source: &str, example: String) -> ReplicaNote {
+        ReplicaNote::new(source, source, Oddity::OwnCounters(example))
     }
 
     fn new(standby: &str, promoted: &str, oddity: Oddity) -> ReplicaNote {
@@ -105,6 +112,13 @@ impl fmt::Display for ReplicaNote {
                 "sources '{promoted}' and '{standby}' scrape different targets, as shards do, and have series \
                  in common{}. Both are stored: the shard of '{standby}' keeps its replica label in these \
                  series. Give each shard an external label of its own",
+                such_as(example)
+            ),
+            Oddity::OwnCounters(example) => write!(
+                f,
+                "source '{promoted}' has other totals than its replica in some counters{}, as servers do that \
+                 scrape themselves or add up counters. Their gaps are not filled, or increase() would jump. Give \
+                 these series a label that differs between the replicas, and is no replica label",
                 such_as(example)
             ),
             Oddity::Missing(tenths, example) => write!(

@@ -21,6 +21,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::backoff::Backoff;
 use crate::ledger::census::Census;
+use crate::ledger::counters::Counters;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::dropped::{LostSamples, UnsettledSamples};
 use crate::ledger::gaps::Gaps;
@@ -193,6 +194,9 @@ pub struct Ledger {
     inherited_until: i64,
     table: SeriesTable,
     targets: Targets,
+    counters: Counters,
+    /// The place in the last request of a counter that its source counts for itself.
+    own_counter: Option<u32>,
     sources: Sources,
     held: HeldRequests,
     gaps: Gaps,
@@ -234,6 +238,8 @@ impl Ledger {
             inherited_until: i64::MIN,
             table,
             targets,
+            counters: Counters::default(),
+            own_counter: None,
             sources,
             held,
             gaps,
@@ -312,6 +318,7 @@ impl Ledger {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
         self.count_all_drops(now);
         (self.table, self.targets, self.gaps, self.lost, self.survey) = Default::default();
+        self.counters = Counters::default();
     }
 
     fn slot(&self, source: SourceId) -> Slot {
@@ -324,6 +331,7 @@ impl Ledger {
         Rule {
             series: &table[index],
             stored,
+            owner: stored.newest.filter(|_| self.counters.are_apart(index)).map(Stamp::source),
             held,
             sources,
             gaps,
@@ -429,9 +437,10 @@ impl Ledger {
         let is_needed =
             |it: &Series| it.stored().newest.is_some_and(|it| needed.contains(&it.time()));
         for part in parts {
-            self.table.sweep(part, |series| {
+            let ended = self.table.sweep(part, |series| {
                 series.held == Link::NONE && has_ended(series.minute) && !is_needed(series)
             });
+            ended.iter().for_each(|index| self.counters.forget(*index));
             // A held sample names its target.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
                 self.targets.sweep(has_ended);
@@ -664,7 +673,7 @@ impl Ledger {
 
     /// Memory for knowing what is stored.
     pub fn table_bytes(&self) -> usize {
-        self.table.bytes() + self.targets.bytes() + self.gaps.bytes()
+        self.table.bytes() + self.targets.bytes() + self.counters.bytes() + self.gaps.bytes()
     }
 
     /// Memory of the ledger, without the bodies that its caller keeps.

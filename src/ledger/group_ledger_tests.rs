@@ -10,7 +10,7 @@ use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::RankedSource;
 use crate::ledger::survey::{Lack, TargetCount};
 use crate::queue::settings::OutOfOrder;
-use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
+use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
 const A: SourceId = SourceId(1);
@@ -21,7 +21,8 @@ const THROTTLED: Answer = Answer::Throttled { retry_after: None, quota: Quota::R
 
 fn sample(series: u128, second: i64) -> Sample {
     let (series, time) = (SeriesId(series), UnixMillis(1000 * second));
-    Sample { series, time, target: TargetId(1), kind: Kind::Value, role: Role::Plain }
+    let value = RoughValue::default();
+    Sample { series, time, target: TargetId(1), kind: Kind::Value, role: Role::Plain, value }
 }
 
 fn up(second: i64) -> Sample {
@@ -754,6 +755,67 @@ fn a_new_leader_sends_no_older_sample_of_a_time_that_the_last_one_may_have_fille
     assert_eq!(went[1], 0, "the round has the standby's sample");
     scene.drain_at(400);
     assert_eq!(scene.counts(A).stored, 3 + 3);
+}
+
+fn counter(second: i64, value: f64) -> Sample {
+    Sample { role: Role::Counter, value: RoughValue::of_bits(value.to_bits()), ..sample(7, second) }
+}
+
+impl Scene {
+    /// Plays rounds of a counter, whose value follows from the source and the second. `a` misses some rounds.
+    fn play_counter(
+        &mut self,
+        rounds: std::ops::Range<i64>,
+        missed: std::ops::Range<i64>,
+        value: impl Fn(SourceId, f64) -> f64,
+    ) {
+        for round in rounds {
+            let scrapes = [(A, 16 * round), (B, 16 * round + 4)];
+            for (source, second) in &scrapes[usize::from(missed.contains(&round))..] {
+                self.drain_at(*second as u64);
+                self.deliver(*source, &[counter(*second, value(*source, *second as f64))]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_gap_in_a_counter_is_filled_unless_each_source_counts_for_itself() {
+    type Value = fn(SourceId, f64) -> f64;
+    fn of_b(source: SourceId) -> f64 {
+        f64::from(source == B)
+    }
+    let cases: [(&str, Value, u64); 7] = [
+        ("common", |_, second| 1e9 + 1e4 * second, 2),
+        ("a rule that lags", |source, second| second - 40.0 * of_b(source), 2),
+        ("a burst that b sees first", |_, second| second + 1e6 * f64::from(second > 145.0), 2),
+        ("a reset that b sees first", |_, second| if second > 145.0 { 0.0 } else { 1e6 }, 2),
+        ("a gauge", |source, second| second % 32.0 + 1e3 * of_b(source), 2),
+        ("own totals", |source, second| second + 5e3 * of_b(source), 0),
+        ("own totals at rest", |source, _| 3.0 + 300.0 * of_b(source), 0),
+    ];
+    for (name, value, filled) in cases {
+        let mut scene = Scene::empty();
+        scene.play_counter(0..16, 10..12, value);
+        let SampleCounts { stored, late, .. } = scene.counts(B);
+        assert_eq!((scene.counts(A).stored, stored, late), (14, filled, 0), "{name}");
+        assert_eq!(scene.ledger.take_own_counter().is_some(), filled == 0, "{name}");
+    }
+}
+
+#[test]
+fn a_counter_of_its_own_goes_to_the_standby_after_a_window_and_loses_no_round_by_the_wait() {
+    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
+    scene.play_counter(0..10, 0..0, value);
+    scene.elect([false, true]);
+    scene.play_counter(10..13, 0..99, value);
+    assert_eq!(scene.counts(B).stored, 0);
+    scene.play_counter(13..20, 0..99, value);
+    assert_eq!(scene.counts(B).stored, 10);
+    // A second jump would be as wrong as the first.
+    scene.elect([true, true]);
+    scene.play_counter(20..24, 0..0, value);
+    assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (10, 14));
 }
 
 #[test]

@@ -62,7 +62,7 @@ pub struct HeldSample {
     pub scope: Scope,
     pub kind: Kind,
     pub state: State,
-    /// The source has sent the sample out of order, and no other source has a part in the series. Or the sample
+    /// The source has sent the sample out of order, and no other source has filled its round. Or the sample
     /// was given up after a 429, and has come again.
     pub is_backfill: bool,
     /// The rule has seen it and chosen a newer sample, so it fills no gap.

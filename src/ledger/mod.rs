@@ -33,6 +33,7 @@
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series goes next? | [`rule`] |
 //! | When does a standby not fill in? | [`word`], [`targets`] |
+//! | Which counters does each replica count for itself? | [`counters`] |
 //! | What is known of a series, and how is it found? | [`series`], [`past`], [`table`] |
 //! | What is the interval of a series? | [`steps`] |
 //! | How far has a source come? | [`sources`], [`backlog`], [`clocks`] |
@@ -53,6 +54,7 @@ pub mod backlog;
 pub mod backoff;
 pub mod census;
 pub mod clocks;
+pub mod counters;
 pub mod counts;
 pub mod dropped;
 pub mod gaps;

@@ -18,6 +18,9 @@
 //! A sample that the series has gone past is covered, unless it is *late*: the first of a round in a gap. That
 //! goes at once where the endpoints can take it.
 //!
+//! A [counter](super::counters) that each source counts for itself is not filled. It stays with its *owner*, the source
+//! of its newest stored sample, until that has been away for a whole window.
+//!
 //! Two things come on top: the [`Floor`] of a ledger that begins, and the promoted source's [word](super::word).
 
 use crate::base::limits::SENDER_RETURN_MAX;
@@ -84,6 +87,8 @@ pub struct Rule<'r> {
     pub series: &'r Series,
     /// The series' own, or what it will be when the samples in flight are acknowledged.
     pub stored: Stored,
+    /// `None`: any source's samples may be stored.
+    pub owner: Option<Slot>,
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
     pub gaps: &'r Gaps,
@@ -106,6 +111,9 @@ impl Rule<'_> {
         let Some(newest) = self.stored.newest else {
             return sample.is_marker() && self.goes_on(link) || self.is_below_floor_and_sent(link);
         };
+        if self.is_passed_by_owner(link) {
+            return true;
+        }
         if self.stored.is_past(sample) {
             // The storage decides about a source's own older samples, as it would without this program.
             // Samples held for another leader have come in order, and that leader has passed them.
@@ -121,7 +129,8 @@ impl Rule<'_> {
             let is_needed = may_fill && self.is_late(link) || is_backfill;
             return !is_needed || self.duty == Duty::Follows;
         }
-        if sample.is_marker() && (newest.is_marker() || self.goes_on(link)) {
+        let is_owners = self.owner == Some(sample.source());
+        if sample.is_marker() && (newest.is_marker() || !is_owners && self.goes_on(link)) {
             return true;
         }
         let is_own = newest.source() == sample.source() && !newest.is_marker();
@@ -133,6 +142,23 @@ impl Rule<'_> {
         let round_end =
             self.stored.value_time.zip(self.pace(link)).map(|(time, pace)| time + pace.half());
         round_end.is_some_and(|end| sample.time() <= end)
+    }
+
+    /// Returns whether a sample is another source's than the owner's, which has gone on.
+    fn is_passed_by_owner(&self, link: Link) -> bool {
+        let other = self.owner.filter(|it| *it != self.held[link.request].source);
+        other
+            .and_then(|it| self.series.newest_of(it))
+            .is_some_and(|it| it.time() >= self.held[link].time)
+    }
+
+    /// Returns the end of a sample's wait for the owner of its series. `None`: that has been away for a window.
+    fn wait_for_owner(&self, link: Link, owner: Slot, now: Millis) -> Option<Millis> {
+        let (time, last) = (self.held[link].time, self.series.newest_of(owner)?.time());
+        let due = self.due(link, self.pace(link));
+        let is_recent =
+            time.abs_diff(last) <= lead_max(self.series, self.hold_window).unsigned_abs();
+        (is_recent && !self.is_closing).then(|| self.wait_for(link, (owner, time), due, now))?
     }
 
     fn word(&self) -> WordRule<'_> {
@@ -188,6 +214,7 @@ impl Rule<'_> {
         is_in_gap
             && sample.kind != Kind::StaleMarker
             && !sample.is_passed_over
+            && !self.is_passed_by_owner(link)
             && !self.word().is_always_final(link)
             && self.stored.filled.is_none_or(is_after)
     }
@@ -227,8 +254,13 @@ impl Rule<'_> {
     pub fn next(&self, first: Link, now: Millis) -> Next {
         let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
         let Some(oldest) = needed.next() else { return Next::Nothing };
-        if self.stored.is_past(self.held.stamp(oldest)) {
+        if self.stored.is_past(self.held.stamp(oldest))
+            || self.owner == Some(self.held[oldest.request].source)
+        {
             return Next::Goes(oldest, self.packed_pace(oldest));
+        }
+        if let Some(due) = self.owner.and_then(|it| self.wait_for_owner(oldest, it, now)) {
+            return Next::Waits { link: oldest, awaited: None, due };
         }
         let pace = self.pace(oldest);
         let (link, awaited) = match self.held[oldest].kind {

@@ -13,7 +13,7 @@ use crate::ledger::counts::SampleCounts;
 use crate::ledger::retries::Retries;
 
 /// A sender keeps a sample for 5 s before it sends a batch that is not full.
-const BATCH_WAIT_MS: i64 = 6_000;
+pub const BATCH_WAIT_MS: i64 = 6_000;
 /// Prometheus' default `scrape_timeout`. A sample has the time at which its scrape began.
 const SCRAPE_MS_MAX: i64 = 10_000;
 /// Each shard that has something to send pushes within this time, after a batch's wait or a backoff.

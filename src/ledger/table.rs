@@ -33,6 +33,11 @@ impl SeriesIndex {
     pub fn chunk(self) -> usize {
         self.0 as usize / CHUNK_ENTRIES
     }
+
+    #[inline(always)]
+    pub fn place_in_chunk(self) -> usize {
+        self.0 as usize % CHUNK_ENTRIES
+    }
 }
 
 #[derive(Debug)]
@@ -127,8 +132,8 @@ impl SeriesTable {
         entry
     }
 
-    /// Forgets the series of one part for which `has_ended` returns true.
-    pub fn sweep(&mut self, part: usize, has_ended: impl Fn(&Series) -> bool) {
+    /// Forgets the series of one part for which `has_ended` returns true, and returns their entries.
+    pub fn sweep(&mut self, part: usize, has_ended: impl Fn(&Series) -> bool) -> &[SeriesIndex] {
         let (ended, kept): (Vec<Place>, Vec<Place>) =
             self.parts[part].entries().partition(|place| has_ended(&self[place.entry]));
         if !ended.is_empty() {
@@ -138,6 +143,7 @@ impl SeriesTable {
             self.free.extend(ended.iter().map(|place| place.entry));
             self.rebuild(part, kept);
         }
+        &self.free[self.free.len() - ended.len()..]
     }
 
     /// Makes a part anew, half full.
@@ -255,7 +261,7 @@ mod tests {
             table[entry].minute = (number % 2) as u8;
         }
         let before = table.bytes();
-        (0..PARTS).for_each(|part| table.sweep(part, |series| series.minute == 1));
+        (0..PARTS).for_each(|part| _ = table.sweep(part, |series| series.minute == 1));
         assert!(table.bytes() <= before - 5_000 * size_of::<Series>());
         assert!((0..10_000).all(|number| table.find(id(number)).is_some() == (number % 2 == 0)));
         for number in 10_000..15_000 {

@@ -54,6 +54,11 @@ impl Ledger {
         std::mem::take(&mut self.unnamed)
     }
 
+    /// Returns the place of a counter in the last request that its source counts for itself.
+    pub fn take_own_counter(&mut self) -> Option<u32> {
+        self.own_counter.take()
+    }
+
     pub fn set_target_name(&mut self, target: Scope, name: &str) {
         self.targets.set_name(target, name);
     }

@@ -169,6 +169,7 @@ impl Ledger {
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
         self.unnamed.clear();
+        self.own_counter = None;
         for (place, sample) in (0..).zip(samples) {
             let found = self.table.find_behind(last, sample.series);
             let series = found.or_else(|| {
@@ -214,6 +215,13 @@ impl Ledger {
             if series == SeriesIndex::NONE {
                 continue;
             }
+            let Sample { role, kind, value, .. } = samples[link.place as usize];
+            if role == Role::Counter
+                && kind == Kind::Value
+                && self.counters.on_value((series, &self.table[series]), stamp, value)
+            {
+                self.own_counter = Some(link.place);
+            }
             let mut is_older = false;
             if !calm.is_some_and(|calm| self.link_steady(calm, link, minute, &mut early)) {
                 is_older = self.link_sample(link, is_retry, now);
@@ -245,7 +253,7 @@ impl Ledger {
     ) -> HeldSample {
         let scope = match sample.role {
             Role::Alert => Scope::ALWAYS,
-            Role::Plain | Role::Up => self.targets.scope_of(sample.target, minute),
+            Role::Plain | Role::Counter | Role::Up => self.targets.scope_of(sample.target, minute),
         };
         let time = time_of(sample);
         if sample.role == Role::Up && series != SeriesIndex::NONE {

@@ -27,6 +27,8 @@ use crate::wire::remote_write::samples::LabelSet;
 const MISSING_PERCENT_MAX: usize = 20;
 /// Withheld series are named for so long after the last.
 const WITHHELD_SHOWN: Millis = Millis(60_000);
+/// A counter that a source counts for itself is named for so long after its last sample: some slow scrapes.
+const OWN_COUNTER_SHOWN: Millis = Millis(300_000);
 /// A note is logged when its source has had none for so long.
 const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
 
@@ -40,6 +42,8 @@ pub struct Placement {
     pub missing: BTreeMap<SourceId, LabelSet>,
     /// A withheld series of each standby, and when it was seen.
     pub withheld: BTreeMap<SourceId, (String, Millis)>,
+    /// A counter that each source counts for itself, and when it last had any.
+    pub own_counters: BTreeMap<SourceId, (String, Millis)>,
     /// The sources of which a note was logged, and when they had one last.
     logged: BTreeMap<SourceId, Millis>,
 }
@@ -152,6 +156,7 @@ impl Placement {
         self.of_refused.retain(|id, _| ranking.find(*id).is_some());
         self.missing.retain(|id, _| ranking.find(*id).is_some());
         self.withheld.retain(|_, (_, seen)| now.since(*seen) < WITHHELD_SHOWN);
+        self.own_counters.retain(|_, (_, seen)| now.since(*seen) < OWN_COUNTER_SHOWN);
         self.logged.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
         for seat in seats {
             let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
@@ -171,6 +176,10 @@ impl Placement {
                         it.example.clone().unwrap_or_default(),
                     )
                 }));
+                let counter = self.own_counters.get(&source.id);
+                notes.extend(
+                    counter.map(|(example, _)| ReplicaNote::own_counters(name, example.clone())),
+                );
                 let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
                 notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
                 if notes.len() > before && self.logged.insert(source.id, now).is_none() {

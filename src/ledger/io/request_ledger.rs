@@ -303,13 +303,14 @@ impl RequestLedger {
         now: Millis,
     ) -> Option<(Vec<u32>, String)> {
         let (pushed, known) = ((source, &reading.samples[..]), (&self.ledger, &self.ranking));
-        let (places, seat) = self.shard_series.on_request(pushed, known, now)?;
+        let (places, id) = self.shard_series.on_request(pushed, known, now)?;
+        let seat = self.shard_series.seat(id)?;
+        let value = seat.value.clone();
         if seat.example.is_none() {
-            let limit = self.context.settings.load().decoded_bytes_max;
-            let labels = reports::labels_at(request, &places[..1], limit).pop();
-            seat.example = Some(labels.map(|it| it.describe()).unwrap_or_default());
+            let example = self.labels_at(request, &places[..1]).pop().map(|it| it.describe());
+            self.shard_series.set_example(id, example.unwrap_or_default());
         }
-        Some((places, seat.value.clone()))
+        Some((places, value))
     }
 
     /// Takes a request of a source in this seat. `reading` is `None` if its body can't be read.
@@ -395,6 +396,7 @@ impl RequestLedger {
             Admission::Full => return Intake::Full,
         };
         self.name_targets(request);
+        self.name_own_counter(source.id, request, at.now);
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);
         let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();

@@ -59,7 +59,7 @@ impl ShardSeries {
         (source, samples): (&SourceState, &[Sample]),
         (ledger, ranking): (&Ledger, &Ranking),
         now: Millis,
-    ) -> Option<(Vec<u32>, &mut LabelledSeat)> {
+    ) -> Option<(Vec<u32>, GroupId)> {
         let seat = ranking.find(source.id)?.0.id;
         // A source that has no seat yet is watched too, so that its series have the label as soon as it has one.
         let may_be_shard = |other: &SourceId| {
@@ -92,8 +92,7 @@ impl ShardSeries {
                 }
             }
         }
-        let seat = self.seats.get_mut(&seat).filter(|_| !places.is_empty())?;
-        Some((places, seat))
+        (!places.is_empty()).then_some((places, seat))
     }
 
     /// Another source sends the series of a sample too. Returns whether the series has the label from now on.
@@ -132,6 +131,10 @@ impl ShardSeries {
 
     pub fn seat(&self, seat: GroupId) -> Option<&LabelledSeat> {
         self.seats.get(&seat)
+    }
+
+    pub fn set_example(&mut self, seat: GroupId, example: String) {
+        self.seats.entry(seat).and_modify(|it| it.example = Some(example));
     }
 
     /// Forgets the series that have ended.

@@ -15,6 +15,8 @@ impl TargetId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Plain,
+    /// The name ends as that of a counter, or of a part of a classic histogram or summary.
+    Counter,
     /// The metric `up`.
     Up,
     /// The metrics `ALERTS` and `ALERTS_FOR_STATE`.
@@ -27,6 +29,10 @@ impl Role {
         match metric {
             b"up" => Role::Up,
             b"ALERTS" | b"ALERTS_FOR_STATE" => Role::Alert,
+            [.., b'_', b't', b'o', b't', b'a', b'l']
+            | [.., b'_', b'c', b'o', b'u', b'n', b't']
+            | [.., b'_', b'b', b'u', b'c', b'k', b'e', b't']
+            | [.., b'_', b's', b'u', b'm'] => Role::Counter,
             _ => Role::Plain,
         }
     }

@@ -11,7 +11,9 @@ use super::error::BodyError;
 use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
 use super::replica_labels::{ReplicaLabels, Tally};
-use super::samples::{Alias, Kind, LabelSet, Reading, Role, Sample, SampleReader, TargetId};
+use super::samples::{
+    Alias, Kind, LabelSet, Reading, Role, RoughValue, Sample, SampleReader, TargetId,
+};
 use super::selection::{Selection, select};
 use super::series::{SeriesHasher, SeriesId};
 use super::snappy;
@@ -332,7 +334,8 @@ fn check_reading(
                 _ if is_zero && role == Role::Up => Kind::Down,
                 _ => Kind::Value,
             };
-            Sample { series: id, time: UnixMillis(it.timestamp_ms), target, kind, role }
+            let (time, value) = (UnixMillis(it.timestamp_ms), RoughValue::of_bits(it.bits));
+            Sample { series: id, time, target, kind, role, value }
         }));
     }
     assert_eq!(reading.samples, expected.samples);
@@ -366,6 +369,12 @@ fn role(labels: &Labels) -> Role {
     let roles = names.map(|(_, value)| match &value[..] {
         b"up" => Role::Up,
         b"ALERTS" | b"ALERTS_FOR_STATE" => Role::Alert,
+        name if ["_total", "_count", "_bucket", "_sum"]
+            .iter()
+            .any(|it| name.ends_with(it.as_bytes())) =>
+        {
+            Role::Counter
+        }
         _ => Role::Plain,
     });
     roles.max().unwrap_or(Role::Plain)

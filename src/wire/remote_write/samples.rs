@@ -1,6 +1,6 @@
 //! Reads a decoded request into the list of samples that the ledger decides about.
 //!
-//! Every request passes through here, so the list holds only hashes and times. Labels are copied
+//! Every request passes through here, so the list holds only hashes, times and rough values. Labels are copied
 //! for alerts, which may need a stale marker later, and for a few examples. A sample is known by
 //! its *place* in the list, by which [`select`](super::selection::select) finds it in the body.
 
@@ -53,6 +53,23 @@ pub struct Sample {
     pub target: TargetId,
     pub kind: Kind,
     pub role: Role,
+    pub value: RoughValue,
+}
+
+/// The upper half of a value's bits: six digits, enough to compare two sources' counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoughValue(u32);
+
+impl RoughValue {
+    #[inline(always)]
+    pub fn of_bits(bits: u64) -> RoughValue {
+        RoughValue((bits >> 32) as u32)
+    }
+
+    #[inline(always)]
+    pub fn get(self) -> f64 {
+        f64::from_bits(u64::from(self.0) << 32)
+    }
 }
 
 /// The contents of one request.
@@ -219,6 +236,7 @@ impl<'b> Walk<'_, 'b> {
             target,
             kind,
             role,
+            value: RoughValue::of_bits(bits),
         });
         self.on_identified(series, &sum)?;
         if role == Role::Alert {
@@ -272,7 +290,7 @@ impl<'b> Walk<'_, 'b> {
         for sample in &mut self.reading.samples[place..] {
             let is_plain_zero = (sample.kind == Kind::Down) & (role != Role::Up);
             let kind = if is_plain_zero { Kind::Value } else { sample.kind };
-            *sample = Sample { series: id, time: sample.time, target, kind, role };
+            *sample = Sample { series: id, target, kind, role, ..*sample };
         }
         if role == Role::Alert {
             self.add_alert(series, id)?;
@@ -292,7 +310,8 @@ impl<'b> Walk<'_, 'b> {
         self.spend(size_of::<Sample>())?;
         let (series, target, role) = (SeriesId(0), TargetId::NONE, Role::Plain);
         let (time, kind) = (UnixMillis(time), kind_of(point, bits, Role::Up));
-        self.reading.samples.push(Sample { series, time, target, kind, role });
+        let value = RoughValue::of_bits(bits);
+        self.reading.samples.push(Sample { series, time, target, kind, role, value });
         Ok(())
     }
 
@@ -429,6 +448,8 @@ mod tests {
             ("other", f64::NAN, Kind::Value, Role::Plain),
             ("ALERTS", 1.0, Kind::Value, Role::Alert),
             ("ALERTS_FOR_STATE", marker, Kind::StaleMarker, Role::Alert),
+            ("a_total", 1.0, Kind::Value, Role::Counter),
+            ("subtotal", 1.0, Kind::Value, Role::Plain),
         ];
         let labels = cases.map(|case| [("__name__", case.0), ("job", "j")]);
         let all: Vec<_> = labels.iter().zip(cases).map(|(it, case)| (&it[..], case.1)).collect();

@@ -134,6 +134,21 @@ fn the_standby_fills_in_for_failed_scrapes_and_that_is_counted() {
 }
 
 #[test]
+fn a_counter_that_each_replica_counts_for_itself_is_not_filled_and_is_named() {
+    let mut pair = Pair::start("series");
+    for round in 0..30 {
+        for replica in usize::from((10..12).contains(&round))..2 {
+            let (common, own) = (round as f64, (round + 5_000 * replica as i64) as f64);
+            pair.push(replica, round, &[("common_total", common), ("own_total", own), ("up", 1.0)]);
+        }
+    }
+    let all = (0..30).map(|round| (round, usize::from((10..12).contains(&round)), round as f64));
+    until("the gap is filled", || pair.stored("common_total") == Vec::from_iter(all.clone()));
+    assert_eq!(pair.stored("own_total"), Vec::from_iter(all.filter(|it| it.1 == 0)));
+    until("the status names it", || pair.page("/status").contains("own_total"));
+}
+
+#[test]
 fn with_merge_source_or_off_the_failed_scrapes_of_the_promoted_source_are_stored_as_such() {
     for merge in ["source", "off"] {
         let pair = Pair::fail_twice(merge);

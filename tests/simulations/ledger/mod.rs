@@ -22,7 +22,7 @@ use highlander::ledger::group_ledger::Ledger;
 
 use crate::seeds::Seeds;
 use mutation::Mutation;
-use plan::{Plan, Target};
+use plan::{Plan, Target, Values};
 use record::Record;
 use verdict::{Limit, verdict};
 use world::World;
@@ -135,6 +135,26 @@ fn a_relabelling_that_one_replica_gets_first_doubles_no_sum() {
     });
     let excused = judged.iter().filter(|it| !**it).count();
     assert!(excused <= judged.len() / 500, "{excused} runs");
+}
+
+#[test]
+fn a_counter_that_each_replica_counts_for_itself_stays_with_one() {
+    let run = |seed, mutation| {
+        let plan = Plan::with_own_counters(seed);
+        let record = World::run(&plan, mutation)?;
+        bounds::check(&plan, &record)?;
+        verdict::judge_own_counters(&plan, &record)
+    };
+    LEDGER.assert_all_hold(300, |seed| run(seed, Mutation::None));
+    LEDGER.assert_all_caught(300, &[Mutation::FillOwnCounters], run);
+}
+
+#[test]
+fn a_common_counter_with_bursts_and_resets_is_filled_like_any_series() {
+    LEDGER.assert_all_hold(300, |seed| {
+        let plan = Plan { values: Values::CommonCounters, ..Plan::of(seed) };
+        verdict(&plan, &World::run(&plan, Mutation::None)?)
+    });
 }
 
 #[test]

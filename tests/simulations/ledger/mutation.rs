@@ -41,6 +41,8 @@ pub enum Mutation {
     WalkChains,
     /// Ended series are forgotten while a standby is away.
     ForgetEndedSeries,
+    /// A counter that each replica counts for itself is filled like any series.
+    FillOwnCounters,
 }
 
 impl Mutation {

@@ -11,6 +11,8 @@ use crate::judge::Interval;
 const CALM: u64 = 400_000;
 /// The last scrape comes no sooner than this, and two minutes after the last fault.
 const LAST_SCRAPE_MIN: u64 = 700_000;
+/// By this time each series has had its first scrape and four more.
+pub const COUNTERS_KNOWN: u64 = 250_000;
 /// The most by which a scrape's time is off its schedule.
 pub const JITTER: u64 = 20;
 /// Prometheus' default `scrape_timeout`.
@@ -93,9 +95,19 @@ pub struct Sender {
     pub retries_throttled: bool,
 }
 
+/// The values of the series beside `up`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Values {
+    Gauges,
+    CommonCounters,
+    /// Each replica has totals of its own.
+    OwnCounters,
+}
+
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub targets: Vec<Target>,
+    pub values: Values,
     pub senders: Vec<Sender>,
     pub faults: Vec<(Range<u64>, Fault)>,
     /// An operator promotes a replica.
@@ -138,6 +150,7 @@ impl Plan {
         });
         Plan {
             targets: targets.collect(),
+            values: Values::Gauges,
             senders,
             faults: Vec::new(),
             promotions: Vec::new(),
@@ -241,6 +254,38 @@ impl Plan {
         plan.senders.iter_mut().for_each(|it| it.retries_throttled = false);
         plan.faults.push((CALM / 2..CALM * 2, Fault::SeriesLimit));
         plan
+    }
+
+    /// Replicas that count for themselves, and miss scrapes, die or are cut off after [`COUNTERS_KNOWN`].
+    pub fn with_own_counters(seed: u64) -> Plan {
+        let mut plan = Plan { values: Values::OwnCounters, ..Plan::healthy(seed) };
+        plan.targets.iter_mut().for_each(|it| it.unevenness = 0);
+        let last = [plan.senders.len(), plan.targets.len()].map(|count| count as u64 - 1);
+        for _ in 0..plan.dice.between(1, 6) {
+            let dice = &mut plan.dice;
+            let [replica, target] = last.map(|last| dice.between(0, last) as usize);
+            let fault = dice.one_of(&[
+                Fault::Dead(replica),
+                Fault::Cut(replica),
+                Fault::Blind(replica, target),
+                Fault::Down(target),
+                Fault::Failing,
+            ]);
+            let begin = dice.between(COUNTERS_KNOWN, COUNTERS_KNOWN + CALM);
+            let longest = dice.one_of(&[10_000, 40_000, 300_000]);
+            plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
+        }
+        plan
+    }
+
+    /// Returns the value of a series beside `up`: a counter that rises in bursts, and is reset now and then.
+    pub fn value(&self, replica: usize, series: usize, time: i64) -> f64 {
+        let since_reset = (time + 37_000 * series as i64) % 900_000;
+        let common = since_reset / 1_000 + 50 * (since_reset / 70_000);
+        match self.values {
+            Values::OwnCounters => (time / 1_000 + 100_000 * replica as i64) as f64,
+            Values::Gauges | Values::CommonCounters => common as f64,
+        }
     }
 
     pub fn faults_end(&self) -> u64 {

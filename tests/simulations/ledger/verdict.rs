@@ -7,7 +7,9 @@ use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Interval, Sample};
-use crate::ledger::plan::{BATCH_WAIT_MAX, Fault, JITTER, Plan, SCRAPE_MAX, Target};
+use crate::ledger::plan::{
+    BATCH_WAIT_MAX, COUNTERS_KNOWN, Fault, JITTER, Plan, SCRAPE_MAX, Target,
+};
 use crate::ledger::record::{Record, SeriesRecord, Way};
 use crate::ledger::replica::{NEW, OLD, SERIES_OF_TARGET};
 
@@ -162,6 +164,34 @@ pub fn needless_downs(plan: &Plan, record: &Record) -> usize {
         series.stored.windows(2).skip(2).filter(is_needless).count()
     };
     ups.map(of_series).sum()
+}
+
+/// Checks that a counter changes its replica only if the last one has sent nothing newer for a window, that it has all
+/// samples of the replica that it stays with, and that it goes on to the end.
+pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
+    let counters = record.series.iter().enumerate().filter(|it| it.0 % SERIES_OF_TARGET > 0);
+    for (number, series) in counters {
+        let target = &plan.targets[number / SERIES_OF_TARGET];
+        let judged = series.stored.iter().filter(|it| it.time >= COUNTERS_KNOWN as i64 - 30_000);
+        for (one, next) in judged.clone().zip(judged.skip(1)) {
+            let (way, later) = (series.taken[next], series.taken.range(*one..).skip(1));
+            let mut own = later.filter(|(it, _)| it.replica == one.replica && !it.is_marker);
+            let is_right = if one.replica == next.replica {
+                own.next().is_none_or(|(it, _)| it.time >= next.time)
+            } else {
+                let has_waited = way.sent >= Some(one.time as u64 + plan.hold_window);
+                has_waited && own.all(|(_, it)| Some(it.taken) >= way.sent)
+            };
+            if !is_right {
+                return Err(format!("series {number}: {next:?} follows {one:?}: {way:?}"));
+            }
+        }
+        let last = series.stored.last().map_or(0, |it| it.time as u64);
+        if last + target.intervals[0] + JITTER < plan.last_scrape() {
+            return Err(format!("series {number} ends at {last}"));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the first target's series ends under its old name before it begins under the new one, and that

@@ -9,13 +9,13 @@ use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerS
 use highlander::ledger::held::RequestId;
 use highlander::ledger::io::memory::{HoldMemory, MemoryUse};
 use highlander::ledger::sources::RankedSource;
-use highlander::wire::remote_write::samples::{Role, Sample, TargetId};
+use highlander::wire::remote_write::samples::{Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 
 use crate::agenda::Agenda;
 use crate::dice::Dice;
 use crate::ledger::mutation::Mutation;
-use crate::ledger::plan::{Fault, Plan};
+use crate::ledger::plan::{Fault, Plan, Values};
 use crate::ledger::record::Record;
 use crate::ledger::replica::{Point, Replica, Try};
 use crate::ledger::storage::Reply;
@@ -251,11 +251,15 @@ impl<'p> World<'p> {
             time: UnixMillis(point.time),
             target: TargetId((point.series / SERIES_OF_TARGET) as u64 + 1),
             kind: self.mutation.kind(point.kind),
-            role: if point.series.is_multiple_of(SERIES_OF_TARGET) {
-                Role::Up
-            } else {
-                Role::Plain
+            role: match self.plan.values {
+                _ if point.series.is_multiple_of(SERIES_OF_TARGET) => Role::Up,
+                _ if self.mutation == Mutation::FillOwnCounters => Role::Plain,
+                Values::Gauges => Role::Plain,
+                Values::CommonCounters | Values::OwnCounters => Role::Counter,
             },
+            value: RoughValue::of_bits(
+                self.plan.value(tried.replica, point.series, point.time).to_bits(),
+            ),
         };
         let samples: Vec<Sample> = points.iter().map(sample).collect();
         self.record.on_pushed(tried.replica, &points, self.now);

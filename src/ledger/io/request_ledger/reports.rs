@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Reports, RequestLedger};
 use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
 use crate::ledger::group_ledger::inspection::SeriesFacts;
 use crate::ledger::io::context::Moment;
 use crate::ledger::missed::{ListedMisses, Missed};
@@ -152,8 +153,35 @@ impl RequestLedger {
         }
     }
 
+    /// Notes that the source of the last request counts for itself, if that shows it.
+    pub(super) fn name_own_counter(
+        &mut self,
+        source: SourceId,
+        request: &WriteRequest,
+        now: Millis,
+    ) {
+        let Some(place) = self.ledger.take_own_counter() else { return };
+        let example = match self.placement.own_counters.remove(&source) {
+            Some((example, _)) => Some(example),
+            None => self.labels_at(request, &[place]).pop().map(|it| it.describe()),
+        };
+        self.placement.own_counters.insert(source, (example.unwrap_or_default(), now));
+    }
+
+    /// Returns the labels of the samples at these places, which ascend. Two of one series entry get one.
     pub(super) fn labels_at(&self, request: &WriteRequest, samples: &[u32]) -> Vec<LabelSet> {
-        labels_at(request, samples, self.context.settings.load().decoded_bytes_max)
+        let (mut decoder, mut all) = (Decoder::default(), Vec::new());
+        let selection = Selection { samples, exemplar_series: &[], has_metadata: false };
+        let message = request.message(&mut decoder, self.context.settings.load().decoded_bytes_max);
+        // The body was read when it came. Should it fail now, a report lacks a name.
+        let _ = message
+            .and_then(|message| select(request.protocol(), &message, selection))
+            .and_then(|series| {
+                each_series(request.protocol(), &series, |labels, _| {
+                    all.push(LabelSet::of(labels.iter().copied()))
+                })
+            });
+        all
     }
 
     /// Returns the state of the series with exactly these labels.
@@ -169,25 +197,6 @@ impl RequestLedger {
         let reading = reader.read(Protocol::V1, &message, self.labels.aliases(), bytes_max).ok()?;
         self.ledger.explain(reading.samples.first()?.series, now)
     }
-}
-
-/// Returns the labels of the samples at these places, which ascend. Two of one series entry get one.
-pub(super) fn labels_at(
-    request: &WriteRequest,
-    samples: &[u32],
-    decoded_bytes_max: usize,
-) -> Vec<LabelSet> {
-    let (mut decoder, mut all) = (Decoder::default(), Vec::new());
-    let selection = Selection { samples, exemplar_series: &[], has_metadata: false };
-    // The body was read when it came. Should it fail now, a report lacks a name.
-    let _ = (request.message(&mut decoder, decoded_bytes_max))
-        .and_then(|message| select(request.protocol(), &message, selection))
-        .and_then(|series| {
-            each_series(request.protocol(), &series, |labels, _| {
-                all.push(LabelSet::of(labels.iter().copied()))
-            })
-        });
-    all
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{Duty, Floor};
 use crate::queue::settings::OutOfOrder;
 use crate::runtime::metrics::{Counter, Counters};
-use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
+use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::selection::stale_markers;
 
 /// A withheld series is looked up in its body at most so often for each source.
@@ -189,8 +189,15 @@ impl RequestLedger {
         let ahead = Millis(self.clocks.ahead_ms(source.id).unsigned_abs());
         let message = stale_markers(owed.iter().map(|it| (it.labels, it.time.after(ahead))));
         let (target, kind, role) = (TargetId::NONE, Kind::StaleMarker, Role::Alert);
-        let samples =
-            owed.iter().map(|it| Sample { series: it.series, time: it.time, target, kind, role });
+        let value = RoughValue::default();
+        let samples = owed.iter().map(|it| Sample {
+            series: it.series,
+            time: it.time,
+            target,
+            kind,
+            role,
+            value,
+        });
         let samples: Vec<Sample> = samples.collect();
         let body =
             HeldBody::of(&source, &template.with_message(&message).ok()?, AlsoAt::Nobody, at);
