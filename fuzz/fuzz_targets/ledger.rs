@@ -84,6 +84,7 @@ fn run(new_ledger: fn(LedgerSettings) -> Ledger, bytes: &[u8]) -> Vec<String> {
             }
         }
         ledger.on_tick(now);
+        ledger.assert_invariants();
         while let Some(batch) = ledger.poll_batch(now) {
             done.push(format!("{:?} {:?}", batch.request, batch.places));
             in_flight.push(batch);

@@ -444,6 +444,25 @@ impl Leadership {
         led.filter_map(|(key, group)| Some((*key, group.status.as_ref()?.low_mark?)))
     }
 
+    /// Panics if a reported leader contradicts what this node knows. For simulations.
+    pub fn assert_invariants(&self) {
+        for group in self.groups.values() {
+            let leader = group.status.as_ref().map(|it| it.leader);
+            match group.reported_leader {
+                GroupLeader::Nobody => continue,
+                GroupLeader::ThisNode => {
+                    assert_eq!(leader, Some(self.me), "a leader has the last claim");
+                    assert_eq!(group.offered_to, None, "a group that is offered is not led");
+                }
+                GroupLeader::OtherNode(_) => {
+                    assert!(leader.is_some_and(|it| self.others.contains(&it)), "a leader lives");
+                }
+            }
+            assert!(self.is_settled, "a node knows no leader before it has settled");
+            assert_eq!(group.vacant_since, None, "a group with a leader is not vacant");
+        }
+    }
+
     pub fn take_effects(&mut self) -> Vec<LeadershipEffect> {
         std::mem::take(&mut self.effects)
     }

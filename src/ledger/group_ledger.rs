@@ -12,6 +12,7 @@ mod dispatch;
 mod following;
 pub mod inspection;
 mod intake;
+mod invariants;
 mod losses;
 mod steady;
 pub mod transfer;

@@ -566,6 +566,17 @@ impl RequestLedger {
         self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
     }
 
+    /// Panics if the ledger, the bodies and their memory disagree. For simulations.
+    pub fn assert_invariants(&self) {
+        self.ledger.assert_invariants();
+        let bodies = self.bodies.values().chain(&self.unread).map(HeldBody::bytes);
+        let lists = self.sent_elsewhere.values().map(|it| size_of_val::<[Sample]>(&it.1));
+        assert_eq!(bodies.chain(lists).sum::<usize>(), self.body_bytes, "all memory is counted");
+        let has_body = |request| self.bodies.contains_key(request);
+        assert!(self.in_flight.iter().all(has_body), "a batch keeps its body");
+        assert!(self.in_flight.len() <= self.unanswered, "each batch awaits its answer");
+    }
+
     /// See [`Ledger::steps`].
     pub fn steps(&self) -> u64 {
         self.ledger.steps()

@@ -481,7 +481,11 @@ impl Node {
             shared.lock().on_tick(&mut self.body_reader, &self.ticker.counters, at);
             self.send_due(shared);
             self.transfer(shared);
+            if is_tick {
+                shared.lock().assert_invariants();
+            }
         }
+        self.member.leadership().assert_invariants();
         self.wake();
     }
 }

@@ -30,6 +30,8 @@ const HEALTH_EXPIRY: u64 = 5_000;
 const BACKLOG_MIN: u64 = 45_000;
 /// Bytes of a sample in a body.
 const SAMPLE_BYTES: usize = 40;
+/// The ledger's invariants are checked after this time, which is no multiple of an interval.
+const CHECKED_EVERY: u64 = 97 * STEP;
 /// A run ends at the latest after so many times its scrapes.
 const LENGTH_TIMES_MAX: u64 = 10;
 
@@ -193,6 +195,9 @@ impl<'p> World<'p> {
         self.elect();
         self.ledger.on_tick(Millis(now));
         self.poll();
+        if now.is_multiple_of(CHECKED_EVERY) {
+            self.ledger.assert_invariants();
+        }
     }
 
     /// Frees the released bodies, and tells the ledger how much room is left.

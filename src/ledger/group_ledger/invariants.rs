@@ -1,0 +1,52 @@
+//! The conditions that hold between two calls of a ledger. Simulations and fuzzers check them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Ledger;
+use crate::ledger::held::State;
+use crate::ledger::table::SeriesIndex;
+
+impl Ledger {
+    /// Panics if the held samples, their series and the counts disagree. Visits each held sample.
+    pub fn assert_invariants(&self) {
+        let (mut unsettled, mut refused) = (0, 0);
+        let (mut series, mut requests) = (BTreeSet::new(), BTreeMap::new());
+        for (_, request) in self.held.iter() {
+            *requests.entry(request.source).or_insert(0) += 1;
+            for sample in request.samples.iter().filter(|it| it.state != State::Settled) {
+                series.insert(sample.series);
+                unsettled += 1;
+                refused += usize::from(sample.state.is_refused());
+            }
+        }
+        assert_eq!(refused, self.refused, "each refused sample is counted");
+        let linked: usize = series.into_iter().map(|it| self.assert_chain(it)).sum();
+        assert_eq!(linked, unsettled, "each sample that has not ended is linked in its series");
+        for (source, count) in requests {
+            assert!(count <= self.sources[source].held_requests, "a held request keeps its slot");
+        }
+    }
+
+    /// Returns the number of a series' held samples.
+    fn assert_chain(&self, index: SeriesIndex) -> usize {
+        let series = &self.table[index];
+        // Unlike `HeldRequests::chain`, this counts as no work.
+        let links = std::iter::successors(series.held.some(), |link| self.held[*link].next.some());
+        let samples = Vec::from_iter(links.map(|link| self.held[link]));
+        assert!(samples.is_sorted_by_key(|it| it.time), "a series holds its samples in order");
+        for sample in &samples {
+            assert_eq!(sample.series, index, "a chain has the samples of one series");
+            match sample.state {
+                State::Waiting => {}
+                State::InFlight => {
+                    assert!(series.flight.is_under_way(), "nothing overtakes a batch")
+                }
+                State::Refused(_) => {
+                    assert!(series.flight.has_refused(), "a refused sample goes first")
+                }
+                State::Settled => panic!("a sample that has ended is still linked"),
+            }
+        }
+        samples.len()
+    }
+}
