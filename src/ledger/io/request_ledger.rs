@@ -302,7 +302,8 @@ impl RequestLedger {
         (request, reading): (&WriteRequest, &Reading),
         now: Millis,
     ) -> Option<(Vec<u32>, String)> {
-        let (pushed, known) = ((source, &reading.samples[..]), (&self.ledger, &self.ranking));
+        let pushed = (source, &reading.samples[..], self.clocks.ahead_ms(source.id));
+        let known = (&self.ledger, &self.ranking);
         let (places, id) = self.shard_series.on_request(pushed, known, now)?;
         let seat = self.shard_series.seat(id)?;
         let value = seat.value.clone();

@@ -53,10 +53,10 @@ pub struct LabelledSeat {
 
 impl ShardSeries {
     /// Returns the places of the samples whose series get the label, and their seat. To be called before the ledger
-    /// takes the request.
+    /// takes the request. The source's clock is `ahead_ms` ahead.
     pub fn on_request(
         &mut self,
-        (source, samples): (&SourceState, &[Sample]),
+        (source, samples, ahead_ms): (&SourceState, &[Sample], i64),
         (ledger, ranking): (&Ledger, &Ranking),
         now: Millis,
     ) -> Option<(Vec<u32>, GroupId)> {
@@ -73,6 +73,8 @@ impl ShardSeries {
         }
         let mut places = Vec::new();
         for (place, sample) in (0..).zip(samples) {
+            let sample =
+                &Sample { time: UnixMillis(sample.time.0.saturating_sub(ahead_ms)), ..*sample };
             let others =
                 || ledger.other_senders(source.id, sample).filter(|it| may_be_shard(&it.0));
             if sample.role == Role::Up {
