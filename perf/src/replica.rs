@@ -163,6 +163,16 @@ impl Shard {
 
 /// Returns the body of a request, in the round that begins at this time.
 pub fn body_of(fleet: &Fleet, replica: Replica, batch: &Batch, round_ms: i64) -> Vec<u8> {
+    body_with(value, (fleet, replica), batch, round_ms)
+}
+
+/// Like [`body_of`], with another value for each series and time.
+pub fn body_with(
+    value: fn(usize, i64) -> f64,
+    (fleet, replica): (&Fleet, Replica),
+    batch: &Batch,
+    round_ms: i64,
+) -> Vec<u8> {
     let (mut message, mut entry, mut sample) = (Vec::new(), Vec::new(), Vec::new());
     for (series, phase) in &batch.series {
         let time_ms = round_ms + (phase * INTERVAL_MS as f64) as i64;

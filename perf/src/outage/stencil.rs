@@ -2,11 +2,12 @@
 //!
 //! Two replicas that catch up send a million samples a second, and encoding those would take a whole core.
 //! So each request is compressed once. A timestamp is a literal in the snappy block, or a copy of one, so
-//! changing the literals changes all. The values stay the same from round to round.
+//! changing the literals changes all. The values stay the same from round to round, and so are the same in all replicas:
+//! counters that rest at two totals would be each replica's own.
 
 use crate::body::varint;
-use crate::fleet::{Batch, Fleet, Replica};
-use crate::replica::{INTERVAL_MS, body_of};
+use crate::fleet::{Batch, Fleet, Replica, value};
+use crate::replica::{INTERVAL_MS, body_with};
 
 /// A time between the years 1972 and 2108 takes six bytes.
 const TIME_BYTES: usize = 6;
@@ -33,7 +34,8 @@ struct TimeByte {
 
 impl Stencil {
     pub fn of(fleet: &Fleet, replica: Replica, batch: &Batch) -> Stencil {
-        let block = body_of(fleet, replica, batch, FIRST_ROUND_MS);
+        let resting = |series, _| value(series, FIRST_ROUND_MS);
+        let block = body_with(resting, (fleet, replica), batch, FIRST_ROUND_MS);
         let message = snap::raw::Decoder::new().decompress_vec(&block).expect("it was just made");
         let times = time_bytes(&message, batch);
         let mut stencil = Stencil {
@@ -117,9 +119,8 @@ fn element(block: &[u8]) -> (usize, usize, Option<usize>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::value;
     use crate::reading::Reader;
-    use crate::replica::put_labels;
+    use crate::replica::{body_of, put_labels};
 
     #[test]
     fn a_later_round_has_the_same_series_and_values_at_its_own_times_and_the_usual_size() {
@@ -135,8 +136,7 @@ mod tests {
             let (body, mut read) = (Stencil::of(&fleet, replica, &batch).body(round_ms), vec![]);
             reader.read(&body, |it| read.push((it.series, it.time_ms, it.value))).expect("a body");
             let due = batch.series.iter().map(|&(series, phase)| {
-                let offset_ms = i64::from(offset_ms(phase));
-                (series, round_ms + offset_ms, value(series, FIRST_ROUND_MS + offset_ms))
+                (series, round_ms + i64::from(offset_ms(phase)), value(series, FIRST_ROUND_MS))
             });
             assert_eq!(read, Vec::from_iter(due));
             let usual = body_of(&fleet, replica, &batch, FIRST_ROUND_MS).len();
