@@ -90,6 +90,7 @@ impl Counters {
     }
 
     /// Returns whether each source counts this series for itself.
+    #[inline(always)]
     pub fn are_apart(&self, index: SeriesIndex) -> bool {
         let chunk = self.chunks.get(index.chunk());
         chunk.and_then(|it| it.get(index.place_in_chunk())).is_some_and(|it| it.is_apart())
@@ -104,12 +105,13 @@ impl Counter {
     #[inline(always)]
     fn on_next(&mut self, value: RoughValue) {
         let rise = value.get() - std::mem::replace(&mut self.value, value).get();
-        if rise != 0.0 {
-            let exponent = ((rise as f32).to_bits() >> 23) as u8;
+        // A gauge with a counter's name falls. So does a counter whose server has restarted, and that stays apart.
+        let may_be_gauge = rise < 0.0 && !self.is_apart();
+        if rise > 0.0 || may_be_gauge {
+            let exponent = ((rise.abs() as f32).to_bits() >> 23) as u8;
             self.rise = exponent.max(self.rise.saturating_sub(1));
         }
-        // A gauge with a counter's name falls. So does a counter whose server has restarted, and that stays apart.
-        self.half_rounds = if rise < 0.0 && !self.is_apart() { 0 } else { self.half_rounds & !1 };
+        self.half_rounds = if may_be_gauge { 0 } else { self.half_rounds & !1 };
     }
 
     /// Takes another source's value, so many rounds before or after the last of the reference.

@@ -785,13 +785,18 @@ fn a_gap_in_a_counter_is_filled_unless_each_source_counts_for_itself() {
     fn of_b(source: SourceId) -> f64 {
         f64::from(source == B)
     }
-    let cases: [(&str, Value, u64); 7] = [
+    let cases: [(&str, Value, u64); 8] = [
         ("common", |_, second| 1e9 + 1e4 * second, 2),
         ("a rule that lags", |source, second| second - 40.0 * of_b(source), 2),
         ("a burst that b sees first", |_, second| second + 1e6 * f64::from(second > 145.0), 2),
         ("a reset that b sees first", |_, second| if second > 145.0 { 0.0 } else { 1e6 }, 2),
         ("a gauge", |source, second| second % 32.0 + 1e3 * of_b(source), 2),
         ("own totals", |source, second| second + 5e3 * of_b(source), 0),
+        (
+            "own totals, and a restart",
+            |it, second| if it == A && second > 120.0 { 0.0 } else { 5e3 + 5e3 * of_b(it) },
+            0,
+        ),
         ("own totals at rest", |source, _| 3.0 + 300.0 * of_b(source), 0),
     ];
     for (name, value, filled) in cases {
@@ -808,14 +813,48 @@ fn a_counter_of_its_own_goes_to_the_standby_after_a_window_and_loses_no_round_by
     let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
     scene.play_counter(0..10, 0..0, value);
     scene.elect([false, true]);
-    scene.play_counter(10..13, 0..99, value);
+    scene.play_counter(10..11, 0..99, value);
     assert_eq!(scene.counts(B).stored, 0);
-    scene.play_counter(13..20, 0..99, value);
+    scene.play_counter(11..20, 0..99, value);
     assert_eq!(scene.counts(B).stored, 10);
     // A second jump would be as wrong as the first.
     scene.elect([true, true]);
     scene.play_counter(20..24, 0..0, value);
     assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (10, 14));
+}
+
+#[test]
+fn a_counter_of_its_own_ends_without_the_other_sources_last_value() {
+    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
+    scene.play_counter(0..11, 10..11, value);
+    scene.drain_at(1_000);
+    assert_eq!((scene.counts(B).stored, scene.counts(B).covered), (0, 11));
+}
+
+#[test]
+fn a_counter_of_its_own_leaves_a_source_that_is_denied() {
+    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
+    scene.play_counter(0..10, 0..0, value);
+    for round in 10..20 {
+        let sample = counter(16 * round, value(A, 16.0 * round as f64));
+        if let Admission::Taken { batch: Some(it), .. } =
+            scene.ledger.on_request(A, &[sample], scene.now)
+        {
+            scene.answer(it, Answer::Denied);
+        }
+        scene.play_counter(round..round + 1, 0..99, value);
+    }
+    assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (10, 10));
+}
+
+#[test]
+fn a_backlog_takes_a_counter_over_without_a_wait_once_it_is_a_window_past_the_lost_owner() {
+    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
+    scene.play_counter(0..10, 0..0, value);
+    scene.elect([false, true]);
+    scene.drain_at(3_600);
+    scene.play_counter(10..20, 0..99, value);
+    assert_eq!((scene.counts(B).stored, scene.now), (10, Millis(3_600_000)));
 }
 
 #[test]

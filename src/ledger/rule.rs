@@ -69,7 +69,7 @@ pub enum Next {
     Nothing,
     /// With the pace by which the sample was chosen.
     Goes(Link, PackedPace),
-    /// The promoted source's word is against the sample.
+    /// The promoted source's word is against the sample, or another source owns its series.
     Withheld(Link),
     /// The sample goes at `due`, or once the source has passed the horizon. A new sample may change that.
     Waits {
@@ -144,21 +144,41 @@ impl Rule<'_> {
         round_end.is_some_and(|end| sample.time() <= end)
     }
 
-    /// Returns whether a sample is another source's than the owner's, which has gone on.
-    fn is_passed_by_owner(&self, link: Link) -> bool {
-        let other = self.owner.filter(|it| *it != self.held[link.request].source);
-        other
-            .and_then(|it| self.series.newest_of(it))
-            .is_some_and(|it| it.time() >= self.held[link].time)
+    /// Returns the owner of the series, unless a sample is its own.
+    pub fn other_owner(&self, link: Link) -> Option<Slot> {
+        self.owner.filter(|it| *it != self.held[link.request].source)
     }
 
-    /// Returns the end of a sample's wait for the owner of its series. `None`: that has been away for a window.
-    fn wait_for_owner(&self, link: Link, owner: Slot, now: Millis) -> Option<Millis> {
-        let (time, last) = (self.held[link].time, self.series.newest_of(owner)?.time());
-        let due = self.due(link, self.pace(link));
-        let is_recent =
-            time.abs_diff(last) <= lead_max(self.series, self.hold_window).unsigned_abs();
-        (is_recent && !self.is_closing).then(|| self.wait_for(link, (owner, time), due, now))?
+    /// Returns whether another source owns the series, and has gone past a sample.
+    fn is_passed_by_owner(&self, link: Link) -> bool {
+        let owner = self.other_owner(link).filter(|it| !self.sources[*it].is_denied);
+        let newest = owner.and_then(|it| self.series.newest_of(it));
+        newest.is_some_and(|it| it.time() >= self.held[link].time)
+    }
+
+    /// Returns the fate of a sample whose series another source owns. `None`: its source takes the series over.
+    fn next_beside_owner(&self, link: Link, now: Millis) -> Option<Next> {
+        let (owner, own) = (self.other_owner(link)?, self.held[link.request].source);
+        let pace = self.pace(link);
+        // A source is refused once it is a window ahead of this sample, so the round before has to do.
+        let window = lead_max(self.series, self.hold_window) - pace.map_or(0, |it| it.gap);
+        let end = self.stored.newest?.time().saturating_add(window);
+        let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
+        let Source { is_live, is_denied, .. } = self.sources[owner];
+        let (horizon, due) = (horizon(end, pace.map_or(0, |it| it.step)), self.due(link, pace));
+        let wait = match has_outlasted {
+            true if !is_live || is_denied => None,
+            true => self
+                .unless_passed(link, (owner, horizon), due, now)
+                .map(|(it, due)| (Some(it), due)),
+            false => self.wait_for(link, (own, horizon), due, now).map(|due| (None, due)),
+        };
+        match wait.filter(|_| !self.is_closing) {
+            Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
+            None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
+            // The series has ended for both, and a last value would be a jump.
+            None => Some(Next::Withheld(link)),
+        }
     }
 
     fn word(&self) -> WordRule<'_> {
@@ -254,16 +274,15 @@ impl Rule<'_> {
     pub fn next(&self, first: Link, now: Millis) -> Next {
         let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
         let Some(oldest) = needed.next() else { return Next::Nothing };
-        if self.stored.is_past(self.held.stamp(oldest))
-            || self.owner == Some(self.held[oldest.request].source)
-        {
+        if self.stored.is_past(self.held.stamp(oldest)) {
             return Next::Goes(oldest, self.packed_pace(oldest));
         }
-        if let Some(due) = self.owner.and_then(|it| self.wait_for_owner(oldest, it, now)) {
-            return Next::Waits { link: oldest, awaited: None, due };
+        if let Some(next) = self.next_beside_owner(oldest, now) {
+            return next;
         }
         let pace = self.pace(oldest);
         let (link, awaited) = match self.held[oldest].kind {
+            _ if self.owner == Some(self.held[oldest.request].source) => (oldest, None),
             Kind::StaleMarker if self.is_last_word(oldest) => (oldest, None),
             Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, pace, now)),
             Kind::Value | Kind::Down => {

@@ -165,11 +165,13 @@ impl Ledger {
 
     fn withhold(&mut self, link: Link, now: Millis) {
         let request = &self.held[link.request];
-        if is_always_final(self.held[link].scope, &self.sources[request.source]) {
+        let HeldSample { series, time, scope, .. } = self.held[link];
+        if is_always_final(scope, &self.sources[request.source])
+            || self.rule(series, self.table[series].stored()).other_owner(link).is_some()
+        {
             return self.end(link, |counts| counts.covered += 1);
         }
         // Once the promoted source begins the series, its sample may be stored for this round.
-        let HeldSample { series, time, .. } = self.held[link];
         let said = self.table[series].newest_of(self.sources.speaker(request.source, time));
         if said.is_some_and(|it| it.time() >= time) {
             return self.drop_sample(link, Miss::Withheld, now);

@@ -1,7 +1,7 @@
 //! Shortcuts for the series of healthy replicas, which nearly all are.
 //!
-//! A series is *steady* if its newest stored sample is a value of the best source, its interval is even, and
-//! at most one value of a standby waits. Then the [rule](crate::ledger::rule) has three answers: the best
+//! A series is *steady* if its newest stored sample is a value of the best source, its interval is even, it has
+//! no owner, and at most one value of a standby waits. Then the [rule](crate::ledger::rule) has three answers: the best
 //! source's next value goes, a standby's value of the stored round is covered, and one of the next round waits.
 //! Each function here gives that answer in a quarter of the time, or changes nothing and returns false.
 //!
@@ -81,6 +81,7 @@ impl Ledger {
             || time <= stored
             || time > calm.time_max
             || calm.source == calm.best && !is_next
+            || self.counters.are_apart(index)
             || waiting
                 .is_some_and(|it| !is_usual(&self.held[it]) || self.held[it].kind != Kind::Value)
             || !series.on_punctual(Stamp::new(time, calm.source, kind), pace)
@@ -137,6 +138,7 @@ impl Ledger {
             || !series.steps.is_confirmed()
             || sample.next != Link::NONE
             || !is_of_round(&sample)
+            || self.counters.are_apart(sample.series)
         {
             return false;
         }

@@ -202,7 +202,11 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
 #[test]
 fn the_shortcuts_change_nothing() {
     LEDGER.assert_all_hold(SEEDS, |seed| {
-        let plan = if seed % 4 == 0 { Plan::relabelling(seed) } else { Plan::of(seed) };
+        let plan = match seed % 8 {
+            0 | 4 => Plan::relabelling(seed),
+            1 => Plan::with_own_counters(seed),
+            _ => Plan::of(seed),
+        };
         let [plain, quick] = [Ledger::without_shortcuts, Ledger::new].map(|new_ledger| {
             let records = World::run_all(new_ledger, &plan, Mutation::None)?;
             Ok::<_, String>(Vec::from_iter(records.into_iter().map(|it| Record { steps: 0, ..it })))

@@ -166,7 +166,7 @@ pub fn needless_downs(plan: &Plan, record: &Record) -> usize {
     ups.map(of_series).sum()
 }
 
-/// Checks that a counter changes its replica only if the last one has sent nothing newer for a window, that it has all
+/// Checks that a counter changes its replica only if the last one has sent nothing newer for a window less two rounds, that it has all
 /// samples of the replica that it stays with, and that it goes on to the end.
 pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
     let counters = record.series.iter().enumerate().filter(|it| it.0 % SERIES_OF_TARGET > 0);
@@ -179,7 +179,8 @@ pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
             let is_right = if one.replica == next.replica {
                 own.next().is_none_or(|(it, _)| it.time >= next.time)
             } else {
-                let has_waited = way.sent >= Some(one.time as u64 + plan.hold_window);
+                let has_waited =
+                    way.sent >= Some(one.time as u64 + plan.hold_window - 2 * target.intervals[0]);
                 has_waited && own.all(|(_, it)| Some(it.taken) >= way.sent)
             };
             if !is_right {
