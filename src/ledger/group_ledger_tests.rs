@@ -832,6 +832,17 @@ fn a_counter_of_its_own_ends_without_the_other_sources_last_value() {
 }
 
 #[test]
+fn a_closing_ledger_sends_the_promoted_sources_samples_that_wait_for_the_owner_of_a_counter() {
+    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
+    scene.play_counter(0..10, 0..0, value);
+    scene.elect([false, true]);
+    scene.play_counter(10..11, 0..99, value);
+    scene.ledger.set_closing(true);
+    scene.drain_at(0);
+    assert_eq!(scene.counts(B).stored, 1);
+}
+
+#[test]
 fn a_counter_of_its_own_leaves_a_source_that_is_denied() {
     let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
     scene.play_counter(0..10, 0..0, value);

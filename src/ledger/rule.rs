@@ -158,8 +158,9 @@ impl Rule<'_> {
 
     /// Returns the fate of a sample whose series another source owns. `None`: its source takes the series over.
     fn next_beside_owner(&self, link: Link, now: Millis) -> Option<Next> {
-        let (owner, own) = (self.other_owner(link)?, self.held[link.request].source);
-        let pace = self.pace(link);
+        // The next process will not know the owner either.
+        let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
+        let (own, pace) = (self.held[link.request].source, self.pace(link));
         // A source is refused once it is a window ahead of this sample, so the round before has to do.
         let window = lead_max(self.series, self.hold_window) - pace.map_or(0, |it| it.gap);
         let end = self.stored.newest?.time().saturating_add(window);
@@ -173,7 +174,7 @@ impl Rule<'_> {
                 .map(|(it, due)| (Some(it), due)),
             false => self.wait_for(link, (own, horizon), due, now).map(|due| (None, due)),
         };
-        match wait.filter(|_| !self.is_closing) {
+        match wait {
             Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
             None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
             // The series has ended for both, and a last value would be a jump.
