@@ -78,10 +78,9 @@ fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
     core.replaying.borrow_mut().insert(shared.group.id);
     let (core, shared) = (core.clone(), shared.clone());
     monoio::spawn(async move {
-        let slot = core.deadlines.slot();
-        slot.yield_to_others().await;
+        core.deadlines.take_turn().await;
         while send_next(&core, &shared) {
-            slot.yield_to_others().await;
+            core.deadlines.take_turn().await;
         }
         core.replaying.borrow_mut().remove(&shared.group.id);
     });
@@ -97,7 +96,9 @@ fn send_next(core: &Rc<Core>, shared: &Arc<SharedLedger>) -> bool {
     core.replays.set(core.replays.get() + 1);
     let (core, shared) = (core.clone(), shared.clone());
     monoio::spawn(async move {
+        core.deadlines.take_turn().await;
         let answer = send_held(&core, &shared.group, &outgoing).await;
+        core.deadlines.take_turn().await;
         shared.lock().on_answer(outgoing, answer, core.moment());
         core.replays.set(core.replays.get() - 1);
         send_due(&core, &shared);

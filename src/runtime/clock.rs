@@ -193,6 +193,8 @@ impl DeadlineSlot {
 pub struct Deadlines {
     slots: RefCell<Vec<Rc<DeadlineSlot>>>,
     yielded: Rc<YieldedTasks>,
+    /// See [`Deadlines::take_turn`].
+    is_turn_taken: Cell<bool>,
 }
 
 impl Deadlines {
@@ -200,13 +202,31 @@ impl Deadlines {
     /// [`Deadlines::resume_yielded`].
     pub fn new(wake_socket: UnixStream) -> Deadlines {
         let yielded = Rc::new(YieldedTasks { wakers: RefCell::default(), wake_socket });
-        Deadlines { slots: RefCell::default(), yielded }
+        Deadlines { slots: RefCell::default(), yielded, is_turn_taken: Cell::new(false) }
     }
 
     /// Wakes the tasks that have yielded. Called after the core has run all others.
     pub fn resume_yielded(&self) {
+        self.is_turn_taken.set(false);
         let wakers = std::mem::take(&mut *self.yielded.wakers.borrow_mut());
         wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Waits until no other task has worked on a backlog since the core last looked at its sockets.
+    ///
+    /// A request passes the core's loop several times. With a millisecond or two for each request of a backlog that is
+    /// ready, each pass would take tens.
+    pub async fn take_turn(&self) {
+        poll_fn(|context| {
+            if self.is_turn_taken.replace(true) {
+                self.yielded.wakers.borrow_mut().push(context.waker().clone());
+                return Poll::Pending;
+            }
+            // The core then ends this turn. A full pipe means that it will be woken anyway.
+            let _ = (&self.yielded.wake_socket).write(&[1]);
+            Poll::Ready(())
+        })
+        .await;
     }
 
     /// Makes the slot of a new connection, which is given up by dropping it.
@@ -301,6 +321,18 @@ mod tests {
         assert_eq!(deadlines.yielded.wakers.borrow().len(), 1);
         deadlines.resume_yielded();
         assert!(poll(&mut greedy).is_ready());
+    }
+
+    #[test]
+    fn one_task_has_the_turn_until_the_core_has_run_the_others() {
+        let deadlines = deadlines();
+        let (mut second, mut third) = (pin!(deadlines.take_turn()), pin!(deadlines.take_turn()));
+        assert!(poll(&mut pin!(deadlines.take_turn())).is_ready());
+        assert!(poll(&mut second).is_pending() && poll(&mut third).is_pending());
+        deadlines.resume_yielded();
+        assert!(poll(&mut second).is_ready() && poll(&mut third).is_pending());
+        deadlines.resume_yielded();
+        assert!(poll(&mut third).is_ready());
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::SAMPLE_EVERY;
+use crate::base::limits::{SAMPLE_EVERY, SENDER_LAG_MAX};
 use crate::base::time::UnixMillis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupState;
@@ -65,6 +65,7 @@ impl WriteRequestHandler<'_> {
     pub(super) async fn merge(&mut self) -> Result<Persistence, RequestError> {
         let (core, in_flight) = (self.conn.core.clone(), self.conn.resolver.in_flight());
         let path = self.conn.resolver.path();
+        self.give_way_if_behind().await;
         let arrival = Arrival {
             request: self.request.clone(),
             path,
@@ -110,6 +111,15 @@ impl WriteRequestHandler<'_> {
             .await
     }
 
+    /// Lets other requests go first if the source catches up: its next one is always ready.
+    async fn give_way_if_behind(&self) {
+        let SourceConn { core, resolver, .. } = &*self.conn;
+        let in_time = core.clock.unix_now().before(SENDER_LAG_MAX);
+        if resolver.source().newest_sample().is_some_and(|newest| newest < in_time) {
+            core.deadlines.take_turn().await;
+        }
+    }
+
     /// Sends the samples that go now, and tells the ledger what has become of them.
     async fn send(
         &self,
@@ -128,6 +138,7 @@ impl WriteRequestHandler<'_> {
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
             fan_out::send(core, slot, seat, recorded_for, (request, Keeper::Ledger)).await;
+        self.give_way_if_behind().await;
         resolver.ledger().lock().on_answer(outgoing, outcome, core.moment());
         match answer {
             // A 2xx to a part is no answer to the whole.
