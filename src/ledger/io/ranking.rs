@@ -25,8 +25,8 @@ pub struct Ranking {
     pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
     /// The number of sources that are expected back, and since when.
     expected: Option<(usize, Millis)>,
-    /// The number of sources in the last progress that was known, of this leader or an earlier one.
-    last_count: usize,
+    /// The most sources that this process has known, or was told of.
+    most_sources: usize,
     was_led: bool,
 }
 
@@ -69,11 +69,10 @@ impl Ranking {
         let live = ranked.iter().filter(|it| it.is_live).count();
         let is_led = live > 0 && group.view().role == NodeRole::Leader;
         let told = group.progress().map(|it| it.sources);
-        self.last_count = told.unwrap_or(self.last_count);
+        self.most_sources = self.most_sources.max(told.unwrap_or(0)).max(self.sources.len());
         if is_led && !self.was_led {
-            // The last leader may have told nothing.
-            let count = told.unwrap_or(self.last_count.max(self.sources.len()));
-            self.expected = Some((count, now));
+            // The last leader may have told nothing, and have heard a source that this node has forgotten.
+            self.expected = Some((told.unwrap_or(self.most_sources), now));
         }
         self.was_led = is_led;
         self.expected.take_if(|(count, since)| {
@@ -110,5 +109,29 @@ impl Ranking {
     pub fn live(&self) -> usize {
         let live = || self.ranked.iter().filter(|it| it.is_live).count();
         self.expected.map_or_else(live, |(count, _)| count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::group_state::GroupRegistry;
+    use crate::election::group_view::Event;
+    use crate::election::source::{GroupName, SourceName, Weight};
+
+    #[test]
+    fn a_leader_that_was_told_nothing_expects_a_source_that_it_has_forgotten() {
+        let groups = GroupRegistry::new(1, 10);
+        let [(group, a), (_, b)] = [b"a", b"b"].map(|name| {
+            let (name, address) = (SourceName::Named((*name).into()), ([10, 0, 0, 1], 1).into());
+            groups.attach(&GroupName::default(), &name, Weight(0), address).expect("there is room")
+        });
+        [&a, &b].iter().for_each(|source| source.on_remote_write());
+        let mut ranking = Ranking::default();
+        group.on_event(Event::LeadLost(NodeRole::Mirror), Millis(0));
+        ranking.update(&[group], None, |_| false, Millis(1));
+        let led = GroupRegistry::new(1, 10).group(&GroupName::default()).expect("there is room");
+        ranking.update(&[led], Some(&b), |_| false, Millis(2));
+        assert_eq!(ranking.live(), 2);
     }
 }
