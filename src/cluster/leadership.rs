@@ -121,7 +121,7 @@ impl Leadership {
         if self.lease_requirement == LeaseRequirement::Required {
             return;
         }
-        // Later candidates may be at the end of their patience. Within the wait they either hear this, or their
+        // Later candidates may be about to time out and claim. Within the wait they either hear this, or their
         // claim arrives.
         let later = self.vacant_groups().flat_map(|key| self.candidates_after(key, self.me));
         for node in later.collect::<BTreeSet<Node>>() {

@@ -215,7 +215,7 @@ fn the_next_one_waits_anew_when_the_first_has_just_settled() {
     first.on_members(node(1), [node(2)].into(), NOW);
     let mut second = one(2, 2, LeaseRequirement::NotRequired);
     [&mut first, &mut second].into_iter().for_each(|it| it.on_status(status(&name, 3, 3), NOW));
-    // The first one's own wait ends with the second one's patience.
+    // The first one's own wait ends with the second one's timeout.
     let due = NOW.after(CLAIM_PATIENCE);
     let settled = due.since(ASK_EVERY.times(2));
     first.settle(settled);
