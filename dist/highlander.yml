@@ -43,7 +43,7 @@ hold_dir: /var/lib/highlander/hold
 # trusted_proxies: [10.0.0.1, 10.1.0.0/16]
 # sources: [{match: {ip: 10.0.0.7}, weight: 50}]     # or by user, cert or source
 
-# A standby's samples fill every gap (series), only gaps in which the promoted source was away (source), or none (off).
+# A standby's samples fill each missed scrape (series), only gaps in which the promoted source was away (source), or none (off).
 # merge: series
 
 # The longest time that a sample waits for another source, and the memory for ledgers and held requests.

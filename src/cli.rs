@@ -124,7 +124,7 @@ pub struct Cli {
     #[argh(option, arg_name = "size")]
     pub max_body: Option<String>,
 
-    /// use of a standby's samples: series (they fill every gap), source (only gaps in which the
+    /// use of a standby's samples: series (they fill missed scrapes), source (only gaps in which the
     /// promoted source was away), or off (they are dropped unread) (default series)
     #[argh(option, arg_name = "mode")]
     pub merge: Option<String>,

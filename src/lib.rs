@@ -1,7 +1,7 @@
 //! Highlander: a highly available reverse proxy for Prometheus `remote_write`.
 //!
-//! Several Prometheus servers scrape the same targets and all push to Highlander. The storage gets
-//! each scrape of each series once: from the promoted source where that has it, else from a standby.
+//! Several Prometheus servers scrape the same targets and all push to Highlander. While the promoted
+//! source is well, the storage has exactly its data. Where it misses a scrape, a standby's is taken whole.
 //! There can be only one. The [`ledger`] decides, and its page explains the rule.
 //!
 //! # The promises
@@ -9,13 +9,13 @@
 //! People put this in front of all their metrics. What they may rely on, each checked by tests that
 //! can fail, and by a simulation under faults:
 //!
-//! 1. **Complete.** A round of a series that any replica has delivered is stored, but for the limits
-//!    in `docs/failover.md`. Time decides how long a sample waits, never that it is not needed.
+//! 1. **Complete.** A scrape that any replica has delivered is stored, but for the limits in
+//!    `docs/failover.md`. Only a stored sample or a better source's good scrapes make a sample needless.
 //! 2. **Nothing acknowledged is lost.** A 2xx is sent only when each sample of the request is
-//!    acknowledged by the endpoints, held, or covered by a stored one. Held requests outlive this
+//!    acknowledged by the endpoints, held, or covered by a better source's scrape. Held requests outlive this
 //!    process in the [`journal`]: with `--hold-dir`, or on the next leader of a cluster.
-//! 3. **Once.** A series gets one sample a round, and no stale marker while a replica goes on with it,
-//!    unless the promoted source has the [last word](ledger::word).
+//! 3. **Once.** A series gets one sample a round, and a target shows the series of one replica's scrape.
+//!    A failed scrape leaves no stale marker while another replica goes on ([`ledger::rule`]).
 //! 4. **Order.** Per series, timestamps never go back at an endpoint, as long as the source itself
 //!    sends in order, and unless the endpoints allow late samples.
 //! 5. **Bounded.** Every buffer has a limit ([`base::limits`]). At the limit the answer is 503 with
@@ -53,7 +53,8 @@
 //! | ledger | a group's table of the newest acknowledged sample of each series, with the samples that wait |
 //! | step, round | the interval of a series; one step of its time, which gets one sample |
 //! | covered, goes, waits | fates of a sample: its round is stored; it is sent now; another source may still bring a better or an earlier one |
-//! | filled, late, withheld | a stored sample of a standby; one of a gap that its series has gone past; one of a series that the promoted source lacks on purpose |
+//! | filled, late, passed | a stored sample of a standby; one of a gap that its series has gone past; one of a series that a better source's good scrapes lack |
+//! | owed, orphan | a series that a source has sent, has not ended, and lacks in a good scrape; one that only a filled scrape had |
 //! | front | the oldest sample that a source has pushed lately |
 //! | floor | time up to which the storage may have samples that the ledger has never seen |
 //! | census | one round's count of the series that a source has in common with the others |

@@ -18,7 +18,7 @@ remoteWrite:
 replicaLabels:
   - prometheus_replica
 
-# A standby's samples fill every gap (series), only gaps in which the promoted source was away (source),
+# A standby's samples fill each missed scrape (series), only gaps in which the promoted source was away (source),
 # or none (off).
 merge: series
 

@@ -15,9 +15,6 @@ enum Oddity {
     Labels(Vec<String>),
     /// The promoted source lacks so many tenths of the standby's series, such as this one.
     Missing(usize, String),
-    /// The standby has further series of targets that the promoted source scrapes well, such as
-    /// this one.
-    Withheld(String),
     /// Several senders look like one source. Their series may differ in a label.
     Shared(Option<String>),
     /// Servers of several pairs have one name, and another value of this label.
@@ -37,11 +34,6 @@ impl ReplicaNote {
     /// The standby fills in for so many `tenths` of its series. The `example` may be empty.
     pub fn missing(standby: &str, promoted: &str, tenths: usize, example: String) -> ReplicaNote {
         ReplicaNote::new(standby, promoted, Oddity::Missing(tenths, example))
-    }
-
-    /// Series of the standby are not stored, lest sums double. The `example` may be empty.
-    pub fn withheld(standby: &str, promoted: &str, example: String) -> ReplicaNote {
-        ReplicaNote::new(standby, promoted, Oddity::Withheld(example))
     }
 
     /// The source sends each series twice in a scrape interval.
@@ -124,14 +116,8 @@ impl fmt::Display for ReplicaNote {
             Oddity::Missing(tenths, example) => write!(
                 f,
                 "the promoted source '{promoted}' lacks {tenths} of 10 series that '{standby}' \
-                 sends{}. They are stored, because '{standby}' fills in: has '{promoted}' lost targets?",
-                such_as(example)
-            ),
-            Oddity::Withheld(example) => write!(
-                f,
-                "source '{standby}' sends series that the promoted source '{promoted}' lacks, of targets \
-                 that '{promoted}' scrapes well{}. They are not stored, or sums could double: has a \
-                 relabelling reached only one of the two?",
+                 sends{}. They are stored where '{promoted}' misses their target, and not where it \
+                 scrapes that well: has it lost targets, or has a relabelling reached only one of the two?",
                 such_as(example)
             ),
         }
@@ -155,7 +141,5 @@ mod tests {
         let expected =
             "'a' lacks 5 of 10 series that 'b' sends, such as {n=\"1\"}. They are stored";
         assert!(missing.contains(expected), "{missing}");
-        let withheld = ReplicaNote::withheld("b", "a", String::new()).to_string();
-        assert!(withheld.contains("'a' scrapes well. They are not stored"), "{withheld}");
     }
 }

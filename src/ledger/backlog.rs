@@ -84,6 +84,11 @@ impl Backlog {
         Some(self.delays.get(earlier.checked_sub(1)?)?.0).filter(|due| now < *due)
     }
 
+    /// Returns false if the source is not awaited for any time.
+    pub fn may_be_awaited(&self) -> bool {
+        !self.delays.is_empty()
+    }
+
     /// Returns whether the source has had a whole window to catch up, and has not.
     pub fn lags(&self, window: Millis, now: Millis) -> bool {
         self.lags_since.is_some_and(|since| now.since(since) >= window)

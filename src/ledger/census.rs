@@ -1,8 +1,8 @@
 //! Counts how many of a source's samples are of series that other sources send too.
 //!
 //! A census lasts one scrape round, and the next one follows at once. A series counts from its second
-//! sample on: by then a replica has had its turn. The result ranks sources and names things for
-//! operators. It decides about no sample.
+//! sample on: by then a replica has had its turn. The result ranks sources, names things for
+//! operators, and tells whose series without a target follow whom.
 
 use crate::base::time::Millis;
 use crate::ledger::steps::Pace;
@@ -56,6 +56,11 @@ impl<S: Copy + Eq> Census<S> {
     pub fn percent_with(&self, other: S) -> usize {
         let common = self.common.iter().find(|(known, _)| *known == other);
         (common.map_or(0, |(_, count)| *count) * 100 / self.samples.max(1)) as usize
+    }
+
+    /// Returns the sources that send most of the series too.
+    pub fn sharing(&self) -> Vec<S> {
+        self.common.iter().filter(|it| 2 * it.1 > self.samples).map(|it| it.0).collect()
     }
 
     /// Returns whether two senders seem to share this source's name.

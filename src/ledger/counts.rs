@@ -15,8 +15,6 @@ pub struct SampleCounts {
     pub throttled: u64,
     /// The first sample of a round before all that the ledger has stored of the series. The storage may have it.
     pub before_first: u64,
-    /// Not stored, because the promoted source scrapes the target well and lacks the series.
-    pub withheld: u64,
 }
 
 impl SampleCounts {
@@ -27,7 +25,8 @@ impl SampleCounts {
             ("denied", self.denied),
             ("late", self.late),
             ("throttled", self.throttled),
-            ("withheld", self.withheld),
+            // A series that the promoted source lacks on purpose is no loss. Dashboards may still ask for the label.
+            ("withheld", 0),
             ("before_first", self.before_first),
         ]
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
+use crate::ledger::series::Stamp;
 use crate::ledger::steps::Pace;
 use crate::ledger::table::SeriesIndex;
 
@@ -13,6 +14,8 @@ use crate::ledger::table::SeriesIndex;
 const GAPS_MAX: usize = 2_000_000;
 /// Memory of a gap in both collections, with the unused room in them.
 const GAP_BYTES: usize = 80;
+/// Lies before any sample.
+const NO_BEGIN: i64 = -2 * Stamp::TIME_MAX;
 
 #[derive(Debug, Default)]
 pub struct Gaps {
@@ -45,7 +48,15 @@ impl Gaps {
         (time - begin > pace.half() && end - time > pace.half()).then_some([begin, end])
     }
 
-    /// A late sample is stored.
+    /// Notes the time before a series' first stored sample as a gap, unless that has been done.
+    pub fn open_before(&mut self, series: SeriesIndex, first: i64, pace: Pace, now: Millis) {
+        let oldest = self.begins.range((series, i64::MIN)..=(series, i64::MAX)).next();
+        if oldest.is_none_or(|(_, begin)| *begin != NO_BEGIN) {
+            self.on_stored(series, [NO_BEGIN, first], pace, now);
+        }
+    }
+
+    /// A late sample is stored, or counted as lost.
     pub fn fill(&mut self, series: SeriesIndex, time: i64, pace: Pace, now: Millis) {
         if let Some([begin, end]) = self.around(series, time, pace) {
             self.begins.remove(&(series, end));

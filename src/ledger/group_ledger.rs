@@ -24,7 +24,6 @@ use crate::ledger::backoff::Backoff;
 use crate::ledger::census::Census;
 use crate::ledger::counters::Counters;
 use crate::ledger::counts::SampleCounts;
-use crate::ledger::dropped::{LostSamples, UnsettledSamples};
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
@@ -36,7 +35,6 @@ use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
 use crate::ledger::survey::Survey;
 use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
 use crate::ledger::targets::{Scope, Targets};
-use crate::ledger::tentative::TentativeSamples;
 use crate::queue::settings::OutOfOrder;
 use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
@@ -156,6 +154,23 @@ pub struct SampleName {
     time: i64,
 }
 
+/// A series that came with a standby's scrape, and that the promoted source does not have. Nobody else would end it.
+#[derive(Clone, Copy, Debug)]
+pub struct Orphan {
+    /// The request and the place of a sample that has the series' labels.
+    pub request: RequestId,
+    pub place: u32,
+    source: Slot,
+    /// The stale marker.
+    sample: HeldSample,
+}
+
+impl Orphan {
+    pub fn time(&self) -> UnixMillis {
+        UnixMillis(self.sample.time)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// The sample or an older one of its series waits, or is on its way to the endpoints.
@@ -201,12 +216,9 @@ pub struct Ledger {
     sources: Sources,
     held: HeldRequests,
     gaps: Gaps,
-    tentative: TentativeSamples,
-    unsettled: UnsettledSamples,
-    lost: LostSamples,
     backoff: Backoff,
     newest_stored: Option<UnixMillis>,
-    last_withheld: Option<(RequestId, u32)>,
+    orphans: Vec<Orphan>,
     survey: Survey,
     missed: ListedMisses,
     unnamed: Vec<(u32, Scope)>,
@@ -216,8 +228,6 @@ pub struct Ledger {
     replays: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
-    /// The last time at which dropped samples were visited.
-    visited: Millis,
     /// See [`steady`].
     takes_shortcuts: bool,
 }
@@ -244,19 +254,15 @@ impl Ledger {
             sources,
             held,
             gaps,
-            tentative: TentativeSamples::default(),
-            unsettled: UnsettledSamples::default(),
-            lost: LostSamples::default(),
             backoff,
             newest_stored: None,
-            last_withheld: None,
+            orphans: Vec::new(),
             survey: Survey::default(),
             missed: ListedMisses::default(),
             unnamed: Vec::new(),
             refused: 0,
             replays: 0,
             swept: 0,
-            visited: Millis(0),
             takes_shortcuts: true,
         }
     }
@@ -278,13 +284,9 @@ impl Ledger {
     }
 
     pub fn set_duty(&mut self, duty: Duty, now: Millis) {
-        match (std::mem::replace(&mut self.duty, duty), duty) {
-            (Duty::Follows, Duty::Leads) => {
-                (self.leads_since, self.inherited_until) = (now, self.present);
-                self.held.set_ready_where(|_| true);
-            }
-            (Duty::Leads, Duty::Follows) => self.count_all_drops(now),
-            (Duty::Leads, Duty::Leads) | (Duty::Follows, Duty::Follows) => {}
+        if std::mem::replace(&mut self.duty, duty) == Duty::Follows && duty == Duty::Leads {
+            (self.leads_since, self.inherited_until) = (now, self.present);
+            self.held.set_ready_where(|_| true);
         }
     }
 
@@ -315,10 +317,9 @@ impl Ledger {
     }
 
     /// Forgets all series, and frees their memory. No request may be held.
-    pub fn forget_series(&mut self, now: Millis) {
+    pub fn forget_series(&mut self) {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
-        self.count_all_drops(now);
-        (self.table, self.targets, self.gaps, self.lost, self.survey) = Default::default();
+        (self.table, self.targets, self.gaps, self.survey) = Default::default();
         self.counters = Counters::default();
     }
 
@@ -327,7 +328,7 @@ impl Ledger {
     }
 
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
-        let Ledger { table, held, sources, gaps, unsettled, targets, .. } = self;
+        let Ledger { table, held, sources, gaps, targets, .. } = self;
         let LedgerSettings { hold_window, out_of_order } = self.settings;
         Rule {
             series: &table[index],
@@ -336,7 +337,6 @@ impl Ledger {
             held,
             sources,
             gaps,
-            unsettled,
             targets,
             floor: self.floor,
             duty: self.duty,
@@ -421,8 +421,6 @@ impl Ledger {
         let due = now.0 / SWEEP_EVERY.0;
         let parts = self.swept.max(due.saturating_sub(PARTS as u64))..due;
         let parts = parts.map(|part| part as usize % PARTS);
-        parts.clone().for_each(|part| self.visit_tentative(part, now));
-        self.count_settled_drops(now);
         let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
         let (known, (most, seen)) = (self.sources.known().count(), self.most_known);
         if known >= most || now.since(seen) >= STANDBY_REMEMBERED {
@@ -503,7 +501,11 @@ impl Ledger {
     /// Returns the census of a source that has just ended.
     pub fn poll_census(&mut self, now: Millis) -> Option<(SourceId, Census<SourceId>)> {
         let (source, census) = self.sources.iter_mut().find_map(|source| {
-            Some((source.id, source.census.take_if(|census| census.is_over(now))?))
+            let census = source.census.take_if(|census| census.is_over(now))?;
+            source.shares_with.extend(census.sharing());
+            source.shares_with.sort_unstable();
+            source.shares_with.dedup();
+            Some((source.id, census))
         })?;
         Some((source, census.renamed(|other| self.sources[other].id)))
     }
@@ -514,9 +516,21 @@ impl Ledger {
         Some(census.renamed(|other| self.sources[other].id))
     }
 
-    /// Returns the request and the place of a sample that was withheld since the last call.
-    pub fn take_withheld(&mut self) -> Option<(RequestId, u32)> {
-        self.last_withheld.take()
+    /// Returns the series that need a stale marker of ours, by request and place. To be called before requests are
+    /// released. The caller writes the markers, and passes each list to [`Ledger::on_orphans`].
+    pub fn take_orphans(&mut self) -> Vec<Vec<Orphan>> {
+        let mut orphans = std::mem::take(&mut self.orphans);
+        for index in orphans.iter().map(|it| it.sample.series) {
+            self.table[index].flight.on_answered();
+            self.held.resume_behind(index);
+            self.table[index]
+                .held
+                .some()
+                .into_iter()
+                .for_each(|it| self.held.set_ready(it.request));
+        }
+        orphans.sort_by_key(|it| (it.request, it.place));
+        orphans.chunk_by(|one, next| one.request == next.request).map(Vec::from).collect()
     }
 
     /// Returns whether the last that a source has sent of a series is a value.
@@ -599,9 +613,7 @@ impl Ledger {
         let Some(promoted) = self.sources.promoted_beside(stored.source()) else {
             return AlertState::Open;
         };
-        // A marker is stored only in a time for which its source has the word.
-        let time = (stored.time() + step / 2).max(self.sources.speaks_since(promoted));
-        let end = horizon(time.max(stored.time() + 2 * step), step);
+        let (time, end) = (stored.time() + step / 2, horizon(stored.time() + 2 * step, step));
         // A server that has sent the alert and has not restarted since ends it itself, however slow its rule is.
         let (sent, since) = (series.newest_of(promoted), self.sources[promoted].scrapes_since);
         let knows =
@@ -679,8 +691,7 @@ impl Ledger {
 
     /// Memory of the ledger, without the bodies that its caller keeps.
     pub fn bytes(&self) -> usize {
-        let dropped = self.tentative.bytes() + self.unsettled.bytes() + self.lost.bytes();
-        self.table_bytes() + self.held.bytes() + dropped
+        self.table_bytes() + self.held.bytes()
     }
 }
 

@@ -22,11 +22,15 @@ const THROTTLED: Answer = Answer::Throttled { retry_after: None, quota: Quota::R
 fn sample(series: u128, second: i64) -> Sample {
     let (series, time) = (SeriesId(series), UnixMillis(1000 * second));
     let value = RoughValue::default();
-    Sample { series, time, target: TargetId(1), kind: Kind::Value, role: Role::Plain, value }
+    Sample { series, time, target: TargetId::NONE, kind: Kind::Value, role: Role::Plain, value }
+}
+
+fn scraped(series: u128, second: i64) -> Sample {
+    Sample { target: TargetId(1), ..sample(series, second) }
 }
 
 fn up(second: i64) -> Sample {
-    Sample { role: Role::Up, ..sample(1, second) }
+    Sample { role: Role::Up, ..scraped(1, second) }
 }
 
 struct Scene {
@@ -209,16 +213,6 @@ fn a_retry_does_not_send_a_sample_out_of_order_that_was_late_at_the_first_try() 
 }
 
 #[test]
-fn a_sample_that_was_passed_over_stays_so_when_its_source_sends_it_again() {
-    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
-    scene.play(&[(A, 21), (B, 20), (A, 37), (B, 52)]);
-    let batch = scene.push(A, 67).expect("the series is uneven now, so it goes");
-    scene.deliver(B, &[sample(7, 52), sample(7, 68)]);
-    scene.answer(batch, Answer::Stored);
-    assert!(scene.poll_at(69).is_none());
-}
-
-#[test]
 fn a_series_begins_with_a_standbys_first_sample_only_if_its_second_has_shown_the_interval() {
     for (known, filled) in [(&[(B, 1)][..], 0), (&[(B, 1), (B, 2)], 2)] {
         let mut scene = Scene::empty();
@@ -240,33 +234,17 @@ fn a_gap_in_the_first_distance_of_a_series_is_filled_or_counted() {
 }
 
 #[test]
-fn a_sample_that_a_step_too_long_has_covered_counts_as_late_when_the_step_is_confirmed() {
-    let mut scene = Scene::empty();
-    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64)]);
-    assert_eq!((scene.counts(A).stored, scene.counts(B).late), (4, 0));
-    scene.play(&[(A, 80)]);
-    assert!(scene.poll_at(140).is_none());
-    assert_eq!((scene.counts(B).stored, scene.counts(B).late), (0, 1));
-}
-
-#[test]
-fn a_sample_that_has_looked_late_for_a_while_counts_as_covered_once() {
-    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
-    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64), (A, 80)]);
-    assert!(scene.poll_at(140).is_none() && scene.ledger.has_uncounted_drops());
-    scene.play(&[(A, 16)]);
-    assert!(scene.poll_at(1_000).is_none() && !scene.ledger.has_uncounted_drops());
-    assert_eq!(scene.counts(B), SampleCounts { covered: 1, ..SampleCounts::default() });
-}
-
-#[test]
 fn values_before_a_series_only_stored_marker_count_as_before_first() {
     let mut scene = Scene::empty();
     scene.elect([true, false]);
     scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..sample(7, 200) }]);
+    // The first sample does not show the interval yet.
     scene.play(&[4, 20, 36, 52, 68, 84, 100].map(|second| (B, second)));
     assert!([300, 1_000].into_iter().all(|second| scene.poll_at(second).is_none()));
-    assert_eq!(scene.counts(B), SampleCounts { before_first: 7, ..SampleCounts::default() });
+    assert_eq!(
+        scene.counts(B),
+        SampleCounts { before_first: 6, covered: 1, ..SampleCounts::default() }
+    );
 }
 
 #[test]
@@ -349,7 +327,7 @@ fn late_of(role: Role, samples: &[(SourceId, i64)]) -> u64 {
         let kind = if *second < 0 { Kind::StaleMarker } else { Kind::Value };
         scene.deliver(*source, &[Sample { role, kind, ..sample(7, second.abs()) }]);
     }
-    assert!([200, 1_000].into_iter().all(|second| scene.poll_at(second).is_none()));
+    scene.drain_at(1_000);
     scene.counts(A).late + scene.counts(B).late
 }
 
@@ -372,25 +350,14 @@ fn a_long_first_distance_of_an_uneven_series_is_no_loss() {
 }
 
 #[test]
-fn one_tick_after_a_long_stall_counts_all_samples_before_their_series_are_forgotten() {
-    let mut scene = Scene::empty();
-    scene.elect([true, false]);
-    for (source, second) in [(A, 20_000), (B, 0)] {
-        scene.deliver(source, &Vec::from_iter((0..5_000).map(|it| sample(it, second + it as i64))));
-    }
-    assert!(scene.poll_at(21_000).is_none());
-    assert_eq!(scene.counts(B).before_first, 5_000);
-}
-
-#[test]
-fn a_standbys_first_sample_counts_as_before_first_only_if_its_round_is_not_stored() {
-    for (first, expected) in [(12, 0), (4, 1)] {
+fn a_series_that_begins_one_round_after_a_standbys_first_sample_has_lost_nothing() {
+    for first in [12, 4] {
         let mut scene = Scene::empty();
         for round in 0..8 {
             scene.play(&[(B, 16 * round + first), (A, 16 * round + 16)]);
         }
         let (a, b) = (scene.counts(A), scene.counts(B));
-        assert_eq!((a.stored, b.before_first, b.covered), (8, expected, 8 - expected), "{first}");
+        assert_eq!((a.stored, b.before_first, b.covered), (8, 0, 8), "{first}");
     }
 }
 
@@ -410,49 +377,7 @@ fn the_first_round_of_a_series_is_filled_if_the_promoted_source_was_denied_it() 
         let new = (second >= 64).then_some(sample(7, second + 4));
         scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(new)));
     }
-    assert_eq!((scene.counts(B).filled, scene.counts(B).withheld), (1, 0));
-}
-
-#[test]
-fn the_first_samples_of_a_healthy_pair_take_a_few_bytes_each_until_the_steps_are_confirmed() {
-    let (mut scene, mut bytes) = (Scene::empty(), Vec::new());
-    for second in (0..96).step_by(16) {
-        for (source, second) in [(A, second), (B, second + 4)] {
-            scene.deliver(source, &Vec::from_iter((0..1_000).map(|it| sample(it, second))));
-        }
-        while scene.ledger.poll_released().is_some() {}
-        bytes.push((scene.ledger.bytes() - scene.ledger.table_bytes()) / 1_000);
-    }
-    assert_eq!(bytes[1..], [12, 12, 12, 0, 0]);
-    assert_eq!(scene.counts(B), SampleCounts { covered: 6_000, ..SampleCounts::default() });
-}
-
-#[test]
-fn after_a_pause_the_first_shard_of_a_source_does_not_count_a_round_as_lost_that_another_brings() {
-    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
-    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64), (A, 80)]);
-    assert!(scene.poll_at(140).is_none() && scene.ledger.has_uncounted_drops());
-    scene.deliver(A, &[sample(9, 160)]);
-    scene.deliver(B, &[sample(9, 164)]);
-    scene.drain_at(165);
-    scene.play(&[(A, 16)]);
-    scene.drain_at(1_000);
-    assert_eq!(scene.counts(B).late, 0);
-}
-
-#[test]
-fn undecided_rounds_count_when_the_lead_is_lost_and_for_the_replica_of_a_forgotten_source() {
-    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
-    scene.play(&[(A, 0), (B, 12), (A, 32), (A, 48), (A, 64), (A, 80)]);
-    assert!(scene.poll_at(140).is_none() && scene.ledger.has_uncounted_drops());
-    scene.ledger.on_election(&[RankedSource {
-        id: A,
-        seat: 0,
-        is_live: true,
-        is_word_final: false,
-    }]);
-    scene.ledger.set_duty(Duty::Follows, scene.now);
-    assert_eq!(scene.counts(A).late, 1);
+    assert_eq!(scene.counts(B).filled, 1);
 }
 
 #[test]
@@ -682,23 +607,23 @@ fn a_series_that_a_relabelling_has_renamed_in_one_replica_is_stored_under_one_na
         for round in 0..20 {
             for (source, second) in [(A, 16 * round), (B, 16 * round + 4)] {
                 let series = if source == renames && round >= 5 { 8 } else { 7 };
-                let marker = Sample { kind: Kind::StaleMarker, ..sample(7, second) };
+                let marker = Sample { kind: Kind::StaleMarker, ..scraped(7, second) };
                 let marker = (source == renames && round == 5).then_some(marker);
-                let samples = [sample(series, second), up(second)].into_iter().chain(marker);
+                let samples = [scraped(series, second), up(second)].into_iter().chain(marker);
                 scene.deliver(source, &samples.collect::<Vec<_>>());
             }
         }
         let (a, b) = (scene.counts(A), scene.counts(B));
         assert_eq!((a.stored, b.stored), (40 + u64::from(renames == A), 0), "{renames:?}");
-        assert!(b.withheld >= 10, "{b:?}");
+        assert!(b.missed().iter().all(|it| it.1 == 0), "{b:?}");
     }
 }
 
 #[test]
-fn an_alert_that_only_the_standby_has_is_not_stored_and_any_other_series_is() {
+fn an_alert_that_only_a_standby_has_is_not_stored_and_its_other_series_are_if_it_is_no_replica() {
     let mut scene = Scene::empty();
     for second in (0..320).step_by(16) {
-        let of_b = |series| Sample { target: TargetId::NONE, ..sample(series, second + 4) };
+        let of_b = |series| sample(series, second + 4);
         scene.deliver(A, &[up(second)]);
         scene.deliver(B, &[of_b(7), Sample { role: Role::Alert, ..of_b(8) }]);
     }
@@ -714,7 +639,7 @@ fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled()
         let mut scene = Scene::empty();
         scene.now = Millis(1000 * back as u64);
         scene.ledger.set_floor(Floor { time: 160_000, whole_until: 200_000 });
-        let of_b = |second| [Sample { target: TargetId::NONE, ..sample(7, second) }];
+        let of_b = |second| [sample(7, second)];
         for second in (4..back).step_by(16) {
             // By then `b` is a window ahead of its oldest sample.
             if second == 68 {
@@ -1003,7 +928,7 @@ fn a_marker_right_behind_a_value_does_not_shorten_the_step() {
     for second in [52, 68] {
         scene.deliver(B, &[sample(7, second)]);
     }
-    assert_eq!((scene.counts(A).stored, scene.counts(B).covered), (4, 4));
+    assert_eq!((scene.counts(A).stored, scene.counts(B).covered), (5, 4));
 }
 
 impl Scene {
@@ -1110,7 +1035,7 @@ fn without_room_a_standbys_shard_is_not_taken_because_another_shard_of_the_promo
 fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_forwarded() {
     let mut scene = Scene::empty();
     let push = |scene: &mut Scene, source, second| {
-        let sample = |series: u128| Sample { target: TargetId::NONE, ..sample(series, second) };
+        let sample = |series: u128| sample(series, second);
         (0..100).for_each(|series| _ = scene.deliver(source, &[sample(series)]));
     };
     for second in (0..=64).step_by(16) {

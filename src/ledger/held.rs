@@ -65,6 +65,8 @@ pub struct HeldSample {
     /// The source has sent the sample out of order, and no other source has filled its round. Or the sample
     /// was given up after a 429, and has come again.
     pub is_backfill: bool,
+    /// Its source's sample before it was a value, so the series has gone on there in between.
+    pub follows_value: bool,
     /// The rule has seen it and chosen a newer sample, so it fills no gap.
     pub is_passed_over: bool,
 }
@@ -81,6 +83,10 @@ pub struct HeldRequest {
     unsettled: usize,
     /// The oldest of its samples.
     pub oldest: i64,
+    /// The oldest of those that have the time of a scrape.
+    pub oldest_scraped: Option<i64>,
+    /// The time that its source's scrapes had reached when it came. Older samples have old timestamps.
+    pub reached: i64,
     /// See [`backlog`](super::backlog).
     pub position: i64,
     /// Its source has got a 429 for it, so it is not acknowledged, and may come again.
@@ -88,6 +94,8 @@ pub struct HeldRequest {
     deferrals: u8,
     /// The source has sent these samples before.
     pub is_retry: bool,
+    /// This program has made it: its stale markers end series that no source will end.
+    pub is_own: bool,
     /// Some of its samples have not gone at once.
     pub has_waited: bool,
     /// The source has got a 5xx, and is expected to retry the request until then.
@@ -152,10 +160,13 @@ impl HeldRequests {
             awaited: Vec::new(),
             due,
             oldest: i64::MAX,
+            oldest_scraped: None,
+            reached: i64::MIN,
             position: i64::MAX,
             throttled: None,
             deferrals: 0,
             is_retry: false,
+            is_own: false,
             has_waited: false,
             retried_until: Millis(0),
         };
@@ -371,7 +382,7 @@ impl HeldRequests {
         }
     }
 
-    fn resume_behind(&mut self, blocker: SeriesIndex) {
+    pub fn resume_behind(&mut self, blocker: SeriesIndex) {
         let all = (blocker, RequestId(0))..=(blocker, RequestId(u64::MAX));
         while let Some((&key, &index)) = self.deferred.range(all.clone()).next() {
             let (_, id) = key;

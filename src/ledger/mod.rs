@@ -1,20 +1,19 @@
-//! The ledger: decides series by series which source's samples go to the endpoints.
+//! The ledger: decides which source's samples go to the endpoints.
 //!
 //! # The problem
 //!
 //! Two replicas scrape one target every 15 s, `a` at 0, 15, 30 and `b` at 4, 19, 34. The storage should get
 //! one sample a round, and each round that either has. If `a` fails to scrape at 15, only `b`'s 19 can fill
-//! that round, although `a` is alive and well otherwise.
+//! that round, although `a` is alive and well otherwise. But if a pod comes at second 2, `b`'s 4 must not begin its
+//! series: the storage would show a state that neither replica has seen.
 //!
 //! # The way taken
 //!
 //! Each series remembers its newest sample that the endpoints have acknowledged, and its interval, the
 //! *step*. A sample is *covered* if a stored one of another source lies at most half a step before it, or a
 //! later one is stored. It *goes* if no live source may still bring one that belongs before it or in its
-//! place. Otherwise it *waits*. [`rule`] has the details.
-//!
-//! Time decides how long a sample waits, and whose is stored. It never decides that a sample is not needed:
-//! only an acknowledged sample of the same series does.
+//! place. Otherwise it *waits*. A standby's sample goes only on evidence that the better source has missed
+//! something: between two good scrapes of that source it is *passed*. [`rule`] has the details.
 //!
 //! A series holds a window's samples at most. In a longer outage the senders get 503 and keep the backlog.
 //!
@@ -26,13 +25,15 @@
 //! Deciding about whole sources needs no table, but has to guess from pauses and rates whether the promoted
 //! source misses something. Storing all replicas is complete, and costs twice as much.
 //!
+//! Storing every sample that only a standby has puts a pod on two nodes, and mixes the results of two `topk`.
+//!
 //! # Where to find what
 //!
 //! | question | file |
 //! | --- | --- |
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series goes next? | [`rule`] |
-//! | When does a standby not fill in? | [`word`], [`targets`] |
+//! | Which scrapes has a source made? | [`scrapes`], [`targets`] |
 //! | Which counters does each replica count for itself? | [`counters`] |
 //! | What is known of a series, and how is it found? | [`series`], [`past`], [`table`] |
 //! | What is the interval of a series? | [`steps`] |
@@ -42,7 +43,7 @@
 //! | When does a request stay with its sender? | `group_ledger/admission.rs`, [`io::memory`] |
 //! | How does another node go on? | [`group_ledger::transfer`], [`io::request_ledger::transfer`] |
 //! | What becomes of a sample that comes late? | [`gaps`] |
-//! | How are lost rounds counted? | [`dropped`], [`tentative`] |
+//! | How are lost rounds counted? | `group_ledger/losses.rs` |
 //! | Which sources are replicas of each other? | [`census`], [`label_watch`] |
 //! | What do operators see of it? | [`survey`], [`timeline`], [`counts`], [`missed`] |
 //! | How do bodies, the election and the cores come in? | [`io`] |
@@ -56,7 +57,6 @@ pub mod census;
 pub mod clocks;
 pub mod counters;
 pub mod counts;
-pub mod dropped;
 pub mod gaps;
 pub mod group_ledger;
 #[cfg(test)]
@@ -69,12 +69,13 @@ pub mod missed;
 pub mod past;
 pub mod retries;
 pub mod rule;
+#[cfg(test)]
+mod rule_tests;
+pub mod scrapes;
 pub mod series;
 pub mod sources;
 pub mod steps;
 pub mod survey;
 pub mod table;
 pub mod targets;
-pub mod tentative;
 pub mod timeline;
-pub mod word;

@@ -1,5 +1,7 @@
 //! The rule: which of the samples that a series holds goes next.
 //!
+//! # Rounds
+//!
 //! After a stored sample, the next *round* reaches from half a step to one and a half steps. It is one step
 //! wide, so each healthy source has one sample in it. The best source's sample in the round goes, and
 //! covers the others. If no source has one there is a gap, and the next round begins at the oldest sample.
@@ -7,38 +9,70 @@
 //! The round is measured from the stored sample, and not from each waiting one. Replicas that scrape half a
 //! step apart would otherwise both be stored whenever jitter makes their distances longer than half a step.
 //!
-//! The chosen sample waits for each live source that may still bring
-//! * a better one in this round,
-//! * any one that would fill the gap before it,
-//! * or, if it is a stale marker, any one that shows that the series goes on.
+//! # Scrapes
 //!
-//! The wait ends after `--hold-window`, unless the endpoints are the reason why the source is
-//! [behind](super::backlog). A source that lags by more than that for other reasons is not awaited at all.
+//! Rounds alone would store a standby's sample wherever the promoted source has none, also where a series is absent
+//! on purpose. So a standby's sample that the rounds have chosen asks the [scrapes](super::scrapes) of the better sources:
 //!
-//! A sample that the series has gone past is covered, unless it is *late*: the first of a round in a gap. That
-//! goes at once where the endpoints can take it.
+//! | a better source | the sample | in |
+//! |---|---|---|
+//! | has failed or left out a scrape beside it, was away, or was denied | goes with the rest of its scrape | `next_by_scrapes` |
+//! | has good scrapes on both sides, and has never sent the series or has ended it | is *passed* | `next_beside_scrape` |
+//! | has good scrapes on both sides, and has lost the series on the way | is *owed*, and goes | `owes` |
+//! | lacks a series that a filled scrape has begun | is passed, and the series gets a stale marker | `orphan_end` |
+//!
+//! A stale marker of a good scrape ends its series on purpose. Any other gives way to a source that goes on (`goes_on`).
+//!
+//! The scrapes are those that a source has sent, and not the stored `up`. A stored one is known only after the endpoints'
+//! answer, so each stale marker would wait for a round trip, and a catch-up would take twice as many.
+//!
+//! # Beside the rule
 //!
 //! A [counter](super::counters) that each source counts for itself is not filled. It stays with its *owner*, the source
 //! of its newest stored sample, until that has been away for a whole window.
 //!
-//! Two things come on top: the [`Floor`] of a ledger that begins, and the promoted source's [word](super::word).
+//! `rule/waits.rs` says for whom a chosen sample waits, and how long. `rule/late.rs` is about samples that the series
+//! has gone past, or that lie below the [`Floor`] of a ledger that begins.
 
-use crate::base::limits::SENDER_RETURN_MAX;
+mod late;
+mod waits;
+
 use crate::base::time::Millis;
-use crate::ledger::dropped::UnsettledSamples;
 use crate::ledger::gaps::Gaps;
-use crate::ledger::held::HeldRequests;
+use crate::ledger::held::{HeldRequest, HeldRequests, HeldSample, SHORT_CHAIN_MAX};
 use crate::ledger::link::Link;
+use crate::ledger::scrapes::{Presence, Question};
 use crate::ledger::series::{Series, Stamp, Stored};
 use crate::ledger::sources::{Slot, Source, Sources, horizon};
 use crate::ledger::steps::{Pace, PackedPace};
-use crate::ledger::targets::Targets;
-use crate::ledger::word::{Word, WordRule};
+use crate::ledger::targets::{Scope, Targets};
 use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::samples::Kind;
 
-/// A sample whose fate hangs on its target's `up` is looked at again after this. They are few.
-const WORD_ASKED_EVERY: Millis = Millis(1_000);
+/// A better source's next sample is looked for among so many held ones: a window's, mostly.
+const SEARCHED_MAX: usize = 256;
+
+/// The round of a sample, seen from the newest stored value of its series.
+///
+/// This is all that a healthy pair needs of the rule: a standby's sample of the stored round is covered, and in the
+/// next round the best source's goes while a standby's waits. The fast path in `group_ledger/steady.rs` asks no more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Round {
+    Stored,
+    Next,
+    AfterGap,
+}
+
+impl Round {
+    #[inline(always)]
+    pub fn of(time: i64, stored: i64, pace: Pace) -> Round {
+        match time - stored {
+            ahead if ahead <= pace.half() => Round::Stored,
+            ahead if ahead <= pace.gap => Round::Next,
+            _ => Round::AfterGap,
+        }
+    }
+}
 
 /// The time up to which the storage may have samples that the ledger has never seen.
 ///
@@ -69,8 +103,12 @@ pub enum Next {
     Nothing,
     /// With the pace by which the sample was chosen.
     Goes(Link, PackedPace),
-    /// The promoted source's word is against the sample, or another source owns its series.
-    Withheld(Link),
+    /// A better source has scraped the sample's round without its series, or another source owns the series.
+    Passed {
+        link: Link,
+        /// The storage has the series open, and needs a stale marker of this time.
+        ends: Option<i64>,
+    },
     /// The sample goes at `due`, or once the source has passed the horizon. A new sample may change that.
     Waits {
         link: Link,
@@ -78,9 +116,6 @@ pub enum Next {
         due: Millis,
     },
 }
-
-/// An awaited source with the horizon that it has to pass, and the end of the wait.
-type Wait = ((Slot, i64), Millis);
 
 /// One series, and all that the rule looks at beside it.
 pub struct Rule<'r> {
@@ -92,7 +127,6 @@ pub struct Rule<'r> {
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
     pub gaps: &'r Gaps,
-    pub unsettled: &'r UnsettledSamples,
     pub targets: &'r Targets,
     pub floor: Floor,
     pub duty: Duty,
@@ -113,39 +147,424 @@ impl Rule<'_> {
         };
         if self.is_passed_by_owner(link) {
             return true;
-        }
-        if self.stored.is_past(sample) {
-            // The storage decides about a source's own older samples, as it would without this program.
-            // Samples held for another leader have come in order, and that leader has passed them.
-            // A retry may bring samples that another source's had covered at the first try.
-            let request = &self.held[link.request];
-            let is_last = newest.source() == sample.source()
-                && request.arrived >= self.leads_since
-                && sample.time() > self.sources[sample.source()].duplicates_until;
-            let is_own = is_last && !(request.is_retry && self.series.is_mixed());
-            let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
-            let is_backfill =
-                is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
-            let is_needed = may_fill && self.is_late(link) || is_backfill;
-            return !is_needed || self.duty == Duty::Follows;
+        } else if self.stored.is_past(sample) {
+            return !self.is_sent_out_of_order(link, newest);
         }
         let is_owners = self.owner == Some(sample.source());
         if sample.is_marker() && (newest.is_marker() || !is_owners && self.goes_on(link)) {
             return true;
         }
-        let is_own = newest.source() == sample.source() && !newest.is_marker();
-        if is_own
-            || sample.is_marker() && self.word().for_marker(link, self.pace(link)) != Word::None
-        {
-            return false;
+        self.is_of_stored_round(link) && !(sample.is_marker() && self.may_end_on_purpose(link))
+    }
+
+    /// Returns whether another source's stored value has the round of a sample.
+    fn is_of_stored_round(&self, link: Link) -> bool {
+        let sample = self.held.stamp(link);
+        let is_own = |it: Stamp| {
+            it.source() == sample.source() && !(it.is_marker() && self.series.is_mixed())
+        };
+        !self.stored.newest.is_some_and(is_own)
+            && self.round_of(sample.time(), self.pace(link)) == Some(Round::Stored)
+    }
+
+    /// Chooses among the samples from `first` on, none of which is in flight or refused.
+    pub fn next(&self, first: Link, now: Millis) -> Next {
+        let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
+        let Some(oldest) = needed.next() else { return Next::Nothing };
+        if self.stored.is_past(self.held.stamp(oldest)) {
+            return Next::Goes(oldest, self.packed_pace(oldest));
+        } else if let Some(next) = self.next_beside_owner(oldest, now) {
+            return next;
         }
-        let round_end =
-            self.stored.value_time.zip(self.pace(link)).map(|(time, pace)| time + pace.half());
-        round_end.is_some_and(|end| sample.time() <= end)
+        let (link, by_rounds) = self.choose(oldest, needed, now);
+        let HeldSample { time, kind, .. } = self.held[link];
+        let has_promoted = self
+            .series
+            .newest()
+            .any(|it| it.time() >= time && self.sources.is_promoted(it.source()));
+        let holds =
+            |it: &Next| !(self.is_closing && has_promoted) || matches!(it, Next::Passed { .. });
+        let next = match by_rounds.filter(holds) {
+            // The promoted source must not wait behind a sample that its scrapes have passed, so then these are asked first.
+            Some(waits) if !has_promoted && kind != Kind::StaleMarker => Some(waits),
+            waits => self.next_by_scrapes(link, now).filter(holds).or(waits),
+        };
+        next.unwrap_or(Next::Goes(link, self.packed_pace(oldest)))
+    }
+
+    /// Returns the best sample in the round of the oldest that is needed, and its wait for other sources.
+    fn choose(
+        &self,
+        oldest: Link,
+        later: impl Iterator<Item = Link>,
+        now: Millis,
+    ) -> (Link, Option<Next>) {
+        let pace = self.pace(oldest);
+        let leaves_gap =
+            || !self.is_opinion(oldest) && pace.is_some_and(|it| self.leaves_gap(oldest, it));
+        let (link, awaited) = match self.held[oldest].kind {
+            _ if self.owner == Some(self.held[oldest.request].source) => (oldest, None),
+            Kind::StaleMarker if self.ends_on_purpose(oldest) && !leaves_gap() => (oldest, None),
+            Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, pace, now)),
+            Kind::Value | Kind::Down => {
+                let end = self.round_end(self.held[oldest].time, pace);
+                let round =
+                    later.take_while(|it| self.held[*it].time <= end && !self.ends_on_purpose(*it));
+                let values = round.filter(|it| {
+                    self.held[*it].kind != Kind::StaleMarker && !self.is_of_stored_round(*it)
+                });
+                let rank = |it: &Link| {
+                    (
+                        self.held[*it].kind == Kind::Down,
+                        self.sources[self.held[it.request].source].rank,
+                    )
+                };
+                let best = values.fold(oldest, |best, it| std::cmp::min_by_key(best, it, rank));
+                (best, self.awaited_by_value(best, end, pace, now))
+            }
+        };
+        let waits = awaited.map(|(awaited, due)| Next::Waits { link, awaited: Some(awaited), due });
+        (link, waits.or_else(|| self.waits_for_step(link, pace, now)))
+    }
+
+    /// Asks the scrapes about a chosen sample. `None`: no better source has its round, or one owes the series.
+    fn next_by_scrapes(&self, link: Link, now: Millis) -> Option<Next> {
+        let (sample, passed) = (self.held.stamp(link), Next::Passed { link, ends: None });
+        if self.owner.is_some() || self.held[link.request].is_own {
+            return None;
+        }
+        if sample.is_marker()
+            && self.stored.newest.is_none()
+            && self.better_sources(link).next().is_some()
+        {
+            return Some(passed);
+        }
+        for better in self.better_sources(link) {
+            let next = self.next_sample_of(better, link);
+            // A gap in a series that the better source sends before and after is owed, whatever its scrapes say.
+            if next.is_some_and(|it| !it.is_marker())
+                && !self.has_own_times(link)
+                && self.owes(better, link, None)
+            {
+                break;
+            }
+            match self.presence(link, better, next) {
+                Presence::Missed => {}
+                Presence::Scraped { resumed } => {
+                    match self.next_beside_scrape(link, (better, next), resumed, now) {
+                        Some(next) => return Some(next),
+                        None => break,
+                    }
+                }
+                Presence::Unknown(source, until) => {
+                    match self.waits_for_scrapes(link, (source, until), now) {
+                        Some(waits) => return Some(waits),
+                        // The target has left the better source, and the sample's own has not gone on with it.
+                        None if source != better => {
+                            return self.next_beside_scrape(link, (better, next), None, now);
+                        }
+                        None => {}
+                    }
+                }
+            }
+        }
+        // A stale marker waits for its own `up`, unless it would go in either case.
+        let marker = Some(sample).filter(|it| it.is_marker())?;
+        let Presence::Unknown(own, until) = self.scrape_of(link, marker) else { return None };
+        let is_overruled = self.has_value_after(link, |_| true);
+        (is_overruled || self.better_sources(link).next().is_none() && !self.do_all_agree(link))
+            .then_some(())?;
+        self.waits_for_scrapes(link, (own, until), now).or(is_overruled.then_some(passed))
+    }
+
+    /// Decides about a sample whose round a better source has scraped well. `next` is that one's next sample.
+    fn next_beside_scrape(
+        &self,
+        link: Link,
+        (better, next): (Slot, Option<Stamp>),
+        resumed: Option<i64>,
+        now: Millis,
+    ) -> Option<Next> {
+        let (sample, passed) = (self.held.stamp(link), |ends| Next::Passed { link, ends });
+        let open = self.stored.newest.filter(|it| !it.is_marker());
+        match next.filter(|it| it.time() <= self.answer_end(link)) {
+            Some(next) if next.is_marker() => return Some(passed(None)),
+            // The ranks have changed since, and the rounds have chosen this sample before the other.
+            Some(_) if self.sources[better].rank > self.sources[sample.source()].rank => {
+                return None;
+            }
+            Some(_) | None => {}
+        }
+        if !self.owes(better, link, resumed) {
+            // A series that a fill has begun is ended, unless the better source takes it up with its next scrape.
+            let step = self.pace(link).map_or(0, |it| it.step);
+            let is_taken_up = next.is_some_and(|it| it.time() <= sample.time() + step);
+            let ends = open.and_then(|stored| self.orphan_end(link, stored, resumed));
+            let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
+            let is_known =
+                next.is_some() || self.is_opinion(link) || self.has_passed_round(link, better);
+            return self
+                .waits_for_restart(link, better, next, now)
+                .or(is_known.then_some(passed(ends)))
+                .filter(|_| !goes);
+        }
+        let is_taken_over = open.is_some_and(|it| it.source() == sample.source());
+        let waits = next.is_none().then(|| self.waits_for_owed(link, better, is_taken_over, now));
+        let is_missed = || {
+            !self.has_own_times(link)
+                || sample.is_marker()
+                || is_taken_over
+                || self.has_lapped(link, next)
+        };
+        waits.flatten().or_else(|| (!is_missed()).then(|| passed(None)))
+    }
+
+    /// Returns whether a source has sent the series of a sample before it, and has not ended it.
+    fn owes(&self, source: Slot, link: Link, resumed: Option<i64>) -> bool {
+        let Some(newest) = self.series.newest_of(source) else { return false };
+        let is_open = self.stored.newest.is_some_and(|it| !it.is_marker());
+        let mut later = self
+            .held
+            .chain(link)
+            .take(SEARCHED_MAX)
+            .filter(|it| self.held[it.request].source == source);
+        match newest.time() >= self.held[link].time {
+            true if self.is_opinion(link) => is_open,
+            true => later.next().is_none_or(|it| self.held[it].follows_value),
+            false if self.is_opinion(link) => is_open && self.held[link].kind == Kind::StaleMarker,
+            // A restart or a reload may have renamed the series.
+            false => {
+                !newest.is_marker()
+                    && Some(newest.time()) >= resumed.filter(|_| self.series.steps.is_scraped())
+            }
+        }
+    }
+
+    /// Returns whether a source has sent a second value before `next`, the better source's. Each sees other samples
+    /// of a series with times of its own, but between two scrapes of one lies a scrape of the other.
+    fn has_lapped(&self, link: Link, next: Option<Stamp>) -> bool {
+        let (own, end) = (self.held[link.request].source, next.map_or(i64::MAX, Stamp::time));
+        let gap = self.targets.pace(self.held[link].scope).unpack().map_or(0, |it| it.gap);
+        self.stored.value_time.is_none_or(|it| end > it + gap)
+            && self
+                .near(link)
+                .skip(1)
+                .any(|it| it.source() == own && !it.is_marker() && it.time() < end)
+    }
+
+    /// Returns the time of a stale marker for a series that a fill has left open, unless a better source sends it.
+    fn orphan_end(&self, link: Link, stored: Stamp, resumed: Option<i64>) -> Option<i64> {
+        let is_sent = self.better_sources(link).any(|it| self.owes(it, link, resumed));
+        let scrape = resumed.filter(|it| *it > stored.time()).unwrap_or(self.held[link].time);
+        // The scrape's own sample may come after all, and needs its time.
+        (!is_sent && !self.is_opinion(link) && self.pace(link).is_some())
+            .then_some((scrape - 1).max(stored.time() + 1))
+    }
+
+    /// Returns the live sources whose scrapes go before a sample's own, the best first.
+    fn better_sources(&self, link: Link) -> impl Iterator<Item = Slot> {
+        let (own, time) = (self.held[link.request].source, self.held[link].time);
+        let speaker = Some(self.sources.speaker(own, time)).filter(|it| *it != own);
+        let is_better = move |it: &Slot| {
+            speaker.is_some_and(|speaker| speaker != *it)
+                && self.sources[*it].rank < self.sources[own].rank
+        };
+        speaker.into_iter().chain(self.sources[own].replicas.iter().copied().filter(is_better))
+    }
+
+    /// Says whether a better source has scraped the round of a sample, and has had its say at the endpoints.
+    fn presence(&self, link: Link, better: Slot, next: Option<Stamp>) -> Presence {
+        let (HeldSample { time, scope, .. }, source) = (self.held[link], &self.sources[better]);
+        let half = self.pace(link).map_or(0, Pace::half);
+        let is_hindered = Some(time - half) <= source.retries.lost_until.max(source.denied_until);
+        let said = next.or(self.series.newest_of(better));
+        let has_failed = said.is_some_and(|it| {
+            self.targets.is_of_failure(it, self.series.steps)
+                && !self.targets.has_left_at(scope, it)
+        });
+        match next.filter(|it| it.is_marker() && it.time() <= self.answer_end(link)) {
+            _ if source.is_denied => Presence::Missed,
+            _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
+            _ if is_hindered || has_failed => Presence::Missed,
+            _ if scope == Scope::NO_TARGET && !self.speaks_without_target(link, better) => {
+                Presence::Missed
+            }
+            Some(marker) if !self.targets.has_left_at(scope, marker) => {
+                self.targets.presence_at(scope, marker, self.series.steps)
+            }
+            Some(_) | None => self.targets.presence(scope, self.question(link, better, next)),
+        }
+    }
+
+    /// Returns whether it says anything about a series without a target that a better source was there.
+    fn speaks_without_target(&self, link: Link, better: Slot) -> bool {
+        let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
+        // A sender that scrapes nothing has one offset for all its samples, so the rounds tell what it owes.
+        let is_owed = self.sources[better].scrapes_since.is_none()
+            && is_sent(self.stored.newest)
+            && is_sent(self.series.newest_of(better));
+        !is_owed && self.sources[self.held[link.request].source].shares_with.contains(&better)
+    }
+
+    fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
+        Question {
+            sample: self.held.stamp(link),
+            better,
+            next_value: next.filter(|it| !it.is_marker()).map(Stamp::time),
+            stored: self.stored.newest,
+            is_early: !self.series.steps.is_scraped()
+                && self.stored.newest.is_some_and(|it| !it.is_marker()),
+            pace: self.pace(link),
+        }
+    }
+
+    /// Returns whether a stale marker gives way to another source's value. Only a better source overrules a good scrape.
+    fn goes_on(&self, link: Link) -> bool {
+        let is_better = |source| self.better_sources(link).any(|it| it == source);
+        self.has_value_after(link, |_| true)
+            && !self.held[link.request].is_own
+            && (self.scrape_of(link, self.held.stamp(link)) == Presence::Missed
+                || self.has_value_after(link, is_better))
+    }
+
+    /// Returns whether one of some other sources has a value in the round that a stale marker would end.
+    fn has_value_after(&self, link: Link, is_meant: impl Fn(Slot) -> bool) -> bool {
+        let (marker, pace) = (self.held.stamp(link), self.pace(link));
+        // A value that begins the series there says less against the marker than one that continues it.
+        let end = |follows_value| {
+            pace.map_or(Stamp::TIME_MAX, |it| {
+                marker.time() + if follows_value { it.gap } else { it.half() }
+            })
+        };
+        let is_value =
+            |it: Stamp| it.source() != marker.source() && !it.is_marker() && is_meant(it.source());
+        // A value that the stored one has covered is held no more.
+        self.series
+            .newest()
+            .any(|it| is_value(it) && (marker.time()..=end(false)).contains(&it.time()))
+            || self.held.chain(link).take_while(|it| self.held[*it].time <= end(true)).any(|it| {
+                is_value(self.held.stamp(it))
+                    && self.held[it].time <= end(self.held[it].follows_value)
+            })
+    }
+
+    /// Returns whether each other source of the series has a stale marker in this one's round.
+    fn do_all_agree(&self, marker: Link) -> bool {
+        let (own, time) = (self.held[marker.request].source, self.held[marker].time);
+        let since = time - self.pace(marker).map_or(0, Pace::soonest);
+        let agrees = |other| {
+            self.series.newest_of(other).is_some_and(|it| it.is_marker() && it.time() > since)
+        };
+        self.others(own).all(agrees)
+    }
+
+    /// Says whether a stale marker in the series of `link` is of a good scrape.
+    fn scrape_of(&self, link: Link, marker: Stamp) -> Presence {
+        let source = &self.sources[marker.source()];
+        let step = self.pace(link).map_or(0, |it| it.step);
+        let is_over = |until| source.has_passed(horizon(until, step) - source.old_timestamps_ms());
+        match self.targets.presence_at(self.held[link].scope, marker, self.series.steps) {
+            _ if !source.is_live => Presence::Missed,
+            _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
+            Presence::Unknown(_, until) if is_over(until) => Presence::Missed,
+            presence => presence,
+        }
+    }
+
+    /// Returns whether a sample in the series of `link` is the promoted source's stale marker of a good scrape.
+    fn is_on_purpose(&self, link: Link, sample: Stamp) -> bool {
+        sample.is_marker()
+            && self.sources.speaker(sample.source(), sample.time()) == sample.source()
+            && matches!(self.scrape_of(link, sample), Presence::Scraped { .. })
+    }
+
+    /// Returns whether a held sample is a stale marker that goes whatever other sources have.
+    fn ends_on_purpose(&self, link: Link) -> bool {
+        self.held[link.request].is_own || self.is_on_purpose(link, self.held.stamp(link))
+    }
+
+    /// Like [`Rule::ends_on_purpose`], and also true while the marker's `up` has not come.
+    fn may_end_on_purpose(&self, link: Link) -> bool {
+        self.held[link.request].is_own
+            || self.better_sources(link).next().is_none()
+                && self.scrape_of(link, self.held.stamp(link)) != Presence::Missed
+    }
+
+    /// Returns whether a round before a sample is missing, and not on purpose.
+    fn leaves_gap(&self, link: Link, pace: Pace) -> bool {
+        let (HeldSample { time, scope, follows_value, .. }, own) =
+            (self.held[link], self.held[link.request].source);
+        let Some(stored) = self.stored.newest else { return false };
+        let is_whole = || self.targets.is_whole(scope, own, [stored.time(), time], pace);
+        let is_meant = || match (stored.is_marker(), stored.source() == own) {
+            (false, is_own) => is_own && self.has_own_times(link) && is_whole(),
+            (true, _) if follows_value => false,
+            (true, true) => {
+                self.is_on_purpose(link, stored) && (self.is_opinion(link) || is_whole())
+            }
+            (true, false) => self.sources.is_promoted(own) && is_whole(),
+        };
+        self.round_of(time, Some(pace)).is_none_or(|it| it == Round::AfterGap) && !is_meant()
+    }
+
+    fn round_of(&self, time: i64, pace: Option<Pace>) -> Option<Round> {
+        Some(Round::of(time, self.stored.value_time?, pace?))
+    }
+
+    /// Returns the end of the round of the oldest value that is needed.
+    fn round_end(&self, oldest: i64, pace: Option<Pace>) -> i64 {
+        let Some(pace) = pace else { return Stamp::TIME_MAX };
+        let stored =
+            self.stored.value_time.filter(|it| Round::of(oldest, *it, pace) != Round::AfterGap);
+        stored.map_or(oldest + pace.half(), |time| time + pace.gap)
+    }
+
+    /// Returns the time up to which a better source's sample takes the place of this one.
+    fn answer_end(&self, link: Link) -> i64 {
+        let (HeldSample { time, kind, .. }, pace) = (self.held[link], self.pace(link));
+        match kind {
+            Kind::StaleMarker => pace.map_or(Stamp::TIME_MAX, |it| time + it.gap),
+            Kind::Value | Kind::Down => self.round_end(time, pace),
+        }
+    }
+
+    /// Returns a source's first sample from `link` on. In a backlog that is far away, and its newest stands for it.
+    fn next_sample_of(&self, source: Slot, link: Link) -> Option<Stamp> {
+        let newest =
+            self.series.newest_of(source).filter(|it| it.time() >= self.held[link].time)?;
+        // A stale marker that has ended takes no sample's place.
+        let may_be_held = || !newest.is_marker() || self.near(link).count() == SHORT_CHAIN_MAX;
+        self.near(link).find(|it| it.source() == source).or_else(|| may_be_held().then_some(newest))
+    }
+
+    fn near(&self, link: Link) -> impl Iterator<Item = Stamp> {
+        self.held.chain(link).take(SHORT_CHAIN_MAX).map(|it| self.held.stamp(it))
+    }
+
+    /// Returns whether a sample is of an alert, or of a group in which all series are treated like alerts.
+    fn is_opinion(&self, link: Link) -> bool {
+        self.held[link].scope == Scope::ALERT
+            || self.sources[self.held[link.request].source].is_word_final
+    }
+
+    fn has_own_times(&self, link: Link) -> bool {
+        !self.series.steps.is_scraped() && self.targets.has_up(self.held[link].scope)
+    }
+
+    /// The interval may have changed while the sample has waited. The shorter one loses no round.
+    pub fn pace(&self, link: Link) -> Option<Pace> {
+        self.packed_pace(link).unpack()
+    }
+
+    fn packed_pace(&self, link: Link) -> PackedPace {
+        let (steps, HeldSample { pace, scope, .. }) = (self.series.steps, self.held[link]);
+        Some(steps.pace().min(pace))
+            .filter(|it| it.unpack().is_some())
+            .unwrap_or_else(|| self.targets.pace(scope))
     }
 
     /// Returns the owner of the series, unless a sample is its own.
-    pub fn other_owner(&self, link: Link) -> Option<Slot> {
+    fn other_owner(&self, link: Link) -> Option<Slot> {
         self.owner.filter(|it| *it != self.held[link.request].source)
     }
 
@@ -178,313 +597,37 @@ impl Rule<'_> {
             Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
             None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
             // The series has ended for both, and a last value would be a jump.
-            None => Some(Next::Withheld(link)),
+            None => Some(Next::Passed { link, ends: None }),
         }
     }
+}
 
-    fn word(&self) -> WordRule<'_> {
-        let Rule { series, stored, held, sources, targets, .. } = *self;
-        WordRule { series, stored, held, sources, targets }
-    }
-
-    /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the
-    /// promoted source may have delivered before the ledger began.
-    fn is_below_floor(&self, link: Link) -> bool {
-        let (own, time) = (self.held[link.request].source, self.held[link].time);
-        if self.stored.newest.is_some()
-            || self.duty == Duty::Follows
-            || self.sources.is_promoted(own)
-        {
-            return false;
-        }
-        let goes_on = self.hole_until(self.sources[own].replicas[0]).is_none();
-        time <= self.floor.time + self.pace(link).filter(|_| goes_on).map_or(0, Pace::half)
-    }
-
-    fn is_below_floor_and_sent(&self, link: Link) -> bool {
-        self.is_below_floor(link) && {
-            let promoted = self.sources[self.held[link.request].source].replicas[0];
-            // A sample that has ended without being stored, as after a 401, covers nothing.
-            let sent = self.series.newest_of(promoted).map(Stamp::time);
-            // The promoted source sends in order, so it can't have delivered a round that it has not reached.
-            let round = self.held[link].time - self.pace(link).map_or(0, Pace::half);
-            sent > self.sources[promoted].denied_until && sent >= Some(round)
+/// Returns the time that a source's front has to pass for a `horizon` of a sample, which came in this request.
+/// The source's old timestamps hold up only the samples that are as old.
+#[inline(always)]
+pub fn front_for(
+    series: &Series,
+    sample: (&HeldRequest, i64),
+    source: &Source,
+    horizon: i64,
+    hold_window: Millis,
+) -> i64 {
+    let front = horizon - source.old_timestamps_ms();
+    match age_ms(series, sample, source) {
+        0 => front,
+        // Further on the source would be refused for this series' sake.
+        age => {
+            let gap = series.steps.pace().unpack().map_or(0, |it| it.gap);
+            sample.1.saturating_add(lead_max(series, hold_window) - gap).clamp(front, front + age)
         }
     }
+}
 
-    /// Returns the first sample of a source that has come with a hole behind the floor.
-    fn hole_until(&self, source: Slot) -> Option<i64> {
-        self.sources[source].first.filter(|first| *first > self.floor.whole_until)
-    }
-
-    /// Returns whether a value that the series has gone past is the first of a round in a gap.
-    pub fn is_late(&self, link: Link) -> bool {
-        let is_time_taken = self.stored.newest.is_some_and(|it| it.time() == self.held[link].time);
-        !is_time_taken && self.is_in_lacking_round(link)
-    }
-
-    /// Like [`Rule::is_late`], and also true for a value that can't be sent because the last marker has its time.
-    pub fn is_in_lacking_round(&self, link: Link) -> bool {
-        let (sample, Some(pace)) = (self.held[link], self.pace(link)) else { return false };
-        let is_after = |time: i64| sample.time > time + pace.half();
-        // The gap before a marker at the end of a series has no end yet.
-        let is_in_open_gap = self.stored.value_time.is_some_and(is_after)
-            && self.stored.newest.is_some_and(|it| sample.time <= it.time());
-        let is_in_gap =
-            is_in_open_gap || self.gaps.around(sample.series, sample.time, pace).is_some();
-        is_in_gap
-            && sample.kind != Kind::StaleMarker
-            && !sample.is_passed_over
-            && !self.is_passed_by_owner(link)
-            && !self.word().is_always_final(link)
-            && self.stored.filled.is_none_or(is_after)
-    }
-
-    /// Returns whether a sample is of a round before all that the ledger knows of its series.
-    pub fn is_before_first(&self, link: Link) -> bool {
-        let half = self.pace(link).map_or(0, Pace::half);
-        let is_before = |since: i64| self.held[link].time + half < since;
-        self.series.known_since().map_or(self.series.stored().newest.is_some(), is_before)
-    }
-
-    /// Returns whether another source has a value in the round that this stale marker would end.
-    fn goes_on(&self, link: Link) -> bool {
-        let marker = self.held.stamp(link);
-        let round = marker.time()
-            ..=self.pace(link).map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
-        let held = self.held.chain(link).map(|it| self.held.stamp(it));
-        let dropped = self.unsettled.within(self.held[link].series, round.clone());
-        let dropped = dropped.map(|it| Stamp::new(it.time, it.source, Kind::Value));
-        let held = held.take_while(|it| it.time() <= *round.end());
-        let mut known = self.series.newest().chain(held).chain(dropped);
-        let is_value = |it: Stamp| it.source() != marker.source() && !it.is_marker();
-        known.any(|it| round.contains(&it.time()) && is_value(it))
-            && self.word().for_marker(link, self.pace(link)) == Word::None
-    }
-
-    /// The interval may have changed while the sample has waited. The shorter one loses no round.
-    pub fn pace(&self, link: Link) -> Option<Pace> {
-        self.packed_pace(link).unpack()
-    }
-
-    fn packed_pace(&self, link: Link) -> PackedPace {
-        self.series.steps.pace().min(self.held[link].pace)
-    }
-
-    /// Chooses among the samples from `first` on, none of which is in flight or refused.
-    pub fn next(&self, first: Link, now: Millis) -> Next {
-        let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
-        let Some(oldest) = needed.next() else { return Next::Nothing };
-        if self.stored.is_past(self.held.stamp(oldest)) {
-            return Next::Goes(oldest, self.packed_pace(oldest));
-        }
-        if let Some(next) = self.next_beside_owner(oldest, now) {
-            return next;
-        }
-        let pace = self.pace(oldest);
-        let (link, awaited) = match self.held[oldest].kind {
-            _ if self.owner == Some(self.held[oldest.request].source) => (oldest, None),
-            Kind::StaleMarker if self.is_last_word(oldest) => (oldest, None),
-            Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, pace, now)),
-            Kind::Value | Kind::Down => {
-                let end = self.round_end(self.held[oldest].time, pace);
-                let end = self.before_scrape_after_down(oldest, end, pace).unwrap_or(end);
-                let is_in_round = |link: &Link| {
-                    self.held[*link].time <= end && self.held[*link].kind != Kind::StaleMarker
-                };
-                let rank = |link: &Link| {
-                    (
-                        self.held[*link].kind == Kind::Down,
-                        self.sources[self.held[link.request].source].rank,
-                    )
-                };
-                let best = needed
-                    .take_while(is_in_round)
-                    .fold(oldest, |best, link| std::cmp::min_by_key(best, link, rank));
-                (best, self.awaited_by_value(best, end, pace, now))
-            }
-        };
-        // Without a step it is unknown whether another source's sample is of the stored one's round.
-        let own = self.held[link.request].source;
-        let may_tell = |source: Slot| self.sources[source].is_live;
-        let is_other = |it: Stamp| it.source() != own && (may_tell(own) || may_tell(it.source()));
-        let awaits_step = pace.is_none() && self.stored.newest.is_some_and(is_other);
-        let due = self.due(link, pace);
-        let is_promoted =
-            |it: Stamp| it.time() >= self.held[link].time && self.sources.is_promoted(it.source());
-        let may_wait = !self.is_closing || !self.series.newest().any(is_promoted);
-        if let Some((awaited, due)) = awaited.filter(|_| may_wait) {
-            return Next::Waits { link, awaited: Some(awaited), due };
-        } else if may_wait && awaits_step && now < due {
-            return Next::Waits { link, awaited: None, due };
-        }
-        let word = match self.held[link].kind {
-            Kind::StaleMarker => self.word().for_marker(link, pace),
-            Kind::Value | Kind::Down => {
-                pace.map_or(Word::None, |it| self.word().against_value(link, it, now))
-            }
-        };
-        // The word takes two more rounds than a sample.
-        let due = due.after(Millis(pace.map_or(0, |pace| 2 * pace.step.unsigned_abs())));
-        if let Word::Open(source, horizon) = word
-            && let Some(end) = self.wait_for(link, (source, horizon), due, now).filter(|_| may_wait)
-        {
-            // The wait for a backlog can last for hours, and ends soon after that source goes on.
-            let due = if now < due { now.after(WORD_ASKED_EVERY) } else { end };
-            return Next::Waits { link, awaited: Some((source, horizon)), due };
-        }
-        match word {
-            Word::Final if self.held[link].kind != Kind::StaleMarker => Next::Withheld(link),
-            Word::None | Word::Open(..) | Word::Final => Next::Goes(link, self.packed_pace(oldest)),
-        }
-    }
-
-    /// Returns the time at which a sample has waited for a whole window.
-    fn due(&self, link: Link, pace: Option<Pace>) -> Millis {
-        let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
-        self.held[link.request].arrived.max(self.leads_since).after(step.max(self.hold_window))
-    }
-
-    fn is_last_word(&self, marker: Link) -> bool {
-        self.word().is_always_final(marker) && self.word().for_marker(marker, None) == Word::Final
-    }
-
-    /// Returns the end of the round of the oldest value that is needed.
-    fn round_end(&self, oldest: i64, pace: Option<Pace>) -> i64 {
-        let Some(pace) = pace else { return Stamp::TIME_MAX };
-        match self.stored.value_time.map(|time| time + pace.gap) {
-            Some(end) if oldest <= end => end,
-            Some(_) | None => oldest + pace.half(),
-        }
-    }
-
-    /// Returns an earlier end for the round of an uneven `up` with a failed scrape. That round is so wide that the
-    /// same source's next scrape would hide the failure.
-    fn before_scrape_after_down(&self, oldest: Link, end: i64, pace: Option<Pace>) -> Option<i64> {
-        let pace = pace.filter(|it| it.is_uneven())?;
-        let samples = self.held.chain(oldest).map(|link| &self.held[link]);
-        let down = samples.take_while(|it| it.time <= end).find(|it| it.kind == Kind::Down)?;
-        Some(end.min(down.time + pace.soonest() - 1))
-    }
-
-    fn awaited_by_value(
-        &self,
-        link: Link,
-        round_end: i64,
-        pace: Option<Pace>,
-        now: Millis,
-    ) -> Option<Wait> {
-        let (sample, is_down) = (self.held.stamp(link), self.held[link].kind == Kind::Down);
-        let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
-        // A source that has taken a series over does not wait each round for one that has stopped sending it.
-        let has_taken_over = self.stored.newest.is_some_and(|newest| newest.source() == own);
-        let is_recent =
-            |time: i64| pace.is_none_or(|it| horizon(time + it.gap, step) > sample.time());
-        let sends = |other| {
-            self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it.time()))
-        };
-        let is_better = |other| is_down || self.sources[other].rank < self.sources[own].rank;
-        // Each distance of an uneven series could be a gap, and the promoted source must not wait for each.
-        let minds_gaps = !(pace.is_some_and(Pace::is_uneven) && self.sources.is_promoted(own));
-        let leaves_gap = |pace: &Pace| {
-            self.stored.newest.is_some()
-                && self.stored.value_time.is_none_or(|time| sample.time() > time + pace.gap)
-        };
-        let gap_end =
-            pace.filter(leaves_gap).filter(|_| minds_gaps).map(|pace| sample.time() - pace.half());
-        // While the sources come back, one shard may have a hole that the source's first request had not.
-        let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
-        let own_hole = Some(sample.time()).filter(|it| is_return && *it > self.floor.whole_until);
-        let hole_end = own_hole.or(self.hole_until(own)).filter(|_| self.stored.newest.is_none());
-        let gap_end = gap_end.or(hole_end.map(|end| end - 1));
-        let round_end = match self.is_below_floor(link) {
-            true => round_end.max(self.floor.time + pace.map_or(0, |pace| pace.gap)),
-            false => round_end,
-        };
-        let wait = |other: Slot, until: i64| {
-            self.unless_passed(link, (other, horizon(until, step)), self.due(link, pace), now)
-        };
-        let by_rounds = |other: Slot| {
-            let is_preferred = is_better(other) && (sends(other) || !has_taken_over);
-            let until = if is_preferred { round_end } else { gap_end? };
-            let has_spoken = self.series.newest_of(other).is_some_and(|it| {
-                pace.map_or(it.time() >= sample.time(), |pace| it.time() + pace.soonest() > until)
-            });
-            wait(other, until).filter(|_| !has_spoken)
-        };
-        // Without known rounds, any backlog may have the series' beginning or fill a gap.
-        let has_rounds = self.stored.newest.is_some()
-            && self.series.steps.is_confirmed()
-            && pace.is_some_and(|it| !it.is_uneven());
-        let by_backlog = |other: Slot| {
-            let is_behind = self.series.newest_of(other).is_none_or(|it| it.time() < sample.time())
-                && self.sources[other].backlog.awaited_until(sample.time(), now).is_some();
-            wait(other, sample.time() - 1).filter(|_| is_behind)
-        };
-        self.others(own)
-            .find_map(|it| by_rounds(it).or_else(|| (!has_rounds).then(|| by_backlog(it))?))
-    }
-
-    fn awaited_by_marker(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Wait> {
-        let (marker, step) = (self.held.stamp(link), pace.map_or(0, |pace| pace.step));
-        let until = pace.map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
-        // A value of this round would have covered the marker.
-        let agrees = |newest: Stamp| {
-            let pause = pace.filter(|_| newest.is_marker()).map_or(0, Pace::soonest);
-            newest.time() + pause > marker.time()
-        };
-        let undecided = self
-            .others(marker.source())
-            .filter(|other| !self.series.newest_of(*other).is_some_and(agrees));
-        let (horizon, due) = (horizon(until, step), self.due(link, pace));
-        undecided.filter_map(|other| self.unless_passed(link, (other, horizon), due, now)).next()
-    }
-
-    /// The live sources that share this one's seat, or have sent the series. Some come twice.
-    fn others(&self, own: Slot) -> impl Iterator<Item = Slot> {
-        let senders = self.series.newest().map(Stamp::source);
-        let senders = senders.filter(move |other| *other != own && self.sources[*other].is_live);
-        self.sources[own].replicas.iter().copied().chain(senders)
-    }
-
-    fn unless_passed(
-        &self,
-        link: Link,
-        (source, horizon): (Slot, i64),
-        due: Millis,
-        now: Millis,
-    ) -> Option<Wait> {
-        if self.sources[source].has_passed(horizon) {
-            return None;
-        }
-        Some(((source, horizon), self.wait_for(link, (source, horizon), due, now)?))
-    }
-
-    /// Returns the end of the wait for a source that has not passed the horizon. `None`: it is over, or in vain.
-    fn wait_for(
-        &self,
-        link: Link,
-        (source, horizon): (Slot, i64),
-        due: Millis,
-        now: Millis,
-    ) -> Option<Millis> {
-        let Source { backlog, newest, .. } = &self.sources[source];
-        // A source that is far behind the present may be the one that this series is being stored from.
-        let is_far_behind = |stored: Stamp| {
-            stored.time() > *newest && stored.time().abs_diff(*newest) > self.hold_window.0
-        };
-        if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
-            return None;
-        }
-        // A source that is further ahead is refused for this series' sake, and the series must not wait for it.
-        // Samples before one that goes in this batch are about to end.
-        let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
-        let oldest = self.held[oldest.unwrap_or(link)].time;
-        let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
-        Some(due)
-            .filter(|due| now < *due)
-            .or_else(|| backlog.awaited_until(horizon.min(window_end), now))
-    }
+/// Returns how much older a sample is than the scrapes that it came with.
+#[inline(always)]
+fn age_ms(series: &Series, (request, time): (&HeldRequest, i64), source: &Source) -> i64 {
+    let has_age = !series.steps.is_scraped() && source.scrapes_since.is_some();
+    if has_age { request.reached.max(time) - time } else { 0 }
 }
 
 /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.

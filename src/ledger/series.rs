@@ -8,7 +8,7 @@ use bytes::{Buf as _, BufMut as _};
 use crate::ledger::link::Link;
 use crate::ledger::past::{PackedPast, Past};
 use crate::ledger::sources::Slot;
-use crate::ledger::steps::{Pace, Steps};
+use crate::ledger::steps::{Pace, PackedPace, Steps, Timing};
 use crate::wire::remote_write::samples::Kind;
 
 /// Time and source of a sample, and whether it is a stale marker, in 64 bits.
@@ -216,6 +216,11 @@ impl Series {
         self.past = past.pack();
     }
 
+    /// A late value is counted as lost, and no other sample of its round will be.
+    pub fn on_lost(&mut self, time: i64) {
+        self.on_stored(Stamp::new(time, self.stored.source(), Kind::Value));
+    }
+
     /// The endpoints have acknowledged a sample to another process.
     pub fn on_stored_elsewhere(&mut self, sample: Stamp) {
         self.on_stored(sample);
@@ -277,47 +282,69 @@ impl Series {
         self.newest.into_iter().filter_map(Stamp::some)
     }
 
+    /// Returns whether a further source's samples would not be remembered.
+    pub fn has_all_senders(&self) -> bool {
+        self.newest().count() == SENDERS_MAX
+    }
+
     /// Returns whether a sample is the newest of its source.
     #[inline(always)]
     pub fn is_newest(&self, sample: Stamp) -> bool {
         self.newest.contains(&sample)
     }
 
+    #[inline(always)]
     pub fn newest_of(&self, source: Slot) -> Option<Stamp> {
         self.newest().find(|newest| newest.source() == source)
     }
 
-    /// Does the work of [`Series::on_sample`] for a value that comes one step after its source's last, and is
-    /// the newest of all. Returns false for any other.
+    /// Does the work of [`Series::on_sample`] for a value that is the newest of all, follows a value, and leaves the
+    /// step as it is. Returns false for any other.
     #[inline(always)]
-    pub fn on_punctual(&mut self, sample: Stamp, pace: Pace) -> bool {
+    pub fn on_usual(&mut self, sample: Stamp, timing: Timing, pace: Pace) -> bool {
         let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
         let Some(place) = self.newest.iter().position(is_own) else { return false };
-        let is_punctual = self.newest.iter().all(|it| it.time() <= sample.time())
-            && self.steps.on_usual_distance(sample.time() - self.newest[place].time(), pace.step);
-        if is_punctual {
-            self.newest[place] = sample;
+        let (distance, mut steps) = (sample.time() - self.newest[place].time(), self.steps);
+        steps.on_distance(distance, timing);
+        let is_usual = distance > 0
+            && self.newest.iter().all(|it| it.time() <= sample.time())
+            && steps.pace().unpack() == Some(pace);
+        if is_usual {
+            (self.newest[place], self.steps) = (sample, steps);
         }
-        is_punctual
+        is_usual
     }
 
     /// A source has sent a sample. `rank` orders the sources, the best first. Returns the sample's own interval if
     /// it is of a backlog that the series has gone past: that says nothing about the present one.
-    pub fn on_sample(&mut self, sample: Stamp, rank: impl Fn(Slot) -> usize) -> Option<i64> {
+    pub fn on_sample(
+        &mut self,
+        sample: Stamp,
+        timing: Timing,
+        rank: impl Fn(Slot) -> usize,
+    ) -> Option<i64> {
         let is_own = |it: &&mut Stamp| it.some().is_some_and(|it| it.source() == sample.source());
         if let Some(last) = self.newest.iter_mut().find(is_own) {
             let distance = sample.time() - last.time();
             if distance <= 0 {
                 return None;
             }
-            let has_marker = std::mem::replace(last, sample).is_marker() || sample.is_marker();
+            let was_absent = std::mem::replace(last, sample).is_marker();
+            let has_marker = was_absent || sample.is_marker();
             let is_past = self.stored.time() >= sample.time() + distance;
             match self.steps.pace().unpack() {
                 // A scrape loop that was replaced writes its markers at the tick at which the new one scrapes.
-                Some(pace) if has_marker && distance <= pace.step - pace.soonest() => {}
-                Some(_) if is_past && self.steps.is_confirmed() => return Some(distance),
+                Some(pace) if has_marker && distance <= (pace.step - pace.soonest()).min(1_000) => {
+                }
+                // Intervals are whole seconds, unlike the distance after a scrape off its tick.
+                Some(_) if is_past && self.steps.is_confirmed() => {
+                    return Some(distance).filter(|it| PackedPace::of(*it).is_whole());
+                }
                 Some(pace) if is_past && distance >= pace.soonest() => {}
-                Some(_) | None => self.steps.on_distance(distance),
+                Some(_) | None => self.steps.on_distance(
+                    distance,
+                    Timing { has_hole: timing.has_hole || was_absent, ..timing },
+                ),
             }
             return None;
         }

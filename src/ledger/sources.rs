@@ -26,7 +26,7 @@ pub struct RankedSource {
     /// Sources with one number are replicas of each other.
     pub seat: u32,
     pub is_live: bool,
-    /// The promoted source of its seat has the last word about all series.
+    /// Its samples fill only gaps in series that the promoted source sends before and after.
     pub is_word_final: bool,
 }
 
@@ -56,14 +56,12 @@ pub struct Source {
     pub is_live: bool,
     /// The live sources of its seat, without itself.
     pub replicas: Vec<Slot>,
-    /// The oldest sample of recent requests with their arrival, ascending in both.
-    pushed: VecDeque<(Millis, i64)>,
-    /// The oldest sample of each request that waits for its answer, and so holds up its shard.
-    unanswered: Vec<i64>,
-    /// The oldest of both.
-    oldest: i64,
-    /// The end of its last pause of more than [`LATELY`], and `oldest` before that.
-    resumed: (Millis, i64),
+    /// The sources that have had most of its series in some census.
+    pub shares_with: Vec<Slot>,
+    /// The front of all its samples, and that of the ones with the times of scrapes. Old timestamps hold up only
+    /// the first.
+    oldest: Front,
+    pub scraped: Front,
     pub retries: Retries,
     pub backlog: Backlog,
     /// The latest [`horizon`] that a held sample waits for this source to pass, as of the last tick.
@@ -89,49 +87,91 @@ pub struct Source {
     pub counts: SampleCounts,
 }
 
-impl Source {
-    /// A request has come, or has been answered.
-    pub fn on_push(&mut self, oldest: i64, now: Millis) {
+/// The earliest time that a source's requests have had lately.
+#[derive(Debug)]
+pub struct Front {
+    /// The times of recent requests with their arrival, ascending in both.
+    pushed: VecDeque<(Millis, i64)>,
+    /// The time of each request that waits for its answer, and so holds up its shard.
+    unanswered: Vec<i64>,
+    /// The earliest of both.
+    time: i64,
+    /// The end of the last pause of more than [`LATELY`], and `time` before that.
+    resumed: (Millis, i64),
+}
+
+impl Front {
+    const NONE: Front = Front {
+        pushed: VecDeque::new(),
+        unanswered: Vec::new(),
+        time: i64::MIN,
+        resumed: (Millis(0), i64::MIN),
+    };
+
+    pub fn on_push(&mut self, time: i64, now: Millis) {
         while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
             self.pushed.pop_front();
         }
         if self.pushed.is_empty() {
-            self.resumed = (now, self.oldest);
+            self.resumed = (now, self.time);
         }
-        while self.pushed.back().is_some_and(|(_, time)| *time >= oldest) {
+        while self.pushed.back().is_some_and(|(_, later)| *later >= time) {
             self.pushed.pop_back();
         }
-        self.pushed.push_back((now, oldest));
-        self.back_since.get_or_insert(oldest);
-        self.oldest = self.unanswered.iter().fold(self.pushed[0].1, |all, one| all.min(*one));
-        self.retries.on_front(self.oldest, self.newest);
+        self.pushed.push_back((now, time));
+        self.time = self.unanswered.iter().fold(self.pushed[0].1, |all, one| all.min(*one));
     }
 
-    pub fn on_forwarded(&mut self, oldest: i64) {
-        self.unanswered.push(oldest);
-    }
-
-    pub fn on_answered(&mut self, oldest: i64, now: Millis) {
-        if let Some(place) = self.unanswered.iter().position(|time| *time == oldest) {
+    fn on_answered(&mut self, time: i64) {
+        if let Some(place) = self.unanswered.iter().position(|it| *it == time) {
             self.unanswered.swap_remove(place);
         }
+    }
+}
+
+impl Source {
+    /// A request has come, or has been answered.
+    pub fn on_push(&mut self, oldest: i64, now: Millis) {
+        self.oldest.on_push(oldest, now);
+        self.back_since.get_or_insert(oldest);
+        self.retries.on_front(self.oldest.time, self.newest);
+    }
+
+    /// The source waits for the answer to a request with these oldest samples: of all, and of the scraped ones.
+    pub fn on_forwarded(&mut self, oldest: i64, scraped: Option<i64>) {
+        self.oldest.unanswered.push(oldest);
+        self.scraped.unanswered.extend(scraped);
+    }
+
+    pub fn on_answered(&mut self, oldest: i64, scraped: Option<i64>, now: Millis) {
+        self.oldest.on_answered(oldest);
         self.on_push(oldest, now);
+        if let Some(scraped) = scraped {
+            self.scraped.on_answered(scraped);
+            self.scraped.on_push(scraped, now);
+        }
     }
 
     /// Returns the oldest sample that the source has pushed lately, or waits for.
     pub fn front(&self) -> Option<i64> {
-        (self.oldest != i64::MIN).then_some(self.oldest)
+        (self.oldest.time != i64::MIN).then_some(self.oldest.time)
+    }
+
+    /// Returns by how much old timestamps hold the front back, as those of a rule with a `query_offset` do.
+    pub fn old_timestamps_ms(&self) -> i64 {
+        self.scrapes_since.map_or(0, |_| self.scraped.time.max(self.oldest.time) - self.oldest.time)
     }
 
     /// Returns whether the source will bring no sample from before the time that [`horizon`] was given.
     pub fn has_passed(&self, horizon: i64) -> bool {
-        self.oldest > horizon
+        self.oldest.time > horizon
     }
 
-    /// Like [`Source::has_passed`], but gives all shards time to push after a pause: the first may be far ahead.
-    pub fn has_passed_with_all_shards(&self, horizon: i64, now: Millis) -> bool {
-        let (resumed, before) = self.resumed;
-        self.has_passed(horizon) && (before > horizon || now.since(resumed) > LATELY)
+    /// Returns the time at which all shards have had their turn after a pause, unless the source had passed the
+    /// horizon before it. The first shard may be far ahead.
+    pub fn all_shards_due(&self, horizon: i64) -> Option<Millis> {
+        let (resumed, before) = self.oldest.resumed;
+        (before <= horizon).then(|| resumed.after(LATELY))
     }
 }
 
@@ -179,7 +219,7 @@ impl Sources {
 
     /// Series may still name the slot's last source, so the slot that has rested longest is taken.
     fn add(&mut self, id: SourceId) -> Slot {
-        let (replicas, pushed, unanswered, counts) = Default::default();
+        let (replicas, shares_with, counts) = Default::default();
         let source = Source {
             id,
             seat: 0,
@@ -198,10 +238,9 @@ impl Sources {
             rank: 0,
             is_live: false,
             replicas,
-            pushed,
-            unanswered,
-            oldest: i64::MIN,
-            resumed: (Millis(0), i64::MIN),
+            shares_with,
+            oldest: Front::NONE,
+            scraped: Front::NONE,
             retries: Retries::default(),
             backlog: Backlog::default(),
             awaited_up_to: None,
@@ -283,11 +322,6 @@ impl Sources {
         others.filter_map(until).max().unwrap_or(i64::MIN)
     }
 
-    /// Returns the source itself, or the promoted one of its seat if it is forgotten and has no metrics any more.
-    pub fn heir_of(&self, slot: Slot) -> Slot {
-        self.promoted_beside(slot).filter(|_| self[slot].rank == usize::MAX).unwrap_or(slot)
-    }
-
     /// Returns the source that speaks for this one's seat about a time: the one that was promoted then.
     pub fn speaker(&self, slot: Slot, time: i64) -> Slot {
         let promoted = if self.is_promoted(slot) { slot } else { self[slot].replicas[0] };
@@ -295,12 +329,6 @@ impl Sources {
             Some((before, until)) if time <= until && self[before].is_live => before,
             Some(_) | None => promoted,
         }
-    }
-
-    /// Returns the first time about which a promoted source is the [speaker](Sources::speaker).
-    pub fn speaks_since(&self, promoted: Slot) -> i64 {
-        let predecessor = self[promoted].predecessor.filter(|(before, _)| self[*before].is_live);
-        predecessor.map_or(i64::MIN, |(_, until)| until + 1)
     }
 
     /// Returns whether no live source of its seat is better.

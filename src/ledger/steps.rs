@@ -1,17 +1,20 @@
 //! The interval of a series, from the distances between two samples of one source.
 //!
 //! The step is the shortest of the last four distances. A step that is too short stores a round twice, and
-//! one that is too long loses a round; so a shorter distance counts at once.
+//! one that is too long loses a round. A source that has stood still scrapes once off its tick, so a shorter distance
+//! counts only as the third in a row.
 //!
-//! Some exporters, such as cAdvisor, give each sample a time of its own. Such a series is *uneven*: its
-//! distances are no multiples of each other, as they are where scrapes were missed.
+//! A series whose samples have the times of a target's scrapes takes the interval of that `up`. Any other series of
+//! the target has *times of its own*, as cAdvisor's samples and the results of rules do.
 
 /// Distances are kept in [`DISTANCE_BITS`] of this many milliseconds: up to 13 minutes. A whole number of seconds,
 /// and one and a half times that, are exact.
 const UNIT_MS: i64 = 25;
 const DISTANCE_BITS: usize = 15;
 const DISTANCE_MAX: u16 = (1 << DISTANCE_BITS) - 1;
-const UNEVENNESS_SHIFT: usize = 4 * DISTANCE_BITS;
+const DISTANCES: u64 = (1 << (4 * DISTANCE_BITS)) - 1;
+/// Times a distance, it gives four of them.
+const EACH_DISTANCE: u64 = DISTANCES / DISTANCE_MAX as u64;
 
 /// A distance that is off a whole number of seconds by at most a hundredth is that number. Intervals are set in
 /// seconds, and the bounds of a round should not move with the jitter of the last scrapes.
@@ -20,12 +23,12 @@ const ALIGNED_PARTS: i64 = 100;
 /// A distance that is off by at most a tenth of the step is regular.
 const JITTER_PARTS: i64 = 10;
 
-/// An irregular distance adds this to the unevenness, and a regular one takes 1 off. A third of the
-/// distances of an uneven series look regular by chance.
-const IRREGULAR: u8 = 4;
-/// A scrape that is late once makes two irregular distances, and a change of the interval one for each
-/// replica. Neither may make a series uneven for long, so the limit is low.
-const UNEVENNESS_MAX: u8 = 3 * IRREGULAR;
+/// So many shorter distances in a row are left out: both replicas may have stood still together.
+const SHORT_IGNORED: u8 = 2;
+/// One sample may have the time of a scrape by chance.
+const MATCHES_MIN: u8 = 2;
+/// A scraped series outlasts one sample that is off, as the zero before a new counter is.
+const MATCHES_MAX: u8 = MATCHES_MIN + 1;
 
 /// A span of time in 16 bits. Zero stands for one that is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +44,12 @@ impl Span {
         Span(((ms + UNIT_MS / 2) / UNIT_MS) as u16)
     }
 
+    /// Returns whether a known span is a whole number of seconds, as intervals are.
+    #[inline(always)]
+    fn is_whole(self) -> bool {
+        self.ms().is_some_and(|it| it % 1000 == 0)
+    }
+
     fn min_known(self, other: Span) -> Span {
         // Zero wraps to the greatest.
         Span(self.0.wrapping_sub(1).min(other.0.wrapping_sub(1)).wrapping_add(1))
@@ -51,7 +60,24 @@ impl Span {
     }
 }
 
-/// Four distances, the newest in the lowest bits, and the unevenness above them.
+/// The relation of a sample's time to the scrapes of its target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    /// The target's interval; 0 if it is unknown.
+    pub interval: i64,
+    /// `None`: the scrapes around that time are not known.
+    pub is_of_scrape: Option<bool>,
+    /// The source has missed a scrape before its next sample, or the series was absent.
+    pub has_hole: bool,
+}
+
+impl Timing {
+    /// An `up` learns its interval from its own distances.
+    pub const OF_UP: Timing = Timing { interval: 0, is_of_scrape: Some(true), has_hole: false };
+}
+
+/// Four distances, the newest in the lowest bits. Above them two bits count the samples that have matched a
+/// scrape, and two the shorter distances in a row.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Steps(pub(super) u64);
 
@@ -69,58 +95,72 @@ impl Pace {
         self.step / 2
     }
 
-    pub fn is_uneven(self) -> bool {
-        self.gap > self.step + self.half()
-    }
-
     /// A source's next sample comes no sooner than this after its last one.
     pub fn soonest(self) -> i64 {
         self.step - self.step / JITTER_PARTS
     }
 }
 
-/// A [`Pace`] that may be unknown, in 32 bits.
+/// A [`Pace`] that may be unknown, in 16 bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PackedPace {
-    step: Span,
-    gap: Span,
-}
+pub struct PackedPace(Span);
 
 impl PackedPace {
-    /// Returns the pace of an even series with this interval.
-    pub fn even(ms: i64) -> PackedPace {
-        PackedPace::of_step(Span::of(ms))
+    pub fn of(ms: i64) -> PackedPace {
+        PackedPace(Span::of(ms))
     }
 
     #[inline(always)]
-    fn of_step(step: Span) -> PackedPace {
-        PackedPace { step, gap: Span(step.0.saturating_add(step.0 / 2)) }
-    }
-
     pub fn unpack(self) -> Option<Pace> {
-        Some(Pace { step: self.step.ms()?, gap: self.gap.ms()? })
+        self.0.ms().map(|step| Pace { step, gap: step + step / 2 })
     }
 
-    /// Returns the shorter step and the shorter gap, as far as they are known.
+    /// Returns whether the step is a whole number of seconds.
+    pub(super) fn is_whole(self) -> bool {
+        self.0.is_whole()
+    }
+
+    /// Returns the shorter one, as far as they are known.
     pub fn min(self, other: PackedPace) -> PackedPace {
-        PackedPace { step: self.step.min_known(other.step), gap: self.gap.min_known(other.gap) }
+        PackedPace(self.0.min_known(other.0))
     }
 }
 
 impl Steps {
-    pub fn on_distance(&mut self, ms: i64) {
-        let unevenness = match self.step().ms() {
-            Some(step) if !are_multiples(step, ms) => self.unevenness() + IRREGULAR,
-            Some(_) | None => self.unevenness().saturating_sub(1),
-        };
-        *self = self.with(Span::of(ms), unevenness.min(UNEVENNESS_MAX));
-    }
-
-    /// Returns the steps with a new distance in place of the oldest.
+    /// Takes the distance from a sample with this timing to its source's next one.
     #[inline(always)]
-    fn with(self, distance: Span, unevenness: u8) -> Steps {
-        let older = self.0 << DISTANCE_BITS & ((1 << UNEVENNESS_SHIFT) - 1);
-        Steps(u64::from(unevenness) << UNEVENNESS_SHIFT | older | u64::from(distance.0))
+    pub fn on_distance(&mut self, ms: i64, Timing { interval, is_of_scrape, has_hole }: Timing) {
+        // A slow rule may be evaluated at the very moment of a scrape.
+        let is_next = interval == 0 || 2 * ms <= 3 * interval || self.is_scraped();
+        let matches = match is_of_scrape {
+            Some(true) if is_next => (self.matches() + 1).min(MATCHES_MAX),
+            Some(false) => self.matches().saturating_sub(1),
+            Some(true) | None => self.matches(),
+        };
+        let ms = if is_of_scrape == Some(true) && is_next && interval > 0 { interval } else { ms };
+        let (new, step) = (Span::of(ms), self.step());
+        let is_odd = !new.is_whole() && (step.is_whole() || 2 * ms < interval);
+        let (shorts, distances) = match is_of_scrape {
+            Some(_) if matches >= MATCHES_MIN && interval > 0 => {
+                (0, u64::from(Span::of(interval).0) * EACH_DISTANCE)
+            }
+            _ if has_hole && step.ms().is_some_and(|step| ms > step && 2 * step >= interval) => {
+                (self.shorts(), self.0)
+            }
+            // A young step may span missed scrapes, so only an odd distance leaves it as it is.
+            _ if new < step
+                && (self.is_confirmed() || is_odd)
+                && (self.shorts() < SHORT_IGNORED || is_odd && 2 * ms < interval) =>
+            {
+                ((self.shorts() + 1).min(SHORT_IGNORED), self.0)
+            }
+            // The first distance was of a scrape off its tick.
+            _ if new.is_whole() && !step.is_whole() && self.distances()[1].0 == 0 => {
+                (0, u64::from(new.0))
+            }
+            _ => (0, self.0 << DISTANCE_BITS | u64::from(new.0)),
+        };
+        self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
     }
 
     #[inline(always)]
@@ -129,13 +169,24 @@ impl Steps {
     }
 
     #[inline(always)]
-    fn unevenness(self) -> u8 {
-        (self.0 >> UNEVENNESS_SHIFT) as u8
+    fn matches(self) -> u8 {
+        (self.0 >> (4 * DISTANCE_BITS)) as u8 & 3
+    }
+
+    #[inline(always)]
+    fn shorts(self) -> u8 {
+        (self.0 >> (4 * DISTANCE_BITS + 2)) as u8
     }
 
     #[inline(always)]
     fn step(self) -> Span {
         self.distances().into_iter().fold(Span::default(), Span::min_known)
+    }
+
+    /// Returns whether the samples have the times of their target's scrapes.
+    #[inline(always)]
+    pub fn is_scraped(&self) -> bool {
+        self.matches() >= MATCHES_MIN
     }
 
     /// Returns whether all four distances are known. Fewer may each span a missed scrape.
@@ -163,10 +214,6 @@ impl Steps {
         kept.unpack().or_else(|| self.pace().unpack())
     }
 
-    fn is_uneven(&self) -> bool {
-        self.unevenness() >= IRREGULAR
-    }
-
     /// Returns whether the distances take turns, as those of two senders with one interval do. A federation
     /// that leaves out every third sample makes them multiples.
     pub fn is_alternating(&self) -> bool {
@@ -177,43 +224,11 @@ impl Steps {
         is_same(a, c) && is_same(b, d) && ![a, 2 * a, a / 2].iter().any(|it| is_same(*it, b))
     }
 
-    /// Returns the pace if it is known, and the series is even.
-    #[inline(always)]
-    pub fn even_pace(&self) -> Option<PackedPace> {
-        let step = self.step();
-        (self.unevenness() == 0 && step.0 > 0).then_some(PackedPace::of_step(step))
-    }
-
-    /// Takes a distance of an even series that leaves its step as it is. Returns false for any other.
-    #[inline(always)]
-    pub fn on_usual_distance(&mut self, ms: i64, step: i64) -> bool {
-        let next = self.with(Span::of(ms), 0);
-        let is_usual =
-            next.step().ms() == Some(step) && (ms - step).abs() * JITTER_PARTS <= ms.min(step);
-        if is_usual {
-            *self = next;
-        }
-        is_usual
-    }
-
     /// Unknown until a source has sent two samples.
+    #[inline(always)]
     pub fn pace(&self) -> PackedPace {
-        let (step, longest) = (self.step(), self.distances().into_iter().max().unwrap_or_default());
-        let gap = match self.is_uneven() {
-            // A distance may be a gap itself, and must not make every shorter gap look usual.
-            true => longest.0.saturating_mul(2).min(step.0.saturating_mul(3)),
-            false => step.0.saturating_add(step.0 / 2),
-        };
-        PackedPace { step, gap: Span(gap) }
+        PackedPace(self.step())
     }
-}
-
-/// Returns whether both distances may be whole numbers of one interval, to a tenth of it.
-fn are_multiples(one: i64, other: i64) -> bool {
-    let (short, long) = (one.min(other).max(1), one.max(other));
-    let rest = long % short;
-    // Beyond three intervals, the jitter of the short distance adds up to more than the tenth.
-    long > 3 * short + short / 2 || rest.min(short - rest) <= short / JITTER_PARTS
 }
 
 #[cfg(test)]
@@ -222,7 +237,7 @@ mod tests {
 
     fn pace_after(distances: &[i64]) -> Option<Pace> {
         let mut steps = Steps::default();
-        distances.iter().for_each(|ms| steps.on_distance(*ms));
+        distances.iter().for_each(|ms| steps.on_distance(*ms, Timing::default()));
         steps.pace().unpack()
     }
 
@@ -242,19 +257,30 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_interval_counts_at_once_and_a_longer_one_after_four_distances() {
+    fn a_shorter_interval_counts_after_three_distances_and_a_longer_one_after_four() {
         let step = |distances: &[i64]| pace_after(distances).map(|pace| pace.step);
+        let after_four = |distances: &[i64]| step(&[&[32_000; 4], distances].concat());
+        assert_eq!(after_four(&[100, 7_000, 32_000, 100]), Some(32_000));
+        assert_eq!(after_four(&[16_000, 16_000, 16_000]), Some(16_000));
+        assert_eq!([[16_000, 3_300], [3_300, 16_000]].map(|it| step(&it)), [Some(16_000); 2]);
         assert_eq!(step(&[32_000, 32_000, 16_000]), Some(16_000));
         assert_eq!(step(&[16_000, 32_000, 32_000, 32_000]), Some(16_000));
         assert_eq!(step(&[16_000, 32_000, 32_000, 32_000, 32_000]), Some(32_000));
     }
 
     #[test]
-    fn an_uneven_series_has_a_gap_only_beyond_twice_its_longest_distance_or_three_steps() {
-        assert_eq!(pace_after(&[11_200, 14_400]), Some(Pace { step: 11_200, gap: 28_800 }));
-        assert_eq!(
-            pace_after(&[11_200, 14_400, 16_000, 96_000]),
-            Some(Pace { step: 11_200, gap: 33_600 })
-        );
+    fn a_series_takes_its_targets_interval_and_is_scraped_from_its_second_match_on() {
+        let mut steps = Steps::default();
+        let mut on = |ms, is_of_scrape| {
+            steps.on_distance(ms, Timing { interval: 15_000, is_of_scrape, has_hole: false });
+            (steps.pace().unpack().map(|it| it.step), steps.is_scraped())
+        };
+        // The zero before a new counter, and a rule that is evaluated at the moment of each fourth scrape.
+        assert_eq!(on(300, None), (Some(300), false));
+        assert_eq!([(); 2].map(|()| on(60_000, Some(true)).1), [false; 2]);
+        assert_eq!([(); 2].map(|()| on(15_000, Some(true)).1), [false, true]);
+        assert_eq!([(); 4].map(|()| on(60_000, Some(true))), [(Some(15_000), true); 4]);
+        assert_eq!(on(300, Some(false)), (Some(15_000), true));
+        assert!(!on(11_000, Some(false)).1);
     }
 }

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::election::source::SourceId;
+use crate::ledger::scrapes::{Scrapes, Stretch};
 use crate::ledger::series::{Series, Stamp};
 use crate::ledger::sources::{Slot, Sources, horizon};
 use crate::ledger::table::SeriesTable;
-use crate::ledger::targets::{Run, Target, Targets};
+use crate::ledger::targets::{Target, Targets};
+use crate::wire::remote_write::samples::Kind;
 
 /// The odd targets of a source that are named.
 const WORST_MAX: usize = 5;
@@ -124,9 +126,11 @@ fn is_current(sources: &Sources, source: Slot, time: i64, step: i64) -> bool {
 
 fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> TargetCount {
     let mut count = TargetCount::default();
-    for target in targets.iter_mut() {
-        count.reached += usize::from(good_run(target, sources, source).is_some());
-        if let Some(odd) = oddity(target, sources, source) {
+    for target in targets.iter_mut().filter(|it| it.has_up()) {
+        let mut ups = target.scrapes.iter();
+        let odd = ups.clone().filter_map(|it| oddity(target, it, sources, source)).min();
+        count.reached += usize::from(ups.any(|it| good_stretch(it, sources, source).is_some()));
+        if let Some(odd) = odd {
             target.is_odd = true;
             count.lacking[odd.lack as usize] += 1;
             count.worst.insert(count.worst.partition_point(|it| *it < odd), odd);
@@ -136,29 +140,38 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
     count
 }
 
-fn good_run(target: &Target, sources: &Sources, source: Slot) -> Option<Run> {
-    let step = if target.step > 0 { target.step } else { UNKNOWN_STEP_MS };
-    let run = target.runs.iter().find(|run| run.source == source)?;
-    (run.failed.is_none() && is_current(sources, source, run.newest, step)).then_some(*run)
+/// Returns the stretch of good scrapes that a source is in.
+fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<Stretch> {
+    let (log, step) = (scrapes.log(source)?, scrapes.pace().map_or(UNKNOWN_STEP_MS, |it| it.step));
+    let (newest, kind) = log.newest();
+    log.last_stretch().filter(|_| kind == Kind::Value && is_current(sources, source, newest, step))
 }
 
-fn oddity(target: &Target, sources: &Sources, source: Slot) -> Option<OddTarget> {
-    let (own, step) = (&sources[source], Some(target.step).filter(|step| *step > 0)?);
-    let other = own.replicas.iter().find_map(|replica| good_run(target, sources, *replica))?;
-    let last = target.runs.iter().find(|run| run.source == source).map(|run| run.newest + step);
+fn oddity(
+    target: &Target,
+    scrapes: &Scrapes,
+    sources: &Sources,
+    source: Slot,
+) -> Option<OddTarget> {
+    let (own, log, step) = (&sources[source], scrapes.log(source), scrapes.pace()?.step);
+    let mut replicas = own.replicas.iter();
+    let (had_by, other) =
+        replicas.find_map(|it| Some((*it, good_stretch(scrapes, sources, *it)?)))?;
+    let last = log.and_then(|it| it.last_stretch()).map(|it| it.last + step);
     // The first round that the replica has and this source lacks.
-    let since = other.since.max(own.back_since?).max(last.unwrap_or(i64::MIN));
-    let (second, failed) = (since + step / 2, target.failed_at(source));
+    let since = other.first.max(own.back_since?).max(last.unwrap_or(i64::MIN));
+    let failed = log.map(|it| it.newest()).filter(|it| it.1 == Kind::Down).map(|it| it.0);
+    let second = since + step / 2;
     let often = target.fills.filter(|it| {
         let is_lasting = it.minutes.trailing_zeros() < FILLED_MINUTES_MIN;
         it.lacked_by == source && it.minutes.count_ones() >= FILLED_MINUTES_MIN && is_lasting
     });
     let (lack, since) = match failed {
-        Some(failed) if failed >= second && other.newest >= since => (Lack::Unreachable, since),
-        _ if other.newest >= second && own.has_passed(horizon(since + 2 * step, step)) => {
+        Some(failed) if failed >= second && other.last >= since => (Lack::Unreachable, since),
+        _ if other.last >= second && own.has_passed(horizon(since + 2 * step, step)) => {
             (Lack::Absent, since)
         }
         _ => (Lack::Unsteady, often?.since),
     };
-    Some(OddTarget { lack, since, name: target.name.clone(), had_by: sources[other.source].id })
+    Some(OddTarget { lack, since, name: target.name.clone(), had_by: sources[had_by].id })
 }

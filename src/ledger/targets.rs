@@ -1,56 +1,42 @@
-//! The times at which each source has scraped each target well, by its series `up`.
+//! The targets of a group, each with its [scrapes](super::scrapes).
 //!
-//! A promoted source that scrapes a target well and lacks one of its series has dropped or renamed that
-//! series on purpose. Filling it in from a standby would double every sum over the target.
+//! A target is a `job` and an `instance`. It may have several `up`, as a kubelet has one for each path, and nothing
+//! says which of them a series belongs to. So a source has a target's round only if it has it for each `up`.
 //!
-//! A target also keeps what the [survey](super::survey) tells operators: failed scrapes, fills, and its name.
+//! Series without a target, as the results of rules, share one log. It tells when each source was there at all.
+//!
+//! A target also keeps what the [survey](super::survey) tells operators: fills, and its name.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use crate::base::text::shortened;
-use crate::ledger::series::Stamp;
+use crate::ledger::scrapes::{Presence, Question, Scrapes};
+use crate::ledger::series::{Series, Stamp};
 use crate::ledger::sources::Slot;
-use crate::ledger::steps::Pace;
+use crate::ledger::steps::{Pace, PackedPace, Steps, Timing};
+use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::{Kind, TargetId};
 
-/// Memory of a target with two sources, in both collections.
-const TARGET_BYTES: usize = 256;
+/// Memory of a target with one `up` and two sources, in both collections.
+const TARGET_BYTES: usize = 512;
+/// With so many `up`, `job` and `instance` name no single target. Its series are then filled one by one.
+const UPS_MAX: usize = 8;
+/// Failures are remembered for series whose labels name no target or another one, as a Pushgateway's do.
+const FAILURES_MAX: usize = 1024;
 /// Targets of a group that have a name. Only odd ones get one, and further ones are counted without.
 const NAMES_MAX: usize = 10_000;
 /// Memory of a name, at most.
 const NAME_BYTES_MAX: usize = 200;
 
-/// Says when the promoted source's word about a sample's series is final.
+/// The place of a sample's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope(u32);
 
 impl Scope {
-    pub const NEVER: Scope = Scope(u32::MAX);
+    pub const NO_TARGET: Scope = Scope(u32::MAX);
     /// Alerts are opinions, and a mixture of two is wrong.
-    pub const ALWAYS: Scope = Scope(u32::MAX - 1);
-}
-
-/// A source's latest scrapes of a target, of which no two in a row are missing or have failed.
-///
-/// A single scrape may be missing: the reload that brings a relabelling can cost a scrape.
-#[derive(Clone, Copy, Debug)]
-pub struct Run {
-    pub source: Slot,
-    pub since: i64,
-    /// Each scrape from this one to the newest has succeeded.
-    pub whole_since: i64,
-    pub newest: i64,
-    /// The newest of the later scrapes, which have all failed.
-    pub failed: Option<i64>,
-}
-
-impl Run {
-    /// Returns whether a scrape is known to have failed at this time or later. An earlier failure says nothing:
-    /// the shard with `up` may be behind.
-    pub fn has_failed_since(&self, time: i64) -> bool {
-        self.failed >= Some(time)
-    }
+    pub const ALERT: Scope = Scope(u32::MAX - 1);
 }
 
 /// The samples of a target that a standby has filled in lately.
@@ -66,11 +52,8 @@ pub struct Fills {
 
 #[derive(Debug, Default)]
 pub struct Target {
-    pub runs: Vec<Run>,
-    /// The newest failed scrape of each source that has had one.
-    failures: Vec<Stamp>,
-    /// The interval of its scrapes; 0 until that is known.
-    pub step: i64,
+    /// One for each `up`, or a single one of all series if the target has none.
+    pub scrapes: Vec<Scrapes>,
     pub fills: Option<Fills>,
     pub name: Option<Arc<str>>,
     /// An operator may ask for it, so it needs a name.
@@ -79,29 +62,72 @@ pub struct Target {
     minute: u8,
 }
 
-impl Target {
-    pub fn failed_at(&self, source: Slot) -> Option<i64> {
-        self.failures.iter().find(|it| it.source() == source).map(|it| it.time())
-    }
-
-    fn on_failed(&mut self, scrape: Stamp) {
-        match self.failures.iter_mut().find(|it| it.source() == scrape.source()) {
-            Some(last) if scrape.time() <= last.time() => {}
-            Some(last) => *last = scrape,
-            None => self.failures.push(scrape),
-        }
-        self.is_odd = true;
-    }
-}
+/// A sample's target, the sample, and its source's sample before it.
+type Times = (Scope, Stamp, Option<Stamp>);
 
 #[derive(Debug, Default)]
 pub struct Targets {
     scopes: HashMap<TargetId, Scope>,
     all: Vec<Target>,
     free: Vec<Scope>,
+    /// Stands for all series without a target.
+    no_target: Target,
+    /// The first failed scrape of each stretch of failures, of any target.
+    failures: VecDeque<Stamp>,
     names: usize,
-    /// The samples of a target come in a row.
+    /// The samples of a target come in a row, and mostly have the same times.
     last: Option<((TargetId, u8), Scope)>,
+    last_timing: Option<(Times, Timing)>,
+}
+
+impl Target {
+    pub fn has_up(&self) -> bool {
+        self.scrapes.first().is_some_and(|it| it.up != SeriesIndex::NONE)
+    }
+
+    fn on_scrape(
+        &mut self,
+        up: SeriesIndex,
+        source: Slot,
+        scrape: (i64, Kind),
+        steps: Steps,
+    ) -> bool {
+        if up != SeriesIndex::NONE && !self.has_up() {
+            self.scrapes.clear();
+        }
+        if self.scrapes.len() < UPS_MAX && self.scrapes.iter().all(|it| it.up != up) {
+            self.scrapes.reserve_exact(1);
+            self.scrapes.push(Scrapes::new(up));
+        }
+        let Some(scrapes) = self.scrapes.iter_mut().find(|it| it.up == up) else { return false };
+        scrapes.minute = self.minute;
+        scrapes.on_scrape(source, scrape, steps)
+    }
+
+    /// Returns the shortest interval of its `up`.
+    fn pace(&self) -> PackedPace {
+        let ups = self.scrapes.iter().filter(|_| self.has_up());
+        ups.fold(PackedPace::default(), |all, one| all.min(one.steps.pace()))
+    }
+
+    fn timing(&self, before: Stamp, time: i64) -> Timing {
+        let logs = self.scrapes.iter().filter_map(|it| Some((it, it.log(before.source())?)));
+        let found = logs.clone().find(|(_, log)| log.scrape_at(before.time()).is_some());
+        let is_known = logs.clone().any(|(_, log)| log.remembers(before.time()));
+        let pace = found.map_or_else(|| self.pace(), |(it, _)| it.steps.pace());
+        let is_of_scrape = (found.is_some() || is_known).then_some(found.is_some());
+        let is_whole = |it| self.is_whole(before.source(), [before.time(), time], it);
+        // A series that has left out two good scrapes is slower than its target.
+        let is_slow = |pace: Pace| {
+            logs.clone().any(|(_, log)| log.good_ms([before.time(), time]) >= 2 * pace.step)
+        };
+        let has_hole = pace.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
+        Timing { interval: pace.unpack().map_or(0, |it| it.step), is_of_scrape, has_hole }
+    }
+
+    fn is_whole(&self, source: Slot, times: [i64; 2], pace: Pace) -> Option<bool> {
+        self.scrapes.iter().filter_map(|it| it.is_whole(source, times, pace)).min()
+    }
 }
 
 impl Targets {
@@ -109,7 +135,7 @@ impl Targets {
     pub fn scope_of(&mut self, id: TargetId, minute: u8) -> Scope {
         match self.last {
             Some((last, scope)) if last == (id, minute) => scope,
-            _ if id == TargetId::NONE => Scope::NEVER,
+            _ if id == TargetId::NONE => Scope::NO_TARGET,
             _ => self.look_up(id, minute),
         }
     }
@@ -125,37 +151,137 @@ impl Targets {
         scope
     }
 
-    /// A source has sent `up`, a series of this pace.
-    pub fn on_up(&mut self, scope: Scope, sample: Stamp, kind: Kind, pace: Option<Pace>) {
-        let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
-        target.step = pace.map_or(target.step, |pace| pace.step);
-        if kind == Kind::Down {
-            target.on_failed(sample);
+    fn target(&self, scope: Scope) -> &Target {
+        self.all.get(scope.0 as usize).unwrap_or(&self.no_target)
+    }
+
+    /// A source has sent a sample of `up`, whose series has taken it already.
+    pub fn on_up(&mut self, scope: Scope, up: (SeriesIndex, Steps), sample: Stamp, kind: Kind) {
+        let ((index, steps), source, time) = (up, sample.source(), sample.time());
+        self.last_timing = None;
+        if kind != Kind::StaleMarker {
+            self.no_target.on_scrape(SeriesIndex::NONE, source, (time, Kind::Value), steps);
         }
-        let (runs, source, time) = (&mut target.runs, sample.source(), sample.time());
-        let begun = Run { source, since: time, whole_since: time, newest: time, failed: None };
-        match (runs.iter_mut().find(|run| run.source == source), kind) {
-            (Some(run), _) if time <= run.newest => {}
-            (Some(run), Kind::Value) => {
-                let distance = time - run.newest;
-                *run = match pace {
-                    _ if run.failed.is_none() && pace.is_none_or(|it| distance <= it.gap) => {
-                        Run { newest: time, ..*run }
-                    }
-                    Some(pace) if distance <= pace.gap + pace.step => {
-                        Run { since: run.since, ..begun }
-                    }
-                    Some(_) | None => begun,
-                };
-            }
-            (Some(run), Kind::Down | Kind::StaleMarker) => run.failed = run.failed.max(Some(time)),
-            (None, Kind::Value) => runs.push(begun),
-            (None, Kind::Down | Kind::StaleMarker) => {}
+        let has_failed = self.all.get_mut(scope.0 as usize).map_or(kind != Kind::Value, |target| {
+            target.is_odd |= kind == Kind::Down;
+            target.on_scrape(index, source, (time, kind), steps)
+        });
+        if has_failed {
+            self.failures.truncate(FAILURES_MAX - 1);
+            self.failures.push_front(Stamp::new(time, source, Kind::StaleMarker));
         }
     }
 
-    pub fn run(&self, scope: Scope, source: Slot) -> Option<Run> {
-        self.all.get(scope.0 as usize)?.runs.iter().copied().find(|run| run.source == source)
+    /// Takes a sample other than `up` before its series does, and says how the one before it was timed.
+    #[inline(always)]
+    pub fn on_sample(&mut self, scope: Scope, sample: Stamp, series: &Series) -> Timing {
+        let key = (scope, sample, series.newest_of(sample.source()));
+        match self.last_timing {
+            Some((last, timing)) if last == key => timing,
+            _ => self.on_new_time(key, series.steps),
+        }
+    }
+
+    fn on_new_time(&mut self, key: Times, steps: Steps) -> Timing {
+        let (scope, sample, before) = key;
+        let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
+        if !target.has_up() && !sample.is_marker() {
+            // A slow series must not bridge a failed scrape of the target.
+            let known = target
+                .scrapes
+                .first()
+                .filter(|it| scope != Scope::NO_TARGET && it.minute == target.minute);
+            let steps = known
+                .map(|it| it.steps)
+                .filter(|it| it.pace().min(steps.pace()) == it.pace())
+                .unwrap_or(steps);
+            target.on_scrape(
+                SeriesIndex::NONE,
+                sample.source(),
+                (sample.time(), Kind::Value),
+                steps,
+            );
+        }
+        let timing = before.filter(|_| target.has_up()).map(|it| target.timing(it, sample.time()));
+        self.last_timing.insert((key, timing.unwrap_or_default())).1
+    }
+
+    pub fn has_up(&self, scope: Scope) -> bool {
+        self.target(scope).has_up()
+    }
+
+    pub fn pace(&self, scope: Scope) -> PackedPace {
+        self.target(scope).pace()
+    }
+
+    /// Says whether a better source has the round of a sample.
+    pub fn presence(&self, scope: Scope, question: Question) -> Presence {
+        let all = &self.target(scope).scrapes;
+        // A path that the standby does not reach either says nothing about its samples.
+        let counts = |it: &&Scrapes| {
+            let own = it.log(question.sample.source());
+            all.len() == 1 || own.is_some_and(|log| log.newest().1 == Kind::Value)
+        };
+        let answers = all.iter().filter(counts).map(|it| it.presence(question));
+        answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
+    }
+
+    /// Says whether a stale marker is of a good scrape, and so ends its series on purpose.
+    pub fn presence_at(&self, scope: Scope, marker: Stamp, series: Steps) -> Presence {
+        let (source, time, all) = (marker.source(), marker.time(), &self.target(scope).scrapes);
+        let kind = match scope {
+            _ if self.is_of_failure(marker, series) => Some(Kind::Down),
+            Scope::NO_TARGET => Some(Kind::Value),
+            _ => all
+                .iter()
+                .filter_map(|it| it.log(source)?.scrape_at(time))
+                .max_by_key(|it| *it != Kind::Value),
+        };
+        match kind {
+            Some(Kind::Value) => Presence::Scraped { resumed: None },
+            Some(Kind::Down | Kind::StaleMarker) => Presence::Missed,
+            None => {
+                let answers = all.iter().map(|it| it.presence_at(marker, series));
+                answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
+            }
+        }
+    }
+
+    /// Returns whether a source has sent an `up` of a good scrape at this time or later.
+    pub fn has_scraped_since(&self, scope: Scope, source: Slot, time: i64) -> bool {
+        let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(source));
+        self.has_up(scope) && logs.any(|it| it.last_good() >= Some(time))
+    }
+
+    /// Returns whether a sample is a stale marker with the time of a failed scrape, which its labels do not name.
+    pub fn is_of_failure(&self, sample: Stamp, series: Steps) -> bool {
+        sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
+    }
+
+    /// Returns whether a stale marker is of a scrape loop that has ended.
+    pub fn has_left_at(&self, scope: Scope, marker: Stamp) -> bool {
+        let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(marker.source()));
+        logs.any(|it| it.scrape_at(marker.time()) == Some(Kind::StaleMarker))
+    }
+
+    /// Returns whether a source has missed no scrape of a target between two times.
+    pub fn is_whole(&self, scope: Scope, source: Slot, times: [i64; 2], pace: Pace) -> bool {
+        self.target(scope).is_whole(source, times, pace) == Some(true)
+    }
+
+    /// Returns whether a target's `up` looks as if two senders shared one name.
+    pub fn is_alternating(&self, scope: Scope) -> bool {
+        let target = self.target(scope);
+        target.has_up() && target.scrapes[0].steps.is_alternating()
+    }
+
+    /// Returns whether a source's `up` comes after a scrape that was left out, as in a restart.
+    pub fn follows_hole(&self, scope: Scope, up: SeriesIndex, sample: Stamp) -> bool {
+        let scrapes = self.target(scope).scrapes.iter().find(|it| it.up == up);
+        let known = scrapes.and_then(|it| it.log(sample.source()).zip(it.pace()));
+        known.is_some_and(|(log, pace)| {
+            !sample.is_marker() && sample.time() > log.newest().0 + pace.gap
+        })
     }
 
     /// A standby's sample of this time was stored in place of the promoted source's.
@@ -185,9 +311,10 @@ impl Targets {
 
     /// Forgets the targets for whose last minute `has_ended` returns true. To be called once a minute.
     pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool) {
-        self.last = None;
+        (self.last, self.last_timing) = (None, None);
         self.scopes.retain(|_, scope| {
             let target = &mut self.all[scope.0 as usize];
+            target.scrapes.retain(|it| !has_ended(it.minute));
             let has_ended = has_ended(target.minute);
             target.fills.iter_mut().for_each(|fills| fills.minutes <<= 1);
             target.fills.take_if(|fills| fills.minutes == 0);
@@ -201,6 +328,19 @@ impl Targets {
     }
 
     pub fn bytes(&self) -> usize {
-        self.all.len() * TARGET_BYTES + self.names * NAME_BYTES_MAX
+        self.all.len() * TARGET_BYTES
+            + self.names * NAME_BYTES_MAX
+            + self.failures.len() * size_of::<Stamp>()
+    }
+}
+
+/// Returns the answer of two `up` together.
+fn weaker(one: Presence, other: Presence) -> Presence {
+    match (one, other) {
+        (Presence::Missed, _) | (_, Presence::Missed) => Presence::Missed,
+        (unknown @ Presence::Unknown(..), _) | (_, unknown @ Presence::Unknown(..)) => unknown,
+        (Presence::Scraped { resumed }, Presence::Scraped { resumed: later }) => {
+            Presence::Scraped { resumed: resumed.min(later) }
+        }
     }
 }

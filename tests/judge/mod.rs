@@ -82,20 +82,6 @@ impl Case<'_> {
         all
     }
 
-    /// Returns the greatest number of missing samples that lie a scrape apart: nine tenths of an interval.
-    pub fn missing_rounds(&self) -> u64 {
-        let (mut rounds, mut next) = (0, i64::MIN);
-        for finding in self.findings() {
-            if let Finding::Missing { sample, .. } = finding
-                && sample.time >= next
-            {
-                let scrape = (self.interval)(sample.time).shortest * 9 / 10;
-                (rounds, next) = (rounds + 1, sample.time + scrape);
-            }
-        }
-        rounds
-    }
-
     fn out_of_order(&self) -> impl Iterator<Item = Finding> {
         let mut newest: Option<Sample> = None;
         self.stored.iter().filter_map(move |&sample| {
@@ -193,22 +179,6 @@ mod tests {
             assert_eq!(findings(both, stored), [""; 0], "{stored}");
         }
         assert_eq!(findings("a0 b4 a10! b14! a20 b24", "a0 a10! a20"), [""; 0]);
-    }
-
-    #[test]
-    fn a_round_that_several_replicas_have_is_missing_once() {
-        let cases = [
-            ("a0 b4 a10 b14 a20 b24 a30", "a0 a30", 2),
-            ("a0 b4 a10 b24 a30", "a0 a30", 2),
-            ("a0 b4 b14 a30", "a0 a30", 1),
-            ("a0 b5 a10 b15 a20 b25", "", 3),
-            ("a0 b4 a10 b14 a20", "a0 b14 a20", 0),
-        ];
-        for (acknowledged, stored, expected) in cases {
-            let (acknowledged, stored) = (&samples(acknowledged), &samples(stored));
-            let case = Case { acknowledged, stored, interval: &|_| Interval::even(10_000, 20) };
-            assert_eq!(case.missing_rounds(), expected, "{acknowledged:?}");
-        }
     }
 
     #[test]

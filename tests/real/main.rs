@@ -55,5 +55,6 @@ mod storage;
 mod storage_down;
 mod tap;
 mod target;
+mod twin;
 mod verdict;
 mod versions;

@@ -59,6 +59,8 @@ struct Run {
     /// Each running replica with its current configuration.
     replicas: [Option<(Prometheus, String)>; 2],
     absences: Vec<(usize, i64)>,
+    /// The times at which a replica has woken.
+    wakings: Vec<i64>,
     before_proxy: Recorder,
     _balancer: Option<Balancer>,
     /// Each node with its admin port.
@@ -98,6 +100,7 @@ impl Run {
             jobs,
             replicas: [None, None],
             absences: Vec::new(),
+            wakings: Vec::new(),
             before_proxy: Recorder::start(
                 balancer.as_ref().map_or(addresses[0], Balancer::address),
             ),
@@ -153,6 +156,15 @@ impl Run {
         self.start_replica(replica);
     }
 
+    /// Lets a replica stand still for a time that is no multiple of an interval.
+    fn freeze(&mut self, replica: usize) {
+        let (running, _) = self.replicas[replica].as_ref().expect("it runs");
+        running.freeze();
+        thread::sleep(Duration::from_millis(5_300));
+        running.thaw();
+        self.wakings.push(now_ms());
+    }
+
     /// Hands each replica the configuration of the moment, until this second of the scenes.
     fn play_until(&mut self, second: i64) {
         while self.exporter.second() < second {
@@ -178,6 +190,7 @@ impl Run {
                 delivered: self.before_storage.record(),
                 pushed: self.before_proxy.record(),
                 absences: &self.absences,
+                wakings: &self.wakings,
                 period: period.clone(),
             })
         };
@@ -227,6 +240,26 @@ fn restart_in_turn_and_kill(name: &'static str, nodes: usize) {
     run.play_until(27);
     run.restart(0, Prometheus::kill);
     run.finish();
+}
+
+fn stand_still_in_turn(name: &'static str, nodes: usize) {
+    let mut run = Run::start(name, [CALM, FAILING].concat(), nodes, &[]);
+    for (replica, until) in [(0, 13), (1, 24), (0, 30)] {
+        run.play_until(run.exporter.second() + 2);
+        run.freeze(replica);
+        run.play_until(until);
+    }
+    assert!(run.finish().stored["calm"][1] > 0, "the standby has filled in");
+}
+
+#[test]
+fn replicas_that_stand_still_among_failing_scrapes_cost_no_round_and_double_none() {
+    stand_still_in_turn("merge-still", 1);
+}
+
+#[test]
+fn replicas_that_stand_still_among_failing_scrapes_cost_no_round_and_double_none_on_two_nodes() {
+    stand_still_in_turn("merge-still-cluster", 2);
 }
 
 #[test]

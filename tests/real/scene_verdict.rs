@@ -13,7 +13,7 @@ use crate::scenes::{BUCKET, BUCKET_BOUNDS, COUNTER, Job, Scene};
 /// Prometheus aligns punctual scrapes, and the proxy knows an interval to 16 ms.
 const JITTER_MIN_MS: i64 = 20;
 
-/// A series with a late scrape counts as uneven for at most so many rounds.
+/// Late scrapes of a busy machine can shorten the interval that the proxy knows, for at most so many rounds.
 const UNEVEN_ROUNDS: i64 = 12;
 /// The longest wait of a sample in a default batch.
 const BATCH_WAIT_MS: i64 = 5_000;
@@ -23,6 +23,8 @@ enum Limit {
     /// The series begins one round after its first sample, or with a sample that has overtaken the first two in an
     /// earlier batch.
     AtBegin,
+    /// The sample is of a target's first or last scrape, which the other replica has made less than a round apart.
+    FirstOrLastScrape,
     /// A replica scraped the sample while it was lost: after its restart, or cut off.
     Late,
     /// The busy machine has delayed a scrape by more than a tenth of the interval.
@@ -40,6 +42,8 @@ pub struct World<'w> {
     pub delivered: Record,
     /// Replica and time of each restart, and of each cut between it and the proxy.
     pub absences: &'w [(usize, i64)],
+    /// The times at which a replica has woken after standing still. Its scrape off the tick then excuses nothing.
+    pub wakings: &'w [i64],
     /// Samples of this time are judged.
     pub period: Range<i64>,
 }
@@ -129,6 +133,11 @@ impl SceneVerdict {
                         || series.is_overtaken(sample, after) =>
                 {
                     (sample, Some(Limit::AtBegin))
+                }
+                Finding::Missing { sample, before, after }
+                    if series.is_first_or_last(sample, before, after) =>
+                {
+                    (sample, Some(Limit::FirstOrLastScrape))
                 }
                 Finding::Missing { sample, .. } | Finding::FalseMarker { goes_on: sample, .. } => {
                     (sample, series.limit_of(sample, lost))
@@ -238,7 +247,13 @@ impl<'w> Witness<'w> {
             let rest = (it.time - last.insert(it.replica, it.time)?) % interval;
             Some((it.time, rest.min(interval - rest)))
         });
-        let deviations = deviations.collect();
+        let is_planned = |time: i64| {
+            world
+                .wakings
+                .iter()
+                .any(|it| (it - BATCH_WAIT_MS / 10..it + 2 * interval).contains(&time))
+        };
+        let deviations = deviations.filter(|(time, _)| !is_planned(*time)).collect();
         let mut acknowledged = pushed.clone();
         acknowledged.retain(Recorded::is_acknowledged);
         acknowledged.dedup_by_key(|it| (it.time, it.replica));
@@ -280,6 +295,24 @@ impl<'w> Witness<'w> {
         let first = own.clone().next().map(|it| it.time);
         let needed = own.find(|it| it.time >= sample.time && Some(it.time) > first);
         needed.is_some_and(|it| by.time - it.time <= BATCH_WAIT_MS && it.answered_ms >= by.time)
+    }
+
+    /// Returns whether a sample begins or ends its target in its replica, and the other replica's is stored beside it.
+    fn is_first_or_last(
+        &self,
+        sample: Sample,
+        before: Option<Sample>,
+        after: Option<Sample>,
+    ) -> bool {
+        let own = self.acknowledged.iter().filter(|it| it.replica == Some(sample.replica));
+        let is_first =
+            own.clone().rfind(|it| it.time < sample.time).is_none_or(Recorded::is_marker);
+        let is_last = own.clone().find(|it| it.time > sample.time).is_none_or(Recorded::is_marker);
+        let reach = self.interval_ms() + self.jitter_at(sample.time);
+        let is_near =
+            |it: Sample| it.replica != sample.replica && (it.time - sample.time).abs() <= reach;
+        self.job.scene == Scene::Churn
+            && (is_first && after.is_some_and(is_near) || is_last && before.is_some_and(is_near))
     }
 
     /// Returns the acknowledged samples of the rounds about this time. Where a replica has just resumed the

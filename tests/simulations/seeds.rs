@@ -34,11 +34,15 @@ impl Seeds {
     ) -> Vec<T> {
         let seeds = self.asked(count);
         let count = seeds.len();
+        // A test's thread has its name.
+        let test = std::thread::current().name().unwrap_or(self.module).to_owned();
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let results: Vec<Result<T, u64>> = std::thread::scope(|scope| {
             let run_part = |part: usize| {
-                let (seeds, run) = (seeds.iter().copied().skip(part).step_by(threads), &run);
-                let one = move |seed| guarded(|| run(seed)).map_err(|what| self.tell(seed, &what));
+                let (seeds, run, test) =
+                    (seeds.iter().copied().skip(part).step_by(threads), &run, &test);
+                let one =
+                    move |seed| guarded(|| run(seed)).map_err(|what| self.tell(seed, test, &what));
                 scope.spawn(move || seeds.map(one).collect::<Vec<_>>())
             };
             let parts: Vec<_> = (0..threads).map(run_part).collect();
@@ -51,10 +55,10 @@ impl Seeds {
     }
 
     /// Prints the violation and the command that runs the seed again.
-    fn tell(&self, seed: u64, what: &str) -> u64 {
-        let Seeds { prefix, module } = self;
+    fn tell(&self, seed: u64, test: &str, what: &str) -> u64 {
+        let prefix = self.prefix;
         println!(
-            "SEED={seed}: {what}\n  {prefix}_SEED={seed} cargo test --test simulations {module}::no_seed"
+            "SEED={seed}: {what}\n  {prefix}_SEED={seed} cargo test --test simulations {test}"
         );
         seed
     }

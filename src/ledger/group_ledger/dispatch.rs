@@ -5,11 +5,9 @@ use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldRequest, HeldSample, RetryCause, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::missed::Miss;
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::table::SeriesIndex;
-use crate::ledger::word::is_always_final;
 
 /// One call looks at about so many samples. After an election a whole backlog is ready, and other groups
 /// must not wait for that.
@@ -146,10 +144,22 @@ impl Ledger {
                     goes = true;
                 }
                 (Next::Goes(link, _), _) => break self.held.set_ready(link.request),
-                // The answer may change that.
-                (Next::Withheld(_), _) if goes => break,
-                (Next::Withheld(link), _) => {
-                    self.withhold(link, now);
+                // The answer may change that, so the sample stays. It must not hold up the rest of the request.
+                (Next::Passed { link, ends }, _) if goes => {
+                    let rule = self.rule(index, stored);
+                    if ends.is_some()
+                        || self.held.chain(first).find(|it| !rule.is_covered(*it)) != Some(link)
+                    {
+                        break;
+                    }
+                    (first, self.held[link].is_passed_over) = (self.held[link].next, true);
+                }
+                (Next::Passed { link, ends }, _) => {
+                    self.on_passed(link, ends);
+                    if ends.is_some() {
+                        // Nothing may overtake the marker until the caller has written it.
+                        return self.table[index].flight.set_under_way();
+                    }
                     self.drop_covered(index, now);
                     first = self.table[index].held;
                 }
@@ -161,23 +171,6 @@ impl Ledger {
         if goes {
             self.table[index].flight.set_under_way();
         }
-    }
-
-    fn withhold(&mut self, link: Link, now: Millis) {
-        let request = &self.held[link.request];
-        let HeldSample { series, time, scope, .. } = self.held[link];
-        if is_always_final(scope, &self.sources[request.source])
-            || self.rule(series, self.table[series].stored()).other_owner(link).is_some()
-        {
-            return self.end(link, |counts| counts.covered += 1);
-        }
-        // Once the promoted source begins the series, its sample may be stored for this round.
-        let said = self.table[series].newest_of(self.sources.speaker(request.source, time));
-        if said.is_some_and(|it| it.time() >= time) {
-            return self.drop_sample(link, Miss::Withheld, now);
-        }
-        self.last_withheld = Some((request.id, link.place));
-        self.end(link, |counts| counts.withheld += 1);
     }
 
     pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
@@ -256,7 +249,10 @@ impl Ledger {
         let request = &mut self.held[index];
         let (slot, position) = (request.source, request.position);
         let source = &mut self.sources[slot];
-        source.on_answered(fingerprint.oldest, now);
+        source.on_answered(fingerprint.oldest, request.oldest_scraped, now);
+        if let Answer::Failed { .. } | Answer::Throttled { .. } = answer {
+            source.scraped.on_push(request.oldest_scraped.unwrap_or(fingerprint.oldest), now);
+        }
         match answer {
             Answer::Stored | Answer::Rejected => return source.retries.on_decided(fingerprint),
             Answer::Denied => return,
@@ -309,17 +305,13 @@ impl Ledger {
     fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
         let (sample, HeldSample { series: index, pace, .. }) =
             (self.held.stamp(link), self.held[link]);
-        let (series, time) = (&mut self.table[index], sample.time());
-        let pace = series.steps.pace_or(pace);
-        if let Some((newest, pace)) =
-            series.stored().value_time.zip(pace).filter(|_| !sample.is_marker())
+        let (series, time) = (&self.table[index], sample.time());
+        if let Some(pace) = series.steps.pace_or(pace)
+            && self.rule(index, series.stored()).may_border_gap(link, pace)
         {
-            match time > newest {
-                true => self.gaps.on_stored(index, [newest, time], pace, now),
-                false => self.gaps.fill(index, time, pace, now),
-            }
+            self.close_round(index, time, pace, now);
         }
-        series.on_stored(sample);
+        self.table[index].on_stored(sample);
         self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
         let is_filled = !self.sources.is_promoted(sample.source());
         if is_filled && answer == Answer::Stored {
@@ -327,8 +319,7 @@ impl Ledger {
             self.targets.on_filled(self.held[link].scope, promoted, time);
         }
         if let Answer::Throttled { .. } = answer {
-            self.missed.throttled.add(time);
-            self.missed.throttled.example.get_or_insert((self.held[link.request].id, link.place));
+            self.missed.throttled.add(time, (self.held[link.request].id, link.place));
         }
         self.end(link, |counts| match answer {
             Answer::Rejected => counts.rejected += 1,

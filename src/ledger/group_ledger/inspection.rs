@@ -51,6 +51,7 @@ impl Ledger {
 
     /// Returns the places of the last request's samples whose targets need a name.
     pub fn take_unnamed(&mut self) -> Vec<(u32, Scope)> {
+        self.unnamed.sort_unstable_by_key(|(place, _)| *place);
         std::mem::take(&mut self.unnamed)
     }
 
@@ -86,7 +87,7 @@ impl Ledger {
                     Awaited::Source(self.sources[source].id, due)
                 }
                 Next::Goes(..) => Awaited::Endpoints,
-                Next::Waits { .. } | Next::Withheld(_) | Next::Nothing => Awaited::Nobody,
+                Next::Waits { .. } | Next::Passed { .. } | Next::Nothing => Awaited::Nobody,
             },
         };
         Some(SeriesFacts {

@@ -1,6 +1,6 @@
 //! Takes the samples of a request into their series.
 
-use super::{Admission, Batch, Ledger, Room, minute_of, time_of};
+use super::{Admission, Batch, Ledger, Orphan, PRESENT_MS, Room, minute_of, time_of};
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::census::Census;
@@ -10,7 +10,7 @@ use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
-use crate::ledger::steps::{Pace, PackedPace};
+use crate::ledger::steps::{Pace, PackedPace, Timing};
 use crate::ledger::table::{PREFETCHED_MAX, SeriesIndex};
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
@@ -40,6 +40,7 @@ impl Ledger {
                 self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
             self.sources[source].retries.on_failed(fingerprint);
+            self.sources[source].scraped.on_push(fingerprint.oldest, now);
             self.count_refused_in_census(source, samples, now);
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
             if self.is_sending() || self.duty == Duty::Follows {
@@ -97,7 +98,8 @@ impl Ledger {
         push: Option<Push>,
         now: Millis,
     ) -> Admission {
-        let (index, untracked) = self.take_in(source, samples, push, now);
+        let (index, untracked, unusual) = self.link_request(source, samples, push, now);
+        unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {
             true => {
                 self.held.set_ready(index);
@@ -108,7 +110,7 @@ impl Ledger {
         let fingerprint = push.map(|it| it.fingerprint);
         let batch = batch.map(|batch| Batch { forwarded: fingerprint, ..batch });
         if let Some(Fingerprint { oldest, .. }) = fingerprint.filter(|_| batch.is_some()) {
-            self.sources[source].on_forwarded(oldest);
+            self.sources[source].on_forwarded(oldest, self.held[index].oldest_scraped);
         }
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         let (request, is_held) = (self.held[index].id, self.held[index].samples.iter().any(waits));
@@ -131,27 +133,32 @@ impl Ledger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (index, _) = self.take_in(self.slot(source), samples, None, now);
+        let (index, ..) = self.link_request(self.slot(source), samples, None, now);
+        self.send_as_own(index)
+    }
+
+    /// Takes the stale markers of one list of [`Ledger::take_orphans`], in its order.
+    pub fn on_orphans(&mut self, orphans: &[Orphan], now: Millis) -> RequestId {
+        let index = self.held.add(orphans[0].source, orphans.len(), now);
+        self.sources[orphans[0].source].held_requests += 1;
+        for Orphan { sample, .. } in orphans {
+            let link = self.held.push(index, *sample);
+            self.held.link(&mut self.table[sample.series].held, link);
+        }
+        self.held.set_position(index, self.held[index].oldest);
+        self.send_as_own(index)
+    }
+
+    fn send_as_own(&mut self, index: RequestIndex) -> RequestId {
         let request = self.held[index].id;
+        self.held[index].is_own = true;
         self.held.set_ready(index);
         self.held.unpin(index);
         request
     }
 
-    /// Returns the request, pinned, and the places of the samples whose series the table has no room for.
-    fn take_in(
-        &mut self,
-        source: Slot,
-        samples: &[Sample],
-        push: Option<Push>,
-        now: Millis,
-    ) -> (RequestIndex, Vec<u32>) {
-        let (request, untracked, unusual) = self.link_request(source, samples, push, now);
-        unusual.into_iter().for_each(|series| self.drop_covered(series, now));
-        (request, untracked)
-    }
-
-    /// Like [`Ledger::take_in`], but leaves covered samples in their series, and returns those series too.
+    /// Returns the request, pinned, the places of the samples whose series the table has no room for, and the series
+    /// that may hold covered samples now.
     pub(super) fn link_request(
         &mut self,
         source: Slot,
@@ -186,9 +193,6 @@ impl Ledger {
             last = series.unwrap_or(last);
             let held =
                 self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), minute);
-            if sample.role == Role::Up && self.targets.needs_name(held.scope) {
-                self.unnamed.push((place, held.scope));
-            }
             match series {
                 Some(series) => {
                     // A shard sends nothing else until it has an answer, so a retry has its newest samples.
@@ -209,7 +213,7 @@ impl Ledger {
         // The sender has not dropped these after all, so the storage decides about them.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
-        let census_every = census_every(samples);
+        let (census_every, mut scraped) = (census_every(samples), i64::MAX);
         for link in order_of(samples).map(|place| Link { request, place }) {
             let (series, stamp) = (self.held[link].series, self.held.stamp(link));
             if series == SeriesIndex::NONE {
@@ -222,21 +226,40 @@ impl Ledger {
             {
                 self.own_counter = Some(link.place);
             }
+            // A time in the future would hide the scrapes of the present.
+            let (scope, is_present) =
+                (self.held[link].scope, stamp.time() <= self.present + PRESENT_MS);
+            let timing = match role {
+                Role::Up => Timing::OF_UP,
+                _ if is_present => self.targets.on_sample(scope, stamp, &self.table[series]),
+                _ => Timing::default(),
+            };
             let mut is_older = false;
-            if !calm.is_some_and(|calm| self.link_steady(calm, link, minute, &mut early)) {
-                is_older = self.link_sample(link, is_retry, now);
+            if !calm.is_some_and(|calm| self.link_steady(calm, (link, timing), minute, &mut early))
+            {
+                is_older = self.link_sample(link, timing, is_retry, now);
                 self.held[link].is_backfill |=
                     given_up.as_ref().is_some_and(|it| it.has(link.place));
                 unusual.push(series);
             }
-            if link.place & (census_every - 1) == 0 {
-                self.count_in_census(series, stamp, (is_older && !is_retry, census_every), now);
+            if self.table[series].steps.is_scraped() {
+                scraped = scraped.min(stamp.time());
             }
+            if role == Role::Up && is_present {
+                self.on_up(link, kind);
+            }
+            if link.place & (census_every - 1) == 0 {
+                let twice = (is_older && !is_retry, self.targets.is_alternating(scope));
+                self.count_in_census(series, stamp, (twice, census_every), now);
+            }
+        }
+        if let Some(push) = push {
+            self.note_scraped(request, push, Some(scraped).filter(|it| *it < i64::MAX), now);
         }
         self.sources[source].census.iter_mut().for_each(|census| census.has_taken = true);
         // Only now: a later sample of the request may have shown a shorter step.
         for link in early {
-            if !calm.is_some_and(|calm| self.drop_steady(calm, link, minute)) {
+            if !calm.is_some_and(|calm| self.drop_steady(calm, link)) {
                 unusual.push(self.held[link].series);
             }
         }
@@ -252,20 +275,10 @@ impl Ledger {
         minute: u8,
     ) -> HeldSample {
         let scope = match sample.role {
-            Role::Alert => Scope::ALWAYS,
+            Role::Alert => Scope::ALERT,
             Role::Plain | Role::Counter | Role::Up => self.targets.scope_of(sample.target, minute),
         };
         let time = time_of(sample);
-        if sample.role == Role::Up && series != SeriesIndex::NONE {
-            let pace = self.table[series].steps.pace().unpack();
-            let last = self.targets.run(scope, source).map(|it| it.failed.unwrap_or(it.newest));
-            let has_missed = last.zip(pace).is_some_and(|(last, pace)| time > last + pace.gap);
-            let since = &mut self.sources[source].scrapes_since;
-            if since.is_none() || has_missed && sample.kind != Kind::StaleMarker {
-                *since = Some(time.min(self.present)).max(*since);
-            }
-            self.targets.on_up(scope, Stamp::new(time, source, sample.kind), sample.kind, pace);
-        }
         let kind = match sample.kind {
             Kind::Down if self.sources[source].is_word_final => Kind::Value,
             kind => kind,
@@ -279,29 +292,63 @@ impl Ledger {
             kind,
             state: State::Waiting,
             is_backfill: false,
+            follows_value: true,
             is_passed_over: false,
         }
     }
 
+    /// Notes how far the scrapes of a request's source have come, by the oldest sample that has the time of one.
+    fn note_scraped(&mut self, index: RequestIndex, push: Push, oldest: Option<i64>, now: Millis) {
+        let request = &mut self.held[index];
+        let source = &mut self.sources[request.source];
+        // A request without such a sample has old timestamps alone, unless its shard is held up.
+        let is_held_up = request.is_retry || source.backlog.has_piled_up(source.newest);
+        request.oldest_scraped = oldest.or(is_held_up.then_some(push.fingerprint.oldest));
+        request.oldest_scraped.into_iter().for_each(|it| source.scraped.on_push(it, now));
+        // In a backlog another shard may be minutes ahead.
+        let newest =
+            Some(source.taken_until).filter(|_| !source.backlog.has_piled_up(push.position));
+        request.reached = request.oldest_scraped.or(newest).unwrap_or(i64::MIN);
+    }
+
+    fn on_up(&mut self, link: Link, kind: Kind) {
+        let (HeldSample { series, scope, .. }, stamp) = (self.held[link], self.held.stamp(link));
+        let since = &mut self.sources[stamp.source()].scrapes_since;
+        if since.is_none() || self.targets.follows_hole(scope, series, stamp) {
+            *since = Some(stamp.time().min(self.present)).max(*since);
+        }
+        self.targets.on_up(scope, (series, self.table[series].steps), stamp, kind);
+        if self.targets.needs_name(scope) {
+            self.unnamed.push((link.place, scope));
+        }
+    }
+
     /// Returns whether its source has sent a newer sample of the series before.
-    fn link_sample(&mut self, link: Link, is_retry: bool, now: Millis) -> bool {
+    fn link_sample(&mut self, link: Link, timing: Timing, is_retry: bool, now: Millis) -> bool {
         let (index, stamp) = (self.held[link].series, self.held.stamp(link));
         let series = &mut self.table[index];
         series.minute = minute_of(now);
-        let is_older = series.newest_of(stamp.source()).is_some_and(|it| it.time() > stamp.time());
+        let last = series.newest_of(stamp.source());
+        let is_older = last.is_some_and(|it| it.time() > stamp.time());
+        self.held[link].follows_value =
+            is_older || last.map_or(series.has_all_senders(), |it| !it.is_marker());
         // The distance that ends a gap must not make that gap look usual.
         let (before, was_confirmed) = (series.steps.pace(), series.steps.is_confirmed());
-        let own_step = series.on_sample(stamp, |source| self.sources.rank_of(source));
-        let pace = series.steps.pace().min(before);
+        let was_scraped = series.steps.is_scraped();
+        let own_step = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
+        // A series that turns out to be scraped forgets its own distances.
+        let is_reset = series.steps.is_scraped() && !was_scraped && timing.interval > 0;
+        let pace = if is_reset { series.steps.pace() } else { series.steps.pace().min(before) };
         // A series' first distance is its step, so a gap there shows only when a shorter one comes.
         if !was_confirmed
             && pace != before
             && series.steps.is_exact()
+            && (series.steps.is_scraped() || !self.targets.has_up(self.held[link].scope))
             && let Some((values, pace)) = series.last_values().zip(pace.unpack())
         {
             self.gaps.on_stored(index, values, pace, now);
         }
-        let pace = own_step.map_or(pace, |step| pace.min(PackedPace::even(step)));
+        let pace = own_step.map_or(pace, |step| pace.min(PackedPace::of(step)));
         self.held[link].pace = series.steps.lasting(pace);
         self.held[link].is_backfill = is_older && !is_retry && self.is_own_round(index, stamp);
         let series = &mut self.table[index];
@@ -320,9 +367,8 @@ impl Ledger {
                 self.held.settle(link);
             }
             // A retry takes over, so that its source gets the endpoints' answer.
-            Some((twin, HeldSample { state, pace, is_backfill, is_passed_over, .. })) => {
-                self.held[link] =
-                    HeldSample { state, pace, is_backfill, is_passed_over, ..self.held[link] };
+            Some((twin, first_try)) => {
+                self.held[link] = HeldSample { kind: self.held[link].kind, ..first_try };
                 self.held.unlink(&mut series.held, twin);
                 self.held.link(&mut series.held, link);
                 self.held.settle(twin);
@@ -353,7 +399,7 @@ impl Ledger {
             };
             if let Some(index) = self.table.find(sample.series).filter(has_sender) {
                 let stamp = Stamp::new(time_of(sample), source, sample.kind);
-                self.count_in_census(index, stamp, (false, every), now);
+                self.count_in_census(index, stamp, ((false, false), every), now);
             }
         }
     }
@@ -362,7 +408,7 @@ impl Ledger {
         &mut self,
         index: SeriesIndex,
         sample: Stamp,
-        (is_older, weight): (bool, u32),
+        ((is_older, up_alternates), weight): ((bool, bool), u32),
         now: Millis,
     ) {
         let (series, own) = (&self.table[index], sample.source());
@@ -380,7 +426,9 @@ impl Ledger {
         };
         census.on_sample(pace, series.newest().filter(sends).map(Stamp::source), weight.into());
         let is_alone = series.newest().nth(1).is_none();
-        if is_alone && series.steps.is_alternating() || is_older && !series.is_mixed() {
+        if is_alone && (up_alternates || series.steps.is_alternating())
+            || is_older && !series.is_mixed()
+        {
             census.on_sent_twice(weight.into());
         }
         self.sources[own].census = Some(census);

@@ -1,9 +1,9 @@
 //! Shortcuts for the series of healthy replicas, which nearly all are.
 //!
-//! A series is *steady* if its newest stored sample is a value of the best source, its interval is even, it has
-//! no owner, and at most one value of a standby waits. Then the [rule](crate::ledger::rule) has three answers: the best
+//! A series is *steady* if its newest stored sample is a value of the best source, its interval is known, it has
+//! no owner, and at most one value of a standby waits. Then the rule needs only the sample's [`Round`]: the best
 //! source's next value goes, a standby's value of the stored round is covered, and one of the next round waits.
-//! Each function here gives that answer in a quarter of the time, or changes nothing and returns false.
+//! Each function here does the bookkeeping of that in a quarter of the time, or changes nothing and returns false.
 //!
 //! The shortcuts decide nothing. The simulation and a fuzz target run each ledger beside one
 //! [without them](Ledger::without_shortcuts), and both must do the same.
@@ -12,10 +12,10 @@ use super::{Ledger, PRESENT_MS};
 use crate::base::time::Millis;
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::rule::Duty;
+use crate::ledger::rule::{Duty, Round, front_for};
 use crate::ledger::series::{Flight, Series, Stamp};
 use crate::ledger::sources::{Slot, horizon};
-use crate::ledger::steps::{Pace, PackedPace};
+use crate::ledger::steps::{Pace, PackedPace, Timing};
 use crate::wire::remote_write::samples::Kind;
 
 /// The conditions that hold for all steady series of one request.
@@ -25,6 +25,8 @@ pub(super) struct Calm {
     best: Slot,
     /// Later samples may be of a wrong clock.
     time_max: i64,
+    /// Series with times of their own wait for any backlog.
+    has_backlog: bool,
 }
 
 impl Calm {
@@ -36,7 +38,7 @@ impl Calm {
     #[inline(always)]
     fn of(self, series: &Series) -> Option<(i64, PackedPace, Pace)> {
         let stored = series.stored_value_of(self.best).filter(|time| *time <= self.time_max)?;
-        let packed = series.steps.even_pace()?;
+        let packed = series.steps.pace();
         Some((stored, packed, packed.unpack()?))
     }
 }
@@ -54,7 +56,8 @@ impl Ledger {
             && !self.held.has_long_chains()
             && self.sources[best].rank == 0
             && self.sources[best].is_live;
-        is_calm.then_some(Calm { source, best, time_max: self.present + PRESENT_MS })
+        let has_backlog = self.sources.known().any(|it| it.backlog.may_be_awaited());
+        is_calm.then_some(Calm { source, best, has_backlog, time_max: self.present + PRESENT_MS })
     }
 
     /// Does the work of `link_sample`. A sample that may be covered joins `early`.
@@ -62,29 +65,30 @@ impl Ledger {
     pub(super) fn link_steady(
         &mut self,
         calm: Calm,
-        link: Link,
+        (link, timing): (Link, Timing),
         minute: u8,
         early: &mut Vec<Link>,
     ) -> bool {
         let HeldSample { time, series: index, kind, .. } = self.held[link];
         let series = &mut self.table[index];
         let Some((stored, packed, pace)) = calm.of(series) else { return false };
-        let is_next = time > stored + pace.half();
+        let is_next = Round::of(time, stored, pace) != Round::Stored;
         let is_usual = |it: &HeldSample| {
             it.state == State::Waiting
                 && it.next == Link::NONE
-                && it.time > stored + pace.half()
+                && Round::of(it.time, stored, pace) != Round::Stored
                 && it.time < time
         };
         let waiting = series.held.some();
         if kind != Kind::Value
+            || !series.steps.is_confirmed()
             || time <= stored
             || time > calm.time_max
             || calm.source == calm.best && !is_next
             || self.counters.are_apart(index)
             || waiting
                 .is_some_and(|it| !is_usual(&self.held[it]) || self.held[it].kind != Kind::Value)
-            || !series.on_punctual(Stamp::new(time, calm.source, kind), pace)
+            || !series.on_usual(Stamp::new(time, calm.source, kind), timing, pace)
         {
             return false;
         }
@@ -102,13 +106,12 @@ impl Ledger {
 
     /// Does the work of `drop_covered` for an early sample, unless its series has got another since.
     #[inline(always)]
-    pub(super) fn drop_steady(&mut self, calm: Calm, link: Link, minute: u8) -> bool {
+    pub(super) fn drop_steady(&mut self, calm: Calm, link: Link) -> bool {
         let HeldSample { series, next, state, .. } = self.held[link];
         let is_alone =
             state == State::Waiting && next == Link::NONE && self.table[series].held == link;
         if is_alone {
             self.table[series].held = Link::NONE;
-            self.note_if_tentative(link, true, minute);
             self.sources[calm.source].counts.covered += 1;
             self.held.settle(link);
         }
@@ -131,11 +134,11 @@ impl Ledger {
             it.state == State::Waiting
                 && it.kind == Kind::Value
                 && (it.pace == packed || it.pace == PackedPace::default())
-                && it.time > stored + pace.half()
-                && it.time <= stored + pace.gap
+                && Round::of(it.time, stored, pace) == Round::Next
         };
         if series.flight != Flight::IDLE
             || !series.steps.is_confirmed()
+            || calm.has_backlog && !series.steps.is_scraped()
             || sample.next != Link::NONE
             || !is_of_round(&sample)
             || self.counters.are_apart(sample.series)
@@ -143,7 +146,10 @@ impl Ledger {
             return false;
         }
         if calm.source != calm.best {
+            let (request, best) = (&self.held[link.request], &self.sources[calm.best]);
             let horizon = horizon(stored + pace.gap, pace.step);
+            let horizon =
+                front_for(series, (request, sample.time), best, horizon, self.settings.hold_window);
             let since = self.held[link.request].arrived.max(self.leads_since);
             let due = since.after(Millis(pace.step.unsigned_abs()).max(self.settings.hold_window));
             let waits = series.held == link
@@ -197,7 +203,6 @@ impl Ledger {
         series.on_stored(Stamp::new(sample.time, calm.best, sample.kind));
         (series.held, series.flight, series.minute) = (Link::NONE, Flight::IDLE, minute);
         if let Some(before) = before {
-            self.note_if_tentative(before, true, minute);
             self.sources[self.held[before.request].source].counts.covered += 1;
             self.held.settle(before);
         }

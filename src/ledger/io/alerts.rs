@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::{AlertState, Ledger};
-use crate::wire::remote_write::protocol::Protocol;
+
 use crate::wire::remote_write::samples::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -46,11 +46,7 @@ impl Alerts {
         now: Millis,
     ) {
         if !alerts.is_empty() && (is_promoted || self.template.is_none()) {
-            let empty = request.with_message(&[]).ok();
-            self.template = empty.and_then(|empty| match empty.protocol() {
-                Protocol::V1 => Some(empty),
-                Protocol::V2 => empty.in_version_1(1).ok(),
-            });
+            self.template = request.emptied_in_version_1().ok();
         }
         for (series, labels) in alerts {
             let has_room = self.all.len() < ALERTS_MAX;

@@ -25,8 +25,6 @@ use crate::wire::remote_write::samples::LabelSet;
 
 /// The part of a standby's series that the promoted source may lack without a note.
 const MISSING_PERCENT_MAX: usize = 20;
-/// Withheld series are named for so long after the last.
-const WITHHELD_SHOWN: Millis = Millis(60_000);
 /// A counter that a source counts for itself is named for so long after its last sample: some slow scrapes.
 const OWN_COUNTER_SHOWN: Millis = Millis(300_000);
 /// A note is logged when its source has had none for so long.
@@ -40,8 +38,6 @@ pub struct Placement {
     of_refused: BTreeMap<SourceId, Census<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
-    /// A withheld series of each standby, and when it was seen.
-    pub withheld: BTreeMap<SourceId, (String, Millis)>,
     /// A counter that each source counts for itself, and when it last had any.
     pub own_counters: BTreeMap<SourceId, (String, Millis)>,
     /// The sources of which a note was logged, and when they had one last.
@@ -155,7 +151,7 @@ impl Placement {
         self.censuses.retain(|id, _| ranking.find(*id).is_some());
         self.of_refused.retain(|id, _| ranking.find(*id).is_some());
         self.missing.retain(|id, _| ranking.find(*id).is_some());
-        self.withheld.retain(|_, (_, seen)| now.since(*seen) < WITHHELD_SHOWN);
+
         self.own_counters.retain(|_, (_, seen)| now.since(*seen) < OWN_COUNTER_SHOWN);
         self.logged.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
         for seat in seats {
@@ -200,9 +196,6 @@ impl Placement {
         let differing = labels.differing_labels(standby.id, promoted.id);
         if !differing.is_empty() {
             return Some(ReplicaNote::labels(own, other, differing));
-        }
-        if let Some((example, _)) = self.withheld.get(&standby.id) {
-            return Some(ReplicaNote::withheld(own, other, example.clone()));
         }
         let missing = 100 - self.percent(standby.id, promoted.id)?;
         // Agents that share out their targets each lack some of the others'.

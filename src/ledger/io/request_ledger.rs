@@ -202,8 +202,7 @@ struct Reports {
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// The late and the throttled samples since the last report.
     losses: [Option<Loss>; 2],
-    /// A series that was given up lately, for each of these.
-    examples: [Vec<String>; 2],
+
     /// `None` until the list of losses has been told either.
     is_silent: Option<bool>,
 }
@@ -557,7 +556,7 @@ impl RequestLedger {
 
     /// Frees the bodies whose samples have all ended, and reports the memory.
     fn release(&mut self) {
-        self.name_withheld();
+        self.mark_orphans();
         self.note_missed();
         while let Some(request) = self.ledger.poll_released() {
             self.body_bytes -= self.bodies.remove(&request).map_or(0, |body| body.bytes());

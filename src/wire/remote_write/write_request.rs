@@ -237,6 +237,15 @@ impl WriteRequest {
         Ok(WriteRequest { protocol: Protocol::V1, ..self.with_head_and_block(head, &block) })
     }
 
+    /// Copies the request without its series, in remote write 1.0 and snappy.
+    pub fn emptied_in_version_1(&self) -> Result<WriteRequest, BodyError> {
+        let empty = self.with_message(&[])?;
+        match empty.protocol {
+            Protocol::V1 => Ok(empty),
+            Protocol::V2 => empty.in_version_1(1),
+        }
+    }
+
     /// Copies the first and the second half of the request. `None`: it has a single sample.
     pub fn halves(&self, decoded_bytes_max: usize) -> Result<Option<[WriteRequest; 2]>, BodyError> {
         let bytes = encoding::decode(self.body(), decoded_bytes_max)?;

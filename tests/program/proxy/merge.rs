@@ -175,16 +175,22 @@ fn with_merge_source_the_time_in_which_the_promoted_source_was_away_is_filled() 
 }
 
 #[test]
-fn a_series_that_only_the_standby_has_of_a_healthy_target_is_withheld_and_named() {
+fn a_series_that_only_the_standby_has_comes_with_a_filled_scrape_and_is_ended_after_it() {
     let mut pair = Pair::start("series");
     // Rounds from before the ledger began would wait for the present.
     pair.start = now_ms();
-    let round = pair.play(0, |pair, round| {
-        pair.push(0, round, &[("old", 1.0), ("up", 1.0)]);
+    pair.play(0, |pair, round| {
+        match round {
+            6 => pair.push(0, round, &[("old", STALE), ("up", 0.0)]),
+            _ => pair.push(0, round, &[("old", 1.0), ("up", 1.0)]),
+        }
         pair.push(1, round, &[("renamed", 1.0), ("up", 1.0)]);
-        pair.page("/status").contains("renamed")
+        pair.stored("renamed").last().is_some_and(|it| it.2 == -1.0)
     });
-    assert_eq!((pair.stored("old").len(), pair.stored("renamed")), (round as usize, vec![]));
+    let rounds = Vec::from_iter(pair.stored("renamed").iter().map(|it| (it.0, it.2)));
+    assert_eq!(rounds, [(5, 1.0), (6, 1.0), (6, -1.0)]);
+    assert_eq!(pair.stored("old")[5..8], [(5, 0, 1.0), (6, 0, -1.0), (7, 0, 1.0)]);
+    assert!(!pair.page("/status").contains("renamed"));
 }
 
 #[test]

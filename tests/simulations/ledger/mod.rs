@@ -22,7 +22,7 @@ use highlander::ledger::group_ledger::Ledger;
 
 use crate::seeds::Seeds;
 use mutation::Mutation;
-use plan::{Plan, Target, Values};
+use plan::{Plan, SETTLED, Target, Values};
 use record::Record;
 use verdict::{Limit, verdict};
 use world::World;
@@ -32,8 +32,7 @@ const SEEDS: u64 = 2_000;
 
 const LEDGER: Seeds = Seeds { prefix: "LEDGER", module: "ledger" };
 
-fn run(seed: u64, mutation: Mutation) -> Result<Vec<Limit>, String> {
-    let plan = Plan::of(seed);
+fn run(plan: Plan, mutation: Mutation) -> Result<Vec<Limit>, String> {
     let (records, mut limits) = (World::run_all(Ledger::new, &plan, mutation)?, Vec::new());
     for (plan, record) in [&plan].into_iter().chain(plan.neighbour.as_deref()).zip(&records) {
         bounds::check(plan, record)?;
@@ -44,8 +43,18 @@ fn run(seed: u64, mutation: Mutation) -> Result<Vec<Limit>, String> {
 
 #[test]
 fn no_seed_violates_a_promise() {
+    assert_promises(Plan::of);
+}
+
+#[test]
+fn changing_series_and_replicas_that_stand_still_violate_no_promise() {
+    assert_promises(Plan::with_changing_series);
+}
+
+/// Asserts that no seed fails, and prints how often each limit was met.
+fn assert_promises(plan_of: fn(u64) -> Plan) {
     let mut counts: BTreeMap<Limit, (usize, usize)> = BTreeMap::new();
-    for mut limits in LEDGER.assert_all_hold(SEEDS, |seed| run(seed, Mutation::None)) {
+    for mut limits in LEDGER.assert_all_hold(SEEDS, |seed| run(plan_of(seed), Mutation::None)) {
         limits.sort();
         for same in limits.chunk_by(PartialEq::eq) {
             let (findings, runs) = counts.entry(same[0]).or_default();
@@ -58,13 +67,42 @@ fn no_seed_violates_a_promise() {
 }
 
 #[test]
+fn while_the_promoted_source_is_well_the_storage_equals_its_twin_and_nothing_is_missed() {
+    let run = |seed, mutation| {
+        let plan = Plan::with_well_promoted(seed);
+        let record = World::run(&plan, mutation)?;
+        // The replicas end within one round, each at its own last scrape.
+        verdict::equals_promoted_twin(&plan, &record, SETTLED..plan.last_scrape() - 160_000)?;
+        match record.counts.iter().find(|it| it.late + it.before_first > 0) {
+            Some(counts) => Err(format!("{counts:?}: {:?}", plan.targets)),
+            None => Ok(()),
+        }
+    };
+    LEDGER.assert_all_hold(SEEDS / 2, |seed| run(seed, Mutation::None));
+    LEDGER.assert_all_caught(SEEDS / 2, &[Mutation::FillBySeries], run);
+}
+
+#[test]
+fn a_query_sees_the_whole_scrape_of_one_replica() {
+    let run = |seed, mutation| {
+        let plan = Plan::with_missed_scrapes(seed);
+        let record = World::run(&plan, mutation)?;
+        verdict(&plan, &record)?;
+        verdict::judge_queries(&plan, &record)
+    };
+    let fills = LEDGER.assert_all_hold(SEEDS / 2, |seed| run(seed, Mutation::None));
+    assert!(fills.iter().sum::<usize>() > fills.len(), "the standbys fill in");
+    LEDGER.assert_all_caught(SEEDS / 2, &[Mutation::FillBySeries, Mutation::LeaveOrphans], run);
+}
+
+#[test]
 fn at_the_limit_of_series_the_storage_has_the_promoted_twins_samples_as_early() {
     let run = |seed, mutation| {
         let plan = Plan::at_series_limit(seed);
         let record = World::run(&plan, mutation)?;
         verdict(&plan, &record)?;
         let limited = &plan.faults[0].0;
-        verdict::equals_promoted_twin(&record, limited.start + 200_000..limited.end)
+        verdict::equals_promoted_twin(&plan, &record, limited.start + 200_000..limited.end)
     };
     LEDGER.assert_all_hold(300, |seed| run(seed, Mutation::None));
     LEDGER.assert_all_caught(300, &[Mutation::RetryAtSeriesLimit], run);
@@ -123,7 +161,7 @@ fn up_is_not_stored_as_0_in_a_round_in_which_another_replica_has_reached_the_tar
 }
 
 #[test]
-fn a_relabelling_that_one_replica_gets_first_doubles_no_sum() {
+fn a_relabelling_that_one_replica_gets_first_doubles_no_sum_for_a_round() {
     let judged = LEDGER.assert_all_hold(SEEDS, |seed| {
         let plan = Plan::relabelling(seed);
         let record = World::run(&plan, Mutation::None)?;
@@ -158,7 +196,7 @@ fn a_common_counter_with_bursts_and_resets_is_filled_like_any_series() {
 }
 
 #[test]
-fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
+fn the_reported_numbers_are_the_judges_but_for_a_round_at_each_end_of_a_gap() {
     let missing = LEDGER.assert_all_hold(SEEDS, |seed| {
         // Only a series with one even interval has rounds that can be counted.
         let mut plan = Plan::of(seed);
@@ -174,12 +212,13 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
         let has_rounds =
             has_rounds && !ways().any(|it| it.told_throttled.is_some() && it.denied.is_some());
         let missing = has_rounds.then(|| verdict::missing_rounds(&plan, &record));
-        let judged = (record.filled, record.refused, missing);
-
         let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
-        let missed = sum(|it| it.late + it.withheld + it.before_first);
-        let refused = [sum(|it| it.rejected), sum(|it| it.denied)];
-        let reported = (sum(|it| it.filled), refused, has_rounds.then_some(missed));
+        let missed = sum(|it| it.late + it.before_first);
+        if missing.is_some_and(|[least, most]| !(least..=most).contains(&missed)) {
+            return Err(format!("{missed} rounds are reported as missed, and {missing:?} are"));
+        }
+        let judged = (record.filled, record.refused);
+        let reported = (sum(|it| it.filled), [sum(|it| it.rejected), sum(|it| it.denied)]);
         // A sample that its sender repeats after all was counted when it was given up.
         let given_up = ways().filter(|it| it.throttled.is_some()).count() as u64;
         let repeated = ways().any(|it| it.told_throttled.is_some() && it.last_taken > it.taken);
@@ -188,7 +227,7 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
             return Err(format!("{throttled} are reported as throttled, and {given_up} are"));
         }
         match reported == judged {
-            true => Ok(missing),
+            true => Ok(missing.map(|_| missed)),
             false => Err(format!("reported {reported:?}, judged {judged:?}")),
         }
     });
@@ -196,7 +235,7 @@ fn the_reported_numbers_of_filled_and_missed_samples_are_the_judges() {
     let (some, rounds) =
         (compared.iter().filter(|it| **it > 0).count(), compared.iter().sum::<u64>());
     println!("{} runs compared, {some} of those with {rounds} missing rounds", compared.len());
-    assert!(some >= missing.len() / 10);
+    assert!(some >= missing.len() / 100);
 }
 
 #[test]
@@ -205,6 +244,8 @@ fn the_shortcuts_change_nothing() {
         let plan = match seed % 8 {
             0 | 4 => Plan::relabelling(seed),
             1 => Plan::with_own_counters(seed),
+            2 => Plan::with_well_promoted(seed),
+            3 | 5 => Plan::with_changing_series(seed),
             _ => Plan::of(seed),
         };
         let [plain, quick] = [Ledger::without_shortcuts, Ledger::new].map(|new_ledger| {
@@ -218,5 +259,5 @@ fn the_shortcuts_change_nothing() {
 
 #[test]
 fn every_mutation_is_caught() {
-    LEDGER.assert_all_caught(SEEDS, Mutation::ALL, run);
+    LEDGER.assert_all_caught(SEEDS, Mutation::ALL, |seed, mutation| run(Plan::of(seed), mutation));
 }

@@ -3,7 +3,7 @@
 use highlander::ledger::group_ledger::{Answer, Quota};
 use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
-use highlander::wire::remote_write::samples::Kind;
+use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 
 use crate::ledger::plan::Plan;
 
@@ -43,6 +43,10 @@ pub enum Mutation {
     ForgetEndedSeries,
     /// A counter that each replica counts for itself is filled like any series.
     FillOwnCounters,
+    /// No scrape of one replica says anything about another's, so each series is filled by itself.
+    FillBySeries,
+    /// A series that only a filled scrape had stays open.
+    LeaveOrphans,
 }
 
 impl Mutation {
@@ -53,6 +57,7 @@ impl Mutation {
         Mutation::ForgetDoubts,
         Mutation::RetryRejected,
         Mutation::TakeMarkersAsValues,
+        Mutation::TakeDownAsValue,
         Mutation::AwaitNoStandby,
         Mutation::WaitOneStep,
         Mutation::SendLateSamples,
@@ -81,11 +86,17 @@ impl Mutation {
         }
     }
 
-    pub fn kind(self, kind: Kind) -> Kind {
-        match (self, kind) {
+    pub fn sample(self, sample: Sample, replica: usize) -> Sample {
+        match (self, sample.kind) {
             (Mutation::TakeMarkersAsValues, Kind::StaleMarker)
-            | (Mutation::TakeDownAsValue, Kind::Down) => Kind::Value,
-            _ => kind,
+            | (Mutation::TakeDownAsValue, Kind::Down) => Sample { kind: Kind::Value, ..sample },
+            (Mutation::FillOwnCounters, _) if sample.role == Role::Counter => {
+                Sample { role: Role::Plain, ..sample }
+            }
+            (Mutation::FillBySeries, _) => {
+                Sample { target: TargetId(100 * sample.target.0 + replica as u64 + 1), ..sample }
+            }
+            _ => sample,
         }
     }
 

@@ -13,6 +13,8 @@ const CALM: u64 = 400_000;
 const LAST_SCRAPE_MIN: u64 = 700_000;
 /// By this time each series has had its first scrape and four more.
 pub const COUNTERS_KNOWN: u64 = 250_000;
+/// By this time the replicas are known as such, and one is promoted for good.
+pub const SETTLED: u64 = 200_000;
 /// The most by which a scrape's time is off its schedule.
 pub const JITTER: u64 = 20;
 /// Prometheus' default `scrape_timeout`.
@@ -26,6 +28,10 @@ pub enum Fault {
     Dead(usize),
     /// A replica scrapes, and does not reach the proxy.
     Cut(usize),
+    /// A replica stands still. It scrapes at once when it wakes, and then at its next tick.
+    Frozen(usize),
+    /// A replica's first shard loses all that it is given.
+    LosingShard(usize),
     /// A replica does not reach a target.
     Blind(usize, usize),
     /// A replica has not loaded a target: it has no `up` of it either.
@@ -48,8 +54,31 @@ pub enum Fault {
     Rejecting,
 }
 
+/// The way in which a replica comes by the three series of a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The first is `up`.
+    Scrape,
+    /// An allow list drops `up`, and the first series is a plain one.
+    ScrapeWithoutUp,
+    /// The first series says that the replica's last scrape of another target has failed. The others are that scrape's.
+    Rule { watched: usize, offset: u64, labels: RuleLabels },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleLabels {
+    NoTarget,
+    OfWatched,
+    Alert,
+}
+
 #[derive(Clone, Debug)]
 pub struct Target {
+    pub origin: Origin,
+    /// Its last two series are an info family: they take turns after this time. `None`: it has both.
+    pub flips_after: Option<u64>,
+    /// The times of its own are those of a housekeeping, so that replicas see the same ones.
+    pub has_housekeeping: bool,
     /// The interval before and after `changes`.
     pub intervals: [u64; 2],
     pub changes: u64,
@@ -64,6 +93,30 @@ pub struct Target {
 }
 
 impl Target {
+    pub fn has_up(&self) -> bool {
+        self.origin == Origin::Scrape
+    }
+
+    /// Returns by how much a rule is evaluated, and stamped, in the past.
+    pub fn offset(&self) -> i64 {
+        if let Origin::Rule { offset, .. } = self.origin { offset as i64 } else { 0 }
+    }
+
+    /// Returns how much later than a scrape the first tick comes. Prometheus derives the phase of a rule from its name,
+    /// so a rule does not share the millisecond of a scrape as two replicas' scrapes may.
+    pub fn delay(&self) -> u64 {
+        if let Origin::Rule { offset, .. } = self.origin { offset + 250 } else { 0 }
+    }
+
+    /// Returns the time of the last housekeeping. They are two to four thirds of an interval apart.
+    pub fn housekept_at(&self, time: u64) -> u64 {
+        let interval = self.intervals[0];
+        let of_round = |round: u64| round * interval + Dice::new(round).between(0, interval / 3);
+        Some(of_round(time / interval))
+            .filter(|it| *it <= time)
+            .unwrap_or_else(|| of_round(time / interval - 1))
+    }
+
     pub fn interval_at(&self, time: u64) -> u64 {
         self.intervals[usize::from(time >= self.changes)]
     }
@@ -140,6 +193,9 @@ impl Plan {
         let targets = (0..dice.between(2, 4) as u32 * seats).map(|number| {
             let interval = dice.one_of(&[5_000, 10_000, 15_000, 30_000]);
             Target {
+                origin: Origin::Scrape,
+                flips_after: None,
+                has_housekeeping: false,
                 intervals: [interval; 2],
                 changes: 0,
                 life: 0..u64::MAX,
@@ -217,6 +273,107 @@ impl Plan {
                 let neighbour = Plan { failed_percent: 5, ..Plan::healthy(plan.dice.next()) };
                 (plan.memory, plan.neighbour) = (2 * plan.memory, Some(Box::new(neighbour)));
             }
+        }
+        plan
+    }
+
+    /// Like [`Plan::of`], with series that come and go, rules, and replicas that stand still or lose a shard.
+    pub fn with_changing_series(seed: u64) -> Plan {
+        let mut plan = Plan::of(seed);
+        plan.vary_targets();
+        for _ in 0..plan.dice.between(0, 3) {
+            let dice = &mut plan.dice;
+            let replica = dice.between(0, plan.senders.len() as u64 - 1) as usize;
+            let fault = dice.one_of(&[Fault::Frozen(replica), Fault::LosingShard(replica)]);
+            let (begin, longest) = (dice.between(0, CALM), dice.one_of(&[10_000, 40_000, 180_000]));
+            plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
+        }
+        plan
+    }
+
+    /// Gives some targets series that come and go, and makes rules of others. A seat's first target stays one.
+    fn vary_targets(&mut self) {
+        let dice = &mut self.dice;
+        for (number, target) in self.targets.iter_mut().enumerate() {
+            let (watched, interval) = (target.seat as usize, target.intervals[0]);
+            target.has_housekeeping = target.unevenness > 0 && dice.chance(70);
+            if target.unevenness > 0 {
+                continue;
+            }
+            target.flips_after = dice.chance(60).then(|| dice.between(interval / 2, 8 * interval));
+            let offset = dice.one_of(&[0, 0, 0, 60_000]);
+            let rule = |labels| Origin::Rule { watched, offset, labels };
+            let origins = [
+                Origin::Scrape,
+                Origin::Scrape,
+                Origin::Scrape,
+                Origin::ScrapeWithoutUp,
+                rule(RuleLabels::NoTarget),
+                rule(RuleLabels::NoTarget),
+                rule(RuleLabels::OfWatched),
+                rule(RuleLabels::Alert),
+            ];
+            target.origin = if number == watched { Origin::Scrape } else { dice.one_of(&origins) };
+        }
+    }
+
+    /// Nothing befalls the first replica of each seat, which is promoted. The others have any trouble.
+    pub fn with_well_promoted(seed: u64) -> Plan {
+        let mut plan = Plan::healthy(seed);
+        plan.vary_targets();
+        let seats = plan.senders.iter().map(|it| it.seat as usize + 1).max().unwrap_or(1);
+        let (dice, last) =
+            (&mut plan.dice, [plan.senders.len(), plan.targets.len()].map(|it| it as u64 - 1));
+        // The election takes a source for lost that leaves out two rounds of its seat's fastest target.
+        let shortest = plan.targets.iter().map(|it| it.intervals[0]).min().unwrap_or_default();
+        for (number, target) in plan.targets.iter_mut().enumerate() {
+            if number < seats {
+                (target.intervals, target.unevenness, target.has_housekeeping) =
+                    ([shortest; 2], 0, false);
+                plan.promotions.push((70_000 + 1_000 * number as u64, number));
+            } else if matches!(target.origin, Origin::Scrape) && dice.chance(40) {
+                let begin = dice.between(0, CALM);
+                target.life = begin..begin + dice.between(2 * target.intervals[0], CALM);
+            }
+        }
+        for _ in 0..dice.between(0, 6) {
+            let (replica, target) =
+                (dice.between(seats as u64, last[0]) as usize, dice.between(0, last[1]) as usize);
+            let fault = dice.one_of(&[
+                Fault::Dead(replica),
+                Fault::Cut(replica),
+                Fault::Frozen(replica),
+                Fault::LosingShard(replica),
+                Fault::Blind(replica, target),
+                Fault::Blind(replica, replica % seats),
+                Fault::Unloaded(replica, target),
+            ]);
+            let (begin, longest) =
+                (dice.between(SETTLED, 2 * CALM - SETTLED), dice.one_of(&[10_000, 180_000]));
+            plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
+        }
+        plan
+    }
+
+    /// Scrapes fail or are left out, while each replica delivers all that it has.
+    pub fn with_missed_scrapes(seed: u64) -> Plan {
+        let mut plan = Plan::healthy(seed);
+        plan.vary_targets();
+        let (dice, last) =
+            (&mut plan.dice, [plan.senders.len(), plan.targets.len()].map(|it| it as u64 - 1));
+        plan.failed_percent = dice.one_of(&[0, 5, 20]);
+        if plan.targets[0].unevenness == 0 && dice.chance(30) {
+            plan.targets[0].flips_after = None;
+            plan.targets[0].relabelled =
+                plan.senders.iter().map(|_| dice.between(SETTLED, CALM)).collect();
+        }
+        for _ in 0..dice.between(1, 6) {
+            let [replica, target] = last.map(|last| dice.between(0, last) as usize);
+            let fault =
+                dice.one_of(&[Fault::Blind(replica, target), Fault::Down(target), Fault::Failing]);
+            let (begin, longest) =
+                (dice.between(SETTLED, CALM), dice.one_of(&[10_000, 40_000, 180_000]));
+            plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
         }
         plan
     }

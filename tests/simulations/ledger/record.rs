@@ -1,6 +1,7 @@
 //! Everything that the world has seen of a run.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use highlander::ledger::counts::SampleCounts;
 use highlander::ledger::group_ledger::{Answer, Quota};
@@ -9,7 +10,7 @@ use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::Sample;
 use crate::ledger::plan::{Fault, Plan};
-use crate::ledger::replica::{Point, SERIES_OF_TARGET};
+use crate::ledger::replica::{Point, SERIES_OF_TARGET, Tick};
 use crate::ledger::storage::Reply;
 
 /// The way of a sample that the proxy has taken, in the world's time.
@@ -35,6 +36,8 @@ pub struct Way {
     /// The storage may have it, and the proxy has not been told.
     pub is_in_doubt: bool,
     pub was_in_doubt: bool,
+    /// The proxy has made this stale marker itself.
+    pub is_made: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -49,6 +52,8 @@ pub struct SeriesRecord {
 #[derive(Debug, PartialEq)]
 pub struct Record {
     pub series: Vec<SeriesRecord>,
+    /// The ticks of each target, by replica.
+    pub ticks: Vec<Vec<Vec<Tick>>>,
     pub elections: Vec<(u64, Vec<RankedSource>)>,
     /// Arrival, oldest and newest sample of each request, by replica.
     pub pushed: Vec<Vec<(u64, i64, i64)>>,
@@ -82,6 +87,7 @@ impl Record {
     pub fn new(plan: &Plan) -> Record {
         Record {
             series: vec![SeriesRecord::default(); plan.targets.len() * SERIES_OF_TARGET],
+            ticks: Vec::new(),
             elections: Vec::new(),
             pushed: vec![Vec::new(); plan.senders.len()],
             delayed: vec![Vec::new(); plan.senders.len()],
@@ -135,6 +141,7 @@ impl Record {
                 denied: None,
                 is_in_doubt: false,
                 was_in_doubt: false,
+                is_made: false,
             };
             self.series[point.series]
                 .taken
@@ -145,6 +152,14 @@ impl Record {
         if goes < points.len() && self.was_promoted(replica, now) {
             self.split.push(now);
         }
+    }
+
+    pub fn on_made(&mut self, replica: usize, markers: &[Point], now: u64) {
+        let is_new =
+            |it: &&Point| !self.series[it.series].taken.contains_key(&sample_of(replica, it));
+        let new = Vec::from_iter(markers.iter().filter(is_new).copied());
+        self.on_taken(replica, &new, new.len(), now);
+        new.iter().for_each(|marker| self.way_of(replica, marker).is_made = true);
     }
 
     fn way_of(&mut self, replica: usize, point: &Point) -> &mut Way {
@@ -234,6 +249,15 @@ impl Record {
         let first = self.elections.partition_point(|(at, _)| *at < since).saturating_sub(1);
         let promoted = |ranked: &[RankedSource]| Some(ranked.iter().find(|it| it.seat == 0)?.id);
         self.elections[first..].windows(2).any(|two| promoted(&two[0].1) != promoted(&two[1].1))
+    }
+
+    /// Returns whether one replica was live and ranked above another at any moment of this time.
+    pub fn was_better(&self, [one, other]: [usize; 2], time: RangeInclusive<u64>) -> bool {
+        let first = self.elections.partition_point(|(at, _)| at < time.start()).saturating_sub(1);
+        self.elections[first..].iter().take_while(|(at, _)| at <= time.end()).any(|(_, ranked)| {
+            let mut pair = ranked.iter().filter(|it| [one, other].contains(&(it.id.0 as usize)));
+            pair.next().is_some_and(|it| it.id.0 == one as u64 && it.is_live)
+        })
     }
 
     pub fn was_live(&self, replica: usize, now: u64) -> bool {

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::dice::Dice;
-use crate::ledger::plan::{Fault, JITTER, Plan, SCRAPE_MAX, Sender};
+use crate::ledger::plan::{Fault, JITTER, Origin, Plan, SCRAPE_MAX, Sender, Target};
 
-/// The first series of a target is its `up`.
+/// The first series of a scraped target is its `up`.
 pub const SERIES_OF_TARGET: usize = 3;
 /// The places of a target's series before and after a relabelling.
 pub const OLD: usize = 1;
@@ -18,6 +18,23 @@ pub struct Point {
     pub series: usize,
     pub time: i64,
     pub kind: Kind,
+}
+
+/// The truth about one tick of a replica's scrape loop or rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tick {
+    pub time: i64,
+    pub outcome: Outcome,
+    pub has: [bool; SERIES_OF_TARGET],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Good,
+    Failed,
+    Unloaded,
+    /// The replica was dead, stood still, or has reloaded.
+    Skipped,
 }
 
 #[derive(Default)]
@@ -45,6 +62,11 @@ struct ScrapeLoop {
     had: [bool; SERIES_OF_TARGET],
     running: Vec<Scrape>,
     is_relabelled: bool,
+    /// A tick has passed while the replica stood still.
+    is_overdue: bool,
+    /// The time of the last sample of an exporter's own.
+    stamped: u64,
+    ticks: Vec<Tick>,
 }
 
 pub struct Replica {
@@ -63,6 +85,7 @@ pub struct Queue {
     sender: Sender,
     shards: Vec<Shard>,
     tries: u64,
+    is_frozen: bool,
 }
 
 /// One try of a request.
@@ -81,48 +104,77 @@ impl Replica {
             1_000 + interval + dice.one_of(&[any, any, 0, interval / 2])
         };
         let loops = plan.targets.iter().map(|target| ScrapeLoop {
-            next: phase(target.intervals[0]),
+            next: phase(target.intervals[0]) + target.delay(),
             had: Default::default(),
             running: Vec::new(),
             is_relabelled: false,
+            is_overdue: false,
+            stamped: 0,
+            ticks: Vec::new(),
         });
         let sender = plan.senders[number].clone();
         let [proxied, direct] = [(); 2].map(|()| {
             let shards = (0..sender.shards).map(|_| Shard::default()).collect();
-            Queue { replica: number, sender: sender.clone(), shards, tries: 0 }
+            Queue { replica: number, sender: sender.clone(), shards, tries: 0, is_frozen: false }
         });
         Replica { number, sender, loops: loops.collect(), proxied, direct }
     }
 
+    /// Returns the ticks of each target.
+    pub fn into_ticks(self) -> Vec<Vec<Tick>> {
+        self.loops.into_iter().map(|it| it.ticks).collect()
+    }
+
     /// Begins the scrapes that are due before `until`, and queues the samples of those that have ended.
     pub fn scrape(&mut self, plan: &Plan, now: u64, until: u64, dice: &mut Dice) {
-        let is_dead = plan.has(Fault::Dead(self.number), now);
+        let [is_dead, is_frozen, is_losing] = [Fault::Dead, Fault::Frozen, Fault::LosingShard]
+            .map(|it| plan.has(it(self.number), now));
+        (self.proxied.is_frozen, self.direct.is_frozen) = (is_frozen, is_frozen);
         if is_dead {
             let shards = self.proxied.shards.iter_mut().chain(&mut self.direct.shards);
             shards.for_each(|shard| *shard = Shard::default());
         }
-        for target in 0..self.loops.len() {
-            let it = &mut self.loops[target];
-            if is_dead {
-                (it.had, it.running) = Default::default();
+        for (number, target) in plan.targets.iter().enumerate() {
+            if target.seat != self.sender.seat {
+                continue;
             }
-            for point in it.running.extract_if(.., |it| it.ends <= now).flat_map(|it| it.points) {
+            let it = &mut self.loops[number];
+            if is_dead {
+                (it.had, it.running, it.is_overdue) = Default::default();
+            }
+            let ended = it.running.extract_if(.., |it| it.ends <= now && !is_frozen);
+            for point in ended.flat_map(|it| it.points) {
+                let shard = point.series % self.sender.shards;
                 for queue in [&mut self.proxied, &mut self.direct] {
-                    queue.shards[point.series % self.sender.shards].queue.push_back((now, point));
+                    queue.shards[shard]
+                        .queue
+                        .extend((shard > 0 || !is_losing).then_some((now, point)));
                 }
             }
             let due = it.next;
             if due <= now.min(until) {
-                it.next += plan.targets[target].interval_at(due);
-                if !is_dead && plan.targets[target].seat == self.sender.seat {
-                    self.begin_scrape(target, plan, due, dice);
+                it.next += target.interval_at(due - target.offset() as u64);
+                it.is_overdue = is_frozen;
+                match is_dead || is_frozen {
+                    true => it.skip(due, target),
+                    false => self.begin_scrape(number, plan, due, dice),
                 }
+            } else if !is_frozen
+                && std::mem::take(&mut it.is_overdue)
+                && now + JITTER < due.min(until)
+            {
+                self.begin_scrape(number, plan, now, dice);
             }
         }
     }
 
     fn begin_scrape(&mut self, number: usize, plan: &Plan, due: u64, dice: &mut Dice) {
-        let (target, it) = (&plan.targets[number], &mut self.loops[number]);
+        let target = &plan.targets[number];
+        let watched = match target.origin {
+            Origin::Rule { watched, .. } => Some(self.loops[watched].ticks.last().copied()),
+            Origin::Scrape | Origin::ScrapeWithoutUp => None,
+        };
+        let it = &mut self.loops[number];
         let is_loaded =
             target.life.contains(&due) && !plan.has(Fault::Unloaded(self.number, number), due);
         let is_away =
@@ -138,31 +190,80 @@ impl Replica {
             let points = Vec::from_iter(std::mem::take(&mut it.had[OLD]).then_some(marker));
             it.running.push(Scrape { ends: time + (it.next - due) * 11 / 10, points });
             if dice.chance(50) {
-                return;
+                return it.skip(due, target);
             }
         }
+        let is_new = relabelled.or(target.flips_after.map(|after| time / after % 2 == 1));
+        let is_named = |place| is_new.is_none_or(|is_new| is_new == (place == NEW));
+        let has = std::array::from_fn(|place| match (watched, place) {
+            (Some(seen), 0) => is_loaded && seen.is_some_and(|it| it.outcome == Outcome::Failed),
+            (Some(seen), _) => is_loaded && seen.is_some_and(|it| it.has[place]),
+            (None, 0) if target.has_up() => is_loaded,
+            (None, 0) => is_up,
+            (None, _) => is_up && is_named(place),
+        });
+        let outcome = match is_up {
+            _ if watched.is_some() => Outcome::Good,
+            true => Outcome::Good,
+            false if is_loaded => Outcome::Failed,
+            false => Outcome::Unloaded,
+        };
+        let tick = Tick { time: time as i64 - target.offset(), outcome, has };
+        let points = it.on_tick(tick, number, target, dice);
+        // A scrape and the age of an exporter's own times together stay within the scrape's timeout.
+        let timeout = (it.next - due).min(SCRAPE_MAX).saturating_sub(target.unevenness + 200);
+        let lasts = match dice.chance(plan.slow_percent) {
+            // Prometheus writes the markers of a target that is gone more than a round later.
+            _ if due >= target.life.end && !self.sender.retries_throttled => {
+                (it.next - due) * 11 / 10
+            }
+            true => dice.between(0, timeout),
+            false => 0,
+        };
+        it.running.push(Scrape { ends: time + lasts, points });
+    }
+}
+
+impl ScrapeLoop {
+    fn skip(&mut self, due: u64, target: &Target) {
+        let time = due as i64 - target.offset();
+        self.ticks.push(Tick { time, outcome: Outcome::Skipped, has: Default::default() });
+    }
+
+    /// Returns the samples of a tick.
+    fn on_tick(
+        &mut self,
+        tick: Tick,
+        number: usize,
+        target: &Target,
+        dice: &mut Dice,
+    ) -> Vec<Point> {
+        let before =
+            self.ticks.iter().rfind(|it| it.outcome != Outcome::Skipped).map_or(0, |it| it.time);
+        self.ticks.push(tick);
+        let stamp = target.has_housekeeping.then(|| target.housekept_at(tick.time as u64));
+        let is_repeated =
+            tick.has[OLD] && stamp.is_some_and(|it| std::mem::replace(&mut self.stamped, it) == it);
         let mut points = Vec::new();
-        for (place, had) in it.had.iter_mut().enumerate() {
-            let is_named = relabelled.is_none_or(|is_new| is_new == (place == NEW));
-            let has = if place == 0 { is_loaded } else { is_up && is_named };
-            let (kind, early) = match (has, std::mem::replace(had, has)) {
+        for (place, had) in std::mem::replace(&mut self.had, tick.has).into_iter().enumerate() {
+            let (kind, time) = match (tick.has[place], had) {
                 (false, false) => continue,
                 // Prometheus marks no series as stale that has times of its own.
                 (false, true) if place > 0 && target.unevenness > 0 => continue,
-                (false, true) => (Kind::StaleMarker, 0),
-                (true, _) if place == 0 => (if is_up { Kind::Value } else { Kind::Down }, 0),
-                (true, _) => (Kind::Value, dice.between(0, target.unevenness)),
+                (false, true) => (Kind::StaleMarker, tick.time),
+                (true, _) if place == 0 && tick.outcome == Outcome::Failed => {
+                    (Kind::Down, tick.time)
+                }
+                (true, _) if place == 0 => (Kind::Value, tick.time),
+                (true, _) if is_repeated => continue,
+                (true, _) => {
+                    let early = dice.between(0, target.unevenness) as i64;
+                    (Kind::Value, stamp.map_or((tick.time - early).max(before + 1), |it| it as i64))
+                }
             };
-            points.push(Point {
-                series: number * SERIES_OF_TARGET + place,
-                time: (time - early) as i64,
-                kind,
-            });
+            points.push(Point { series: number * SERIES_OF_TARGET + place, time, kind });
         }
-        // A scrape and the age of an exporter's own times together stay within the scrape's timeout.
-        let timeout = (it.next - due).min(SCRAPE_MAX).saturating_sub(target.unevenness + 200);
-        let lasts = if dice.chance(plan.slow_percent) { dice.between(0, timeout) } else { 0 };
-        it.running.push(Scrape { ends: time + lasts, points });
+        points
     }
 }
 
@@ -175,7 +276,7 @@ impl Queue {
             let has_batch = !it.out.is_empty() || has_waited || it.queue.len() >= batch_max;
             has_batch && it.awaited.is_none() && now >= it.paused_until
         };
-        let place = self.shards.iter().position(is_due)?;
+        let place = self.shards.iter().position(is_due).filter(|_| !self.is_frozen)?;
         let shard = &mut self.shards[place];
         if shard.out.is_empty() {
             shard.out_since = shard.queue[0].0;

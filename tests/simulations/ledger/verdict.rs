@@ -8,10 +8,12 @@ use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Interval, Sample};
 use crate::ledger::plan::{
-    BATCH_WAIT_MAX, COUNTERS_KNOWN, Fault, JITTER, Plan, SCRAPE_MAX, Target,
+    BATCH_WAIT_MAX, COUNTERS_KNOWN, Fault, JITTER, Origin, Plan, RuleLabels, SCRAPE_MAX, SETTLED,
+    Target,
 };
 use crate::ledger::record::{Record, SeriesRecord, Way};
-use crate::ledger::replica::{NEW, OLD, SERIES_OF_TARGET};
+use crate::ledger::replica::{NEW, OLD, Outcome, SERIES_OF_TARGET, Tick};
+use crate::ledger::world::STEP;
 
 /// The longest pause of a sender between two tries of a request.
 const RETRY_PAUSE_MAX: u64 = 5_000;
@@ -32,17 +34,27 @@ pub enum Limit {
     LateBehindFront,
     /// It is older than the second stored value of its series: by one round, or it came after that had left.
     AtBegin,
-    /// The promoted source has delivered the target's `up` without the series, which it had never sent.
-    Withheld,
+    /// No loss: a better replica has scraped that round well and had no such series, or the series is an alert.
+    AbsentOnPurpose,
+    /// A better replica has first scraped the target less than a round later, or has lost it before its next scrape.
+    FirstOrLastScrape,
+    /// A better replica has lost the first samples of a series on their way, and has delivered the rest of the scrape.
+    BeginLost,
     /// No replica had delivered two scrapes in a row, so nobody could know the interval.
     StepUnknown,
+    /// One of a target's first scrapes was off its tick, and has taught a wrong interval for four more.
+    BeganOffTick,
+    /// It is of a rule whose offset takes up the window, or from within that offset after an outage.
+    Offset,
+    /// It came when its series had gone on, less than a round after its replica's scrape off the tick.
+    SoonAfterWaking,
     /// The interval has changed within the last scrapes.
     StepChanged,
     /// A round has a second sample or a marker, because a backlog spans a change of the interval.
     StepChangedInBacklog,
-    /// The exporter gives the times, and the gap is no longer than twice a recent distance or three usual
-    /// ones, or the promoted source's sample came first.
-    Uneven,
+    /// The series has times of its own, and another replica's sample came first, or a better replica has lost a
+    /// single sample of a good scrape.
+    OwnTimes,
     /// The storage may have stored a sample without saying so, and has denied it then.
     GivenUpInDoubt,
     /// The replica that went on after a stale marker was denied, with its own marker too.
@@ -63,14 +75,11 @@ pub enum Limit {
 pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
     let mut limits = Vec::new();
     for (number, series) in record.series.iter().enumerate() {
-        let (target, is_up) =
-            (&plan.targets[number / SERIES_OF_TARGET], number % SERIES_OF_TARGET == 0);
+        let witness = Witness::of(plan, record, number);
         // A source whose credentials are refused has been told so, as by the storage itself.
-        let kept = series.taken.iter().filter(|(_, way)| way.denied.is_none());
+        let kept = series.taken.iter().filter(|(_, way)| way.denied.is_none() && !way.is_made);
         let acknowledged: Vec<Sample> = kept.map(|(sample, _)| *sample).collect();
-        let interval = |time| target.interval_for_judge(time, is_up);
-        let up = &record.series[number - number % SERIES_OF_TARGET];
-        let witness = Witness { plan, record, series, up, target, is_up };
+        let interval = |time| witness.target.interval_for_judge(time, witness.is_up);
         let case =
             Case { acknowledged: &acknowledged, stored: &series.stored, interval: &interval };
         // A twin has samples that never came to the proxy.
@@ -78,7 +87,8 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
         let unsent = Vec::from_iter(unsent.copied());
         for finding in (Case { acknowledged: &unsent, ..case }).findings() {
             if let Finding::Missing { sample, .. } = finding {
-                let limit = witness.died_with_backlog(sample);
+                let limit =
+                    witness.died_with_backlog(sample).or_else(|| witness.by_scrapes(sample));
                 limits.push(limit.ok_or_else(|| witness.report(number, finding))?);
             }
         }
@@ -88,7 +98,25 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
             let finding = Finding::Missing { sample: *sample, before: None, after: None };
             limits.push(given_up(way).ok_or_else(|| witness.report(number, finding))?);
         }
-        for finding in case.findings() {
+        // The replica goes on after a marker that the proxy has made of its sample.
+        let made =
+            series.stored.iter().filter(|it| series.taken[it].is_made).filter_map(|&marker| {
+                let mut later = series.taken.range(marker..).map(|it| *it.0);
+                let goes_on = later
+                    .find(|it| it.replica == marker.replica && *it != marker)
+                    .filter(|it| !it.is_marker);
+                let last = series
+                    .taken
+                    .range(..marker)
+                    .rfind(|(it, way)| it.replica == marker.replica && !way.is_made);
+                goes_on
+                    .filter(|it| {
+                        it.time - marker.time <= interval(marker.time).gap
+                            && last.is_none_or(|it| !it.0.is_marker)
+                    })
+                    .map(|goes_on| Finding::FalseMarker { marker, goes_on })
+            });
+        for finding in case.findings().into_iter().chain(made) {
             limits.push(
                 witness
                     .limit_of(finding)
@@ -111,42 +139,71 @@ fn given_up(way: &Way) -> Option<Limit> {
 }
 
 /// Checks that in this time the storage gets exactly the samples of the promoted sources' twins, and as early.
-pub fn equals_promoted_twin(record: &Record, time: Range<u64>) -> Result<(), String> {
-    let is_within = |it: &Sample| time.contains(&(it.time as u64));
+pub fn equals_promoted_twin(plan: &Plan, record: &Record, time: Range<u64>) -> Result<(), String> {
     for (number, series) in record.series.iter().enumerate() {
+        let witness = Witness::of(plan, record, number);
+        let is_within = |it: &Sample| time.contains(&(it.time as u64));
         let is_meant = |it: &Sample| is_within(it) && record.was_promoted(it.replica, time.start);
         for (sample, arrived) in series.twins.iter().filter(|(it, _)| is_meant(it)) {
             let way = series.taken.get(sample).filter(|it| it.is_stored);
             // A twin does without the round trips to the storage.
-            if way.and_then(|it| it.sent).is_none_or(|sent| sent > arrived + 2 * RETRY_PAUSE_MAX) {
+            // A stale marker looks for its `up` once a second.
+            let waits = if sample.is_marker { 1_000 } else { 0 };
+            let is_late = |sent: u64| {
+                sent > arrived + 2 * RETRY_PAUSE_MAX + waits && !witness.may_wait(*sample)
+            };
+            if way.and_then(|it| it.sent).is_none_or(is_late) && !witness.began_off_tick(*sample) {
+                let samples = witness.describe(Finding::MissingMarker(*sample));
                 return Err(format!(
-                    "series {number}: the twin has {sample:?} at {arrived}: {way:?}"
+                    "series {number}: the twin has {sample:?} at {arrived}\n{samples}"
                 ));
             }
         }
         let mut stored = series.stored.iter().filter(|it| is_within(it));
-        if let Some(sample) = stored.find(|it| !is_meant(it)) {
-            return Err(format!("series {number}: {sample:?} is a standby's"));
+        if let Some(sample) = stored.find(|it| !is_meant(it) && !witness.began_off_tick(**it)) {
+            let samples = witness.describe(Finding::MissingMarker(*sample));
+            return Err(format!("series {number}: {sample:?} is a standby's\n{samples}"));
         }
     }
     Ok(())
 }
 
-/// Counts the rounds that the storage has not acknowledged, although a replica was acknowledged for them.
-/// The count has no tolerance for jitter.
-pub fn missing_rounds(plan: &Plan, record: &Record) -> u64 {
-    let of_series = |(number, series): (usize, &SeriesRecord)| {
-        let target = &plan.targets[number / SERIES_OF_TARGET];
-        let interval = |time| Interval::even(target.interval_at(time as u64) as i64, 0);
+/// Returns the least and the most rounds that may be reported as missed. A gap may be off by a round at each end.
+pub fn missing_rounds(plan: &Plan, record: &Record) -> [u64; 2] {
+    let mut all = [0; 2];
+    for (number, series) in record.series.iter().enumerate() {
+        let witness = Witness::of(plan, record, number);
+        let step = witness.target.intervals[0] as i64;
+        let interval = |_| Interval::even(step, 0);
         // A sender that has not heard the denial sends the sample again.
         let kept = series.taken.iter().filter(|(_, way)| way.denied < Some(way.last_taken));
         let acknowledged = &Vec::from_iter(kept.map(|(sample, _)| *sample));
         let is_answered = |way: Way| !way.is_in_doubt || way.throttled.is_some();
-        let answered = series.stored.iter().filter(|it| is_answered(series.taken[it]));
-        let stored = &Vec::from_iter(answered.copied());
-        Case { acknowledged, stored, interval: &interval }.missing_rounds()
-    };
-    record.series.iter().enumerate().map(of_series).sum()
+        let stored = &Vec::from_iter(
+            series.stored.iter().filter(|it| is_answered(series.taken[it])).copied(),
+        );
+        let findings = Case { acknowledged, stored, interval: &interval }.findings();
+        let missing = findings.iter().filter_map(|it| match *it {
+            Finding::Missing { sample, before, .. } => Some((before, sample)),
+            _ => None,
+        });
+        for gap in Vec::from_iter(missing).chunk_by(|one, next| one.0 == next.0) {
+            let rounds = |is_meant: &dyn Fn(Sample) -> bool| {
+                let mut next = i64::MIN;
+                let begins_round = |it: &Sample| {
+                    it.time >= next && {
+                        next = it.time + step * 9 / 10;
+                        true
+                    }
+                };
+                gap.iter().map(|it| it.1).filter(|it| is_meant(*it)).filter(begins_round).count()
+                    as u64
+            };
+            all[0] += rounds(&|it| witness.by_scrapes(it).is_none()).saturating_sub(2);
+            all[1] += rounds(&|_| true) + 2;
+        }
+    }
+    all
 }
 
 /// Counts the stored samples `up` = 0 of which the round has another replica's `up` = 1. The round lies a half to
@@ -195,52 +252,267 @@ pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the first target's series ends under its old name before it begins under the new one, and that
-/// the change costs no more rounds than the reload of a lone Prometheus.
+/// Checks that a sum over the first target's series, under its old name and its new one, is never doubled for longer than
+/// the rest of a round, and never empty for longer than in the reload of a lone Prometheus.
 pub fn judge_relabelling(plan: &Plan, record: &Record) -> Result<(), String> {
-    let [old, new] = [OLD, NEW].map(|place| &record.series[place]);
-    let last_value = old.stored.iter().filter(|it| !it.is_marker).max();
-    let first_value = new.stored.iter().filter(|it| !it.is_marker).min();
-    let all = last_value.zip(old.stored.iter().max()).zip(first_value);
-    let ((last_value, end), begin) = all.ok_or("a series is not stored")?;
-    let (interval, jitter) = (plan.targets[0].intervals[0] as i64, JITTER as i64);
-    let is_doubled = !end.is_marker || end.time > begin.time + jitter;
-    if !is_doubled && begin.time - last_value.time <= 3 * interval + jitter {
-        return Ok(());
+    let all =
+        [OLD, NEW].map(|place| record.series[place].stored.iter().map(move |it| (*it, place)));
+    let mut all = Vec::from_iter(all.into_iter().flatten());
+    all.sort();
+    let (interval, jitter) = (plan.targets[0].intervals[0] as i64, 2 * JITTER as i64);
+    let is_pair = plan.senders.iter().filter(|it| it.seat == 0).count() == 2;
+    let doubled_max = if is_pair { interval / 2 } else { interval * 3 / 2 };
+    let (mut is_open, mut since) = ([false; SERIES_OF_TARGET], None);
+    for (sample, place) in all {
+        let sum = |is_open: [bool; SERIES_OF_TARGET]| is_open.iter().filter(|it| **it).count();
+        let before = sum(is_open);
+        is_open[place] = !sample.is_marker;
+        let longest = [2 * interval, i64::MAX - jitter, doubled_max][before] + jitter;
+        if since.is_some_and(|it| sample.time - it > longest) {
+            let samples = [OLD, NEW]
+                .map(|it| Witness::of(plan, record, it).describe(Finding::MissingMarker(sample)));
+            return Err(format!(
+                "the sum is {before} from {since:?} to {sample:?}\n{}",
+                samples.concat()
+            ));
+        }
+        since = if sum(is_open) == before { since } else { Some(sample.time) };
     }
-    let [old, new] = [old, new].map(|series| {
-        let (up, target) = (&record.series[0], &plan.targets[0]);
-        let witness = Witness { plan, record, series, up, target, is_up: false };
-        witness.describe(Finding::MissingMarker(*begin.min(end)))
-    });
-    Err(format!("the old series ends with {end:?}, the new one begins with {begin:?}\n{old}{new}"))
+    (is_open == [false, false, true])
+        .then_some(())
+        .ok_or(format!("in the end {is_open:?} are open"))
+}
+
+/// Checks what a query sees of each scrape whose `up` = 1 is stored: the series that its replica had, and as parts of
+/// one histogram all from that replica. Around a change of source a series may begin or end one round off.
+pub fn judge_queries(plan: &Plan, record: &Record) -> Result<usize, String> {
+    // In the end all sources are lost, one after the other.
+    let (mut fills, judged) = (0, SETTLED..plan.last_scrape() - 100_000);
+    for (number, target) in
+        plan.targets.iter().enumerate().filter(|it| it.1.has_up() && it.1.unevenness == 0)
+    {
+        let (first, gap) = (number * SERIES_OF_TARGET, target.intervals[0] as i64 * 3 / 2);
+        // With a third replica, or a series that lives for less than two rounds, a change of source takes a round more.
+        let is_pair = plan.senders.iter().filter(|it| it.seat == target.seat).count() == 2;
+        let before = if is_pair && target.flips_after.is_none_or(|it| it >= 2 * target.intervals[0])
+        {
+            1
+        } else {
+            2
+        };
+        for ups in record.series[first]
+            .stored
+            .windows(before + 2)
+            .filter(|it| judged.contains(&(it[0].time as u64)))
+        {
+            let up = ups[before];
+            let ticks = &record.ticks[up.replica][number];
+            let Some(tick) =
+                ticks.iter().find(|it| it.time == up.time && it.outcome == Outcome::Good)
+            else {
+                continue;
+            };
+            fills += usize::from(!record.was_promoted(up.replica, up.time as u64));
+            let is_good = |it: &Sample| record.series[first].taken[it].kind == Kind::Value;
+            let is_steady = ups.iter().all(|it| {
+                it.replica == up.replica
+                    && is_good(it)
+                    && (it.time - up.time).abs() <= gap + (before as i64 - 1) * gap * 2 / 3
+            });
+            // At half an interval, the rounds of `up` can pass a good scrape of the promoted source.
+            let witness = Witness::of(plan, record, first);
+            let is_near =
+                |it: &Tick| it.outcome == Outcome::Good && (it.time - up.time).abs() < gap * 2 / 3;
+            let is_steady =
+                is_steady && !witness.better(up).any(|it| witness.ticks(it).iter().any(is_near));
+            let is_opposite =
+                |it: &Tick| ((it.time - up.time).abs() - gap / 3).abs() <= 2 * JITTER as i64;
+            let is_tied = !is_pair
+                && (0..plan.senders.len()).any(|it| witness.ticks(it).iter().any(is_opposite));
+            let is_steady = is_steady && !is_tied;
+            let seen = |place: usize| {
+                let stored = record.series[first + place].stored.iter();
+                stored.filter(|it| it.time <= up.time).max().filter(|it| !it.is_marker)
+            };
+            let is_histogram = target.flips_after.is_none() && target.relabelled.is_empty();
+            for (place, other) in [(OLD, NEW), (NEW, OLD)] {
+                let (seen, beside) = (seen(place), seen(other));
+                let is_right = match is_steady {
+                    true => seen == tick.has[place].then_some(&up),
+                    false => !is_histogram || seen == beside,
+                };
+                if !is_right {
+                    let samples = [0, place].map(|it| {
+                        Witness::of(plan, record, first + it).describe(Finding::MissingMarker(up))
+                    });
+                    return Err(format!(
+                        "series {}: a query at {up:?} sees {seen:?}\n{}",
+                        first + place,
+                        samples.concat()
+                    ));
+                }
+            }
+        }
+    }
+    Ok(fills)
 }
 
 struct Witness<'w> {
     plan: &'w Plan,
     record: &'w Record,
+    number: usize,
     series: &'w SeriesRecord,
-    /// The series `up` of the target.
-    up: &'w SeriesRecord,
     target: &'w Target,
     is_up: bool,
 }
 
-impl Witness<'_> {
+impl<'w> Witness<'w> {
+    fn of(plan: &'w Plan, record: &'w Record, number: usize) -> Witness<'w> {
+        let target = &plan.targets[number / SERIES_OF_TARGET];
+        let is_up = number.is_multiple_of(SERIES_OF_TARGET) && target.has_up();
+        Witness { plan, record, number, series: &record.series[number], target, is_up }
+    }
+
+    /// Returns the series that teaches this one's interval.
+    fn up(&self) -> &SeriesRecord {
+        let first = self.number - self.number % SERIES_OF_TARGET;
+        if self.target.has_up() { &self.record.series[first] } else { self.series }
+    }
+
+    fn ticks(&self, replica: usize) -> &[Tick] {
+        &self.record.ticks[replica][self.number / SERIES_OF_TARGET]
+    }
+
+    /// Returns whether a sample is the marker of a target that is gone. A standby may still have the target.
+    fn may_wait(&self, sample: Sample) -> bool {
+        let mut ticks = self.ticks(sample.replica).iter();
+        sample.is_marker
+            && ticks.any(|it| it.time == sample.time && it.outcome == Outcome::Unloaded)
+    }
+
+    /// Returns the replicas that were ranked above a sample's own while the proxy decided about it.
+    fn better(&self, sample: Sample) -> impl Iterator<Item = usize> {
+        let taken = self.series.taken.get(&sample).map_or(sample.time as u64, |it| it.last_taken);
+        let from = (sample.time as u64).saturating_sub(self.target.longest_interval());
+        let until = self
+            .waited_until(sample)
+            .min(taken + self.plan.faults_end())
+            .max(taken + self.plan.hold_window);
+        let others = (0..self.plan.senders.len()).filter(move |it| *it != sample.replica);
+        others.filter(move |it| {
+            self.plan.senders[*it].seat == self.target.seat
+                && self.record.was_better([*it, sample.replica], from..=until)
+        })
+    }
+
+    /// Explains a sample that is not stored by the true scrapes of a better replica.
+    fn by_scrapes(&self, sample: Sample) -> Option<Limit> {
+        let place = self.number % SERIES_OF_TARGET;
+        let is_rule = matches!(self.target.origin, Origin::Rule { .. });
+        let round = self.target.interval_for_judge(sample.time, true).gap * 2 / 3 + JITTER as i64;
+        let reach = round + 3 * self.unevenness() as i64;
+        let of_tick = |replica: usize, at: usize| {
+            let (ticks, tick) = (self.ticks(replica), self.ticks(replica)[at]);
+            let was_loaded = at > 0 && ticks[at - 1].outcome != Outcome::Unloaded;
+            let is_loaded = tick.outcome != Outcome::Unloaded;
+            let is_first = || {
+                ticks[..at]
+                    .iter()
+                    .rfind(|it| it.outcome != Outcome::Skipped)
+                    .is_none_or(|it| it.outcome == Outcome::Unloaded)
+            };
+            let ends = || {
+                self.ticks(sample.replica)
+                    .iter()
+                    .find(|it| it.time > tick.time)
+                    .is_none_or(|it| it.outcome != Outcome::Good)
+            };
+            let is_later = tick.time >= sample.time;
+            match tick.outcome {
+                _ if matches!(
+                    self.target.origin,
+                    Origin::Rule { labels: RuleLabels::Alert, .. }
+                ) =>
+                {
+                    Some(Limit::AbsentOnPurpose)
+                }
+                Outcome::Good if !tick.has[place] => Some(Limit::AbsentOnPurpose),
+                _ if is_later
+                    && if is_loaded {
+                        is_first()
+                    } else {
+                        was_loaded && (ends() || self.was_lost(sample))
+                    } =>
+                {
+                    Some(Limit::FirstOrLastScrape)
+                }
+                _ if at + 1 == ticks.len() && !is_later => Some(Limit::FirstOrLastScrape),
+                Outcome::Good => self.lost_on_the_way(replica, at),
+                Outcome::Skipped if is_rule => self.lost_on_the_way(replica, at),
+                Outcome::Failed | Outcome::Unloaded | Outcome::Skipped => None,
+            }
+        };
+        self.better(sample).find_map(|replica| {
+            let near = self
+                .ticks(replica)
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| (it.time - sample.time).abs() <= reach);
+            near.into_iter().find_map(|(at, _)| of_tick(replica, at))
+        })
+    }
+
+    /// Returns whether a sample's replica was lost before it could show that it goes on.
+    fn was_lost(&self, sample: Sample) -> bool {
+        let from = sample.time as u64;
+        (from..from + 4 * self.target.longest_interval())
+            .step_by(STEP as usize)
+            .any(|at| !self.record.was_live(sample.replica, at))
+    }
+
+    /// Recognises a tick whose sample has never come, and was not seen to be owed.
+    fn lost_on_the_way(&self, replica: usize, at: usize) -> Option<Limit> {
+        let (ticks, time) = (self.ticks(replica), self.ticks(replica)[at].time);
+        let mut own =
+            self.series.taken.iter().filter(|(it, way)| it.replica == replica && !way.is_made);
+        let is_young = own.clone().filter(|(it, _)| it.time <= time).count() < 3;
+        let last = own
+            .rfind(|(it, way)| it.time <= time && (way.denied.is_none() || !self.has_own_times()))
+            .map(|it| *it.0);
+        let has_come = last.is_some_and(|it| it.time >= time - self.unevenness() as i64);
+        // A reload or a restart may have renamed the series.
+        let has_paused = |last: Sample| {
+            ticks[..at].iter().any(|it| it.time > last.time && it.outcome != Outcome::Good)
+        };
+        match last {
+            _ if has_come => None,
+            Some(last) if !last.is_marker && !has_paused(last) && !is_young => {
+                self.has_own_times().then_some(Limit::OwnTimes)
+            }
+            Some(_) | None => Some(Limit::BeginLost),
+        }
+    }
+
     fn limit_of(&self, finding: Finding) -> Option<Limit> {
         let is_strict = self.plan.out_of_order == OutOfOrder::Refused;
         match finding {
-            Finding::Missing { sample, before, after } => (self.at_begin(sample))
+            Finding::Missing { sample, .. } => (self.by_scrapes(sample))
+                .or_else(|| self.at_begin(sample))
                 .or_else(|| self.late(sample).filter(|_| is_strict || self.is_time_taken(sample)))
-                .or_else(|| self.withheld(sample, after.filter(|_| before.is_none())?))
+                .or_else(|| {
+                    self.follows_waking(sample)
+                        .then_some(Limit::SoonAfterWaking)
+                        .filter(|_| self.waited_until(sample) <= self.series.taken[&sample].taken)
+                })
                 .or_else(|| self.denied_after_429(sample))
                 .or_else(|| self.step_unknown_for_missing(sample))
                 .or_else(|| self.step_changed(sample))
-                .or_else(|| self.uneven(sample, before?, after?)),
+                .or_else(|| self.overtaken(sample)),
             Finding::OutOfOrder { sample, behind } => {
                 let is_repeat = self.series.stored.iter().filter(|it| **it == sample).count() > 1;
                 let late = || {
                     self.late(sample)
+                        .or_else(|| self.by_scrapes(sample))
                         .or_else(|| self.overtaken(sample))
                         .or_else(|| self.step_unknown_at(sample, self.waited_until(sample)))
                         .or_else(|| self.step_changed(sample))
@@ -250,12 +522,20 @@ impl Witness<'_> {
                     .or_else(|| late().filter(|_| !is_strict && !is_repeat))
             }
             Finding::FalseMarker { marker, goes_on } => self
-                .late_for(goes_on, marker)
+                .by_scrapes(goes_on)
+                .or_else(|| {
+                    self.by_scrapes(Sample { time: marker.time, ..goes_on })
+                        .filter(|_| self.series.taken[&marker].is_made)
+                })
+                .or_else(|| self.late_for(goes_on, marker))
                 .or_else(|| self.step_changed(goes_on))
                 .or_else(|| self.step_changed_in_backlog(marker)),
             Finding::MissingMarker(marker) => {
-                let is_denied =
-                    self.series.taken.range(marker..).any(|(_, way)| way.denied.is_some());
+                let gap = self.target.interval_for_judge(marker.time, self.is_up).gap;
+                let mut near = self.series.taken.iter().filter(|(it, way)| {
+                    **it >= marker || way.is_made && it.time > marker.time - gap
+                });
+                let is_denied = near.any(|(_, way)| way.denied.is_some());
                 is_denied.then_some(Limit::MarkerDenied)
             }
             Finding::Doubled(one, next) => [one, next].into_iter().find_map(|sample| {
@@ -288,6 +568,8 @@ impl Witness<'_> {
             });
             match taken > time + REMEMBERED && (is_new || has_no_room) {
                 true => Some(Limit::Forgotten),
+                false if self.is_lost_by_offset(sample) => Some(Limit::Offset),
+                false if self.began_off_tick(sample) => Some(Limit::BeganOffTick),
                 false => is_first.then_some(Limit::TablesFull),
             }
         })
@@ -363,6 +645,32 @@ impl Witness<'_> {
         (!(0..self.plan.senders.len()).any(shows_step)).then_some(Limit::StepUnknown)
     }
 
+    /// Returns whether a sample is among the first of a target, one of which a replica has scraped off its tick.
+    fn began_off_tick(&self, sample: Sample) -> bool {
+        let mut came = Vec::from_iter(self.up().taken.iter().map(|(it, way)| (way.taken, *it)));
+        came.sort_unstable();
+        let is_off_tick = |(_, it): &(u64, Sample)| {
+            self.plan.faults.iter().any(|(time, fault)| {
+                *fault == Fault::Frozen(it.replica)
+                    && (it.time + self.target.offset()).abs_diff(time.end as i64) <= STEP + JITTER
+            })
+        };
+        let replicas = self.plan.senders.iter().filter(|it| it.seat == self.target.seat).count();
+        // Each replica's first sample gives no distance, and four distances make the interval certain.
+        // Of a series that comes and goes, every second sample may give none.
+        let young = (replicas + 4) * if self.target.has_up() { 1 } else { 2 };
+        let place = came.iter().take(young).rposition(is_off_tick);
+        place.is_some_and(|it| {
+            let taught = came.iter().take(it + 5 + 2 * replicas);
+            let mut own = Vec::from_iter(
+                self.series.taken.values().map(|way| way.taken).filter(|at| *at >= came[it].0),
+            );
+            own.sort_unstable();
+            let taught = taught.map(|(taken, _)| taken).chain(own.iter().take(4 + 2 * replicas));
+            taught.max().is_some_and(|at| *at as i64 >= sample.time)
+        })
+    }
+
     fn step_changed(&self, sample: Sample) -> Option<Limit> {
         let Target { intervals: [old, new], changes, .. } = self.target;
         // Scrapes that are still in a sender's backlog teach nothing.
@@ -385,32 +693,39 @@ impl Witness<'_> {
             if old < new { time as u64 <= changes + old + JITTER } else { time as u64 > changes }
         };
         let on_its_way = sample.time as u64..=self.series.taken[&sample].sent?;
-        let mut short = self.series.taken.iter().filter(|(it, _)| is_short(it.time));
+        let mut short =
+            self.series.taken.iter().chain(&self.up().taken).filter(|(it, _)| is_short(it.time));
         let is_shown = short.any(|(_, way)| on_its_way.contains(&way.taken));
         (old != new && !is_short(sample.time) && is_shown).then_some(Limit::StepChangedInBacklog)
     }
 
-    fn unevenness(&self) -> u64 {
-        if self.is_up { 0 } else { self.target.unevenness }
+    /// Returns whether a rule's offset leaves less than two rounds and a batch's wait of the window, or the proxy
+    /// has told a replica to try again between a sample's time and the rule's evaluation.
+    fn is_lost_by_offset(&self, sample: Sample) -> bool {
+        let (offset, round) = (self.target.offset() as u64, self.target.longest_interval());
+        let around =
+            (sample.time as u64).saturating_sub(round)..sample.time as u64 + offset + round;
+        offset > 0
+            && (offset + 2 * round + BATCH_WAIT_MAX + SCRAPE_MAX > self.plan.hold_window
+                || self.record.delayed.iter().flatten().any(|at| around.contains(at)))
     }
 
-    fn uneven(&self, sample: Sample, before: Sample, after: Sample) -> Option<Limit> {
-        let taken = |it: Sample| self.series.taken[&it].taken;
-        let chosen = self.series.taken[&after].sent?;
-        let recent = |replica| {
-            let earlier =
-                self.distances(replica, taken(before).min(taken(sample))).len().saturating_sub(4);
-            self.distances(replica, chosen.max(taken(sample))).into_iter().skip(earlier)
-        };
-        let is_other = |distance: &i64| {
-            before.replica != after.replica || *distance != after.time - before.time
-        };
-        let longest = (0..self.plan.senders.len()).flat_map(recent).filter(is_other).max()?;
-        let usual = (self.target.longest_interval() + self.unevenness() + JITTER) as i64;
-        let is_usual = after.time - before.time <= (2 * (longest + JITTER as i64)).max(3 * usual);
-        (self.unevenness() > 0 && is_usual)
-            .then_some(Limit::Uneven)
-            .or_else(|| self.overtaken(sample))
+    fn has_own_times(&self) -> bool {
+        self.unevenness() > 0
+            || matches!(self.target.origin, Origin::Rule { labels: RuleLabels::OfWatched, .. })
+    }
+
+    /// Returns whether a sample is of the first tick after its replica has woken, and so came sooner than any should.
+    fn follows_waking(&self, sample: Sample) -> bool {
+        let (time, round) =
+            ((sample.time + self.target.offset()) as u64, self.target.longest_interval());
+        let mut wakings =
+            self.plan.faults.iter().filter(|it| it.1 == Fault::Frozen(sample.replica));
+        wakings.any(|(frozen, _)| (frozen.end + STEP..frozen.end + round).contains(&time))
+    }
+
+    fn unevenness(&self) -> u64 {
+        if self.is_up { 0 } else { self.target.unevenness }
     }
 
     /// The promoted source's samples of an uneven series wait for nobody.
@@ -420,31 +735,32 @@ impl Witness<'_> {
             .sent
             .filter(|sent| *sent <= self.series.taken[&sample].taken)?;
         (self.unevenness() > 0 && self.record.was_promoted(gone.replica, sent))
-            .then_some(Limit::Uneven)
+            .then_some(Limit::OwnTimes)
     }
 
     fn at_begin(&self, sample: Sample) -> Option<Limit> {
-        let earlier = self.series.stored.iter().filter(|it| !it.is_marker && it.time < sample.time);
+        // An info series and the result of a rule begin again and again.
+        let recurs =
+            self.target.flips_after.is_some() || matches!(self.target.origin, Origin::Rule { .. });
+        let ended = self
+            .series
+            .stored
+            .iter()
+            .filter(|it| recurs && it.is_marker && it.time < sample.time)
+            .max();
+        let life = ended.map_or(i64::MIN, |it| it.time)..sample.time;
+        let earlier =
+            self.series.stored.iter().filter(|it| !it.is_marker && life.contains(&it.time));
         let next = self.series.stored.iter().find(|it| it.time > sample.time)?;
         let is_near =
             next.time - sample.time <= self.target.interval_for_judge(sample.time, self.is_up).gap;
         let has_begun = self.waited_until(sample) <= self.series.taken[&sample].taken;
-        (earlier.count() < 2 && (is_near || has_begun)).then_some(Limit::AtBegin)
-    }
-
-    /// The promoted source has died between the `up` of a scrape and the first sample of a series, and is back
-    /// after one missed scrape. A reload that brings a new series looks the same.
-    fn withheld(&self, sample: Sample, first: Sample) -> Option<Limit> {
-        let interval = self.target.interval_at(sample.time as u64) as i64;
-        let mut ups = self.up.taken.keys().filter(|it| it.replica == first.replica);
-        let up = ups.find(|it| it.time < first.time && first.time - it.time < 3 * interval)?;
-        let has_died = self.plan.faults.iter().any(|(time, fault)| {
-            *fault == Fault::Dead(first.replica)
-                && (up.time..first.time).contains(&(time.start as i64))
-        });
-        let is_promoted = self.record.was_promoted(first.replica, self.series.taken[&first].taken);
-        (has_died && is_promoted && up.time <= sample.time + interval / 2)
-            .then_some(Limit::Withheld)
+        let is_at_begin = if ended.is_some() {
+            earlier.count() == 0 && is_near
+        } else {
+            earlier.count() < 2 && (is_near || has_begun)
+        };
+        is_at_begin.then_some(Limit::AtBegin)
     }
 
     /// Returns the time at which a newer sample of the series first left the proxy for good.
@@ -508,18 +824,29 @@ impl Witness<'_> {
         | Finding::OutOfOrder { sample, .. }
         | Finding::FalseMarker { marker: sample, .. }
         | Finding::MissingMarker(sample)) = finding;
-        let near =
-            self.series.taken.iter().filter(|(it, _)| {
-                it.time.abs_diff(sample.time) < 3 * self.target.longest_interval()
-            });
-        let line = |(it, way): (&Sample, _)| {
+        let near = self.series.taken.iter().filter(|(it, _)| {
+            it.time.abs_diff(sample.time) < 5 * self.target.longest_interval() / 2
+        });
+        let line = |(it, way): (&Sample, &Way)| {
             let place = self.series.stored.iter().position(|stored| stored == it);
-            format!("    {} of {}, stored as {place:?}: {way:?}\n", it.time, it.replica)
+            let Way { kind, taken, sent, denied, throttled, is_made, .. } = way;
+            let made = if *is_made { " (made)" } else { "" };
+            format!(
+                "    {} of {}: {kind:?}{made}, taken {taken}, sent {sent:?}, denied {denied:?}, 429 {throttled:?}, place {place:?}\n",
+                it.time, it.replica
+            )
         };
+        let came = self.series.taken.get(&sample).map_or(sample.time as u64, |it| it.taken);
+        let ranks =
+            self.record.elections.iter().filter(|(at, _)| *at < came + self.plan.hold_window);
+        let ranks = ranks.rev().take(4).map(|(at, all)| {
+            (at, Vec::from_iter(all.iter().filter(|it| it.is_live).map(|it| it.id.0)))
+        });
+        let ranks = Vec::from_iter(ranks);
         let Plan { faults, hold_window, out_of_order, memory, senders, .. } = self.plan;
         let lines: String = near.map(line).collect();
         format!(
-            "    {:?}, {hold_window}, {out_of_order:?}, memory {memory}, full {:?}\n    {senders:?}\n    {faults:?}\n{lines}",
+            "    {:?}, {hold_window}, {out_of_order:?}, memory {memory}, full {:?}\n    {senders:?}\n    {faults:?}\n    live ranks {ranks:?}\n{lines}",
             self.target, self.record.tables_full
         )
     }

@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use super::replica::SERIES_OF_TARGET;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
-use highlander::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings, Room};
+use highlander::ledger::group_ledger::{
+    Admission, Answer, Batch, Ledger, LedgerSettings, Orphan, Room,
+};
 use highlander::ledger::held::RequestId;
 use highlander::ledger::io::memory::{HoldMemory, MemoryUse};
 use highlander::ledger::sources::RankedSource;
-use highlander::wire::remote_write::samples::{Role, RoughValue, Sample, TargetId};
+use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 
 use crate::agenda::Agenda;
 use crate::dice::Dice;
 use crate::ledger::mutation::Mutation;
-use crate::ledger::plan::{Fault, Plan, Values};
+use crate::ledger::plan::{Fault, Origin, Plan, RuleLabels, Values};
 use crate::ledger::record::Record;
 use crate::ledger::replica::{Point, Replica, Try};
 use crate::ledger::storage::Reply;
@@ -135,8 +137,7 @@ impl<'p> World<'p> {
 
     fn finish(mut self) -> Result<Record, String> {
         self.record.steps = self.ledger.steps();
-        // The ledger counts a dropped round when no source may bring it any more, or after ten minutes.
-        self.ledger.on_tick(Millis(self.now + 600_000));
+        self.record.ticks = self.replicas.into_iter().map(Replica::into_ticks).collect();
         let sources = (0..self.plan.senders.len() as u64).map(SourceId);
         self.record.counts = sources.map(|it| self.ledger.counts(it).unwrap_or_default()).collect();
         match self.bodies.first_key_value() {
@@ -194,6 +195,7 @@ impl<'p> World<'p> {
         }
         self.elect();
         self.ledger.on_tick(Millis(now));
+        while self.ledger.poll_census(Millis(now)).is_some() {}
         self.poll();
         if now.is_multiple_of(CHECKED_EVERY) {
             self.ledger.assert_invariants();
@@ -202,6 +204,24 @@ impl<'p> World<'p> {
 
     /// Frees the released bodies, and tells the ledger how much room is left.
     fn release(&mut self) {
+        for orphans in self
+            .ledger
+            .take_orphans()
+            .into_iter()
+            .filter(|_| self.mutation != Mutation::LeaveOrphans)
+        {
+            let (replica, points) = &self.bodies[&orphans[0].request];
+            let marker = |it: &Orphan| Point {
+                time: it.time().0,
+                kind: Kind::StaleMarker,
+                ..points[it.place as usize]
+            };
+            let (replica, markers) = (*replica, Vec::from_iter(orphans.iter().map(marker)));
+            self.record.on_made(replica, &markers, self.now);
+            self.body_bytes += markers.len() * SAMPLE_BYTES;
+            self.bodies
+                .insert(self.ledger.on_orphans(&orphans, Millis(self.now)), (replica, markers));
+        }
         while let Some(request) = self.ledger.poll_released() {
             let (_, points) = self.bodies.remove(&request).expect("a request is released once");
             self.body_bytes -= points.len() * SAMPLE_BYTES;
@@ -248,25 +268,37 @@ impl<'p> World<'p> {
         }
     }
 
+    fn sample_of(&self, replica: usize, point: &Point) -> Sample {
+        let (number, is_first) =
+            (point.series / SERIES_OF_TARGET, point.series.is_multiple_of(SERIES_OF_TARGET));
+        let of = |number: usize| TargetId(number as u64 + 1);
+        let (target, role) = match self.plan.targets[number].origin {
+            Origin::Rule { labels: RuleLabels::NoTarget, .. } => (TargetId::NONE, Role::Plain),
+            Origin::Rule { labels: RuleLabels::OfWatched, watched, .. } => {
+                (of(watched), Role::Plain)
+            }
+            Origin::Rule { labels: RuleLabels::Alert, .. } => (TargetId::NONE, Role::Alert),
+            Origin::Scrape if is_first => (of(number), Role::Up),
+            _ if self.plan.values == Values::Gauges => (of(number), Role::Plain),
+            _ => (of(number), Role::Counter),
+        };
+        let sample = Sample {
+            series: SeriesId((point.series as u128 + 1).wrapping_mul(u128::MAX / 0x1_0001_0003)),
+            time: UnixMillis(point.time),
+            target,
+            kind: point.kind,
+            role,
+            value: RoughValue::of_bits(
+                self.plan.value(replica, point.series, point.time).to_bits(),
+            ),
+        };
+        self.mutation.sample(sample, replica)
+    }
+
     fn on_request(&mut self, tried: Try, points: Vec<Point>) {
         self.heard[tried.replica] = Some(self.now);
         self.elect();
-        let sample = |point: &Point| Sample {
-            series: SeriesId((point.series as u128 + 1).wrapping_mul(u128::MAX / 0x1_0001_0003)),
-            time: UnixMillis(point.time),
-            target: TargetId((point.series / SERIES_OF_TARGET) as u64 + 1),
-            kind: self.mutation.kind(point.kind),
-            role: match self.plan.values {
-                _ if point.series.is_multiple_of(SERIES_OF_TARGET) => Role::Up,
-                _ if self.mutation == Mutation::FillOwnCounters => Role::Plain,
-                Values::Gauges => Role::Plain,
-                Values::CommonCounters | Values::OwnCounters => Role::Counter,
-            },
-            value: RoughValue::of_bits(
-                self.plan.value(tried.replica, point.series, point.time).to_bits(),
-            ),
-        };
-        let samples: Vec<Sample> = points.iter().map(sample).collect();
+        let samples = Vec::from_iter(points.iter().map(|it| self.sample_of(tried.replica, it)));
         self.record.on_pushed(tried.replica, &points, self.now);
         self.release();
         let (source, now) = (SourceId(tried.replica as u64), Millis(self.now));

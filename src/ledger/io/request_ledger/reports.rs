@@ -36,10 +36,8 @@ impl RequestLedger {
         self.report_losses(at.unix_now);
     }
 
-    /// The cores have ended: lists the losses that were still undecided.
+    /// The cores have ended: lists the losses of the last second.
     pub fn on_stopped(&mut self, at: Moment) {
-        self.ledger.count_all_drops(at.now);
-        self.note_missed();
         self.report_losses(at.unix_now);
     }
 
@@ -113,25 +111,16 @@ impl RequestLedger {
         for (place, (Missed { samples, span, example }, cause, words)) in
             listed.into_iter().enumerate()
         {
-            if let Some((request, sample)) = example
-                && (self.reports.losses[place].is_none() || self.reports.examples[place].is_empty())
-                && let Some(body) = self.bodies.get(&request)
-            {
-                let labels = self.labels_at(&body.request, &[sample]);
-                self.reports.examples[place] = labels.iter().map(LabelSet::describe).collect();
-            }
-            let Some((from, to)) = span else { continue };
+            let Some(((from, to), (request, sample))) = span.zip(example) else { continue };
             let mut loss = self.reports.losses[place].take().unwrap_or_else(|| {
-                let examples = self.reports.examples[place].clone();
+                let labels =
+                    self.bodies.get(&request).map(|it| self.labels_at(&it.request, &[sample]));
+                let examples = labels.iter().flatten().map(LabelSet::describe).collect();
                 Loss { examples, ..Loss::new(cause, words.into(), UnixMillis(from)) }
             });
             (loss.from, loss.to) = (loss.from.min(UnixMillis(from)), loss.to.max(UnixMillis(to)));
             loss.samples += samples;
             self.reports.losses[place] = Some(loss);
-        }
-        // A tentative sample has no body left, and its loss must not get the example of an earlier one.
-        if !self.ledger.has_uncounted_drops() {
-            self.reports.examples = Default::default();
         }
     }
 
@@ -260,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_whose_sample_has_no_body_left_is_not_given_the_example_of_an_earlier_one() {
+    fn each_loss_has_an_example_of_its_own() {
         // `b` brings the round that `a` has missed long after the window.
         let first = [16, 32, 48, 64, 80, 112].map(|second| (second, "a", "first", second as i64));
         let late = [(20, "b", "first", 20), (600, "b", "first", 100)];
-        // The sample of `b` looks covered until the step is confirmed.
-        let second = [1_000, 1_032, 1_048, 1_064, 1_080].map(|it| (it, "a", "second", it as i64));
-        let pushes = [&first[..], &late, &second, &[(1_012, "b", "second", 1_012)]].concat();
-        assert_eq!(late_examples(&pushes), [vec![], vec![r#"{__name__="first"}"#]]);
+        let second =
+            first.map(|(at, source, _, time)| (at + 1_000, source, "second", time + 1_000));
+        let pushes = [&first[..], &late, &second, &[(1_600, "b", "second", 1_100)]].concat();
+        assert_eq!(late_examples(&pushes), [[r#"{__name__="second"}"#], [r#"{__name__="first"}"#]]);
     }
 }

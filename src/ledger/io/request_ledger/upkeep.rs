@@ -11,7 +11,7 @@ use crate::election::progress::GroupProgress;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::MergeMode;
-use crate::ledger::group_ledger::LedgerSettings;
+use crate::ledger::group_ledger::{LedgerSettings, Orphan};
 use crate::ledger::io::body_reader::{BodyReader, Part};
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{Duty, Floor};
@@ -20,8 +20,6 @@ use crate::runtime::metrics::{Counter, Counters};
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::selection::stale_markers;
 
-/// A withheld series is looked up in its body at most so often for each source.
-const WITHHELD_NAMED_EVERY: Millis = Millis(30_000);
 /// Bodies that are made smaller in one tick. Each takes a quarter of a millisecond.
 const SHRUNK_AT_ONCE_MAX: usize = 16;
 
@@ -221,7 +219,7 @@ impl RequestLedger {
         if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
             (self.alerts, self.reads_since) = Default::default();
             if self.ledger.series() > 0 {
-                self.ledger.forget_series(now);
+                self.ledger.forget_series();
             }
         }
     }
@@ -246,16 +244,28 @@ impl RequestLedger {
         Some(())
     }
 
-    /// Notes the labels of a sample that has just been withheld, while its body is still there.
-    pub(super) fn name_withheld(&mut self) -> Option<()> {
-        let (request, place) = self.ledger.take_withheld()?;
-        let (HeldBody { source, request, .. }, now) =
-            (self.bodies.get(&request)?, self.next_second);
-        let named = self.placement.withheld.get(&source.id);
-        named.is_none_or(|(_, seen)| now.since(*seen) >= WITHHELD_NAMED_EVERY).then_some(())?;
-        let example = self.labels_at(request, &[place]).pop()?.describe();
-        self.placement.withheld.insert(source.id, (example, now));
-        Some(())
+    /// Writes stale markers for the series that only a filled scrape had, while their bodies are still there.
+    pub(super) fn mark_orphans(&mut self) {
+        for orphans in self.ledger.take_orphans() {
+            if let Some(body) = self.markers_of(&orphans) {
+                let id = self.ledger.on_orphans(&orphans, body.arrived);
+                self.keep(id, body);
+            }
+        }
+    }
+
+    fn markers_of(&self, orphans: &[Orphan]) -> Option<HeldBody> {
+        let body = self.bodies.get(&orphans[0].request)?;
+        let labels =
+            self.labels_at(&body.request, &Vec::from_iter(orphans.iter().map(|it| it.place)));
+        (labels.len() == orphans.len()).then_some(())?;
+        let ahead = Millis(self.clocks.ahead_ms(body.source.id).unsigned_abs());
+        let message =
+            stale_markers(labels.iter().zip(orphans.iter().map(|it| it.time().after(ahead))));
+        let request =
+            body.request.emptied_in_version_1().and_then(|it| it.with_message(&message)).ok()?;
+        let (source, only_samples) = (body.source.clone(), Some(orphans.len()));
+        Some(HeldBody { source, request, only_samples, also_at: AlsoAt::Nobody, ..*body })
     }
 
     fn publish(&mut self, at: Moment) {
@@ -267,8 +277,7 @@ impl RequestLedger {
         let leads = self.ledger.duty() != Duty::Follows;
         let under_way = self.handovers.under_way();
         // A forgotten group would take its losses with it.
-        let has_losses =
-            self.ledger.has_uncounted_drops() || self.reports.losses.iter().any(Option::is_some);
+        let has_losses = self.reports.losses.iter().any(Option::is_some);
         // Nobody else may have a follower's held requests while there is no leader, or the leader lacks them.
         let is_orphaned =
             matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);

@@ -1,0 +1,294 @@
+//! Scenes of whole scrapes. `a` is promoted and scrapes at 0, 16, 32, and `b` at 4, 20, 36.
+
+use std::collections::BTreeMap;
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
+use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
+use crate::ledger::held::RequestId;
+use crate::ledger::sources::RankedSource;
+use crate::queue::settings::OutOfOrder;
+use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
+use crate::wire::remote_write::series::SeriesId;
+
+const A: SourceId = SourceId(1);
+const B: SourceId = SourceId(2);
+const UP: u128 = 1;
+const ROUNDS: i64 = 16;
+/// The round in which something happens. By then the intervals and the replicas are known.
+const EVENT: i64 = 8;
+
+fn value(series: u128, second: i64) -> Sample {
+    Sample {
+        series: SeriesId(series),
+        time: UnixMillis(1000 * second),
+        target: TargetId(1),
+        kind: Kind::Value,
+        role: if series == UP { Role::Up } else { Role::Plain },
+        value: RoughValue::default(),
+    }
+}
+
+fn marker(series: u128, second: i64) -> Sample {
+    Sample { kind: Kind::StaleMarker, ..value(series, second) }
+}
+
+fn down(second: i64) -> Sample {
+    Sample { kind: Kind::Down, ..value(UP, second) }
+}
+
+fn without_target(sample: Sample) -> Sample {
+    Sample { target: TargetId::NONE, ..sample }
+}
+
+struct Pair {
+    ledger: Ledger,
+    now: Millis,
+    bodies: BTreeMap<RequestId, Vec<Sample>>,
+    /// Each stored sample with the time at which it went.
+    stored: Vec<(Sample, Millis)>,
+    /// The number of `a`'s requests that did not go whole and at once.
+    split: usize,
+}
+
+impl Pair {
+    /// Plays the requests that `scrape` gives for a source, a round and its second.
+    fn play(scrape: impl Fn(SourceId, i64, i64) -> Vec<Sample>) -> Pair {
+        let settings =
+            LedgerSettings { hold_window: Millis(120_000), out_of_order: OutOfOrder::Refused };
+        let (bodies, stored) = Default::default();
+        let mut pair =
+            Pair { ledger: Ledger::new(settings), now: Millis(0), bodies, stored, split: 0 };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+        pair.ledger.on_election(&[A, B].map(source));
+        for second in 0..16 * ROUNDS {
+            pair.now = Millis(1000 * second as u64);
+            pair.ledger.set_present(UnixMillis(1000 * second));
+            for (source, _) in [(A, 0), (B, 4)].into_iter().filter(|it| it.1 == second % 16) {
+                pair.push(source, scrape(source, second / 16, second));
+            }
+            pair.tick();
+        }
+        pair
+    }
+
+    fn push(&mut self, source: SourceId, samples: Vec<Sample>) {
+        let Admission::Taken { request, batch, .. } =
+            self.ledger.on_request(source, &samples, self.now)
+        else {
+            panic!("{samples:?} are refused");
+        };
+        let goes = batch.as_ref().map_or(0, |it| it.places.len());
+        self.split += usize::from(source == A && goes < samples.len());
+        self.bodies.insert(request, samples);
+        batch.into_iter().for_each(|batch| self.store(batch));
+    }
+
+    fn tick(&mut self) {
+        self.ledger.on_tick(self.now);
+        while self.ledger.poll_census(self.now).is_some() {}
+        for orphans in self.ledger.take_orphans() {
+            let body = &self.bodies[&orphans[0].request];
+            let markers = orphans.iter().map(|it| Sample {
+                time: it.time(),
+                kind: Kind::StaleMarker,
+                ..body[it.place as usize]
+            });
+            let markers = markers.collect();
+            self.bodies.insert(self.ledger.on_orphans(&orphans, self.now), markers);
+        }
+        while let Some(batch) = self.ledger.poll_batch(self.now) {
+            self.store(batch);
+        }
+    }
+
+    fn store(&mut self, batch: Batch) {
+        let samples = batch.places.iter().map(|it| self.bodies[&batch.request][*it as usize]);
+        self.stored.extend(samples.map(|it| (it, self.now)));
+        self.ledger.on_answer(batch, Answer::Stored, self.now);
+    }
+
+    /// Returns the seconds of a series' stored samples from the round before the event on, with "!" for a stale marker.
+    fn seconds(&self, series: u128, count: usize) -> String {
+        let all = self
+            .stored
+            .iter()
+            .map(|it| it.0)
+            .filter(|it| it.series.0 == series && it.time.0 >= 16_000 * (EVENT - 1));
+        let word = |it: Sample| {
+            format!(
+                "{}{}",
+                it.time.0 as f64 / 1e3,
+                if it.kind == Kind::StaleMarker { "!" } else { "" }
+            )
+        };
+        Vec::from_iter(all.take(count).map(word)).join(" ")
+    }
+
+    fn filled_and_missed(&self) -> (u64, u64) {
+        let counts = self.ledger.counts(B).expect("b is known");
+        (counts.filled, counts.missed().iter().map(|it| it.1).sum())
+    }
+}
+
+#[test]
+fn an_info_series_changes_when_the_promoted_source_sees_it_and_not_when_the_standby_does() {
+    for place in [|it| it, without_target] {
+        // The pod moves at second 130.
+        let pair = Pair::play(|_, _, second| {
+            let info = match second {
+                ..130 => vec![value(7, second)],
+                130..146 => vec![marker(7, second), value(8, second)],
+                146.. => vec![value(8, second)],
+            };
+            info.into_iter().map(place).chain([value(UP, second)]).collect()
+        });
+        assert_eq!([pair.seconds(7, 9), pair.seconds(8, 2)], ["112 128 144!", "144 160"]);
+        assert_eq!((pair.split, pair.filled_and_missed()), (0, (0, 0)));
+    }
+}
+
+#[test]
+fn the_result_of_a_rule_that_only_the_standby_has_is_not_stored() {
+    let pair = Pair::play(|source, round, second| {
+        let own = (source == B && round >= EVENT).then(|| without_target(value(8, second)));
+        [value(UP, second), value(7, second)].into_iter().chain(own).collect()
+    });
+    assert_eq!((pair.seconds(8, 9), pair.filled_and_missed()), (String::new(), (0, 0)));
+}
+
+#[test]
+fn a_failed_scrape_is_filled_whole_and_a_series_that_only_the_fill_had_is_ended() {
+    let pair = Pair::play(|source, round, second| match source {
+        A if round == EVENT => vec![marker(7, second), marker(8, second), down(second)],
+        A => vec![value(7, second), value(8, second), value(UP, second)],
+        _ => vec![value(7, second), value(9, second), value(UP, second)],
+    });
+    assert_eq!([UP, 7].map(|it| pair.seconds(it, 3)), ["112 132 144"; 2]);
+    assert_eq!([pair.seconds(8, 3), pair.seconds(9, 9)], ["112 128! 144", "132 143.999!"]);
+}
+
+#[test]
+fn a_series_of_a_lost_shard_is_owed_and_one_that_a_restart_has_renamed_is_not() {
+    for (has_restarted, expected) in [(false, "112 132 148 164 180"), (true, "112 132 143.999!")] {
+        let pair = Pair::play(|source, round, second| match source {
+            A if round == EVENT && has_restarted => Vec::new(),
+            A if round >= EVENT => vec![value(UP, second)],
+            _ => vec![value(7, second), value(UP, second)],
+        });
+        assert_eq!(pair.seconds(7, 5), expected);
+    }
+}
+
+#[test]
+fn a_failure_at_one_path_of_a_kubelet_is_filled_and_a_path_that_is_always_down_changes_nothing() {
+    let pair = Pair::play(|source, round, second| {
+        let up = |series, sample: Sample| Sample { series: SeriesId(series), ..sample };
+        let mut all = vec![value(UP, second), up(2, down(second))];
+        let is_failing = source == A && (EVENT..EVENT + 2).contains(&round);
+        all.push(up(3, if is_failing { down(second) } else { value(UP, second) }));
+        all.extend(match is_failing {
+            true => (round == EVENT).then(|| marker(7, second)),
+            false => Some(value(7, second)),
+        });
+        all.extend((source == B && (3..EVENT - 2).contains(&round)).then(|| value(8, second)));
+        all
+    });
+    assert_eq!(pair.seconds(7, 4), "112 132 148 160");
+    assert!(pair.stored.iter().all(|it| it.0.series.0 != 8));
+}
+
+#[test]
+fn a_series_whose_labels_name_no_target_or_another_one_is_filled_when_its_scrape_fails() {
+    for target in [TargetId::NONE, TargetId(2), TargetId(3)] {
+        let pair = Pair::play(|source, round, second| {
+            let other =
+                Sample { series: SeriesId(2), target: TargetId(2), ..value(UP, second - 1) };
+            let own = match source {
+                A if round == EVENT => vec![Sample { target, ..marker(7, second) }, down(second)],
+                A if round == EVENT + 1 => vec![down(second)],
+                _ => vec![Sample { target, ..value(7, second) }, value(UP, second)],
+            };
+            own.into_iter().chain([other]).collect()
+        });
+        assert_eq!(pair.seconds(7, 4), "112 132 148 160", "{target:?}");
+    }
+}
+
+#[test]
+fn samples_with_times_of_their_own_are_filled_only_when_the_promoted_source_is_lapped() {
+    // Each replica sees the newest of these, so `a` leaves out some that `b` has.
+    let housekept = |second: i64| {
+        (0..).map(|it| 31 * (it / 2) + 10 * (it % 2) - 30).take_while(|it| *it <= second).last()
+    };
+    for is_losing in [false, true] {
+        let pair = Pair::play(|source, round, second| {
+            let new = housekept(second).filter(|it| Some(*it) != housekept(second - 16));
+            let is_lost = is_losing && source == A && (EVENT..EVENT + 4).contains(&round);
+            new.filter(|_| !is_lost)
+                .map(|it| value(7, it))
+                .into_iter()
+                .chain([value(UP, second)])
+                .collect()
+        });
+        let (filled, missed) = pair.filled_and_missed();
+        assert_eq!((filled >= 2, missed), (is_losing, 0), "{filled}");
+        assert!(is_losing || (filled, pair.split) == (0, 0), "{filled}, {}", pair.split);
+    }
+}
+
+#[test]
+fn the_zero_before_a_new_counter_teaches_no_interval() {
+    let pair = Pair::play(|_, round, second| {
+        let counter = |second| Sample { role: Role::Counter, ..value(7, second) };
+        let zero = (round == EVENT).then(|| counter(16 * EVENT - 1));
+        zero.into_iter()
+            .chain((round >= EVENT).then(|| counter(second)))
+            .chain([value(UP, second)])
+            .collect()
+    });
+    assert_eq!(pair.seconds(7, 5), "127 128 144 160 176");
+    assert_eq!((pair.split, pair.filled_and_missed()), (0, (0, 0)));
+}
+
+#[test]
+fn one_scrape_off_its_tick_changes_no_round() {
+    let pair = Pair::play(|source, round, second| {
+        let scrape = |second| [value(7, second), value(UP, second)];
+        match source {
+            A if round == EVENT - 2 => Vec::new(),
+            A if round == EVENT - 1 => [scrape(second - 1), scrape(second)].concat(),
+            A if round == EVENT + 1 => vec![marker(7, second), down(second)],
+            _ => scrape(second).to_vec(),
+        }
+    });
+    assert_eq!(pair.seconds(7, 5), "112 128 148 160 176");
+}
+
+#[test]
+fn a_rule_with_a_query_offset_delays_no_scraped_sample() {
+    let pair = Pair::play(|source, round, second| {
+        let rule = without_target(value(8, second - 100));
+        match source {
+            A if round == EVENT => vec![rule, marker(7, second), down(second)],
+            A => vec![rule, value(7, second), value(UP, second)],
+            _ => vec![rule, down(second)],
+        }
+    });
+    let scraped = pair.stored.iter().filter(|it| it.0.series.0 == 7);
+    let delay = scraped.map(|(it, went)| went.0 as i64 - it.time.0).max();
+    assert_eq!(pair.seconds(7, 3), "112 128! 144");
+    assert!(delay <= Some(60_000), "{delay:?}");
+}
+
+#[test]
+fn a_lost_round_is_counted_once_however_often_it_comes() {
+    let mut pair = Pair::play(|source, round, second| match source {
+        _ if (EVENT..EVENT + 3).contains(&round) => Vec::new(),
+        _ => vec![value(7, second), value(UP, second)],
+    });
+    for second in [132, 148, 164, 132, 149, 165] {
+        pair.push(B, vec![value(7, second)]);
+    }
+    assert_eq!(pair.filled_and_missed(), (0, 3));
+}

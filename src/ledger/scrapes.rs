@@ -1,0 +1,298 @@
+//! The scrapes of one target by each source, as its `up` tells them.
+//!
+//! A source's good scrapes are kept as *stretches* in which none is missing. A healthy source has a single one, so
+//! the log answers for a backlog of hours as it does for the last round.
+//!
+//! Series without an `up` have a log too. Each of their values counts as a good scrape there.
+
+use crate::ledger::series::Stamp;
+use crate::ledger::sources::{BATCH_WAIT_MS, Slot};
+use crate::ledger::steps::{Pace, Steps};
+use crate::ledger::table::SeriesIndex;
+use crate::wire::remote_write::samples::Kind;
+
+/// A source with more holes forgets its oldest stretch, and counts as away in that time.
+const STRETCHES_MAX: usize = 16;
+/// A series' shard is seldom further from the shard of its `up` than so many scrapes.
+const RECENT_MAX: usize = 4;
+/// Replicas may get a new name at each restart. The source that was heard longest ago makes room.
+const LOGS_MAX: usize = 8;
+
+/// Says whether a source has scraped a target well in some round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// `resumed` is the first good scrape after the source's last hole, if it has had one.
+    Scraped {
+        resumed: Option<i64>,
+    },
+    Missed,
+    /// The answer comes with a later `up` of this source, or when it has passed this time.
+    Unknown(Slot, i64),
+}
+
+/// The question whether a better source has the round of a standby's sample.
+#[derive(Clone, Copy, Debug)]
+pub struct Question {
+    pub sample: Stamp,
+    pub better: Slot,
+    /// The better source's next value of the series. It may come before the `up` of its scrape.
+    pub next_value: Option<i64>,
+    /// The newest stored sample of the series.
+    pub stored: Option<Stamp>,
+    /// The sample has a time of its own, and so comes with a later scrape.
+    pub is_early: bool,
+    /// The pace of the series, for a target whose own is unknown.
+    pub pace: Option<Pace>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Stretch {
+    pub first: i64,
+    pub last: i64,
+}
+
+#[derive(Debug)]
+pub struct Scrapes {
+    /// [`SeriesIndex::NONE`] for series without an `up`.
+    pub up: SeriesIndex,
+    pub steps: Steps,
+    /// The minute of the last scrape, wrapping.
+    pub minute: u8,
+    logs: Vec<ScrapeLog>,
+}
+
+/// The scrapes of one source.
+#[derive(Debug)]
+pub struct ScrapeLog {
+    pub source: Slot,
+    /// The first scrape since the source has discovered the target, good or not.
+    began: i64,
+    stretches: Vec<Stretch>,
+    /// The newest first.
+    recent: [(i64, Kind); RECENT_MAX],
+}
+
+impl Scrapes {
+    pub fn new(up: SeriesIndex) -> Scrapes {
+        Scrapes { up, steps: Steps::default(), minute: 0, logs: Vec::new() }
+    }
+
+    pub fn pace(&self) -> Option<Pace> {
+        self.steps.pace().unpack()
+    }
+
+    pub fn log(&self, source: Slot) -> Option<&ScrapeLog> {
+        self.logs.iter().find(|it| it.source == source)
+    }
+
+    /// Takes a scrape whose series has these steps. Returns whether it ends a stretch by its `kind`.
+    pub fn on_scrape(&mut self, source: Slot, (time, kind): (i64, Kind), steps: Steps) -> bool {
+        if steps.pace().unpack().is_some() {
+            self.steps = steps;
+        }
+        let pace = self.pace();
+        if let Some(log) = self.logs.iter_mut().find(|it| it.source == source) {
+            if time > log.newest().0 {
+                return log.push(time, kind, pace);
+            } else if let Some(pace) = pace.filter(|_| kind == Kind::Value) {
+                log.mend(time, pace);
+            }
+            return false;
+        }
+        if self.logs.len() == LOGS_MAX {
+            self.logs.sort_by_key(|it| -it.newest().0);
+            self.logs.pop();
+        }
+        let recent = [(time, Kind::StaleMarker); RECENT_MAX];
+        let mut log = ScrapeLog { source, began: time, stretches: Vec::new(), recent };
+        log.push(time, kind, pace);
+        log.recent = [(time, kind); RECENT_MAX];
+        self.logs.reserve_exact(1);
+        self.logs.push(log);
+        false
+    }
+
+    /// Says whether a better source has scraped the round of a sample well.
+    pub fn presence(&self, question: Question) -> Presence {
+        let (own, pace) = (self.log(question.sample.source()), self.pace().or(question.pace));
+        let (time, age_max) = (question.sample.time(), pace.map_or(0, |it| 2 * it.gap));
+        // A first scrape brings samples with older times of their own.
+        let time = own
+            .filter(|it| it.is_in_first_life())
+            .map(|it| it.began)
+            .filter(|it| (time..=time + age_max).contains(it))
+            .unwrap_or(time);
+        let is_taken_over =
+            question.stored.is_some_and(|it| it.source() == question.sample.source());
+        let Some(log) = self.log(question.better) else {
+            return match is_taken_over {
+                true => Presence::Missed,
+                false => Presence::Unknown(question.better, time + pace.map_or(0, |it| it.step)),
+            };
+        };
+        // Nobody has scraped twice, so both are in their first round.
+        let Some(pace) = pace else { return Presence::Scraped { resumed: None } };
+        // The last scrape before a hole covers its half round, as its `up` does.
+        let covered = if question.is_early { 0 } else { pace.half() };
+        if let Some(found) = log.stretch_where(|it| (it.first..=it.last + covered).contains(&time))
+        {
+            return found;
+        }
+        let is_open = question.stored.is_some_and(|it| {
+            !it.is_marker() && (it.source() != question.better || !log.is_in_first_life())
+        });
+        // Two sources discover a target at the same moment, and scrape it up to a round apart.
+        if !is_open && log.has_scraped() && (log.began - pace.step..log.began).contains(&time) {
+            return Presence::Scraped { resumed: None };
+        }
+        let (newest, kind) = log.newest();
+        let last = log.stretches.last().map(|it| it.last).filter(|last| *last < time);
+        let is_next = |next: i64| {
+            question.sample.time() <= next && last.is_some_and(|it| next <= it + pace.gap)
+        };
+        let in_last = || log.stretch_where(|it| Some(it.last) == last).unwrap_or(Presence::Missed);
+        // A scrape loop that has ended writes its markers two rounds after its last scrape.
+        let known_at = time + 2 * pace.step;
+        match kind {
+            Kind::Value if question.next_value.is_some_and(is_next) => in_last(),
+            // The target has left the better source. The standby's last round counts only if it goes on.
+            Kind::StaleMarker if is_next(newest) => {
+                match own.map(|it| (it.newest(), it.last_good())) {
+                    Some(((_, Kind::StaleMarker), good)) if good <= Some(newest) => in_last(),
+                    Some(((scrape, _), _)) if scrape <= newest => {
+                        Presence::Unknown(question.sample.source(), known_at)
+                    }
+                    Some(_) | None => Presence::Missed,
+                }
+            }
+            // Without an `up`, any shard may still bring a value that closes the hole.
+            _ if self.up == SeriesIndex::NONE && !is_taken_over => {
+                Presence::Unknown(question.better, time + pace.step)
+            }
+            _ if time <= newest => Presence::Missed,
+            Kind::Down | Kind::StaleMarker if time + pace.half() < newest + pace.soonest() => {
+                Presence::Missed
+            }
+            _ if is_taken_over && time > newest + 2 * pace.step => Presence::Missed,
+            _ => Presence::Unknown(question.better, known_at),
+        }
+    }
+
+    /// Says whether a stale marker is of a good scrape, if no recent one has its very time.
+    pub fn presence_at(&self, marker: Stamp, series: Steps) -> Presence {
+        let (source, time) = (marker.source(), marker.time());
+        let Some(log) = self.log(source) else { return Presence::Missed };
+        let pace = self.pace().or(series.pace().unpack());
+        let (jitter, gap) = pace.map_or((0, 0), |it| (it.step - it.soonest(), it.gap));
+        // Without an `up`, only a value of the same time shows a good scrape. Any shard may still bring one.
+        if self.up == SeriesIndex::NONE && log.remembers(time) {
+            return Presence::Unknown(source, time);
+        }
+        // A rule ends a series at any moment. Only at the next tick could that be a failed scrape.
+        let is_rule = self.up != SeriesIndex::NONE && !series.is_scraped();
+        let after = pace.filter(|_| is_rule).map_or(1, Pace::soonest);
+        let found = log.stretch_where(|it| (it.first..it.last + after).contains(&time));
+        let (newest, kind) = log.newest();
+        let is_open = time > newest + if kind == Kind::Value { 0 } else { jitter };
+        found.unwrap_or(if is_open {
+            Presence::Unknown(source, time + gap)
+        } else {
+            Presence::Missed
+        })
+    }
+
+    /// Returns whether a source has missed no scrape between two times. `None`: it has had no good one since.
+    pub fn is_whole(&self, source: Slot, [from, to]: [i64; 2], pace: Pace) -> Option<bool> {
+        let (log, pace) = (self.log(source)?, self.pace().unwrap_or(pace));
+        log.last_good().filter(|last| *last >= from - pace.gap)?;
+        Some(log.stretches.iter().enumerate().any(|(place, it)| {
+            // A first scrape brings samples with older times of their own.
+            let first =
+                it.first - if place == 0 && it.first == log.began { 2 * pace.gap } else { 0 };
+            // The last `up` may still wait in another shard.
+            let is_open = log.newest() == (it.last, Kind::Value);
+            first <= from && to <= it.last + if is_open { pace.gap + BATCH_WAIT_MS } else { 0 }
+        }))
+    }
+}
+
+impl ScrapeLog {
+    fn push(&mut self, time: i64, kind: Kind, pace: Option<Pace>) -> bool {
+        let (before, kind_before) = self.newest();
+        self.recent.rotate_right(1);
+        self.recent[0] = (time, kind);
+        if kind_before == Kind::StaleMarker {
+            self.began = time;
+        }
+        let goes_on = kind_before == Kind::Value && pace.is_none_or(|it| time - before <= it.gap);
+        match self.stretches.last_mut() {
+            _ if kind != Kind::Value => {}
+            Some(stretch) if goes_on => stretch.last = time,
+            Some(_) | None => {
+                self.stretches.drain(..self.stretches.len().saturating_sub(STRETCHES_MAX - 1));
+                self.stretches.reserve_exact(1);
+                self.stretches.push(Stretch { first: time, last: time });
+            }
+        }
+        kind != Kind::Value && kind_before == Kind::Value
+    }
+
+    /// Takes a good scrape that a later one has overtaken, in another shard or request.
+    fn mend(&mut self, time: i64, pace: Pace) {
+        if let Some(place) =
+            self.recent.iter().position(|it| it.0 <= time).filter(|it| self.recent[*it].0 < time)
+        {
+            self.recent[place..].rotate_right(1);
+            self.recent[place] = (time, Kind::Value);
+        }
+        let Some(place) = self.stretches.iter().rposition(|it| it.first <= time) else { return };
+        let (last, next) = (self.stretches[place].last, self.stretches.get(place + 1).copied());
+        if let Some(next) = next.filter(|_| (last + 1..=last + pace.gap).contains(&time)) {
+            let joins = next.first <= time + pace.gap;
+            self.stretches[place].last =
+                if joins { self.stretches.remove(place + 1).last } else { time };
+        }
+    }
+
+    pub fn newest(&self) -> (i64, Kind) {
+        self.recent[0]
+    }
+
+    /// Returns false once the target has left the source and has come back.
+    fn is_in_first_life(&self) -> bool {
+        self.stretches.first().is_none_or(|it| it.first >= self.began)
+    }
+
+    /// Returns false if the source has sent nothing but the end of the target.
+    fn has_scraped(&self) -> bool {
+        self.newest() != (self.began, Kind::StaleMarker)
+    }
+
+    pub fn last_stretch(&self) -> Option<Stretch> {
+        self.stretches.last().copied()
+    }
+
+    pub fn last_good(&self) -> Option<i64> {
+        self.last_stretch().map(|it| it.last)
+    }
+
+    /// Returns how much of the time between two others lies in stretches.
+    pub fn good_ms(&self, [from, to]: [i64; 2]) -> i64 {
+        self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
+    }
+
+    fn stretch_where(&self, is_meant: impl Fn(Stretch) -> bool) -> Option<Presence> {
+        let place = self.stretches.iter().rposition(|it| is_meant(*it))?;
+        Some(Presence::Scraped { resumed: (place > 0).then(|| self.stretches[place].first) })
+    }
+
+    /// Returns the kind of the recent scrape that has exactly this time.
+    pub fn scrape_at(&self, time: i64) -> Option<Kind> {
+        self.recent.iter().find(|it| it.0 == time).map(|it| it.1)
+    }
+
+    /// Returns whether a scrape at this time would be among the recent ones.
+    pub fn remembers(&self, time: i64) -> bool {
+        (self.recent[RECENT_MAX - 1].0..=self.newest().0).contains(&time)
+    }
+}

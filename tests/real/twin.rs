@@ -1,0 +1,194 @@
+//! While the promoted replica is well, the storage has exactly what that one would have written directly.
+//!
+//! Pods move, a rule records where they are, an exporter stamps its samples as cAdvisor does, and the standby
+//! alone fails at a target. Both the promoted replica's direct copy and the proxy's output are recorded.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{self, BufRead, BufReader, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::http;
+use crate::json::Json;
+use crate::listener::Listener;
+use crate::pair::FIRST_PUSH_MAX;
+use crate::program::{LOCAL, free_port, fresh_dir};
+use crate::prometheus::Prometheus;
+use crate::proxy::{Place, Proxy};
+use crate::recorder::{Labels, REPLICA_LABEL, Recorder};
+use crate::stage::{arrived, note};
+use crate::target::now_ms;
+
+/// Long enough that a busy machine does not make a scrape fail, or leave one out.
+const INTERVAL_MS: i64 = 5_000;
+/// After the standby's first push the intervals and the replicas are known within this time.
+const WARM: Duration = Duration::from_secs(30);
+const WATCHED: Duration = Duration::from_secs(45);
+const PODS: i64 = 20;
+const POD_STAYS_MS: i64 = 17_000;
+
+const RULES: &str = "groups:
+- name: pods
+  rules:
+  - {record: pod_node, expr: 'max by (pod, node) (pod_info)'}
+  - {record: busiest, expr: 'topk(3, container_load)'}
+  - {record: targets_down, expr: 'count by (job) (up == 0)'}
+";
+
+/// Returns the time of a container's last housekeeping. They are two to four thirds of an interval apart.
+fn housekept_at(container: i64, now: i64) -> i64 {
+    let of_round =
+        |round: i64| round * INTERVAL_MS + container * 211 + round * 7_919 % (INTERVAL_MS / 3);
+    (0..)
+        .map(|back| of_round(now / INTERVAL_MS - back))
+        .find(|it| *it <= now)
+        .expect("it is endless")
+}
+
+/// Returns `None` where the scrape fails.
+fn page(path: &str, now: i64) -> Option<String> {
+    let mut page = String::new();
+    for pod in 0..PODS {
+        let (node, at) = ((now + pod * POD_STAYS_MS / PODS) / POD_STAYS_MS, housekept_at(pod, now));
+        match path {
+            "/flaky/1" if now / (3 * INTERVAL_MS) % 2 == 0 => return None,
+            "/containers/0" | "/containers/1" => {
+                writeln!(page, "container_load{{pod=\"{pod}\"}} {} {at}", at % 97)
+            }
+            "/pods/0" | "/pods/1" => writeln!(page, "pod_info{{pod=\"{pod}\",node=\"{node}\"}} 1"),
+            _ => writeln!(page, "work{{part=\"{pod}\"}} {now}"),
+        }
+        .expect("text");
+    }
+    Some(page)
+}
+
+fn serve(stream: TcpStream) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            if stream.read_line(&mut head)? == 0 {
+                return Ok(());
+            }
+        }
+        let page = page(head.split(' ').nth(1).expect("a path"), now_ms());
+        let (status, body) =
+            page.map_or(("503 Service Unavailable", String::new()), |it| ("200 OK", it));
+        let head = format!(
+            "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
+        stream.get_mut().write_all((head + &body).as_bytes())?;
+    }
+}
+
+fn config(replica: usize, exporter: SocketAddr, rules: &str, writes: &[SocketAddr]) -> String {
+    let mut config = format!(
+        "global:\n  scrape_interval: {INTERVAL_MS}ms\n  evaluation_interval: {INTERVAL_MS}ms\n  \
+         external_labels: {{{REPLICA_LABEL}: k8s-{replica}}}\nrule_files: ['{rules}']\nscrape_configs:\n"
+    );
+    for job in ["pods", "containers", "flaky"] {
+        let target = format!("static_configs: [{{targets: ['{exporter}']}}]");
+        writeln!(config, "- {{job_name: {job}, metrics_path: /{job}/{replica}, {target}}}")
+            .expect("text");
+    }
+    config.push_str("remote_write:\n");
+    for write in writes {
+        let queue = "queue_config: {min_shards: 2, batch_send_deadline: 2s}";
+        writeln!(config, "- {{url: 'http://{write}/api/v1/write', {queue}}}").expect("text");
+    }
+    config
+}
+
+/// Returns each acknowledged sample of a period with its labels, its time and its value's bits.
+fn samples(recorder: &Recorder, period: &Range<i64>) -> BTreeSet<(Labels, i64, u64)> {
+    let mut all = BTreeSet::new();
+    for (labels, samples) in recorder.record() {
+        let meant = samples.iter().filter(|it| it.is_acknowledged() && period.contains(&it.time));
+        all.extend(meant.map(|it| (labels.clone(), it.time, it.bits)));
+    }
+    all
+}
+
+fn await_push(recorder: &Recorder, replica: usize) {
+    let deadline = Instant::now() + 2 * FIRST_PUSH_MAX;
+    while !recorder.record().into_values().flatten().any(|it| it.replica == Some(replica)) {
+        assert!(Instant::now() < deadline, "replica {replica} has pushed nothing");
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the_status_is_quiet() {
+    let (dir, local) = (fresh_dir("twin"), || SocketAddr::new(LOCAL, free_port()));
+    let (exporter, rules, stored_at) =
+        (Listener::open(LOCAL, serve), dir.join("rules.yml"), local());
+    fs::write(&rules, RULES).expect("a file for the rules");
+    // The direct copy keeps its replica label, so one storage has room for both.
+    let storage = Prometheus::start_storage(&dir, stored_at.port());
+    let [direct, proxied] = [(); 2].map(|()| Recorder::start(stored_at));
+    let (address, admin) = (local(), local());
+    let line = format!(
+        "--listen {address} --admin {admin} --remote http://{} --replica-labels {REPLICA_LABEL}",
+        proxied.address()
+    );
+    let args = line.split(' ').map(str::to_owned).collect();
+    let _proxy = Proxy::start_at(Place {
+        dir: dir.clone(),
+        name: "node".into(),
+        address,
+        by: Vec::new(),
+        args,
+    });
+    let pushed = Recorder::start(address);
+    let writes = [pushed.address(), direct.address()];
+    let replicas = [&writes[..], &writes[..1]].into_iter().enumerate().map(|(replica, writes)| {
+        let config = config(replica, exporter.address(), &rules.to_string_lossy(), writes);
+        let running = Prometheus::start_with(&dir, &format!("replica-{replica}"), &config);
+        await_push(&pushed, replica);
+        running
+    });
+    let _replicas = Vec::from_iter(replicas);
+    thread::sleep(WARM);
+
+    let sum = |name: &str| -> f64 {
+        let page = http::get(admin.port(), "/metrics").expect("its metrics");
+        page.lines()
+            .filter(|it| it.starts_with(name))
+            .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
+            .sum()
+    };
+    let (from, filled) = (now_ms(), sum("highlander_source_samples_filled_total"));
+    thread::sleep(WATCHED);
+    let period = from..now_ms();
+    let look = || [&direct, &proxied].map(|it| samples(it, &period));
+    let [directly, through] = arrived(Duration::from_secs(15), look, |[one, other]| one != other);
+    note(
+        "twin",
+        &format_args!("{} samples directly, {} through the proxy", directly.len(), through.len()),
+    );
+    let differing = Vec::from_iter(directly.symmetric_difference(&through).take(8));
+    assert!(differing.is_empty(), "{differing:#?}");
+
+    let count = |all: &BTreeSet<(Labels, i64, u64)>, name: &str| {
+        all.iter().filter(|it| it.0["__name__"] == name).count()
+    };
+    assert!(
+        ["pod_info", "pod_node", "busiest", "container_load"]
+            .iter()
+            .all(|it| count(&through, it) > 20)
+    );
+    assert!(count(&samples(&pushed, &period), "targets_down") > 0, "the standby has failed");
+    assert_eq!(sum("highlander_source_samples_filled_total"), filled);
+    assert_eq!(sum("highlander_source_samples_missed_total"), 0.0);
+    assert_eq!(storage.metric("prometheus_tsdb_out_of_order_samples_total"), 0.0);
+    // The standby's failing target is a fault of its own.
+    let status = Json::read(&http::get(admin.port(), "/api/v1/status").expect("its status"));
+    let wrong = Vec::from_iter(status.member("wrong").items().iter().map(Json::text));
+    assert!(wrong.iter().all(|it| it.contains("flaky")), "{wrong:#?}");
+}
