@@ -442,7 +442,7 @@ impl Ledger {
             ended.iter().for_each(|index| self.counters.forget(*index));
             // A held sample names its target.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
-                self.targets.sweep(has_ended);
+                self.targets.sweep(has_ended, |it| self.sources[it].rank != usize::MAX);
             }
         }
         self.swept = due;

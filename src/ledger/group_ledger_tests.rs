@@ -300,7 +300,7 @@ fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
         let state = scene.ledger.alert_state(SeriesId(7), scene.now);
         let AlertState::Abandoned(A, time) = state else { panic!("{state:?}") };
         let marker = Sample { time, kind: Kind::StaleMarker, ..alert(0) };
-        scene.ledger.on_own_request(A, &[marker], scene.now);
+        scene.ledger.on_own_markers(A, &[marker], scene.now);
         scene.poll_at(160).into_iter().for_each(|batch| scene.answer(batch, Answer::Stored));
         let stored = scene.ledger.explain(SeriesId(7), scene.now).and_then(|it| it.stored);
         assert!(stored.is_some_and(|it| it.is_marker), "{last_scrape}: {stored:?}");

@@ -2,7 +2,7 @@
 //!
 //! A shard sends nothing else until its request is taken. A refused request that never comes again therefore
 //! shows that the source has restarted, and has lost the samples that waited behind it. Another shard may have
-//! brought `up` for those rounds, so their lack must not count as the source's [word](super::word).
+//! brought `up` for those rounds, so their lack must not count as [meant](super::rule#scrapes).
 //!
 //! After a 429 vmagent repeats a request, and Prometheus drops it by default. A source shows which kind it is.
 

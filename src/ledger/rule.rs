@@ -386,9 +386,7 @@ impl Rule<'_> {
             _ if source.is_denied => Presence::Missed,
             _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
             _ if is_hindered || has_failed => Presence::Missed,
-            _ if scope == Scope::NO_TARGET && !self.speaks_without_target(link, better) => {
-                Presence::Missed
-            }
+            _ if !self.speaks_for(link, better) => Presence::Missed,
             Some(marker) if !self.targets.has_left_at(scope, marker) => {
                 self.targets.presence_at(scope, marker, self.series.steps)
             }
@@ -396,21 +394,26 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether it says anything about a series without a target that a better source was there.
-    fn speaks_without_target(&self, link: Link, better: Slot) -> bool {
+    /// Returns whether it says anything about a sample that a better source was there.
+    fn speaks_for(&self, link: Link, better: Slot) -> bool {
+        let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
         let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
         // A sender that scrapes nothing has one offset for all its samples, so the rounds tell what it owes.
-        let is_owed = self.sources[better].scrapes_since.is_none()
+        let is_owed = scope == Scope::NO_TARGET
+            && self.sources[better].scrapes_since.is_none()
             && is_sent(self.stored.newest)
             && is_sent(self.series.newest_of(better));
-        !is_owed && self.sources[self.held[link.request].source].shares_with.contains(&better)
+        // A ruler's or a backfill's series may name a target that only the others scrape.
+        let is_replica = self.sources[sample.source()].shares_with.contains(&better)
+            || self.targets.is_scraped_by(scope, sample.source());
+        is_replica && !is_owed && !self.targets.is_of_stand_in(scope, sample)
     }
 
     fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
         Question {
             sample: self.held.stamp(link),
             better,
-            next_value: next.filter(|it| !it.is_marker()).map(Stamp::time),
+            next,
             stored: self.stored.newest,
             is_early: !self.series.steps.is_scraped()
                 && self.stored.newest.is_some_and(|it| !it.is_marker()),

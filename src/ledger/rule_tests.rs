@@ -292,3 +292,26 @@ fn a_lost_round_is_counted_once_however_often_it_comes() {
     }
     assert_eq!(pair.filled_and_missed(), (0, 3));
 }
+
+#[test]
+fn a_pushgateway_that_only_the_standby_reaches_is_stored_though_its_series_name_no_target() {
+    let pair = Pair::play(|source, _, second| {
+        let gateway = |sample| Sample { series: SeriesId(2), target: TargetId(2), ..sample };
+        let mut all = vec![value(UP, second), value(7, second)];
+        match source {
+            A => all.push(gateway(down(second))),
+            _ => all.extend([without_target(value(8, second)), gateway(value(UP, second))]),
+        }
+        all
+    });
+    assert_eq!(pair.seconds(8, 4), "116 132 148 164");
+}
+
+#[test]
+fn the_series_of_a_ruler_are_stored_though_they_name_a_target_of_the_promoted_source() {
+    let pair = Pair::play(|source, _, second| match source {
+        A => vec![value(UP, second), value(7, second)],
+        _ => vec![value(8, second)],
+    });
+    assert_eq!(pair.seconds(8, 4), "116 132 148 164");
+}

@@ -15,8 +15,6 @@ use crate::wire::remote_write::samples::Kind;
 const STRETCHES_MAX: usize = 16;
 /// A series' shard is seldom further from the shard of its `up` than so many scrapes.
 const RECENT_MAX: usize = 4;
-/// Replicas may get a new name at each restart. The source that was heard longest ago makes room.
-const LOGS_MAX: usize = 8;
 
 /// Says whether a source has scraped a target well in some round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +33,8 @@ pub enum Presence {
 pub struct Question {
     pub sample: Stamp,
     pub better: Slot,
-    /// The better source's next value of the series. It may come before the `up` of its scrape.
-    pub next_value: Option<i64>,
+    /// The better source's next sample of the series. It may come before the `up` of its scrape.
+    pub next: Option<Stamp>,
     /// The newest stored sample of the series.
     pub stored: Option<Stamp>,
     /// The sample has a time of its own, and so comes with a later scrape.
@@ -85,6 +83,12 @@ impl Scrapes {
         self.logs.iter().find(|it| it.source == source)
     }
 
+    /// Replicas may get a new name at each restart. Returns how many logs are left.
+    pub fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
+        self.logs.retain(|it| is_known(it.source));
+        self.logs.len()
+    }
+
     /// Takes a scrape whose series has these steps. Returns whether it ends a stretch by its `kind`.
     pub fn on_scrape(&mut self, source: Slot, (time, kind): (i64, Kind), steps: Steps) -> bool {
         if steps.pace().unpack().is_some() {
@@ -98,10 +102,6 @@ impl Scrapes {
                 log.mend(time, pace);
             }
             return false;
-        }
-        if self.logs.len() == LOGS_MAX {
-            self.logs.sort_by_key(|it| -it.newest().0);
-            self.logs.pop();
         }
         let recent = [(time, Kind::StaleMarker); RECENT_MAX];
         let mut log = ScrapeLog { source, began: time, stretches: Vec::new(), recent };
@@ -131,9 +131,14 @@ impl Scrapes {
             };
         };
         // Nobody has scraped twice, so both are in their first round.
-        let Some(pace) = pace else { return Presence::Scraped { resumed: None } };
-        // The last scrape before a hole covers its half round, as its `up` does.
-        let covered = if question.is_early { 0 } else { pace.half() };
+        let Some(pace) = pace else {
+            return log.stretch_where(|_| true).unwrap_or(Presence::Missed);
+        };
+        // The last scrape before a hole covers its half round, as its `up` does. In a series that it has, the rounds see to that.
+        let covered = match question.is_early || question.next.is_some_and(Stamp::is_marker) {
+            true => 0,
+            false => question.pace.unwrap_or(pace).half().min(pace.half()),
+        };
         if let Some(found) = log.stretch_where(|it| (it.first..=it.last + covered).contains(&time))
         {
             return found;
@@ -154,7 +159,11 @@ impl Scrapes {
         // A scrape loop that has ended writes its markers two rounds after its last scrape.
         let known_at = time + 2 * pace.step;
         match kind {
-            Kind::Value if question.next_value.is_some_and(is_next) => in_last(),
+            Kind::Value
+                if question.next.is_some_and(|it| !it.is_marker() && is_next(it.time())) =>
+            {
+                in_last()
+            }
             // The target has left the better source. The standby's last round counts only if it goes on.
             Kind::StaleMarker if is_next(newest) => {
                 match own.map(|it| (it.newest(), it.last_good())) {

@@ -69,6 +69,8 @@ pub struct Source {
     /// The oldest sample of its first request since this node leads, and the newest of all.
     pub first: Option<i64>,
     pub newest: i64,
+    /// Like `newest`, but a time in the future counts as the present in which it came.
+    pub reached: i64,
     /// The newest timestamp at the end of an accepted request. Unlike `newest`, a refused one does not move it.
     pub taken_until: i64,
     /// Its newest sample that has gone to the endpoints, in any series.
@@ -134,7 +136,7 @@ impl Source {
     pub fn on_push(&mut self, oldest: i64, now: Millis) {
         self.oldest.on_push(oldest, now);
         self.back_since.get_or_insert(oldest);
-        self.retries.on_front(self.oldest.time, self.newest);
+        self.retries.on_front(self.oldest.time, self.reached);
     }
 
     /// The source waits for the answer to a request with these oldest samples: of all, and of the scraped ones.
@@ -212,7 +214,7 @@ impl Sources {
         for (seat, old) in before {
             if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
                 let is_replica = self[old].seat == seat;
-                self[new].predecessor = is_replica.then_some((old, self[old].newest));
+                self[new].predecessor = is_replica.then_some((old, self[old].reached));
             }
         }
     }
@@ -230,6 +232,7 @@ impl Sources {
             back_since: None,
             scrapes_since: None,
             newest: i64::MIN,
+            reached: i64::MIN,
             taken_until: i64::MIN,
             sent_until: i64::MIN,
             duplicates_until: i64::MIN,

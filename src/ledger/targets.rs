@@ -11,7 +11,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use crate::base::text::shortened;
-use crate::ledger::scrapes::{Presence, Question, Scrapes};
+use crate::ledger::scrapes::{Presence, Question, ScrapeLog, Scrapes};
 use crate::ledger::series::{Series, Stamp};
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::{Pace, PackedPace, Steps, Timing};
@@ -20,10 +20,12 @@ use crate::wire::remote_write::samples::{Kind, TargetId};
 
 /// Memory of a target with one `up` and two sources, in both collections.
 const TARGET_BYTES: usize = 512;
+/// Memory of each further `up` or source of a target.
+const LOG_BYTES: usize = 160;
 /// With so many `up`, `job` and `instance` name no single target. Its series are then filled one by one.
 const UPS_MAX: usize = 8;
-/// Failures are remembered for series whose labels name no target or another one, as a Pushgateway's do.
-const FAILURES_MAX: usize = 1024;
+/// Scrapes are remembered by their time for series whose labels name no target or another one, as a Pushgateway's do.
+const REMEMBERED_MAX: usize = 1024;
 /// Targets of a group that have a name. Only odd ones get one, and further ones are counted without.
 const NAMES_MAX: usize = 10_000;
 /// Memory of a name, at most.
@@ -74,7 +76,11 @@ pub struct Targets {
     no_target: Target,
     /// The first failed scrape of each stretch of failures, of any target.
     failures: VecDeque<Stamp>,
+    /// A standby's good scrapes of targets that the promoted source did not reach.
+    stand_ins: VecDeque<Stamp>,
     names: usize,
+    /// Logs beyond those that [`TARGET_BYTES`] includes, at the last sweep.
+    more_logs: usize,
     /// The samples of a target come in a row, and mostly have the same times.
     last: Option<((TargetId, u8), Scope)>,
     last_timing: Option<(Times, Timing)>,
@@ -102,6 +108,11 @@ impl Target {
         let Some(scrapes) = self.scrapes.iter_mut().find(|it| it.up == up) else { return false };
         scrapes.minute = self.minute;
         scrapes.on_scrape(source, scrape, steps)
+    }
+
+    /// Returns how many are left.
+    fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
+        self.scrapes.iter_mut().map(|it| it.keep_logs(&is_known)).sum()
     }
 
     /// Returns the shortest interval of its `up`.
@@ -167,8 +178,18 @@ impl Targets {
             target.on_scrape(index, source, (time, kind), steps)
         });
         if has_failed {
-            self.failures.truncate(FAILURES_MAX - 1);
+            self.failures.truncate(REMEMBERED_MAX - 1);
             self.failures.push_front(Stamp::new(time, source, Kind::StaleMarker));
+        }
+    }
+
+    /// A standby has sent an `up` of a good scrape.
+    pub fn on_standby_scrape(&mut self, scope: Scope, up: Stamp, promoted: Slot) {
+        let is_reached =
+            |it: &Scrapes| it.log(promoted).is_some_and(|it| it.newest().1 == Kind::Value);
+        if !self.target(scope).scrapes.iter().any(is_reached) {
+            self.stand_ins.truncate(REMEMBERED_MAX - 1);
+            self.stand_ins.push_front(up);
         }
     }
 
@@ -220,7 +241,12 @@ impl Targets {
         // A path that the standby does not reach either says nothing about its samples.
         let counts = |it: &&Scrapes| {
             let own = it.log(question.sample.source());
-            all.len() == 1 || own.is_some_and(|log| log.newest().1 == Kind::Value)
+            let gap = it.pace().map_or(0, |it| it.gap);
+            let reaches = |log: &ScrapeLog| {
+                log.newest().1 == Kind::Value
+                    || log.last_good() >= Some(question.sample.time() - gap)
+            };
+            all.len() == 1 || own.is_some_and(reaches)
         };
         let answers = all.iter().filter(counts).map(|it| it.presence(question));
         answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
@@ -256,6 +282,16 @@ impl Targets {
     /// Returns whether a sample is a stale marker with the time of a failed scrape, which its labels do not name.
     pub fn is_of_failure(&self, sample: Stamp, series: Steps) -> bool {
         sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
+    }
+
+    /// Returns whether a standby's value has the time of a scrape that the promoted source lacks, which its labels do not name.
+    pub fn is_of_stand_in(&self, scope: Scope, sample: Stamp) -> bool {
+        !self.has_up(scope) && self.stand_ins.contains(&sample)
+    }
+
+    /// Returns whether a source has sent an `up` of a target.
+    pub fn is_scraped_by(&self, scope: Scope, source: Slot) -> bool {
+        self.has_up(scope) && self.target(scope).scrapes.iter().any(|it| it.log(source).is_some())
     }
 
     /// Returns whether a stale marker is of a scrape loop that has ended.
@@ -309,12 +345,15 @@ impl Targets {
         self.all.iter_mut()
     }
 
-    /// Forgets the targets for whose last minute `has_ended` returns true. To be called once a minute.
-    pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool) {
-        (self.last, self.last_timing) = (None, None);
+    /// Forgets the targets for whose last minute `has_ended` returns true, and the scrapes of sources that are forgotten.
+    /// To be called once a minute.
+    pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool, is_known: impl Fn(Slot) -> bool) {
+        (self.last, self.last_timing, self.more_logs) = (None, None, 0);
+        self.no_target.keep_logs(&is_known);
         self.scopes.retain(|_, scope| {
             let target = &mut self.all[scope.0 as usize];
             target.scrapes.retain(|it| !has_ended(it.minute));
+            self.more_logs += target.keep_logs(&is_known).saturating_sub(2);
             let has_ended = has_ended(target.minute);
             target.fills.iter_mut().for_each(|fills| fills.minutes <<= 1);
             target.fills.take_if(|fills| fills.minutes == 0);
@@ -330,7 +369,8 @@ impl Targets {
     pub fn bytes(&self) -> usize {
         self.all.len() * TARGET_BYTES
             + self.names * NAME_BYTES_MAX
-            + self.failures.len() * size_of::<Stamp>()
+            + self.more_logs * LOG_BYTES
+            + (self.failures.len() + self.stand_ins.len()) * size_of::<Stamp>()
     }
 }
 

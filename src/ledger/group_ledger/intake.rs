@@ -82,6 +82,7 @@ impl Ledger {
         let in_time = self.present.saturating_sub(self.window_ms());
         let known = &mut self.sources[source];
         (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
+        known.reached = known.reached.max(newest.min(self.present + PRESENT_MS));
         known.backlog.on_request(known.newest < in_time, now);
         if is_new {
             known.backlog.on_progress(position, now.after(self.settings.hold_window), now);
@@ -126,15 +127,23 @@ impl Ledger {
         !self.sources.is_promoted(source) && given_up.is_some_and(|it| !it.is_empty())
     }
 
-    /// Takes samples that this program has made for a source. They say nothing about how far that has come.
-    pub fn on_own_request(
+    /// Takes a request that another process has held. It says nothing about how far its source has come.
+    pub fn on_inherited(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> RequestId {
+        let (index, _, unusual) = self.link_request(self.slot(source), samples, None, now);
+        unusual.into_iter().for_each(|series| self.drop_covered(series, now));
+        self.send_later(index)
+    }
+
+    /// Takes stale markers that this program has made for a source.
+    pub fn on_own_markers(
         &mut self,
         source: SourceId,
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
         let (index, ..) = self.link_request(self.slot(source), samples, None, now);
-        self.send_as_own(index)
+        self.held[index].is_own = true;
+        self.send_later(index)
     }
 
     /// Takes the stale markers of one list of [`Ledger::take_orphans`], in its order.
@@ -146,12 +155,12 @@ impl Ledger {
             self.held.link(&mut self.table[sample.series].held, link);
         }
         self.held.set_position(index, self.held[index].oldest);
-        self.send_as_own(index)
+        self.held[index].is_own = true;
+        self.send_later(index)
     }
 
-    fn send_as_own(&mut self, index: RequestIndex) -> RequestId {
+    fn send_later(&mut self, index: RequestIndex) -> RequestId {
         let request = self.held[index].id;
-        self.held[index].is_own = true;
         self.held.set_ready(index);
         self.held.unpin(index);
         request
@@ -318,6 +327,9 @@ impl Ledger {
             *since = Some(stamp.time().min(self.present)).max(*since);
         }
         self.targets.on_up(scope, (series, self.table[series].steps), stamp, kind);
+        if kind == Kind::Value && !self.sources.is_promoted(stamp.source()) {
+            self.targets.on_standby_scrape(scope, stamp, self.sources[stamp.source()].replicas[0]);
+        }
         if self.targets.needs_name(scope) {
             self.unnamed.push((link.place, scope));
         }

@@ -30,7 +30,7 @@ pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the outage in which the most of one series was acknowledged, and the time that this spans.
+/// Returns the outage in which the most of one replica's series was acknowledged, and the time that this spans.
 fn longest_lead(plan: &Plan, record: &Record) -> Option<(u64, u64)> {
     let outages = plan.faults.iter().filter(|(_, fault)| *fault == Fault::Failing);
     let leads = outages.flat_map(|(outage, _)| {
@@ -40,12 +40,17 @@ fn longest_lead(plan: &Plan, record: &Record) -> Option<(u64, u64)> {
             if series.taken.values().any(|way| way.decided.is_some_and(during)) {
                 return None;
             }
-            let taken =
-                series.taken.iter().filter(|(it, way)| during(way.taken) && during(it.time as u64));
-            // One request may be of any length.
-            let begins = taken.map(|(it, way)| (it.time, way.request_from));
-            let (first, last) = begins.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
-            Some((outage.start, (last - first).max(0) as u64))
+            let lead = |replica| {
+                let taken = series.taken.iter().filter(|(it, way)| {
+                    it.replica == replica && during(way.taken) && during(it.time as u64)
+                });
+                // One request may be of any length.
+                let begins = taken.map(|(it, way)| (it.time, way.request_from));
+                let (first, last) =
+                    begins.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
+                Some((outage.start, (last - first).max(0) as u64))
+            };
+            (0..plan.senders.len()).filter_map(lead).max()
         })
     });
     leads.max_by_key(|(_, lead)| *lead)

@@ -65,7 +65,7 @@ impl RequestLedger {
             (Inherited::Held(request), Some(mut reading)) if leads => {
                 self.correct_clock(source, &mut reading.samples);
                 self.ledger.expect_duplicates(source.id, &reading.samples);
-                let id = self.ledger.on_own_request(source.id, &reading.samples, at.now);
+                let id = self.ledger.on_inherited(source.id, &reading.samples, at.now);
                 self.keep(id, body(request));
             }
             (Inherited::Held(_) | Inherited::Answered(_), _) if leads => {}

@@ -199,7 +199,7 @@ impl RequestLedger {
         let samples: Vec<Sample> = samples.collect();
         let body =
             HeldBody::of(&source, &template.with_message(&message).ok()?, AlsoAt::Nobody, at);
-        let id = self.ledger.on_own_request(source.id, &samples, at.now);
+        let id = self.ledger.on_own_markers(source.id, &samples, at.now);
         self.keep(id, HeldBody { only_samples: Some(samples.len()), ..body });
         Some(())
     }
