@@ -343,6 +343,7 @@ impl Ledger {
             is_closing: self.is_closing,
             hold_window,
             leads_since: self.leads_since,
+            inherited_until: self.inherited_until,
             out_of_order,
         }
     }

@@ -134,6 +134,8 @@ pub struct Rule<'r> {
     pub is_closing: bool,
     pub hold_window: Millis,
     pub leads_since: Millis,
+    /// Another process may have acknowledged samples up to this time, which this one has never seen.
+    pub inherited_until: i64,
     pub out_of_order: OutOfOrder,
 }
 
@@ -330,6 +332,7 @@ impl Rule<'_> {
             .filter(|it| self.held[it.request].source == source);
         match newest.time() >= self.held[link].time {
             true if self.is_opinion(link) => is_open,
+            true if self.is_of_inherited_round(link) => true,
             true => later.next().is_none_or(|it| self.held[it].follows_value),
             false if self.is_opinion(link) => is_open && self.held[link].kind == Kind::StaleMarker,
             // A restart or a reload may have renamed the series.
@@ -338,6 +341,13 @@ impl Rule<'_> {
                     && Some(newest.time()) >= resumed.filter(|_| self.series.steps.is_scraped())
             }
         }
+    }
+
+    /// Returns whether a better source's sample before this one may have gone to another process.
+    fn is_of_inherited_round(&self, link: Link) -> bool {
+        let has_past = self.floor.whole_until != Floor::NONE.whole_until;
+        let round = self.pace(link).filter(|_| has_past).map_or(0, |it| it.gap);
+        self.held[link].time - round <= self.inherited_until
     }
 
     /// Returns whether a source has sent a second value before `next`, the better source's. Each sees other samples
