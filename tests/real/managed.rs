@@ -359,6 +359,8 @@ fn copies_for_the_next_leader_carry_no_secret() {
             );
             cloud.proxy(&format!("node-{own}"), &config, &[])
         });
+        // With a common target, all of a standby's samples may be covered as they come, and none is written down.
+        let other_target = Target::start(10);
         // One of the two replicas writes to the follower, which relays its requests.
         let _replicas = [
             replica(
@@ -368,7 +370,7 @@ fn copies_for_the_next_leader_carry_no_secret() {
                 &target,
                 &nodes[0].0,
             ),
-            replica(&cloud, LIGHT, "highlander_source=light", &target, &nodes[1].0),
+            replica(&cloud, LIGHT, "highlander_source=light", &other_target, &nodes[1].0),
         ];
         let has = |bytes: &[u8], text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
         let sources = ["heavy", "light"];
