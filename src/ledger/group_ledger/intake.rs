@@ -45,6 +45,11 @@ impl Ledger {
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
             if self.is_sending() || self.duty == Duty::Follows {
                 self.on_delayed(source, position, now);
+            } else if matches!(refusal, Admission::Full)
+                && self.sources[source].awaited_up_to >= Some(fingerprint.oldest)
+            {
+                // The samples that wait for this request hold the room that it lacks.
+                self.sources[source].backlog.stop_awaiting();
             }
             return refusal;
         }
