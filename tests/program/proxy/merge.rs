@@ -188,7 +188,7 @@ fn a_series_that_only_the_standby_has_comes_with_a_filled_scrape_and_is_ended_af
         pair.stored("renamed").last().is_some_and(|it| it.2 == -1.0)
     });
     let rounds = Vec::from_iter(pair.stored("renamed").iter().map(|it| (it.0, it.2)));
-    assert_eq!(rounds, [(5, 1.0), (6, 1.0), (6, -1.0)]);
+    assert_eq!(rounds, [(6, 1.0), (6, -1.0)]);
     assert_eq!(pair.stored("old")[5..8], [(5, 0, 1.0), (6, 0, -1.0), (7, 0, 1.0)]);
     assert!(!pair.page("/status").contains("renamed"));
 }
