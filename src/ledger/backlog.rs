@@ -73,10 +73,6 @@ impl Backlog {
         self.lags_since = is_late.then(|| self.lags_since.unwrap_or(now));
     }
 
-    pub fn stop_awaiting(&mut self) {
-        self.delays.clear();
-    }
-
     /// A source that comes back gets a new window to catch up.
     pub fn on_lost(&mut self) {
         self.lags_since = None;

@@ -851,6 +851,15 @@ fn a_full_table_does_not_grow_and_the_promoted_sources_new_series_go() {
 }
 
 #[test]
+fn a_standby_that_is_awaited_is_taken_at_a_full_table_and_its_new_series_go_without_an_entry() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert!(scene.push(A, 64).is_none() && scene.poll_at(64).is_none());
+    scene.ledger.set_room(Room::Full);
+    assert_eq!(scene.deliver(B, &[sample(8, 52), sample(7, 52)]), 2);
+    assert_eq!((scene.counts(A).stored, scene.counts(B).filled, scene.ledger.series()), (4, 1, 1));
+}
+
+#[test]
 fn a_request_of_which_one_sample_waits_is_made_smaller_and_that_sample_goes_later() {
     let mut scene = Scene::empty();
     let scrape = |second, series| (10..series).map(|it| sample(it, second)).collect::<Vec<_>>();

@@ -26,8 +26,6 @@ const LOG_BYTES: usize = 160;
 const UPS_MAX: usize = 8;
 /// Scrapes are remembered by their time for series whose labels name no target or another one, as a Pushgateway's do.
 const REMEMBERED_MAX: usize = 1024;
-/// The samples of a scrape have been decided when their source is so much further.
-const REMEMBERED_MS: i64 = 15 * 60_000;
 /// Targets of a group that have a name. Only odd ones get one, and further ones are counted without.
 const NAMES_MAX: usize = 10_000;
 /// Memory of a name, at most.
@@ -180,7 +178,8 @@ impl Targets {
             target.on_scrape(index, source, (time, kind), steps)
         });
         if has_failed {
-            remember(&mut self.failures, Stamp::new(time, source, Kind::StaleMarker));
+            self.failures.truncate(REMEMBERED_MAX - 1);
+            self.failures.push_front(Stamp::new(time, source, Kind::StaleMarker));
         }
     }
 
@@ -189,7 +188,8 @@ impl Targets {
         let is_reached =
             |it: &Scrapes| it.log(promoted).is_some_and(|it| it.newest().1 == Kind::Value);
         if !self.target(scope).scrapes.iter().any(is_reached) {
-            remember(&mut self.stand_ins, up);
+            self.stand_ins.truncate(REMEMBERED_MAX - 1);
+            self.stand_ins.push_front(up);
         }
     }
 
@@ -372,12 +372,6 @@ impl Targets {
             + self.more_logs * LOG_BYTES
             + (self.failures.len() + self.stand_ins.len()) * size_of::<Stamp>()
     }
-}
-
-fn remember(scrapes: &mut VecDeque<Stamp>, new: Stamp) {
-    scrapes.retain(|it| it.source() != new.source() || it.time() > new.time() - REMEMBERED_MS);
-    scrapes.truncate(REMEMBERED_MAX - 1);
-    scrapes.push_front(new);
 }
 
 /// Returns the answer of two `up` together.

@@ -72,23 +72,28 @@ impl Ledger {
             || self.sources[source].awaited_up_to >= Some(oldest);
         let is_needed = is_awaited && !self.is_sending();
         let piles_up = may_pile_up && !is_needed && 2 * met.own_samples > samples.len();
-        let has_own = met.own_samples > 0;
-        let lacks_room = match (self.is_furthest_behind(source, position, now), is_promoted) {
-            _ if self.room < Room::Short => false,
-            _ if !leads => true,
-            (_, false) if self.room == Room::Full && met.unknown_series => true,
-            _ if is_needed => false,
-            (true, true) => has_own,
-            (true, false) => has_own || self.is_sending() && self.backoff.is_failing(),
-            (false, true) => has_own || met.gap,
-            (false, false) => true,
-        };
+        let lacks_room = self.room >= Room::Short
+            && (!leads || !is_needed && self.would_hold(source, position, met, now));
         match () {
             () if is_promoted && met.refused => Some(Admission::Behind),
             () if met.window => Some(Admission::Ahead),
             () if lacks_room => Some(Admission::Full),
             () => piles_up.then_some(Admission::Behind),
         }
+    }
+
+    /// Returns whether a request would take memory for longer than the endpoints need to answer.
+    fn would_hold(&self, source: Slot, position: i64, met: Obstacles, now: Millis) -> bool {
+        let is_ahead = !self.is_furthest_behind(source, position, now);
+        met.own_samples > 0
+            || match self.sources.is_promoted(source) {
+                true => is_ahead && met.gap,
+                false => {
+                    is_ahead
+                        || self.is_sending() && self.backoff.is_failing()
+                        || self.room == Room::Full && met.unknown_series
+                }
+            }
     }
 
     /// Returns whether held samples wait for the endpoints, and not only for sources.

@@ -29,13 +29,15 @@ pub(super) struct Push {
     fingerprint: Fingerprint,
     /// See [`backlog`](crate::ledger::backlog).
     position: i64,
+    /// Its source gets the endpoints' answer, so a sample can go without an entry in the table.
+    is_unanswered: bool,
 }
 
 impl Ledger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        if let Some(Push { fingerprint, position }) = push
+        if let Some(Push { fingerprint, position, .. }) = push
             && let Some(refusal) =
                 self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
@@ -45,11 +47,6 @@ impl Ledger {
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
             if self.is_sending() || self.duty == Duty::Follows {
                 self.on_delayed(source, position, now);
-            } else if matches!(refusal, Admission::Full)
-                && self.sources[source].awaited_up_to >= Some(fingerprint.oldest)
-            {
-                // The samples that wait for this request hold the room that it lacks.
-                self.sources[source].backlog.stop_awaiting();
             }
             return refusal;
         }
@@ -65,7 +62,7 @@ impl Ledger {
     ) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        self.take(source, samples, push, now)
+        self.take(source, samples, push.map(|it| Push { is_unanswered: false, ..it }), now)
     }
 
     /// The endpoints keep a source from getting past this position.
@@ -94,7 +91,7 @@ impl Ledger {
         }
         known.retries.on_request(fingerprint, now);
         known.on_push(oldest, now);
-        Some(Push { fingerprint, position })
+        Some(Push { fingerprint, position, is_unanswered: true })
     }
 
     fn take(
@@ -184,9 +181,8 @@ impl Ledger {
         self.held.count_steps(samples.len());
         self.sources[source].held_requests += 1;
         let may_grow = self.room < Room::Full
-            || push.is_none()
             || self.duty == Duty::Follows
-            || !self.sources.is_promoted(source);
+            || !push.is_some_and(|it| it.is_unanswered);
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
         self.unnamed.clear();
