@@ -73,6 +73,8 @@ pub struct Replica {
     number: usize,
     sender: Sender,
     loops: Vec<ScrapeLoop>,
+    /// Before this time no scrape begins or ends, and no fault.
+    idle_until: u64,
     /// Its remote write to the proxy.
     pub proxied: Queue,
     /// Its remote write to the storage of its [twin](super::twin).
@@ -86,6 +88,8 @@ pub struct Queue {
     shards: Vec<Shard>,
     tries: u64,
     is_frozen: bool,
+    /// No shard has a sample.
+    is_empty: bool,
 }
 
 /// One try of a request.
@@ -115,9 +119,16 @@ impl Replica {
         let sender = plan.senders[number].clone();
         let [proxied, direct] = [(); 2].map(|()| {
             let shards = (0..sender.shards).map(|_| Shard::default()).collect();
-            Queue { replica: number, sender: sender.clone(), shards, tries: 0, is_frozen: false }
+            Queue {
+                replica: number,
+                sender: sender.clone(),
+                shards,
+                tries: 0,
+                is_frozen: false,
+                is_empty: true,
+            }
         });
-        Replica { number, sender, loops: loops.collect(), proxied, direct }
+        Replica { number, sender, loops: loops.collect(), idle_until: 0, proxied, direct }
     }
 
     /// Returns the ticks of each target.
@@ -127,6 +138,9 @@ impl Replica {
 
     /// Begins the scrapes that are due before `until`, and queues the samples of those that have ended.
     pub fn scrape(&mut self, plan: &Plan, now: u64, until: u64, dice: &mut Dice) {
+        if now < self.idle_until {
+            return;
+        }
         let [is_dead, is_frozen, is_losing] = [Fault::Dead, Fault::Frozen, Fault::LosingShard]
             .map(|it| plan.has(it(self.number), now));
         (self.proxied.is_frozen, self.direct.is_frozen) = (is_frozen, is_frozen);
@@ -146,6 +160,7 @@ impl Replica {
             for point in ended.flat_map(|it| it.points) {
                 let shard = point.series % self.sender.shards;
                 for queue in [&mut self.proxied, &mut self.direct] {
+                    queue.is_empty = false;
                     queue.shards[shard]
                         .queue
                         .extend((shard > 0 || !is_losing).then_some((now, point)));
@@ -166,6 +181,13 @@ impl Replica {
                 self.begin_scrape(number, plan, now, dice);
             }
         }
+        let own = self.loops.iter().zip(&plan.targets).filter(|it| it.1.seat == self.sender.seat);
+        let scrapes = own.flat_map(|(it, _)| {
+            let next = Some(it.next).filter(|next| *next <= until);
+            it.running.iter().map(|it| it.ends).chain(next).chain(it.is_overdue.then_some(now))
+        });
+        let faults = plan.faults.iter().flat_map(|(time, _)| [time.start, time.end]);
+        self.idle_until = scrapes.chain(faults.filter(|at| *at > now)).min().unwrap_or(u64::MAX);
     }
 
     fn begin_scrape(&mut self, number: usize, plan: &Plan, due: u64, dice: &mut Dice) {
@@ -270,6 +292,9 @@ impl ScrapeLoop {
 impl Queue {
     /// Returns a request that a shard sends now.
     pub fn poll_request(&mut self, now: u64) -> Option<(Try, Vec<Point>)> {
+        if self.is_empty {
+            return None;
+        }
         let Sender { batch_max, batch_wait, .. } = self.sender;
         let is_due = |it: &Shard| {
             let has_waited = it.queue.front().is_some_and(|(queued, _)| now >= queued + batch_wait);
@@ -299,6 +324,7 @@ impl Queue {
             shard.paused_until = now + shard.backoff;
         } else {
             (shard.out, shard.backoff) = Default::default();
+            self.is_empty = self.oldest().is_none();
         }
     }
 
@@ -308,7 +334,7 @@ impl Queue {
             true => it.queue.front().map(|(queued, _)| *queued),
             false => Some(it.out_since),
         };
-        self.shards.iter().filter_map(of).min()
+        if self.is_empty { None } else { self.shards.iter().filter_map(of).min() }
     }
 
     pub fn is_waiting(&self) -> bool {

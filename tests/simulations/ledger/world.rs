@@ -66,6 +66,8 @@ pub struct World<'p> {
     /// The best first. The first live one of a seat is promoted.
     ranked: Vec<RankedSource>,
     heard: Vec<Option<u64>>,
+    /// Before this time the election has nothing to do, unless a source is heard.
+    elects_at: u64,
     ledger: Ledger,
     /// The requests that the ledger has not released, each with its replica.
     bodies: BTreeMap<RequestId, (usize, Vec<Point>)>,
@@ -126,6 +128,7 @@ impl<'p> World<'p> {
             replicas,
             ranked: Vec::new(),
             heard: vec![None; plan.senders.len()],
+            elects_at: 0,
             ledger: new_ledger(LedgerSettings {
                 hold_window,
                 out_of_order: mutation.out_of_order(plan),
@@ -193,7 +196,9 @@ impl<'p> World<'p> {
                 }
             }
         }
-        self.elect();
+        if now >= self.elects_at {
+            self.elect();
+        }
         self.ledger.on_tick(Millis(now));
         while self.ledger.poll_census(Millis(now)).is_some() {}
         self.poll();
@@ -246,13 +251,18 @@ impl<'p> World<'p> {
     /// Stands in for the election: a lost source goes to the end, and one that an operator wants to the front.
     fn elect(&mut self) {
         let before = self.ranked.clone();
+        let promotions = self.plan.promotions.iter().map(|(at, _)| at / STEP * STEP);
+        self.elects_at = promotions.filter(|at| at + STEP > self.now).min().unwrap_or(u64::MAX);
         for (replica, heard) in self.heard.iter().enumerate() {
             let (Some(heard), id) = (*heard, SourceId(replica as u64)) else { continue };
             let seat = self.plan.senders[replica].seat;
             let own = self.plan.targets.iter().filter(|it| it.seat == seat);
             let pause = own.map(|it| it.longest_interval()).min().unwrap_or_default();
-            let is_live = self.now <= heard + 2 * pause + HEALTH_EXPIRY
-                || self.replicas[replica].proxied.is_waiting();
+            let expires = heard + 2 * pause + HEALTH_EXPIRY;
+            let is_live = self.now <= expires || self.replicas[replica].proxied.is_waiting();
+            if is_live {
+                self.elects_at = self.elects_at.min(expires);
+            }
             match self.ranked.iter_mut().find(|it| it.id == id) {
                 Some(known) => known.is_live = is_live,
                 None => self.ranked.push(RankedSource { id, seat, is_live, is_word_final: false }),
@@ -340,6 +350,7 @@ impl<'p> World<'p> {
 
     fn answer(&mut self, tried: Try, status: u16) {
         let is_cut = self.plan.has(Fault::Cut(tried.replica), self.now);
+        self.elects_at = 0;
         if !is_cut {
             self.heard[tried.replica] = Some(self.now);
             self.record.delayed[tried.replica].extend((status >= 429).then_some(self.now));
