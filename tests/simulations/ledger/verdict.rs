@@ -604,10 +604,11 @@ impl<'w> Witness<'w> {
             .filter(|(time, it)| *it == dead && time.start as i64 >= sample.time);
         let died = deaths.map(|(time, _)| time.start).min()?;
         // A sender that is cut off until its death gets no further than it was at the cut.
-        let is_last_cut = |(time, it): &&(Range<u64>, Fault)| {
-            *it == Fault::Cut(sample.replica) && time.contains(&died)
+        let cut_before = |at: &u64| {
+            let mut cuts = self.plan.faults.iter().filter(|it| it.1 == Fault::Cut(sample.replica));
+            cuts.find(|(time, _)| (time.start + 1..=time.end).contains(at)).map(|it| it.0.start)
         };
-        let stopped = self.plan.faults.iter().filter(is_last_cut).map(|it| it.0.start).min();
+        let stopped = std::iter::successors(Some(died), cut_before).last();
         let was_delayed = self.record.delayed[sample.replica]
             .iter()
             .any(|at| (sample.time as u64..=died + 100).contains(at));
