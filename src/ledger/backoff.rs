@@ -7,6 +7,8 @@ use crate::base::time::Millis;
 pub struct Backoff {
     pause: Millis,
     paused_until: Millis,
+    /// The first refusal since the endpoints have last taken a request.
+    failing_since: Option<Millis>,
     /// The first 429 of those in a row, and the time until which a further one belongs to that row.
     throttled: Option<(Millis, Millis)>,
 }
@@ -18,7 +20,12 @@ impl Backoff {
 
     /// Returns whether the endpoints' last answer was a refusal.
     pub fn is_failing(&self) -> bool {
-        self.pause > Millis(0)
+        self.failing_since.is_some()
+    }
+
+    /// Returns the time for which the endpoints have refused each request.
+    pub fn failing_for(&self, now: Millis) -> Option<Millis> {
+        self.failing_since.map(|since| now.since(since))
     }
 
     /// Like [`Backoff::is_failing`], and also true between the 429s of a rate limit.
@@ -32,10 +39,11 @@ impl Backoff {
     }
 
     pub fn on_taken(&mut self) {
-        self.pause = Millis(0);
+        (self.pause, self.failing_since) = (Millis(0), None);
     }
 
     pub fn on_refused(&mut self, retry_after: Option<Millis>, now: Millis) {
+        self.failing_since.get_or_insert(now);
         // Requests that were in flight together have failed together.
         if !self.is_paused(now) {
             self.pause = self.pause.times(2).clamp(REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX);

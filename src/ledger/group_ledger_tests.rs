@@ -842,6 +842,97 @@ fn without_room_the_source_that_is_ahead_is_refused_and_the_one_that_it_waits_fo
 }
 
 #[test]
+fn a_request_whose_old_timestamps_are_awaited_is_not_refused_as_ahead() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert!(scene.push(A, 64).is_none());
+    scene.deliver(B, &[sample(8, 66), sample(9, 135), sample(10, 135)]);
+    scene.deliver(B, &[sample(8, 70), sample(9, 140), sample(10, 140), sample(7, 140)]);
+    assert_eq!(scene.counts(A).stored, 4);
+}
+
+#[test]
+fn after_a_window_of_outage_a_standby_is_refused_also_for_series_that_hold_nothing() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let batch = scene.push(A, 48);
+    scene.refuse(batch, FAILED, 200);
+    assert!(matches!(scene.ledger.on_request(B, &[sample(8, 200)], scene.now), Admission::Ahead));
+}
+
+#[test]
+fn a_late_scrape_of_a_target_that_has_left_the_promoted_source_goes_if_its_source_goes_on() {
+    for (next, filled) in [(Kind::Value, 2), (Kind::StaleMarker, 0)] {
+        let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+        for (source, second) in [(A, 0), (B, 12), (A, 16), (B, 28), (A, 32)] {
+            scene.deliver(source, &[up(second)]);
+        }
+        let before = scene.counts(B).filled;
+        scene.elect([true, false]);
+        scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..up(48) }]);
+        scene.elect([true, true]);
+        scene.deliver(B, &[up(44)]);
+        scene.deliver(B, &[Sample { kind: next, ..up(60) }]);
+        scene.drain_at(200);
+        assert_eq!(scene.counts(B).filled - before, filled);
+    }
+}
+
+#[test]
+fn a_gap_after_the_first_scrape_is_filled_by_the_backlog_that_shows_the_interval() {
+    let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+    let scrape = |second| [up(second), scraped(7, second)];
+    scene.elect([false, true]);
+    scene.deliver(B, &scrape(0));
+    scene.elect([true, false]);
+    for second in [9, 89] {
+        scene.deliver(A, &[scraped(7, second)]);
+        scene.drain_at(second as u64 + 70);
+    }
+    scene.elect([true, true]);
+    let before = scene.counts(B).stored;
+    for second in [16, 32, 48, 64] {
+        scene.deliver(B, &scrape(second));
+    }
+    scene.drain_at(600);
+    assert_eq!(scene.counts(B).stored - before, 4 + 3);
+}
+
+#[test]
+fn a_standby_that_has_ended_a_series_does_not_begin_it_again_before_the_promoted_source() {
+    let mut scene = Scene::empty();
+    scene.elect([false, true]);
+    for second in [4, 20, 36, 52, 68, 84, 100, 116] {
+        let kind = if second == 84 { Kind::StaleMarker } else { Kind::Value };
+        let rule = (second <= 84).then(|| Sample { kind, ..sample(8, second) });
+        scene.deliver(B, &Vec::from_iter([up(second)].into_iter().chain(rule)));
+    }
+    scene.elect([true, true]);
+    assert_eq!(scene.deliver(B, &[sample(8, 132)]), 0);
+}
+
+#[test]
+fn a_shard_that_catches_up_last_is_awaited_though_it_has_only_times_of_their_own() {
+    let mut scene = Scene::empty();
+    scene.ledger.set_present(UnixMillis(100_000));
+    scene.deliver(A, &[up(0), scraped(7, -3)]);
+    for second in [16, 32, 48] {
+        scene.deliver(A, &[up(second)]);
+    }
+    let batch = match scene.ledger.on_request(A, &[scraped(7, 13)], scene.now) {
+        Admission::Taken { batch, .. } => batch,
+        refused => panic!("{refused:?}"),
+    };
+    scene.refuse(batch, FAILED, 100);
+    scene.deliver(A, &[scraped(7, 13)]);
+    scene.drain_at(120);
+    scene.ledger.set_present(UnixMillis(120_000));
+    scene.deliver(A, &[up(112)]);
+    scene.deliver(A, &[scraped(7, 29)]);
+    scene.deliver(B, &[scraped(7, 70)]);
+    scene.drain_at(135);
+    assert_eq!(scene.counts(B).stored, 0);
+}
+
+#[test]
 fn a_full_table_does_not_grow_and_the_promoted_sources_new_series_go() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_room(Room::Full);

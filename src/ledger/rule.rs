@@ -174,7 +174,7 @@ impl Rule<'_> {
         let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
         let Some(oldest) = needed.next() else { return Next::Nothing };
         if self.stored.is_past(self.held.stamp(oldest)) {
-            return Next::Goes(oldest, self.packed_pace(oldest));
+            return self.next_if_late(oldest, now);
         } else if let Some(next) = self.next_beside_owner(oldest, now) {
             return next;
         }

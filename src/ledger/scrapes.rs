@@ -123,7 +123,7 @@ impl Scrapes {
             .filter(|it| (time..=time + age_max).contains(it))
             .unwrap_or(time);
         let is_taken_over =
-            question.stored.is_some_and(|it| it.source() == question.sample.source());
+            question.stored.is_some_and(|it| it.is_value_of(question.sample.source()));
         let Some(log) = self.log(question.better) else {
             return match is_taken_over {
                 true => Presence::Missed,

@@ -43,7 +43,7 @@ impl Stamp {
     }
 
     #[inline(always)]
-    fn is_value_of(self, source: Slot) -> bool {
+    pub fn is_value_of(self, source: Slot) -> bool {
         self.0 as u16 == source.0 << 1
     }
 

@@ -8,6 +8,7 @@
 //! | [`Admission::Behind`] | it is the promoted source's, and would wait behind samples that the endpoints have refused |
 //! | [`Admission::Behind`] | its source catches up, has many requests held, and among them the round before |
 //! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series |
+//! | [`Admission::Ahead`] | it is a standby's and that far ahead of any held request, and the endpoints have taken nothing for as long |
 //! | [`Admission::Full`] | the group has its share of the memory, and nobody needs the request to get on |
 //!
 //! A request that held samples wait for is refused only while the endpoints are the obstacle. So a catch-up is a
@@ -58,6 +59,9 @@ impl Ledger {
         let is_promoted = leads && self.sources.is_promoted(source);
         let may_be_behind = is_promoted && (self.refused > 0 || self.backoff.is_refusing(now));
         let may_be_ahead = self.held.oldest_position().saturating_add(self.window_ms()) < position;
+        // A source that comes back in an outage finds series that hold nothing.
+        let is_down =
+            self.refused > 0 && self.backoff.failing_for(now) >= Some(self.settings.hold_window);
         // A catch-up that piles up takes the memory that the merge needs, and more work than forwarding.
         let may_pile_up = leads
             && !self.backoff.is_failing()
@@ -66,17 +70,22 @@ impl Ledger {
         if !may_be_behind && !may_be_ahead && !may_pile_up && self.room < Room::Short {
             return None;
         }
-        let met = self.obstacles(source, samples, position, now);
-        let is_awaited = met.unknown_step
-            || 2 * met.overtaken_samples > samples.len()
-            || self.sources[source].awaited_up_to >= Some(oldest);
+        let holds_front = self.sources[source].awaited_up_to >= Some(oldest);
+        // Samples wait for the source's oldest timestamps, so those say how far ahead such a request is.
+        let reached = match holds_front && !self.is_sending() {
+            true => oldest.max(position.saturating_sub(self.window_ms())),
+            false => position,
+        };
+        let met = self.obstacles(source, samples, reached, now);
+        let is_awaited =
+            holds_front || met.unknown_step || 2 * met.overtaken_samples > samples.len();
         let is_needed = is_awaited && !self.is_sending();
         let piles_up = may_pile_up && !is_needed && 2 * met.own_samples > samples.len();
         let lacks_room = self.room >= Room::Short
             && (!leads || !is_needed && self.would_hold(source, position, met, now));
         match () {
             () if is_promoted && met.refused => Some(Admission::Behind),
-            () if met.window => Some(Admission::Ahead),
+            () if met.window || may_be_ahead && is_down && !is_promoted => Some(Admission::Ahead),
             () if lacks_room => Some(Admission::Full),
             () => piles_up.then_some(Admission::Behind),
         }

@@ -312,7 +312,8 @@ impl Ledger {
         let request = &mut self.held[index];
         let source = &mut self.sources[request.source];
         // A request without such a sample has old timestamps alone, unless its shard is held up.
-        let is_held_up = request.is_retry || source.backlog.has_piled_up(source.newest);
+        let is_held_up =
+            request.is_retry || source.backlog.awaited_until(push.position, now).is_some();
         request.oldest_scraped = oldest.or(is_held_up.then_some(push.fingerprint.oldest));
         request.oldest_scraped.into_iter().for_each(|it| source.scraped.on_push(it, now));
         // In a backlog another shard may be minutes ahead.
@@ -356,7 +357,7 @@ impl Ledger {
         if !was_confirmed
             && pace != before
             && series.steps.is_exact()
-            && (series.steps.is_scraped() || !self.targets.has_up(self.held[link].scope))
+            && (timing.is_of_scrape == Some(true) || !self.targets.has_up(self.held[link].scope))
             && let Some((values, pace)) = series.last_values().zip(pace.unpack())
         {
             self.gaps.on_stored(index, values, pace, now);

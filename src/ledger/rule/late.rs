@@ -3,7 +3,8 @@
 //! Such a sample is covered, unless it is *late*: the first of a round in a gap. That goes at once where the endpoints
 //! can take it, and is counted as lost elsewhere.
 
-use super::{Duty, Rule};
+use super::{Duty, Next, Rule};
+use crate::base::time::Millis;
 use crate::ledger::held::HeldSample;
 use crate::ledger::link::Link;
 use crate::ledger::scrapes::Presence;
@@ -27,30 +28,55 @@ impl Rule<'_> {
         let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
         let is_backfill =
             is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
-        (may_fill && self.is_late(link) || is_backfill)
+        (may_fill && self.late_round(link).is_some() || is_backfill)
             && !request.is_own
             && self.duty == Duty::Leads
     }
 
+    /// Returns the fate of a sample that is not covered, although the series has gone past it.
+    pub(super) fn next_if_late(&self, link: Link, now: Millis) -> Next {
+        match self.late_round(link).filter(|_| !self.held[link].is_backfill) {
+            Some(Presence::Unknown(own, until)) => {
+                (self.waits_for_scrapes(link, (own, until), now))
+                    .unwrap_or(Next::Passed { link, ends: None })
+            }
+            Some(_) | None => Next::Goes(link, self.packed_pace(link)),
+        }
+    }
+
     /// Returns whether a value that the series has gone past is the first of a round in a gap.
     pub fn is_late(&self, link: Link) -> bool {
-        let (sample, Some(pace)) = (self.held[link], self.pace(link)) else { return false };
-        let Some(newest) = self.stored.newest.filter(|it| sample.time < it.time()) else {
-            return false;
-        };
+        self.late_round(link) == Some(Presence::Missed)
+    }
+
+    /// Says whether the storage has missed the round of such a value. `None`: it has not.
+    fn late_round(&self, link: Link) -> Option<Presence> {
+        let (sample, pace) = (self.held[link], self.pace(link)?);
+        let newest = self.stored.newest.filter(|it| sample.time < it.time())?;
         let is_after = |time: i64| sample.time > time + pace.half();
-        // The gap before the marker of a failed scrape has no end yet.
-        let is_in_open_gap = self.stored.value_time.is_some_and(is_after)
-            && !self.is_on_purpose(link, newest)
-            && !(sample.time + pace.step > newest.time()
-                && self.targets.has_left_at(sample.scope, newest));
-        (is_in_open_gap || self.gaps.around(sample.series, sample.time, pace).is_some())
-            && sample.kind != Kind::StaleMarker
+        let may_be_late = sample.kind != Kind::StaleMarker
             && !sample.is_passed_over
             && !self.is_before_first(link)
             && !self.is_passed_by_owner(link)
             && !self.is_opinion(link)
-            && self.stored.filled.is_none_or(is_after)
+            && self.stored.filled.is_none_or(is_after);
+        // The gap before the marker of a failed scrape has no end yet.
+        let is_in_open_gap =
+            || self.stored.value_time.is_some_and(is_after) && !self.is_on_purpose(link, newest);
+        let is_last = sample.time + pace.step > newest.time();
+        match () {
+            () if !may_be_late => None,
+            () if self.gaps.around(sample.series, sample.time, pace).is_some() => {
+                Some(Presence::Missed)
+            }
+            () if !is_in_open_gap() => None,
+            () if is_last && self.targets.has_left_at(sample.scope, newest) => {
+                let question = self.question(link, newest.source(), None);
+                Some(self.targets.presence(sample.scope, question))
+                    .filter(|it| !matches!(it, Presence::Scraped { .. }))
+            }
+            () => Some(Presence::Missed),
+        }
     }
 
     /// Returns whether a sample that is stored now ends a gap, or lies in one.

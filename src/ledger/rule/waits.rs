@@ -36,7 +36,7 @@ impl Rule<'_> {
         let (sample, is_down) = (self.held.stamp(link), self.held[link].kind == Kind::Down);
         let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
         // A source that has taken a series over does not wait each round for one that has stopped sending it.
-        let has_taken_over = self.stored.newest.is_some_and(|newest| newest.source() == own);
+        let has_taken_over = self.stored.newest.is_some_and(|it| it.is_value_of(own));
         let is_recent =
             |time: i64| pace.is_none_or(|it| horizon(time + it.gap, step) > sample.time());
         let sends = |other| {
