@@ -327,6 +327,7 @@ impl Ledger {
         self.sources.slot_of(source).expect("the election has named the source")
     }
 
+    #[inline(always)]
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
         let Ledger { table, held, sources, gaps, targets, .. } = self;
         let LedgerSettings { hold_window, out_of_order } = self.settings;

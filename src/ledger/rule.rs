@@ -9,6 +9,9 @@
 //! The round is measured from the stored sample, and not from each waiting one. Replicas that scrape half a
 //! step apart would otherwise both be stored whenever jitter makes their distances longer than half a step.
 //!
+//! A healthy pair needs no more than that, and `next_if_steady` answers it first: in the round after a value of the
+//! promoted source, that source's value goes and a standby's waits.
+//!
 //! # Scrapes
 //!
 //! Rounds alone would store a standby's sample wherever the promoted source has none, also where a series is absent
@@ -39,7 +42,7 @@ mod waits;
 
 use crate::base::time::Millis;
 use crate::ledger::gaps::Gaps;
-use crate::ledger::held::{HeldRequest, HeldRequests, HeldSample, SHORT_CHAIN_MAX};
+use crate::ledger::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX, State};
 use crate::ledger::link::Link;
 use crate::ledger::scrapes::{Presence, Question};
 use crate::ledger::series::{Series, Stamp, Stored};
@@ -53,9 +56,6 @@ use crate::wire::remote_write::samples::Kind;
 const SEARCHED_MAX: usize = 256;
 
 /// The round of a sample, seen from the newest stored value of its series.
-///
-/// This is all that a healthy pair needs of the rule: a standby's sample of the stored round is covered, and in the
-/// next round the best source's goes while a standby's waits. The fast path in `group_ledger/steady.rs` asks no more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Round {
     Stored,
@@ -71,6 +71,28 @@ impl Round {
             ahead if ahead <= pace.gap => Round::Next,
             _ => Round::AfterGap,
         }
+    }
+}
+
+/// A request of the promoted source or of its replica, while this node leads and nothing is refused.
+#[derive(Clone, Copy, Debug)]
+pub struct Calm {
+    pub source: Slot,
+    pub promoted: Slot,
+    /// Later samples may be of a wrong clock.
+    pub time_max: i64,
+    /// Series with times of their own wait for any backlog.
+    pub has_backlog: bool,
+}
+
+impl Calm {
+    /// Returns the time of the newest stored sample and the pace, if the series is *steady*: that sample is a value
+    /// of the promoted source, and the interval is certain.
+    #[inline(always)]
+    pub fn steady(self, series: &Series) -> Option<(i64, PackedPace, Pace)> {
+        let stored = series.stored_value_of(self.promoted).filter(|time| *time <= self.time_max)?;
+        let packed = Some(series.steps.pace()).filter(|_| series.steps.is_confirmed())?;
+        Some((stored, packed, packed.unpack()?))
     }
 }
 
@@ -167,6 +189,40 @@ impl Rule<'_> {
         };
         !self.stored.newest.is_some_and(is_own)
             && self.round_of(sample.time(), self.pace(link)) == Some(Round::Stored)
+    }
+
+    /// The rule's first lines. They decide about a steady series whose last sample is `link`, of a calm request, with
+    /// at most one of a standby before it. `None`: [`Rule::next`] decides.
+    #[inline(always)]
+    pub fn next_if_steady(&self, link: Link, calm: Calm, now: Millis) -> Option<Next> {
+        let (stored, packed, pace) = calm.steady(self.series)?;
+        let is_of_round = |it: &HeldSample| {
+            (it.state, it.kind) == (State::Waiting, Kind::Value)
+                && (it.pace == packed || it.pace == PackedPace::default())
+                && Round::of(it.time, stored, pace) == Round::Next
+        };
+        let (first, sample) = (self.series.held, &self.held[link]);
+        let is_steady = self.owner.is_none()
+            && (self.series.steps.is_scraped() || !calm.has_backlog)
+            && sample.next == Link::NONE
+            && is_of_round(sample);
+        if !is_steady {
+            return None;
+        } else if calm.source == calm.promoted {
+            let is_standby = || {
+                self.held[first.request].source != calm.promoted
+                    && self.held[first].next == link
+                    && is_of_round(&self.held[first])
+            };
+            return (link == first || is_standby()).then_some(Next::Goes(link, packed));
+        }
+        let front = self.front(link, calm.promoted, horizon(stored + pace.gap, pace.step));
+        let due = self.due(link, Some(pace));
+        let waits = link == first
+            && self.series.newest_of(calm.promoted).is_some_and(|it| it.time() == stored)
+            && !self.sources[calm.promoted].has_passed(front)
+            && now < due;
+        waits.then_some(Next::Waits { link, awaited: Some((calm.promoted, front)), due })
     }
 
     /// Chooses among the samples from `first` on, none of which is in flight or refused.
@@ -613,34 +669,6 @@ impl Rule<'_> {
             None => Some(Next::Passed { link, ends: None }),
         }
     }
-}
-
-/// Returns the time that a source's front has to pass for a `horizon` of a sample, which came in this request.
-/// The source's old timestamps hold up only the samples that are as old.
-#[inline(always)]
-pub fn front_for(
-    series: &Series,
-    sample: (&HeldRequest, i64),
-    source: &Source,
-    horizon: i64,
-    hold_window: Millis,
-) -> i64 {
-    let front = horizon - source.old_timestamps_ms();
-    match age_ms(series, sample, source) {
-        0 => front,
-        // Further on the source would be refused for this series' sake.
-        age => {
-            let gap = series.steps.pace().unpack().map_or(0, |it| it.gap);
-            sample.1.saturating_add(lead_max(series, hold_window) - gap).clamp(front, front + age)
-        }
-    }
-}
-
-/// Returns how much older a sample is than the scrapes that it came with.
-#[inline(always)]
-fn age_ms(series: &Series, (request, time): (&HeldRequest, i64), source: &Source) -> i64 {
-    let has_age = !series.steps.is_scraped() && source.scrapes_since.is_some();
-    if has_age { request.reached.max(time) - time } else { 0 }
 }
 
 /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.

@@ -8,7 +8,7 @@ use bytes::{Buf as _, BufMut as _};
 use crate::ledger::link::Link;
 use crate::ledger::past::{PackedPast, Past};
 use crate::ledger::sources::Slot;
-use crate::ledger::steps::{Pace, PackedPace, Steps, Timing};
+use crate::ledger::steps::{LastDistance, PackedPace, Steps, Timing};
 use crate::wire::remote_write::samples::Kind;
 
 /// Time and source of a sample, and whether it is a stale marker, in 64 bits.
@@ -301,18 +301,16 @@ impl Series {
     /// Does the work of [`Series::on_sample`] for a value that is the newest of all, follows a value, and leaves the
     /// step as it is. Returns false for any other.
     #[inline(always)]
-    pub fn on_usual(&mut self, sample: Stamp, timing: Timing, pace: Pace) -> bool {
+    pub fn on_usual(&mut self, sample: Stamp, timing: Timing, last: &mut LastDistance) -> bool {
         let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
         let Some(place) = self.newest.iter().position(is_own) else { return false };
-        let (distance, mut steps) = (sample.time() - self.newest[place].time(), self.steps);
-        steps.on_distance(distance, timing);
-        let is_usual = distance > 0
-            && self.newest.iter().all(|it| it.time() <= sample.time())
-            && steps.pace().unpack() == Some(pace);
-        if is_usual {
-            (self.newest[place], self.steps) = (sample, steps);
-        }
-        is_usual
+        let distance = sample.time() - self.newest[place].time();
+        let is_newest = distance > 0 && self.newest.iter().all(|it| it.time() <= sample.time());
+        let Some(steps) = last.same_step(self.steps, distance, timing).filter(|_| is_newest) else {
+            return false;
+        };
+        (self.newest[place], self.steps) = (sample, steps);
+        true
     }
 
     /// A source has sent a sample. `rank` orders the sources, the best first. Returns the sample's own interval if

@@ -78,8 +78,29 @@ impl Timing {
 
 /// Four distances, the newest in the lowest bits. Above them two bits count the samples that have matched a
 /// scrape, and two the shorter distances in a row.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Steps(pub(super) u64);
+
+/// A cache of one call of [`Steps::on_distance`]. The series of a target come in a row, and have the same past.
+#[derive(Debug, Default)]
+pub struct LastDistance {
+    asked: (Steps, i64, Timing),
+    answer: Option<Steps>,
+}
+
+impl LastDistance {
+    /// Returns the steps after a distance, unless that changes the step.
+    #[inline(always)]
+    pub fn same_step(&mut self, steps: Steps, ms: i64, timing: Timing) -> Option<Steps> {
+        if self.asked != (steps, ms, timing) {
+            let mut next = steps;
+            next.on_distance(ms, timing);
+            (self.asked, self.answer) =
+                ((steps, ms, timing), Some(next).filter(|it| it.step() == steps.step()));
+        }
+        self.answer
+    }
+}
 
 /// The measures by which the rule judges the samples of a series, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -205,7 +205,9 @@ impl Ledger {
         }
         self.held.count_steps(places.len());
         self.held.resume_deferred(request, &places);
-        let calm = self.calm(request).filter(|calm| answer == Answer::Stored && calm.is_of_best());
+        let calm = self
+            .calm(request)
+            .filter(|calm| answer == Answer::Stored && calm.source == calm.promoted);
         let (mut links, mut steady, minute) = (Vec::new(), 0, minute_of(now));
         for link in places.into_iter().map(|place| Link { request, place }) {
             let HeldSample { state, time, .. } = self.held[link];

@@ -10,7 +10,7 @@ use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
-use crate::ledger::steps::{Pace, PackedPace, Timing};
+use crate::ledger::steps::{LastDistance, Pace, PackedPace, Timing};
 use crate::ledger::table::{PREFETCHED_MAX, SeriesIndex};
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
@@ -223,6 +223,7 @@ impl Ledger {
         // The sender has not dropped these after all, so the storage decides about them.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
+        let mut distance = LastDistance::default();
         let (census_every, mut scraped) = (census_every(samples), i64::MAX);
         for link in order_of(samples).map(|place| Link { request, place }) {
             let (series, stamp) = (self.held[link].series, self.held.stamp(link));
@@ -245,8 +246,9 @@ impl Ledger {
                 _ => Timing::default(),
             };
             let mut is_older = false;
-            if !calm.is_some_and(|calm| self.link_steady(calm, (link, timing), minute, &mut early))
-            {
+            if !calm.is_some_and(|calm| {
+                self.link_steady(calm, (link, timing), minute, (&mut early, &mut distance))
+            }) {
                 is_older = self.link_sample(link, timing, is_retry, now);
                 self.held[link].is_backfill |=
                     given_up.as_ref().is_some_and(|it| it.has(link.place));

@@ -1,47 +1,17 @@
-//! Shortcuts for the series of healthy replicas, which nearly all are.
+//! Bookkeeping for [steady](Calm::steady) series, which nearly all are.
 //!
-//! A series is *steady* if its newest stored sample is a value of the best source, its interval is known, it has
-//! no owner, and at most one value of a standby waits. Then the rule needs only the sample's [`Round`]: the best
-//! source's next value goes, a standby's value of the stored round is covered, and one of the next round waits.
-//! Each function here does the bookkeeping of that in a quarter of the time, or changes nothing and returns false.
-//!
-//! The shortcuts decide nothing. The simulation and a fuzz target run each ledger beside one
-//! [without them](Ledger::without_shortcuts), and both must do the same.
+//! Such a series holds two samples at most, so nothing has to be searched. Each function here does the work of another in
+//! a quarter of the time, or changes nothing and returns false. The simulation and a fuzz target run each ledger beside
+//! one [without these and the rule's first lines](Ledger::without_shortcuts), and both must do the same.
 
 use super::{Ledger, PRESENT_MS};
 use crate::base::time::Millis;
 use crate::ledger::held::{HeldSample, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::rule::{Duty, Round, front_for};
-use crate::ledger::series::{Flight, Series, Stamp};
-use crate::ledger::sources::{Slot, horizon};
-use crate::ledger::steps::{Pace, PackedPace, Timing};
+use crate::ledger::rule::{Calm, Duty, Next, Round};
+use crate::ledger::series::{Flight, Stamp};
+use crate::ledger::steps::{LastDistance, Timing};
 use crate::wire::remote_write::samples::Kind;
-
-/// The conditions that hold for all steady series of one request.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Calm {
-    source: Slot,
-    best: Slot,
-    /// Later samples may be of a wrong clock.
-    time_max: i64,
-    /// Series with times of their own wait for any backlog.
-    has_backlog: bool,
-}
-
-impl Calm {
-    pub fn is_of_best(&self) -> bool {
-        self.source == self.best
-    }
-
-    /// Returns the time of the stored sample and the pace of a steady series.
-    #[inline(always)]
-    fn of(self, series: &Series) -> Option<(i64, PackedPace, Pace)> {
-        let stored = series.stored_value_of(self.best).filter(|time| *time <= self.time_max)?;
-        let packed = series.steps.pace();
-        Some((stored, packed, packed.unpack()?))
-    }
-}
 
 impl Ledger {
     /// Returns `None` unless this node leads, nothing is refused, and a request's source is the best one or
@@ -57,7 +27,12 @@ impl Ledger {
             && self.sources[best].rank == 0
             && self.sources[best].is_live;
         let has_backlog = self.sources.known().any(|it| it.backlog.may_be_awaited());
-        is_calm.then_some(Calm { source, best, has_backlog, time_max: self.present + PRESENT_MS })
+        is_calm.then_some(Calm {
+            source,
+            promoted: best,
+            has_backlog,
+            time_max: self.present + PRESENT_MS,
+        })
     }
 
     /// Does the work of `link_sample`. A sample that may be covered joins `early`.
@@ -67,11 +42,11 @@ impl Ledger {
         calm: Calm,
         (link, timing): (Link, Timing),
         minute: u8,
-        early: &mut Vec<Link>,
+        (early, last): (&mut Vec<Link>, &mut LastDistance),
     ) -> bool {
         let HeldSample { time, series: index, kind, .. } = self.held[link];
         let series = &mut self.table[index];
-        let Some((stored, packed, pace)) = calm.of(series) else { return false };
+        let Some((stored, packed, pace)) = calm.steady(series) else { return false };
         let is_next = Round::of(time, stored, pace) != Round::Stored;
         let is_usual = |it: &HeldSample| {
             it.state == State::Waiting
@@ -81,19 +56,18 @@ impl Ledger {
         };
         let waiting = series.held.some();
         if kind != Kind::Value
-            || !series.steps.is_confirmed()
             || time <= stored
             || time > calm.time_max
-            || calm.source == calm.best && !is_next
+            || calm.source == calm.promoted && !is_next
             || self.counters.are_apart(index)
             || waiting
                 .is_some_and(|it| !is_usual(&self.held[it]) || self.held[it].kind != Kind::Value)
-            || !series.on_usual(Stamp::new(time, calm.source, kind), timing, pace)
+            || !series.on_usual(Stamp::new(time, calm.source, kind), timing, last)
         {
             return false;
         }
         series.minute = minute;
-        self.held[link].pace = series.steps.lasting(packed);
+        self.held[link].pace = packed;
         match waiting {
             Some(before) => self.held[before].next = link,
             None => series.held = link,
@@ -118,7 +92,7 @@ impl Ledger {
         is_alone
     }
 
-    /// Does the work of `advance` for the series of a sample, if the sample is the last of its chain.
+    /// Does the work of `advance` for the series of a sample, if the rule's first lines decide about it.
     #[inline(always)]
     pub(super) fn advance_steady(
         &mut self,
@@ -127,52 +101,23 @@ impl Ledger {
         places: &mut Vec<u32>,
         now: Millis,
     ) -> bool {
-        let sample = self.held[link];
-        let series = &mut self.table[sample.series];
-        let Some((stored, packed, pace)) = calm.of(series) else { return false };
-        let is_of_round = |it: &HeldSample| {
-            it.state == State::Waiting
-                && it.kind == Kind::Value
-                && (it.pace == packed || it.pace == PackedPace::default())
-                && Round::of(it.time, stored, pace) == Round::Next
-        };
-        if series.flight != Flight::IDLE
-            || !series.steps.is_confirmed()
-            || calm.has_backlog && !series.steps.is_scraped()
-            || sample.next != Link::NONE
-            || !is_of_round(&sample)
-            || self.counters.are_apart(sample.series)
-        {
+        let index = self.held[link].series;
+        let series = &self.table[index];
+        if series.flight != Flight::IDLE {
             return false;
         }
-        if calm.source != calm.best {
-            let (request, best) = (&self.held[link.request], &self.sources[calm.best]);
-            let horizon = horizon(stored + pace.gap, pace.step);
-            let horizon =
-                front_for(series, (request, sample.time), best, horizon, self.settings.hold_window);
-            let since = self.held[link.request].arrived.max(self.leads_since);
-            let due = since.after(Millis(pace.step.unsigned_abs()).max(self.settings.hold_window));
-            let waits = series.held == link
-                && series.newest_of(calm.best).is_some_and(|it| it.time() == stored)
-                && !self.sources[calm.best].has_passed(horizon)
-                && now < due;
-            if waits {
-                self.held[link.request].on_waiting(Some((calm.best, horizon)), due);
+        match self.rule(index, series.stored()).next_if_steady(link, calm, now) {
+            Some(Next::Goes(_, pace)) => {
+                self.held[series.held].is_passed_over |= series.held != link;
+                self.table[index].flight.set_under_way();
+                (self.held[link].state, self.held[link].pace) = (State::InFlight, pace);
+                places.push(link.place);
             }
-            return waits;
-        }
-        if series.held != link {
-            let is_standby = self.held[series.held.request].source != calm.best;
-            let before = &mut self.held[series.held];
-            if !(is_standby && before.next == link && is_of_round(before)) {
-                return false;
+            Some(Next::Waits { awaited, due, .. }) => {
+                self.held[link.request].on_waiting(awaited, due)
             }
-            before.is_passed_over = true;
+            Some(Next::Nothing | Next::Passed { .. }) | None => return false,
         }
-        series.flight.set_under_way();
-        (self.held[link].state, self.held[link].pace) =
-            (State::InFlight, series.steps.lasting(packed));
-        places.push(link.place);
         true
     }
 
@@ -183,7 +128,7 @@ impl Ledger {
         let sample = self.held[link];
         let series = &mut self.table[sample.series];
         let Some((stored, pace)) =
-            series.stored_value_of(calm.best).zip(series.steps.pace_or(sample.pace))
+            series.stored_value_of(calm.promoted).zip(series.steps.pace_or(sample.pace))
         else {
             return false;
         };
@@ -195,12 +140,12 @@ impl Ledger {
             || sample.next != Link::NONE
             || !(stored + 1..=calm.time_max.min(stored + pace.gap)).contains(&sample.time)
             || before.is_some_and(|it| {
-                !is_covered(&self.held[it]) || self.held[it.request].source == calm.best
+                !is_covered(&self.held[it]) || self.held[it.request].source == calm.promoted
             })
         {
             return false;
         }
-        series.on_stored(Stamp::new(sample.time, calm.best, sample.kind));
+        series.on_stored(Stamp::new(sample.time, calm.promoted, sample.kind));
         (series.held, series.flight, series.minute) = (Link::NONE, Flight::IDLE, minute);
         if let Some(before) = before {
             self.sources[self.held[before.request].source].counts.covered += 1;

@@ -10,7 +10,7 @@
 //! The wait ends after `--hold-window`, unless the endpoints are the reason why the source is
 //! [behind](crate::ledger::backlog). A source that lags by more than that for other reasons is not awaited at all.
 
-use super::{Next, Rule, age_ms, front_for, lead_max};
+use super::{Next, Rule, lead_max};
 use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
 use crate::ledger::link::Link;
@@ -205,9 +205,29 @@ impl Rule<'_> {
         Some(Next::Waits { link, awaited: Some((slot, front)), due })
     }
 
-    fn front(&self, link: Link, source: Slot, horizon: i64) -> i64 {
-        let sample = (&self.held[link.request], self.held[link].time);
-        front_for(self.series, sample, &self.sources[source], horizon, self.hold_window)
+    /// Returns the time that a source's front has to pass for a `horizon` of a sample. The source's old timestamps
+    /// hold up only the samples that are as old.
+    #[inline(always)]
+    pub(super) fn front(&self, link: Link, source: Slot, horizon: i64) -> i64 {
+        let front = horizon - self.sources[source].old_timestamps_ms();
+        match self.age_ms(link, source) {
+            0 => front,
+            // Further on the source would be refused for this series' sake.
+            age => {
+                let gap = self.series.steps.pace().unpack().map_or(0, |it| it.gap);
+                let lead = lead_max(self.series, self.hold_window) - gap;
+                self.held[link].time.saturating_add(lead).clamp(front, front + age)
+            }
+        }
+    }
+
+    /// Returns how much older a sample is than the scrapes that it came with.
+    #[inline(always)]
+    fn age_ms(&self, link: Link, source: Slot) -> i64 {
+        let has_age =
+            !self.series.steps.is_scraped() && self.sources[source].scrapes_since.is_some();
+        let time = self.held[link].time;
+        if has_age { self.held[link.request].reached.max(time) - time } else { 0 }
     }
 
     /// Returns the time at which a sample has waited for a whole window.
@@ -259,11 +279,7 @@ impl Rule<'_> {
         let oldest = self.held[oldest.unwrap_or(link)].time;
         let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
         // A rule with a `query_offset` comes in requests of a later position.
-        let age = age_ms(
-            self.series,
-            (&self.held[link.request], self.held[link].time),
-            &self.sources[source],
-        );
+        let age = self.age_ms(link, source);
         let until = horizon.saturating_add(age).min(window_end);
         Some(due).filter(|due| now < *due).or_else(|| backlog.awaited_until(until, now))
     }
