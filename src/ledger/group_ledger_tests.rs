@@ -933,6 +933,30 @@ fn a_shard_that_catches_up_last_is_awaited_though_it_has_only_times_of_their_own
 }
 
 #[test]
+fn a_standbys_scrape_that_is_not_stored_does_not_cover_a_third_replicas() {
+    const C: SourceId = SourceId(3);
+    let mut scene = Scene::empty();
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    let scrape = |second| [up(second), scraped(7, second)];
+    scene.ledger.on_election(&[A, B, C].map(source));
+    for round in 0..5 {
+        for (source, offset) in [(A, 0), (C, 0), (B, 8)] {
+            scene.deliver(source, &scrape(16 * round + offset));
+        }
+    }
+    scene.ledger.on_election(&[source(A), source(B), RankedSource { is_live: false, ..source(C) }]);
+    for (source, second) in [(A, 79), (B, 88)] {
+        let marker = Sample { kind: Kind::StaleMarker, ..scraped(7, second) };
+        scene.deliver(source, &[Sample { kind: Kind::Down, ..up(second) }, marker]);
+    }
+    scene.ledger.on_election(&[A, B, C].map(source));
+    scene.deliver(B, &scrape(104));
+    scene.deliver(C, &[scraped(7, 80)]);
+    scene.drain_at(300);
+    assert_eq!(scene.counts(C).filled, 1);
+}
+
+#[test]
 fn a_full_table_does_not_grow_and_the_promoted_sources_new_series_go() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_room(Room::Full);

@@ -476,15 +476,15 @@ impl Rule<'_> {
     }
 
     fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
-        Question {
-            sample: self.held.stamp(link),
-            better,
-            next,
-            stored: self.stored.newest,
-            is_early: !self.series.steps.is_scraped()
-                && self.stored.newest.is_some_and(|it| !it.is_marker()),
-            pace: self.pace(link),
-        }
+        let (sample, stored) = (self.held.stamp(link), self.stored.newest);
+        // A sample with a time of its own comes with a later scrape.
+        let is_early = !self.series.steps.is_scraped() && stored.is_some_and(|it| !it.is_marker());
+        // The last scrape before a hole covers its half round, as its `up` does. In a series that it has, the rounds
+        // see to that. Another standby's scrape may not be stored at all.
+        let may_be_covered = !is_early
+            && !next.is_some_and(Stamp::is_marker)
+            && better == self.sources.speaker(sample.source(), sample.time());
+        Question { sample, better, next, stored, may_be_covered, pace: self.pace(link) }
     }
 
     /// Returns whether a stale marker gives way to another source's value. Only a better source overrules a good scrape.

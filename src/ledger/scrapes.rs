@@ -37,8 +37,8 @@ pub struct Question {
     pub next: Option<Stamp>,
     /// The newest stored sample of the series.
     pub stored: Option<Stamp>,
-    /// The sample has a time of its own, and so comes with a later scrape.
-    pub is_early: bool,
+    /// A good scrape shortly before the sample has its round.
+    pub may_be_covered: bool,
     /// The pace of the series, for a target whose own is unknown.
     pub pace: Option<Pace>,
 }
@@ -134,10 +134,9 @@ impl Scrapes {
         let Some(pace) = pace else {
             return log.stretch_where(|_| true).unwrap_or(Presence::Missed);
         };
-        // The last scrape before a hole covers its half round, as its `up` does. In a series that it has, the rounds see to that.
-        let covered = match question.is_early || question.next.is_some_and(Stamp::is_marker) {
-            true => 0,
-            false => question.pace.unwrap_or(pace).half().min(pace.half()),
+        let covered = match question.may_be_covered {
+            true => question.pace.unwrap_or(pace).half().min(pace.half()),
+            false => 0,
         };
         if let Some(found) = log.stretch_where(|it| (it.first..=it.last + covered).contains(&time))
         {
