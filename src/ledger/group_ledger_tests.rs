@@ -957,6 +957,28 @@ fn a_standbys_scrape_that_is_not_stored_does_not_cover_a_third_replicas() {
 }
 
 #[test]
+fn a_passed_sample_is_no_backfill_when_its_request_comes_again() {
+    let mut scene = Scene::empty();
+    for second in [0, 16, 32] {
+        scene.deliver(A, &[up(second)]);
+        scene.deliver(B, &[up(second + 4)]);
+    }
+    scene.deliver(A, &[up(48)]);
+    scene.deliver(A, &[Sample { kind: Kind::Down, ..up(64) }]);
+    scene.drain_at(130);
+    for second in [80, 96, 112, 128] {
+        scene.deliver(A, &[Sample { kind: Kind::Down, ..up(second) }]);
+        scene.drain_at(300 + 2 * second as u64);
+    }
+    let before = scene.counts(B).stored;
+    for second in [700, 900] {
+        scene.deliver(B, &[scraped(7, 20), scraped(7, 36), scraped(7, 68)]);
+        scene.drain_at(second);
+        assert_eq!(scene.counts(B).stored - before, 1);
+    }
+}
+
+#[test]
 fn a_full_table_does_not_grow_and_the_promoted_sources_new_series_go() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_room(Room::Full);

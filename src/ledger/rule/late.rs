@@ -19,12 +19,13 @@ impl Rule<'_> {
     pub(super) fn is_sent_out_of_order(&self, link: Link, newest: Stamp) -> bool {
         // The storage decides about a source's own older samples, as it would without this program.
         // Samples held for another leader have come in order, and that leader has passed them.
-        // A retry may bring samples that another source's had covered at the first try.
+        // A retry may bring samples that another source had covered or passed at the first try.
         let (sample, request) = (self.held.stamp(link), &self.held[link.request]);
         let is_last = newest.source() == sample.source()
             && request.arrived >= self.leads_since
             && sample.time() > self.sources[sample.source()].duplicates_until;
-        let is_own = is_last && !(request.is_retry && self.series.is_mixed());
+        let has_rival = || self.series.is_mixed() || self.better_sources(link).next().is_some();
+        let is_own = is_last && !(request.is_retry && has_rival());
         let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
         let is_backfill =
             is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
