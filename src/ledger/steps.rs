@@ -4,6 +4,9 @@
 //! one that is too long loses a round. A source that has stood still scrapes once off its tick, so a shorter distance
 //! counts only as the third in a row.
 //!
+//! Missed scrapes make distances multiples of the step, and so do the gaps in a follower's copies. Multiples raise the step
+//! only as four equal ones. Half the step lowers it at once, unless a distance shows that a source has stood still.
+//!
 //! A series whose samples have the times of a target's scrapes takes the interval of that `up`. Any other series of
 //! the target has *times of its own*, as cAdvisor's samples and the results of rules do.
 
@@ -168,6 +171,7 @@ impl Steps {
             _ if has_hole && step.ms().is_some_and(|step| ms > step && 2 * step >= interval) => {
                 (self.shorts(), self.0)
             }
+            _ if interval == 0 && 2 * new.0 == step.0 && self.is_exact() => (0, self.with(new)),
             // A young step may span missed scrapes, so only an odd distance leaves it as it is.
             _ if new < step
                 && (self.is_confirmed() || is_odd)
@@ -179,9 +183,24 @@ impl Steps {
             _ if new.is_whole() && !step.is_whole() && self.distances()[1].0 == 0 => {
                 (0, u64::from(new.0))
             }
-            _ => (0, self.0 << DISTANCE_BITS | u64::from(new.0)),
+            _ => (0, self.with(new)),
         };
         self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
+    }
+
+    /// Returns the distances with a new one in place of the oldest. The step stays while missed scrapes explain them.
+    #[inline(always)]
+    fn with(self, new: Span) -> u64 {
+        let ([.., oldest], shifted) =
+            (self.distances(), self.0 << DISTANCE_BITS | u64::from(new.0));
+        let all = Steps(shifted).distances();
+        let is_multiple = |it: &Span| *it > oldest && it.0.is_multiple_of(oldest.0);
+        match oldest.is_whole() && all.iter().all(is_multiple) && all != [new; 4] {
+            true => {
+                shifted & DISTANCES >> DISTANCE_BITS | u64::from(oldest.0) << (3 * DISTANCE_BITS)
+            }
+            false => shifted,
+        }
     }
 
     #[inline(always)]
@@ -287,6 +306,17 @@ mod tests {
         assert_eq!(step(&[32_000, 32_000, 16_000]), Some(16_000));
         assert_eq!(step(&[16_000, 32_000, 32_000, 32_000]), Some(16_000));
         assert_eq!(step(&[16_000, 32_000, 32_000, 32_000, 32_000]), Some(32_000));
+    }
+
+    #[test]
+    fn missed_scrapes_teach_no_longer_step_and_half_of_it_counts_at_once() {
+        let step =
+            |distances: &[i64]| pace_after(&[&[2_000; 4], distances].concat()).map(|it| it.step);
+        assert_eq!(step(&[4_000, 8_000, 4_000, 12_000, 4_000]), Some(2_000));
+        assert_eq!(step(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
+        assert_eq!(step(&[1_000]), Some(1_000));
+        // The source has stood still for 9 s, and has scraped at once then.
+        assert_eq!(step(&[9_000, 1_000]), Some(2_000));
     }
 
     #[test]
