@@ -979,6 +979,19 @@ fn a_passed_sample_is_no_backfill_when_its_request_comes_again() {
 }
 
 #[test]
+fn the_few_copies_of_a_standbys_requests_teach_no_longer_interval() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    for second in [68, 100, 132, 164] {
+        scene.ledger.on_acknowledged(B, &[sample(7, second)], scene.now);
+    }
+    scene.elect([false, true]);
+    scene.drain_at(170);
+    scene.elect([true, true]);
+    scene.deliver(A, &[sample(7, 176)]);
+    assert_eq!(scene.counts(A).stored, 4);
+}
+
+#[test]
 fn a_full_table_does_not_grow_and_the_promoted_sources_new_series_go() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_room(Room::Full);

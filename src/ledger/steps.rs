@@ -4,8 +4,7 @@
 //! one that is too long loses a round. A source that has stood still scrapes once off its tick, so a shorter distance
 //! counts only as the third in a row.
 //!
-//! Missed scrapes make distances multiples of the step, and so do the gaps in a follower's copies. Multiples raise the step
-//! only as four equal ones. Half the step lowers it at once, unless a distance shows that a source has stood still.
+//! Missed scrapes make distances multiples of the step, so multiples raise it only as four equal ones.
 //!
 //! A series whose samples have the times of a target's scrapes takes the interval of that `up`. Any other series of
 //! the target has *times of its own*, as cAdvisor's samples and the results of rules do.
@@ -70,7 +69,7 @@ pub struct Timing {
     pub interval: i64,
     /// `None`: the scrapes around that time are not known.
     pub is_of_scrape: Option<bool>,
-    /// The source has missed a scrape before its next sample, or the series was absent.
+    /// The source has missed a scrape before its next sample, the series was absent, or not all samples have come here.
     pub has_hole: bool,
 }
 
@@ -171,7 +170,6 @@ impl Steps {
             _ if has_hole && step.ms().is_some_and(|step| ms > step && 2 * step >= interval) => {
                 (self.shorts(), self.0)
             }
-            _ if interval == 0 && 2 * new.0 == step.0 && self.is_exact() => (0, self.with(new)),
             // A young step may span missed scrapes, so only an odd distance leaves it as it is.
             _ if new < step
                 && (self.is_confirmed() || is_odd)
@@ -309,14 +307,11 @@ mod tests {
     }
 
     #[test]
-    fn missed_scrapes_teach_no_longer_step_and_half_of_it_counts_at_once() {
+    fn missed_scrapes_teach_no_longer_step() {
         let step =
             |distances: &[i64]| pace_after(&[&[2_000; 4], distances].concat()).map(|it| it.step);
         assert_eq!(step(&[4_000, 8_000, 4_000, 12_000, 4_000]), Some(2_000));
         assert_eq!(step(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
-        assert_eq!(step(&[1_000]), Some(1_000));
-        // The source has stood still for 9 s, and has scraped at once then.
-        assert_eq!(step(&[9_000, 1_000]), Some(2_000));
     }
 
     #[test]

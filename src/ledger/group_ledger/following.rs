@@ -3,6 +3,7 @@
 //! The other process' held requests come by [`Ledger::on_acknowledged`]. Once this process leads, it sends
 //! whatever these inputs have not covered.
 
+use super::intake::Via;
 use super::{Ledger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -21,7 +22,8 @@ impl Ledger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (request, _, mut series) = self.link_request(self.slot(source), samples, None, now);
+        let (request, _, mut series) =
+            self.link_request(self.slot(source), samples, (None, Via::Sent), now);
         // A leader would send again whatever is in doubt, so it first drops what it has covered itself.
         if self.duty == Duty::Leads {
             series.drain(..).for_each(|series| self.drop_covered(series, now));

@@ -29,15 +29,24 @@ pub(super) struct Push {
     fingerprint: Fingerprint,
     /// See [`backlog`](crate::ledger::backlog).
     position: i64,
+}
+
+/// The way by which a request has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Via {
     /// Its source gets the endpoints' answer, so a sample can go without an entry in the table.
-    is_unanswered: bool,
+    Source,
+    /// A process has held it. Those are not all requests of its source, so their distances may span others.
+    Held,
+    /// Another process has sent it, or this one has made it.
+    Sent,
 }
 
 impl Ledger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        if let Some(Push { fingerprint, position, .. }) = push
+        if let Some(Push { fingerprint, position }) = push
             && let Some(refusal) =
                 self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
@@ -50,7 +59,7 @@ impl Ledger {
             }
             return refusal;
         }
-        self.take(source, samples, push, now)
+        self.take(source, samples, (push, Via::Source), now)
     }
 
     /// Takes a request that another process has acknowledged, so that it can't be refused.
@@ -62,7 +71,7 @@ impl Ledger {
     ) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        self.take(source, samples, push.map(|it| Push { is_unanswered: false, ..it }), now)
+        self.take(source, samples, (push, Via::Held), now)
     }
 
     /// The endpoints keep a source from getting past this position.
@@ -91,17 +100,17 @@ impl Ledger {
         }
         known.retries.on_request(fingerprint, now);
         known.on_push(oldest, now);
-        Some(Push { fingerprint, position, is_unanswered: true })
+        Some(Push { fingerprint, position })
     }
 
     fn take(
         &mut self,
         source: Slot,
         samples: &[Sample],
-        push: Option<Push>,
+        (push, via): (Option<Push>, Via),
         now: Millis,
     ) -> Admission {
-        let (index, untracked, unusual) = self.link_request(source, samples, push, now);
+        let (index, untracked, unusual) = self.link_request(source, samples, (push, via), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {
             true => {
@@ -131,7 +140,8 @@ impl Ledger {
 
     /// Takes a request that another process has held. It says nothing about how far its source has come.
     pub fn on_inherited(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> RequestId {
-        let (index, _, unusual) = self.link_request(self.slot(source), samples, None, now);
+        let (index, _, unusual) =
+            self.link_request(self.slot(source), samples, (None, Via::Held), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         self.send_later(index)
     }
@@ -143,7 +153,7 @@ impl Ledger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (index, ..) = self.link_request(self.slot(source), samples, None, now);
+        let (index, ..) = self.link_request(self.slot(source), samples, (None, Via::Sent), now);
         self.held[index].is_own = true;
         self.send_later(index)
     }
@@ -174,15 +184,13 @@ impl Ledger {
         &mut self,
         source: Slot,
         samples: &[Sample],
-        push: Option<Push>,
+        (push, via): (Option<Push>, Via),
         now: Millis,
     ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
         let request = self.held.add(source, samples.len(), now);
         self.held.count_steps(samples.len());
         self.sources[source].held_requests += 1;
-        let may_grow = self.room < Room::Full
-            || self.duty == Duty::Follows
-            || !push.is_some_and(|it| it.is_unanswered);
+        let may_grow = self.room < Room::Full || self.duty == Duty::Follows || via != Via::Source;
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
         self.unnamed.clear();
@@ -245,6 +253,7 @@ impl Ledger {
                 _ if is_present => self.targets.on_sample(scope, stamp, &self.table[series]),
                 _ => Timing::default(),
             };
+            let timing = Timing { has_hole: timing.has_hole || via == Via::Held, ..timing };
             let mut is_older = false;
             if !calm.is_some_and(|calm| {
                 self.link_steady(calm, (link, timing), minute, (&mut early, &mut distance))
