@@ -115,7 +115,15 @@ impl<'c> WriteRequestHandler<'c> {
                 RouteDecision::Forward if self.conn.is_unread(self.inbound) => {
                     return self.forward_unread().await;
                 }
-                RouteDecision::Forward | RouteDecision::Hold => return self.merge().await,
+                RouteDecision::Forward | RouteDecision::Hold => match self.merge().await {
+                    // A transfer has begun since the route was decided.
+                    Err(RequestError::Refused(Refusal::NoLeader))
+                        if self.conn.resolver.group().lead_transfer().is_some() =>
+                    {
+                        self.park(due).await?
+                    }
+                    answered => return answered,
+                },
                 RouteDecision::AnswerOnly => {
                     self.conn.count(
                         Counter::Standby,
