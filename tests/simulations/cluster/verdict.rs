@@ -29,8 +29,6 @@ const TOLD_LATE: u64 = 2_000;
 pub enum Limit {
     /// The series has begun one round after its first sample.
     AtBegin,
-    /// No loss: the replica that began the series later was there in that round, and did not have it yet.
-    AbsentOnPurpose,
     /// None of the last four distances that the leader had seen was of two scrapes in a row, so it could not
     /// know the interval.
     StepUnknown,
@@ -212,8 +210,7 @@ impl Witness<'_> {
         let is_disturbed = self.is_disturbed(point, choice);
         let has_failed = self.disturbances.has_failure(&(point.at as u64..=choice.when));
         let limit = match self.had(choice, point) {
-            true => (before.is_none() && self.was_there_without(after.replica(), point, choice))
-                .then_some(Limit::AbsentOnPurpose),
+            true => None,
             false => (self.held_elsewhere(point, choice).filter(|_| is_disturbed))
                 .or_else(|| self.late(point, after, choice))
                 .or_else(|| self.unseen_hole(after, choice).filter(|_| has_failed)),
@@ -225,17 +222,6 @@ impl Witness<'_> {
         (limit.or_else(|| self.step_unknown(choice)))
             .or_else(|| self.step_unknown(dropped))
             .or_else(|| self.below_floor(point, choice).filter(|_| has_failed))
-    }
-
-    /// Returns whether a replica has delivered other series in the rounds on both sides of a point, and this one never.
-    fn was_there_without(&self, replica: usize, point: Point, choice: Choice) -> bool {
-        let (interval, own) = (self.plan.interval as i64, || {
-            self.all_had(choice).filter(|it| it.replica() == replica)
-        });
-        let has_any = |from: i64| own().any(|it| (from..=from + interval).contains(&it.at));
-        has_any(point.at - interval)
-            && has_any(point.at)
-            && own().all(|it| it.series != point.series || it.at > point.at + interval)
     }
 
     fn held_elsewhere(&self, point: Point, choice: Choice) -> Option<Limit> {
