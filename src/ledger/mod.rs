@@ -15,7 +15,7 @@
 //! place. Otherwise it *waits*. A standby's sample goes only on evidence that the better source has missed
 //! something: between two good scrapes of that source it is *passed*. [`rule`] has the details.
 //!
-//! A series holds a window's samples at most. In a longer outage the senders get 503 and keep the backlog.
+//! A series holds a window's samples, or two beside old timestamps. In a longer outage the senders get 503 and keep the backlog.
 //!
 //! # Ways rejected
 //!
