@@ -163,6 +163,8 @@ impl Steps {
         let ms = if is_of_scrape == Some(true) && is_next && interval > 0 { interval } else { ms };
         let (new, step) = (Span::of(ms), self.step());
         let is_odd = !new.is_whole() && (step.is_whole() || 2 * ms < interval);
+        // No hole fits into one interval of the target, whatever is still known of its scrapes at that time.
+        let has_hole = has_hole && !(new > step && new == Span::of(interval));
         let (shorts, distances) = match is_of_scrape {
             Some(_) if matches >= MATCHES_MIN && interval > 0 => {
                 (0, u64::from(Span::of(interval).0) * EACH_DISTANCE)
@@ -312,6 +314,15 @@ mod tests {
             |distances: &[i64]| pace_after(&[&[2_000; 4], distances].concat()).map(|it| it.step);
         assert_eq!(step(&[4_000, 8_000, 4_000, 12_000, 4_000]), Some(2_000));
         assert_eq!(step(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
+    }
+
+    #[test]
+    fn a_backlog_learns_the_longer_interval_of_a_target_whose_scrapes_are_forgotten() {
+        let mut steps = Steps::default();
+        (0..4).for_each(|_| steps.on_distance(15_000, Timing::default()));
+        let forgotten = Timing { interval: 30_000, is_of_scrape: None, has_hole: true };
+        (0..4).for_each(|_| steps.on_distance(30_000, forgotten));
+        assert_eq!(steps.pace(), PackedPace::of(30_000));
     }
 
     #[test]
