@@ -26,7 +26,8 @@ pub struct Gaps {
 }
 
 impl Gaps {
-    /// Two samples of a series were stored one after the other.
+    /// Two samples of a series were stored one after the other. A gap that has ended at a stale marker between them
+    /// becomes a part of theirs.
     pub fn on_stored(
         &mut self,
         series: SeriesIndex,
@@ -34,7 +35,13 @@ impl Gaps {
         pace: Pace,
         now: Millis,
     ) {
-        if end - begin > pace.gap && self.begins.insert((series, end), begin).is_none() {
+        if end - begin <= pace.gap {
+            return;
+        }
+        if let Some((&key, _)) = self.begins.range((series, begin + 1)..(series, end)).next() {
+            self.begins.remove(&key);
+        }
+        if self.begins.insert((series, end), begin).is_none() {
             if self.order.len() == GAPS_MAX {
                 self.forget_oldest();
             }

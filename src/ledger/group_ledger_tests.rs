@@ -1329,3 +1329,22 @@ fn without_room_a_request_that_another_source_has_overtaken_in_most_series_is_ta
         assert_eq!(matches!(admission, Admission::Taken { .. }), is_taken, "{admission:?}");
     }
 }
+
+#[test]
+fn a_gap_before_a_stale_marker_that_has_gone_ahead_of_its_up_takes_each_late_round_once() {
+    for resumed in [112, 176] {
+        let mut scene = Scene::empty_with(OutOfOrder::Allowed);
+        for (source, second) in [0, 16, 32].into_iter().flat_map(|it| [(A, it), (B, it + 4)]) {
+            scene.deliver(source, &[up(second), scraped(7, second)]);
+        }
+        scene.elect([true, false]);
+        assert_eq!(scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..scraped(7, 96) }]), 1);
+        scene.deliver(A, &[up(96)]);
+        scene.deliver(A, &[up(resumed), scraped(7, resumed)]);
+        scene.elect([true, true]);
+        for second in [52, 68, 84, 53, 69] {
+            scene.deliver(B, &[scraped(7, second)]);
+        }
+        assert_eq!(scene.counts(B).filled, 3, "{resumed}");
+    }
+}

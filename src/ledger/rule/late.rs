@@ -86,7 +86,8 @@ impl Rule<'_> {
         match self.stored.value_time.is_some_and(|it| sample.time() <= it) {
             true => !sample.is_marker(),
             false => {
-                self.leaves_gap(link, pace) && (!sample.is_marker() || self.ends_on_purpose(link))
+                self.leaves_gap(link, pace)
+                    && (!sample.is_marker() || self.may_end_on_purpose(link))
             }
         }
     }
