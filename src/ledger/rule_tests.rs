@@ -315,3 +315,16 @@ fn the_series_of_a_ruler_are_stored_though_they_name_a_target_of_the_promoted_so
     });
     assert_eq!(pair.seconds(8, 4), "116 132 148 164");
 }
+
+#[test]
+fn without_up_a_failed_scrape_soon_after_one_off_its_tick_ends_no_series() {
+    let pair = Pair::play(|source, round, second| match (source, round - EVENT) {
+        (A, 0..5) => Vec::new(),
+        (A, 5) => {
+            let later = [160, 176, 192, 208].map(|it| value(7, it));
+            [value(7, 140), marker(7, 144)].into_iter().chain(later).collect()
+        }
+        _ => vec![value(7, second)],
+    });
+    assert_eq!(pair.seconds(7, 5), "112 132 148 160 176");
+}

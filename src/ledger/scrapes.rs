@@ -68,6 +68,9 @@ pub struct ScrapeLog {
     stretches: Vec<Stretch>,
     /// The newest first.
     recent: [(i64, Kind); RECENT_MAX],
+    /// Without an `up`: the last stale marker that came less than a round after a value, and has none of its own time.
+    /// A failed scrape so soon after one off its tick leaves no hole in the stretch.
+    early_marker: Option<i64>,
 }
 
 impl Scrapes {
@@ -96,6 +99,7 @@ impl Scrapes {
         }
         let pace = self.pace();
         if let Some(log) = self.logs.iter_mut().find(|it| it.source == source) {
+            log.early_marker.take_if(|it| *it == time);
             if time > log.newest().0 {
                 return log.push(time, kind, pace);
             } else if let Some(pace) = pace.filter(|_| kind == Kind::Value) {
@@ -104,12 +108,25 @@ impl Scrapes {
             return false;
         }
         let recent = [(time, Kind::StaleMarker); RECENT_MAX];
-        let mut log = ScrapeLog { source, began: time, stretches: Vec::new(), recent };
+        let mut log =
+            ScrapeLog { source, began: time, stretches: Vec::new(), recent, early_marker: None };
         log.push(time, kind, pace);
         log.recent = [(time, kind); RECENT_MAX];
         self.logs.reserve_exact(1);
         self.logs.push(log);
         false
+    }
+
+    /// Takes a stale marker of a target without `up`.
+    pub fn on_marker(&mut self, marker: Stamp) {
+        let (time, soonest) = (marker.time(), self.pace().map_or(0, Pace::soonest));
+        let Some(log) = self.logs.iter_mut().find(|it| it.source == marker.source()) else {
+            return;
+        };
+        let before = log.recent.iter().find(|it| it.0 <= time);
+        if before.is_some_and(|it| (1..soonest).contains(&(time - it.0))) {
+            log.early_marker = Some(time);
+        }
     }
 
     /// Says whether a better source has scraped the round of a sample well.
@@ -193,7 +210,7 @@ impl Scrapes {
         let pace = self.pace().or(series.pace().unpack());
         let (jitter, gap) = pace.map_or((0, 0), |it| (it.step - it.soonest(), it.gap));
         // Without an `up`, only a value of the same time shows a good scrape. Any shard may still bring one.
-        if self.up == SeriesIndex::NONE && log.remembers(time) {
+        if self.up == SeriesIndex::NONE && (log.remembers(time) || log.early_marker == Some(time)) {
             return Presence::Unknown(source, time);
         }
         // A rule ends a series at any moment. Only at the next tick could that be a failed scrape.

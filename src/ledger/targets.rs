@@ -206,7 +206,9 @@ impl Targets {
     fn on_new_time(&mut self, key: Times, steps: Steps) -> Timing {
         let (scope, sample, before) = key;
         let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
-        if !target.has_up() && !sample.is_marker() {
+        if !target.has_up() && sample.is_marker() {
+            target.scrapes.iter_mut().for_each(|it| it.on_marker(sample));
+        } else if !target.has_up() {
             // A slow series must not bridge a failed scrape of the target.
             let known = target
                 .scrapes
