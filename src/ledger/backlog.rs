@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 
+use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::Millis;
 
 /// Each shard of a source pushes within this time, also after the longest pause of a vmagent.
@@ -24,12 +25,14 @@ pub struct Backlog {
     delays: VecDeque<(Millis, i64)>,
     /// Since then all of the source's samples have been older than the window, and nothing has delayed it.
     lags_since: Option<Millis>,
+    /// The source was told to try again, and has been neither heard nor lost since.
+    is_due_back: bool,
 }
 
 impl Backlog {
     /// A request was refused because the endpoints fail or are catching up. It is awaited until `due`.
     pub fn on_delayed(&mut self, position: i64, present: i64, due: Millis) {
-        self.piled_until = Some(present);
+        (self.piled_until, self.is_due_back) = (Some(present), true);
         self.await_next(position, due);
     }
 
@@ -70,18 +73,23 @@ impl Backlog {
         while self.delays.front().is_some_and(|(due, _)| *due <= now) {
             self.delays.pop_front();
         }
+        self.is_due_back = false;
         self.lags_since = is_late.then(|| self.lags_since.unwrap_or(now));
     }
 
     /// A source that comes back gets a new window to catch up.
     pub fn on_lost(&mut self) {
-        self.lags_since = None;
+        (self.lags_since, self.is_due_back) = (None, false);
     }
 
     /// Returns the end of the wait for samples up to `time`, if the endpoints have kept the source from sending them.
     pub fn awaited_until(&self, time: i64, now: Millis) -> Option<Millis> {
         let earlier = self.delays.partition_point(|(_, position)| *position <= time);
-        Some(self.delays.get(earlier.checked_sub(1)?)?.0).filter(|due| now < *due)
+        let (due, _) = *self.delays.get(earlier.checked_sub(1)?)?;
+        // The election may take longer than a window to lose a source that hangs.
+        Some(due)
+            .filter(|due| now < *due)
+            .or(self.is_due_back.then(|| now.after(SENDER_BACKOFF_MAX)))
     }
 
     /// Returns false if the source is not awaited for any time.

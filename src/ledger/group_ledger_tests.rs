@@ -1348,3 +1348,16 @@ fn a_gap_before_a_stale_marker_that_has_gone_ahead_of_its_up_takes_each_late_rou
         assert_eq!(scene.counts(B).filled, 3, "{resumed}");
     }
 }
+
+#[test]
+fn a_source_that_hangs_after_a_refusal_is_awaited_until_it_is_lost() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    let fill = scene.push(B, 52).expect("b is alone");
+    scene.elect([true, true]);
+    scene.answer(fill, FAILED);
+    scene.drain_at(70);
+    assert!(scene.push(A, 96).is_none() && scene.poll_at(170).is_none());
+    scene.elect([true, false]);
+    assert!(scene.poll_at(170).is_some());
+}

@@ -77,7 +77,11 @@ impl Ledger {
     /// The endpoints keep a source from getting past this position.
     pub(super) fn on_delayed(&mut self, source: Slot, position: i64, now: Millis) {
         let due = now.after(self.settings.hold_window);
-        self.sources[source].backlog.on_delayed(position, self.present, due);
+        let source = &mut self.sources[source];
+        source.backlog.on_delayed(position, self.present, due);
+        if !source.is_live {
+            source.backlog.on_lost();
+        }
     }
 
     /// Notes how far a source has come. Returns `None` for a request without samples.
