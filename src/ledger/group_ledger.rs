@@ -28,7 +28,6 @@ use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::missed::ListedMisses;
-use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Series, Stamp, Stored};
 use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
@@ -97,7 +96,7 @@ pub struct Batch {
     pub places: Vec<u32>,
     index: RequestIndex,
     /// The whole request, if its source waits for the answer.
-    forwarded: Option<Fingerprint>,
+    forwarded: Option<intake::Push>,
 }
 
 /// The answer of all endpoints together.

@@ -1361,3 +1361,28 @@ fn a_source_that_hangs_after_a_refusal_is_awaited_until_it_is_lost() {
     scene.elect([true, false]);
     assert!(scene.poll_at(170).is_some());
 }
+
+#[test]
+fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_behind() {
+    let front = |refused_series: u128, refusals: &[u64]| {
+        let mut scene = Scene::empty();
+        scene.elect([true, false]);
+        scene.ledger.set_present(UnixMillis(1_000_000));
+        for second in refusals {
+            scene.now = Millis(1000 * second);
+            let admission = scene.ledger.on_request(A, &[sample(refused_series, 0)], scene.now);
+            if let Admission::Taken { batch: Some(batch), .. } = admission {
+                scene.answer(batch, FAILED);
+            }
+        }
+        for second in [1005, 1010] {
+            scene.drain_at(second);
+            scene.deliver(A, &[sample(7, second as i64 - 1005)]);
+        }
+        scene.play(&[16, 32, 48, 64].map(|it| (A, it)));
+        scene.ledger.low_mark().map(|it| it.0 / 1000)
+    };
+    assert_eq!(front(7, &[990, 995, 999]), Some(48));
+    assert_eq!(front(8, &[990, 995, 999]), Some(0));
+    assert_eq!(front(7, &[990]), Some(0));
+}

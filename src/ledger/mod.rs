@@ -37,7 +37,7 @@
 //! | Which counters does each replica count for itself? | [`counters`] |
 //! | What is known of a series, and how is it found? | [`series`], [`past`], [`table`] |
 //! | What is the interval of a series? | [`steps`] |
-//! | How far has a source come? | [`sources`], [`backlog`], [`clocks`] |
+//! | How far has a source come? | [`sources`], [`front`], [`backlog`], [`clocks`] |
 //! | Where do samples wait? | [`held`], [`link`] |
 //! | What follows a 5xx or a 429? | [`backoff`], [`retries`] |
 //! | When does a request stay with its sender? | `group_ledger/admission.rs`, [`io::memory`] |
@@ -57,6 +57,7 @@ pub mod census;
 pub mod clocks;
 pub mod counters;
 pub mod counts;
+pub mod front;
 pub mod gaps;
 pub mod group_ledger;
 #[cfg(test)]

@@ -1,23 +1,20 @@
 //! The sources of a group: their ranks, as the election gives them, and how far each has come.
 //!
-//! A source that lacks a series says nothing about it. Its *front* says it instead: once everything that it
+//! A source that lacks a series says nothing about it. Its [front](super::front) says it instead: once everything that it
 //! pushes is much newer than a round, it will not bring a sample of that round any more.
-
-use std::collections::VecDeque;
 
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::backlog::Backlog;
 use crate::ledger::census::Census;
 use crate::ledger::counts::SampleCounts;
+use crate::ledger::front::{Front, Tail};
 use crate::ledger::retries::Retries;
 
 /// A sender keeps a sample for 5 s before it sends a batch that is not full.
 pub const BATCH_WAIT_MS: i64 = 6_000;
 /// Prometheus' default `scrape_timeout`. A sample has the time at which its scrape began.
 const SCRAPE_MS_MAX: i64 = 10_000;
-/// Each shard that has something to send pushes within this time, after a batch's wait or a backoff.
-const LATELY: Millis = Millis(10_000);
 
 /// A source as the election sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,91 +86,66 @@ pub struct Source {
     pub counts: SampleCounts,
 }
 
-/// The earliest time that a source's requests have had lately.
-#[derive(Debug)]
-pub struct Front {
-    /// The times of recent requests with their arrival, ascending in both.
-    pushed: VecDeque<(Millis, i64)>,
-    /// The time of each request that waits for its answer, and so holds up its shard.
-    unanswered: Vec<i64>,
-    /// The earliest of both.
-    time: i64,
-    /// The end of the last pause of more than [`LATELY`], and `time` before that.
-    resumed: (Millis, i64),
-}
-
-impl Front {
-    const NONE: Front = Front {
-        pushed: VecDeque::new(),
-        unanswered: Vec::new(),
-        time: i64::MIN,
-        resumed: (Millis(0), i64::MIN),
-    };
-
-    pub fn on_push(&mut self, time: i64, now: Millis) {
-        while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
-            self.pushed.pop_front();
-        }
-        if self.pushed.is_empty() {
-            self.resumed = (now, self.time);
-        }
-        while self.pushed.back().is_some_and(|(_, later)| *later >= time) {
-            self.pushed.pop_back();
-        }
-        self.pushed.push_back((now, time));
-        self.time = self.unanswered.iter().fold(self.pushed[0].1, |all, one| all.min(*one));
-    }
-
-    fn on_answered(&mut self, time: i64) {
-        if let Some(place) = self.unanswered.iter().position(|it| *it == time) {
-            self.unanswered.swap_remove(place);
-        }
-    }
-}
-
 impl Source {
-    /// A request has come, or has been answered.
-    pub fn on_push(&mut self, oldest: i64, now: Millis) {
-        self.oldest.on_push(oldest, now);
-        self.back_since.get_or_insert(oldest);
-        self.retries.on_front(self.oldest.time, self.reached);
+    /// A request has come. `is_followed` says whether the source has sent a newer sample than the last of another.
+    pub fn on_push(
+        &mut self,
+        oldest: i64,
+        tail: Option<Tail>,
+        is_followed: impl Fn(Tail) -> bool,
+        now: Millis,
+    ) {
+        // A shard that has not been heard lately may be behind: after a pause, or if it has a request to repeat.
+        let (is_back, owed) = (self.oldest.are_all_shards_back(now), self.retries.oldest_owed());
+        let is_over = |time, tail| is_back && owed.is_none_or(|it| it > time) && is_followed(tail);
+        self.oldest.forget(now, is_over);
+        self.scraped.forget(now, is_over);
+        self.oldest.on_push(oldest, tail, now);
+        self.on_heard(oldest);
     }
 
     /// The source waits for the answer to a request with these oldest samples: of all, and of the scraped ones.
     pub fn on_forwarded(&mut self, oldest: i64, scraped: Option<i64>) {
-        self.oldest.unanswered.push(oldest);
-        self.scraped.unanswered.extend(scraped);
+        self.oldest.on_forwarded(oldest);
+        scraped.into_iter().for_each(|it| self.scraped.on_forwarded(it));
     }
 
-    pub fn on_answered(&mut self, oldest: i64, scraped: Option<i64>, now: Millis) {
-        self.oldest.on_answered(oldest);
-        self.on_push(oldest, now);
-        if let Some(scraped) = scraped {
-            self.scraped.on_answered(scraped);
-            self.scraped.on_push(scraped, now);
-        }
+    pub fn on_answered(
+        &mut self,
+        oldest: i64,
+        scraped: Option<i64>,
+        tail: Option<Tail>,
+        now: Millis,
+    ) {
+        self.oldest.on_answered(oldest, tail, now);
+        scraped.into_iter().for_each(|it| self.scraped.on_answered(it, tail, now));
+        self.on_heard(oldest);
+    }
+
+    fn on_heard(&mut self, oldest: i64) {
+        self.back_since.get_or_insert(oldest);
+        self.retries.on_front(self.oldest.time(), self.reached);
     }
 
     /// Returns the oldest sample that the source has pushed lately, or waits for.
     pub fn front(&self) -> Option<i64> {
-        (self.oldest.time != i64::MIN).then_some(self.oldest.time)
+        (self.oldest.time() != i64::MIN).then_some(self.oldest.time())
     }
 
     /// Returns by how much old timestamps hold the front back, as those of a rule with a `query_offset` do.
     pub fn old_timestamps_ms(&self) -> i64 {
-        self.scrapes_since.map_or(0, |_| self.scraped.time.max(self.oldest.time) - self.oldest.time)
+        self.scrapes_since
+            .map_or(0, |_| self.scraped.time().max(self.oldest.time()) - self.oldest.time())
     }
 
     /// Returns whether the source will bring no sample from before the time that [`horizon`] was given.
     pub fn has_passed(&self, horizon: i64) -> bool {
-        self.oldest.time > horizon
+        self.oldest.time() > horizon
     }
 
-    /// Returns the time at which all shards have had their turn after a pause, unless the source had passed the
-    /// horizon before it. The first shard may be far ahead.
+    /// See [`Front::all_shards_due`].
     pub fn all_shards_due(&self, horizon: i64) -> Option<Millis> {
-        let (resumed, before) = self.oldest.resumed;
-        (before <= horizon).then(|| resumed.after(LATELY))
+        self.oldest.all_shards_due(horizon)
     }
 }
 

@@ -1,11 +1,11 @@
 //! Puts the samples that may go into batches, and takes in the endpoints' answers to them.
 
+use super::intake::Push;
 use super::{Answer, Batch, Ledger, Quota, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldRequest, HeldSample, RetryCause, State};
 use crate::ledger::link::{Link, RequestIndex};
-use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::table::SeriesIndex;
 
@@ -177,7 +177,7 @@ impl Ledger {
         let Batch { index: request, places, forwarded, .. } = batch;
         let source = self.held[request].source;
         match forwarded {
-            Some(fingerprint) => self.on_source_answered(request, fingerprint, answer, now),
+            Some(push) => self.on_source_answered(request, push, answer, now),
             None => self.replays -= 1,
         }
         // At a limit of series no retry helps, and the known series are stored. The group goes on if the promoted
@@ -244,16 +244,16 @@ impl Ledger {
     fn on_source_answered(
         &mut self,
         index: RequestIndex,
-        fingerprint: Fingerprint,
+        Push { fingerprint, tail, .. }: Push,
         answer: Answer,
         now: Millis,
     ) {
         let request = &mut self.held[index];
         let (slot, position) = (request.source, request.position);
         let source = &mut self.sources[slot];
-        source.on_answered(fingerprint.oldest, request.oldest_scraped, now);
+        source.on_answered(fingerprint.oldest, request.oldest_scraped, tail, now);
         if let Answer::Failed { .. } | Answer::Throttled { .. } = answer {
-            source.scraped.on_push(request.oldest_scraped.unwrap_or(fingerprint.oldest), now);
+            source.scraped.on_push(request.oldest_scraped.unwrap_or(fingerprint.oldest), tail, now);
         }
         match answer {
             Answer::Stored | Answer::Rejected => return source.retries.on_decided(fingerprint),

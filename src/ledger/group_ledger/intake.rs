@@ -4,6 +4,7 @@ use super::{Admission, Batch, Ledger, Orphan, PRESENT_MS, Room, minute_of, time_
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::census::Census;
+use crate::ledger::front::Tail;
 use crate::ledger::held::{HeldSample, RequestId, State};
 use crate::ledger::link::{Link, RequestIndex};
 use crate::ledger::retries::Fingerprint;
@@ -26,9 +27,10 @@ const CENSUS_EVERY: u32 = 16;
 /// A request that has come, before the ledger takes its samples.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Push {
-    fingerprint: Fingerprint,
+    pub fingerprint: Fingerprint,
     /// See [`backlog`](crate::ledger::backlog).
     position: i64,
+    pub tail: Option<Tail>,
 }
 
 /// The way by which a request has come.
@@ -46,12 +48,12 @@ impl Ledger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        if let Some(Push { fingerprint, position }) = push
+        if let Some(Push { fingerprint, position, tail }) = push
             && let Some(refusal) =
                 self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
             self.sources[source].retries.on_failed(fingerprint);
-            self.sources[source].scraped.on_push(fingerprint.oldest, now);
+            self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
             self.count_refused_in_census(source, samples, now);
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
             if self.is_sending() || self.duty == Duty::Follows {
@@ -95,7 +97,7 @@ impl Ledger {
         let middle = &samples[samples.len() / 2];
         let is_new = self.newest_sent(source, middle) < Some(time_of(middle));
         let in_time = self.present.saturating_sub(self.window_ms());
-        let known = &mut self.sources[source];
+        let (table, known) = (&self.table, &mut self.sources[source]);
         (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
         known.reached = known.reached.max(newest.min(self.present + PRESENT_MS));
         known.backlog.on_request(known.newest < in_time, now);
@@ -103,8 +105,13 @@ impl Ledger {
             known.backlog.on_progress(position, now.after(self.settings.hold_window), now);
         }
         known.retries.on_request(fingerprint, now);
-        known.on_push(oldest, now);
-        Some(Push { fingerprint, position })
+        let last = samples.last().filter(|_| known.backlog.has_piled_up(position));
+        let tail = last.and_then(|it| Some((table.find(it.series)?, time_of(it))));
+        let is_followed = |(series, time): Tail| {
+            table[series].newest_of(source).is_some_and(|it| it.time() > time)
+        };
+        known.on_push(oldest, tail, is_followed, now);
+        Some(Push { fingerprint, position, tail })
     }
 
     fn take(
@@ -123,10 +130,9 @@ impl Ledger {
             }
             false => self.batch_of(index, untracked, now),
         };
-        let fingerprint = push.map(|it| it.fingerprint);
-        let batch = batch.map(|batch| Batch { forwarded: fingerprint, ..batch });
-        if let Some(Fingerprint { oldest, .. }) = fingerprint.filter(|_| batch.is_some()) {
-            self.sources[source].on_forwarded(oldest, self.held[index].oldest_scraped);
+        let batch = batch.map(|batch| Batch { forwarded: push, ..batch });
+        if let Some(Push { fingerprint, .. }) = push.filter(|_| batch.is_some()) {
+            self.sources[source].on_forwarded(fingerprint.oldest, self.held[index].oldest_scraped);
         }
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         let (request, is_held) = (self.held[index].id, self.held[index].samples.iter().any(waits));
@@ -330,7 +336,10 @@ impl Ledger {
         let is_held_up =
             request.is_retry || source.backlog.awaited_until(push.position, now).is_some();
         request.oldest_scraped = oldest.or(is_held_up.then_some(push.fingerprint.oldest));
-        request.oldest_scraped.into_iter().for_each(|it| source.scraped.on_push(it, now));
+        request
+            .oldest_scraped
+            .into_iter()
+            .for_each(|it| source.scraped.on_push(it, push.tail, now));
         // In a backlog another shard may be minutes ahead.
         let newest =
             Some(source.taken_until).filter(|_| !source.backlog.has_piled_up(push.position));
