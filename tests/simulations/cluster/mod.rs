@@ -71,6 +71,7 @@ fn planned_stops_and_sources_that_reach_one_mirror_cost_nothing() {
             matches!(
                 it,
                 AtBegin
+                    | AbsentOnPurpose
                     | StepUnknown
                     | LateOfLostSource
                     | DiedWithBacklog

@@ -17,6 +17,8 @@ pub type JobId = (At, u64);
 pub enum News {
     /// A source's request, which the process has taken.
     Pushed(Vec<Point>),
+    /// The source of the next such request is promoted.
+    OfPromoted(Vec<Point>),
     /// A source's request, which the process has answered with 503.
     Refused(Vec<Point>),
     /// The endpoint's final answer to the job of this number.
@@ -35,6 +37,8 @@ pub struct Known {
     pub pushed: Option<u64>,
     /// The last time that another try of its source has come.
     pub pushed_again: Option<u64>,
+    /// It has come while its source was promoted.
+    pub of_promoted: Option<u64>,
     /// A record had the sample.
     pub inherited: Option<u64>,
     /// That record, or a later one, was of a transfer.
@@ -155,6 +159,7 @@ impl Record {
                     known.pushed.get_or_insert(now);
                 }
             }
+            News::OfPromoted(points) => process.note(&points, now, |it| &mut it.of_promoted),
             News::Refused(points) => {
                 process.heard.push((now, turn, points[0].replica()));
                 self.traffic += points.len() as u64;

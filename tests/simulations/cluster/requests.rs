@@ -212,6 +212,9 @@ impl Node {
             self.outs.push(Out::Learned(sender.group, News::Refused(points)));
             return self.answer(id, 503);
         };
+        if seat.view().is_promoted(source.id) {
+            self.outs.push(Out::Learned(sender.group, News::OfPromoted(points.clone())));
+        }
         self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
         source.on_sent(core);
         let awaits_copy = is_held && self.record_held(id, core, (seat, &source), &push);

@@ -29,6 +29,8 @@ const TOLD_LATE: u64 = 2_000;
 pub enum Limit {
     /// The series has begun one round after its first sample.
     AtBegin,
+    /// No loss: the series had not begun, and the promoted source has delivered the rounds on both sides without it.
+    AbsentOnPurpose,
     /// None of the last four distances that the leader had seen was of two scrapes in a row, so it could not
     /// know the interval.
     StepUnknown,
@@ -210,7 +212,8 @@ impl Witness<'_> {
         let is_disturbed = self.is_disturbed(point, choice);
         let has_failed = self.disturbances.has_failure(&(point.at as u64..=choice.when));
         let limit = match self.had(choice, point) {
-            true => None,
+            true => (before.is_none() && self.promoted_lacks(point, choice))
+                .then_some(Limit::AbsentOnPurpose),
             false => (self.held_elsewhere(point, choice).filter(|_| is_disturbed))
                 .or_else(|| self.late(point, after, choice))
                 .or_else(|| self.unseen_hole(after, choice).filter(|_| has_failed)),
@@ -222,6 +225,21 @@ impl Witness<'_> {
         (limit.or_else(|| self.step_unknown(choice)))
             .or_else(|| self.step_unknown(dropped))
             .or_else(|| self.below_floor(point, choice).filter(|_| has_failed))
+    }
+
+    /// Returns whether another replica, as the promoted one, has brought the leader samples of the interval before
+    /// a point and of the one after it, and none of this series until then.
+    fn promoted_lacks(&self, point: Point, choice: Choice) -> bool {
+        let interval = self.plan.interval as i64;
+        (0..REPLICAS_MAX).filter(|it| *it != point.replica()).any(|replica| {
+            let own = || self.all_had(choice).filter(move |it| it.replica() == replica);
+            let promoted = || own().filter(|it| self.known(choice.by, *it).of_promoted.is_some());
+            let has_any =
+                |from: i64| promoted().any(|it| (from..=from + interval).contains(&it.at));
+            has_any(point.at - interval)
+                && has_any(point.at)
+                && own().all(|it| it.series != point.series || it.at > point.at + interval / 2)
+        })
     }
 
     fn held_elsewhere(&self, point: Point, choice: Choice) -> Option<Limit> {
