@@ -64,7 +64,7 @@ pub struct Scrapes {
 pub struct ScrapeLog {
     pub source: Slot,
     /// The first scrape since the source has discovered the target, good or not.
-    began: i64,
+    pub began: i64,
     stretches: Vec<Stretch>,
     /// The newest first.
     recent: [(i64, Kind); RECENT_MAX],
@@ -119,7 +119,7 @@ impl Scrapes {
 
     /// Takes a stale marker of a target without `up`.
     pub fn on_marker(&mut self, marker: Stamp) {
-        let (time, soonest) = (marker.time(), self.pace().map_or(0, Pace::soonest));
+        let (time, soonest) = (marker.time(), self.pace().map_or(i64::MAX, Pace::soonest));
         let Some(log) = self.logs.iter_mut().find(|it| it.source == marker.source()) else {
             return;
         };
@@ -155,8 +155,10 @@ impl Scrapes {
             true => question.pace.unwrap_or(pace).half().min(pace.half()),
             false => 0,
         };
-        if let Some(found) = log.stretch_where(|it| (it.first..=it.last + covered).contains(&time))
-        {
+        // A scrape that a fill has covered is not stored, and covers nothing itself.
+        let filled = question.stored.filter(|_| is_taken_over).map(|it| it.time() + covered);
+        let end = |it: Stretch| it.last + if Some(it.last) > filled { covered } else { 0 };
+        if let Some(found) = log.stretch_where(|it| (it.first..=end(it)).contains(&time)) {
             return found;
         }
         let is_open = question.stored.is_some_and(|it| {
@@ -226,10 +228,14 @@ impl Scrapes {
         })
     }
 
-    /// Returns whether a source has missed no scrape between two times. `None`: it has had no good one since.
+    /// Returns whether a source has missed no scrape between two times. `None`: it has had no good one since,
+    /// or that time is forgotten.
     pub fn is_whole(&self, source: Slot, [from, to]: [i64; 2], pace: Pace) -> Option<bool> {
         let (log, pace) = (self.log(source)?, self.pace().unwrap_or(pace));
         log.last_good().filter(|last| *last >= from - pace.gap)?;
+        if log.stretches.len() == STRETCHES_MAX && from < log.stretches[0].first {
+            return None;
+        }
         Some(log.stretches.iter().enumerate().any(|(place, it)| {
             // A first scrape brings samples with older times of their own.
             let first =
@@ -249,7 +255,8 @@ impl ScrapeLog {
         if kind_before == Kind::StaleMarker {
             self.began = time;
         }
-        let goes_on = kind_before == Kind::Value && pace.is_none_or(|it| time - before <= it.gap);
+        let is_next = pace.map_or(self.early_marker.is_none(), |it| time - before <= it.gap);
+        let goes_on = kind_before == Kind::Value && is_next;
         match self.stretches.last_mut() {
             _ if kind != Kind::Value => {}
             Some(stretch) if goes_on => stretch.last = time,
@@ -319,5 +326,56 @@ impl ScrapeLog {
     /// Returns whether a scrape at this time would be among the recent ones.
     pub fn remembers(&self, time: i64) -> bool {
         (self.recent[RECENT_MAX - 1].0..=self.newest().0).contains(&time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::steps::Timing;
+
+    const A: Slot = Slot(0);
+    const B: Slot = Slot(1);
+    const PACE: Pace = Pace { step: 10_000, gap: 15_000 };
+
+    /// `a` has scraped every ten seconds, and well at these.
+    fn good_at(seconds: impl IntoIterator<Item = i64>) -> Scrapes {
+        let (mut scrapes, mut steps) = (Scrapes::new(SeriesIndex::NONE), Steps::default());
+        steps.on_distance(PACE.step, Timing::default());
+        seconds
+            .into_iter()
+            .for_each(|it| _ = scrapes.on_scrape(A, (1000 * it, Kind::Value), steps));
+        scrapes
+    }
+
+    fn has_round(scrapes: &Scrapes, second: i64, stored: Stamp) -> bool {
+        let sample = Stamp::new(1000 * second, B, Kind::Value);
+        let (stored, pace) = (Some(stored), Some(PACE));
+        let question =
+            Question { sample, better: A, next: None, stored, may_be_covered: true, pace };
+        matches!(scrapes.presence(question), Presence::Scraped { .. })
+    }
+
+    #[test]
+    fn forgotten_scrapes_are_no_hole() {
+        let scrapes = good_at((0..60).filter(|it| it % 3 < 2).map(|it| 10 * it));
+        let is_whole = |from: i64| scrapes.is_whole(A, [1000 * from, 1000 * from + 10_000], PACE);
+        assert_eq!([0, 300, 310].map(is_whole), [None, Some(true), Some(false)]);
+    }
+
+    #[test]
+    fn a_scrape_that_a_fill_has_covered_covers_nothing() {
+        let scrapes = good_at([0, 20]);
+        let filled = |second: i64| Stamp::new(1000 * second, B, Kind::Value);
+        assert_eq!([14, 15].map(|it| has_round(&scrapes, 24, filled(it))), [true, false]);
+    }
+
+    #[test]
+    fn without_up_a_failed_scrape_is_a_hole_before_the_interval_is_known() {
+        let mut scrapes = Scrapes::new(SeriesIndex::NONE);
+        scrapes.on_scrape(A, (0, Kind::Value), Steps::default());
+        scrapes.on_marker(Stamp::new(10_000, A, Kind::StaleMarker));
+        scrapes.on_scrape(A, (30_000, Kind::Value), Steps::default());
+        assert!(!has_round(&scrapes, 14, Stamp::new(0, A, Kind::Value)));
     }
 }

@@ -162,16 +162,23 @@ impl Steps {
         };
         let ms = if is_of_scrape == Some(true) && is_next && interval > 0 { interval } else { ms };
         let (new, step) = (Span::of(ms), self.step());
-        let is_odd = !new.is_whole() && (step.is_whole() || 2 * ms < interval);
-        // No hole fits into one interval of the target, whatever is still known of its scrapes at that time.
-        let has_hole = has_hole && !(new > step && new == Span::of(interval));
+        // A step of several scrapes may be whole by chance.
+        let is_long = interval > 0 && step.ms().is_some_and(|it| 2 * it > 3 * interval);
+        // So may a distance in a series with uneven times.
+        let is_even = new.is_whole() && (step.is_whole() || !self.is_confirmed());
+        let is_odd =
+            !new.is_whole() && step.is_whole() && !is_long || !is_even && 2 * ms < interval;
+        // A step far below the target's may be of an odd sample, as the zero before a new counter is.
+        let may_miss =
+            step.ms().is_some_and(|it| 2 * it >= interval || step.is_whole() && ms > interval);
         let (shorts, distances) = match is_of_scrape {
             Some(_) if matches >= MATCHES_MIN && interval > 0 => {
                 (0, u64::from(Span::of(interval).0) * EACH_DISTANCE)
             }
-            _ if has_hole && step.ms().is_some_and(|step| ms > step && 2 * step >= interval) => {
-                (self.shorts(), self.0)
-            }
+            _ if has_hole && new > step && may_miss => (
+                self.shorts(),
+                if interval > 0 && self.is_refuted_by(new) { self.with(new) } else { self.0 },
+            ),
             // A young step may span missed scrapes, so only an odd distance leaves it as it is.
             _ if new < step
                 && (self.is_confirmed() || is_odd)
@@ -186,6 +193,14 @@ impl Steps {
             _ => (0, self.with(new)),
         };
         self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
+    }
+
+    /// Returns whether missed scrapes can't explain a longer distance. They make it a multiple of the step, unless the
+    /// times are uneven, and those seldom repeat a distance.
+    fn is_refuted_by(self, new: Span) -> bool {
+        new.is_whole()
+            && !new.0.is_multiple_of(self.step().0)
+            && (!self.is_confirmed() || self.distances().contains(&new))
     }
 
     /// Returns the distances with a new one in place of the oldest. The step stays while missed scrapes explain them.
@@ -316,13 +331,38 @@ mod tests {
         assert_eq!(step(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
     }
 
-    #[test]
-    fn a_backlog_learns_the_longer_interval_of_a_target_whose_scrapes_are_forgotten() {
+    /// Returns the step of a series with times of its own. A negative distance spans a hole in its target's scrapes.
+    fn step_beside(interval: i64, distances: &[i64]) -> Option<i64> {
         let mut steps = Steps::default();
-        (0..4).for_each(|_| steps.on_distance(15_000, Timing::default()));
-        let forgotten = Timing { interval: 30_000, is_of_scrape: None, has_hole: true };
-        (0..4).for_each(|_| steps.on_distance(30_000, forgotten));
-        assert_eq!(steps.pace(), PackedPace::of(30_000));
+        for ms in distances {
+            steps.on_distance(ms.abs(), Timing { interval, is_of_scrape: None, has_hole: *ms < 0 });
+        }
+        steps.pace().unpack().map(|it| it.step)
+    }
+
+    #[test]
+    fn a_step_that_a_scrape_off_its_tick_has_taught_does_not_outlast_the_holes_of_its_target() {
+        assert_eq!(
+            step_beside(30_000, &[24_000, -30_000, -30_000, -30_000, -30_000]),
+            Some(30_000)
+        );
+        let rule = [5_000, 10_000, 10_000, 10_000, -30_000, 10_000];
+        assert_eq!(step_beside(15_000, &rule), Some(10_000));
+        assert_eq!(step_beside(30_000, &[1_000, -5_000, -5_000, -5_000, -5_000]), Some(5_000));
+    }
+
+    #[test]
+    fn a_distance_over_a_hole_confirms_the_step_that_it_equals() {
+        assert_eq!(step_beside(5_000, &[15_000, -15_010, -15_010, -15_010, 5_000]), Some(15_000));
+    }
+
+    #[test]
+    fn uneven_times_that_are_whole_by_chance_teach_no_wrong_step() {
+        assert_eq!(step_beside(15_000, &[-31_008, 15_400]), Some(15_400));
+        let short = [10_500, 11_300, 12_700, 13_400, 8_400, 9_500, 995];
+        assert_eq!(step_beside(10_000, &short), Some(10_500));
+        let long = [10_500, 11_300, 12_700, 13_400, -29_000];
+        assert_eq!(step_beside(10_000, &long), Some(10_500));
     }
 
     #[test]

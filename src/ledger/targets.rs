@@ -126,13 +126,14 @@ impl Target {
         let found = logs.clone().find(|(_, log)| log.scrape_at(before.time()).is_some());
         let is_known = logs.clone().any(|(_, log)| log.remembers(before.time()));
         let pace = found.map_or_else(|| self.pace(), |(it, _)| it.steps.pace());
-        let is_of_scrape = (found.is_some() || is_known).then_some(found.is_some());
         let is_whole = |it| self.is_whole(before.source(), [before.time(), time], it);
         // A series that has left out two good scrapes is slower than its target.
         let is_slow = |pace: Pace| {
             logs.clone().any(|(_, log)| log.good_ms([before.time(), time]) >= 2 * pace.step)
         };
         let has_hole = pace.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
+        // The `up` of a scrape in a hole may have been lost.
+        let is_of_scrape = (found.is_some() || is_known && !has_hole).then_some(found.is_some());
         Timing { interval: pace.unpack().map_or(0, |it| it.step), is_of_scrape, has_hole }
     }
 
@@ -235,6 +236,12 @@ impl Targets {
 
     pub fn pace(&self, scope: Scope) -> PackedPace {
         self.target(scope).pace()
+    }
+
+    /// Returns whether a target is known to be scraped at this pace, with or without an `up`.
+    pub fn has_step(&self, scope: Scope, pace: PackedPace) -> bool {
+        let mut all = self.all.get(scope.0 as usize).into_iter().flat_map(|it| &it.scrapes);
+        all.any(|it| it.steps.is_confirmed() && it.steps.pace() == pace)
     }
 
     /// Says whether a better source has the round of a sample.

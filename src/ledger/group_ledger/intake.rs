@@ -387,7 +387,13 @@ impl Ledger {
             self.gaps.on_stored(index, values, pace, now);
         }
         let pace = own_step.map_or(pace, |step| pace.min(PackedPace::of(step)));
-        self.held[link].pace = series.steps.lasting(pace);
+        // A young step that is its target's will turn out no shorter.
+        let is_known = || self.targets.has_step(self.held[link].scope, pace);
+        self.held[link].pace = if !series.steps.is_confirmed() && is_known() {
+            pace
+        } else {
+            series.steps.lasting(pace)
+        };
         self.held[link].is_backfill = is_older && !is_retry && self.is_own_round(index, stamp);
         let series = &mut self.table[index];
         let twin = self.held.twin_of(series.held, stamp);
