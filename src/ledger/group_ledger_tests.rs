@@ -1386,3 +1386,20 @@ fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_be
     assert_eq!(front(8, &[990, 995, 999]), Some(0));
     assert_eq!(front(7, &[990]), Some(0));
 }
+
+#[test]
+fn a_rule_with_an_offset_waits_behind_its_gap_long_after_its_sources_last_scrape() {
+    let mut scene = Scene::empty();
+    for (source, second) in (64..=144).step_by(16).flat_map(|it| [(A, it), (B, it + 4)]) {
+        scene.now = Millis(1000 * second as u64);
+        if source == B || second <= 112 {
+            scene.deliver(source, &[up(second), scraped(8, second)]);
+        }
+        // The last round of series 7 is lost by `a`, and still on its way from `b`.
+        scene.deliver(source, &[sample(if second < 144 { 7 } else { 9 }, second - 48)]);
+    }
+    scene.now = Millis(160_000);
+    assert_eq!(scene.deliver(A, &[sample(7, 112)]), 0);
+    scene.deliver(B, &[sample(7, 100)]);
+    assert_eq!(scene.counts(B).filled, 1);
+}

@@ -68,6 +68,8 @@ pub struct Source {
     pub newest: i64,
     /// Like `newest`, but a time in the future counts as the present in which it came.
     pub reached: i64,
+    /// The arrival of that sample.
+    pub reached_at: Millis,
     /// The newest timestamp at the end of an accepted request. Unlike `newest`, a refused one does not move it.
     pub taken_until: i64,
     /// Its newest sample that has gone to the endpoints, in any series.
@@ -205,6 +207,7 @@ impl Sources {
             scrapes_since: None,
             newest: i64::MIN,
             reached: i64::MIN,
+            reached_at: Millis(0),
             taken_until: i64::MIN,
             sent_until: i64::MIN,
             duplicates_until: i64::MIN,

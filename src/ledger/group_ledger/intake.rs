@@ -99,7 +99,10 @@ impl Ledger {
         let in_time = self.present.saturating_sub(self.window_ms());
         let (table, known) = (&self.table, &mut self.sources[source]);
         (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
-        known.reached = known.reached.max(newest.min(self.present + PRESENT_MS));
+        let reached = newest.min(self.present + PRESENT_MS);
+        if reached > known.reached {
+            (known.reached, known.reached_at) = (reached, now);
+        }
         known.backlog.on_request(known.newest < in_time, now);
         if is_new {
             known.backlog.on_progress(position, now.after(self.settings.hold_window), now);
@@ -340,10 +343,10 @@ impl Ledger {
             .oldest_scraped
             .into_iter()
             .for_each(|it| source.scraped.on_push(it, push.tail, now));
-        // In a backlog another shard may be minutes ahead.
-        let newest =
-            Some(source.taken_until).filter(|_| !source.backlog.has_piled_up(push.position));
-        request.reached = request.oldest_scraped.or(newest).unwrap_or(i64::MIN);
+        // Old timestamps alone are as old as the source's clock says. In a backlog another shard may be minutes ahead.
+        let is_old = request.is_retry || source.backlog.has_piled_up(push.position);
+        let clock = source.reached.saturating_add_unsigned(now.since(source.reached_at).0);
+        request.reached = oldest.unwrap_or(if is_old { i64::MIN } else { clock });
     }
 
     fn on_up(&mut self, link: Link, kind: Kind) {
