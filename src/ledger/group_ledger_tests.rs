@@ -1333,10 +1333,7 @@ fn without_room_a_request_that_another_source_has_overtaken_in_most_series_is_ta
 #[test]
 fn a_gap_before_a_stale_marker_that_has_gone_ahead_of_its_up_takes_each_late_round_once() {
     for resumed in [112, 176] {
-        let mut scene = Scene::empty_with(OutOfOrder::Allowed);
-        for (source, second) in [0, 16, 32].into_iter().flat_map(|it| [(A, it), (B, it + 4)]) {
-            scene.deliver(source, &[up(second), scraped(7, second)]);
-        }
+        let mut scene = scraped_scene(OutOfOrder::Allowed);
         scene.elect([true, false]);
         assert_eq!(scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..scraped(7, 96) }]), 1);
         scene.deliver(A, &[up(96)]);
@@ -1385,6 +1382,72 @@ fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_be
     assert_eq!(front(7, &[990, 995, 999]), Some(48));
     assert_eq!(front(8, &[990, 995, 999]), Some(0));
     assert_eq!(front(7, &[990]), Some(0));
+}
+
+/// `a` and `b` have sent three rounds of series 7 with their `up`.
+fn scraped_scene(out_of_order: OutOfOrder) -> Scene {
+    let mut scene = Scene::empty_with(out_of_order);
+    for (source, second) in [0, 16, 32].into_iter().flat_map(|it| [(A, it), (B, it + 4)]) {
+        scene.deliver(source, &[up(second), scraped(7, second)]);
+    }
+    scene
+}
+
+fn ended(sample: Sample) -> Sample {
+    Sample { kind: Kind::StaleMarker, ..sample }
+}
+
+#[test]
+fn a_denied_life_of_a_series_gets_its_stale_marker_and_is_a_gap() {
+    for last in [ended(scraped(7, 96)), scraped(7, 96)] {
+        let mut scene = scraped_scene(OutOfOrder::Allowed);
+        scene.elect([true, false]);
+        scene.deliver(A, &[up(48), ended(scraped(7, 48))]);
+        let denied = [up(64), scraped(7, 64), up(80), ended(scraped(7, 80))];
+        let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &denied, scene.now) else {
+            panic!("it is refused");
+        };
+        scene.answer(batch.expect("it goes"), Answer::Denied);
+        if last.kind == Kind::StaleMarker {
+            assert_eq!(scene.deliver(A, &[up(96), last]), 2);
+            continue;
+        }
+        scene.deliver(A, &[up(96), last]);
+        scene.elect([true, true]);
+        scene.deliver(B, &[scraped(7, 68)]);
+        assert_eq!(scene.counts(B).filled, 1);
+    }
+}
+
+#[test]
+fn a_standby_without_its_up_goes_on_with_a_target_that_has_left_the_promoted_source() {
+    let mut scene = scraped_scene(OutOfOrder::Refused);
+    scene.deliver(A, &[up(48), scraped(7, 48)]);
+    scene.deliver(A, &[ended(up(64)), ended(scraped(7, 64))]);
+    for second in [60, 76, 92, 108, 124] {
+        scene.deliver(B, &[scraped(7, second)]);
+        scene.deliver(A, &[sample(8, second)]);
+        scene.drain_at(second as u64 + 1);
+    }
+    scene.drain_at(300);
+    assert_eq!(scene.counts(B).filled, 5);
+}
+
+#[test]
+fn in_a_backlog_a_rule_with_the_time_of_a_failed_scrape_ends_no_series_of_a_new_target() {
+    let mut scene = Scene::empty();
+    scene.ledger.set_present(UnixMillis(100_000));
+    scene.now = Millis(100_000);
+    let batch = scene.push(A, 0).expect("it goes");
+    scene.answer(batch, FAILED);
+    scene.drain_at(115);
+    scene.ledger.on_request(B, &[sample(7, 4)], scene.now);
+    let backlog = [scraped(8, 0), scraped(8, 16), scraped(9, 32), ended(scraped(8, 32))];
+    scene.deliver(A, &backlog);
+    scene.deliver(B, &[4, 20, 36].map(|it| scraped(8, it)));
+    scene.deliver(A, &[up(0), up(16), Sample { kind: Kind::Down, ..up(32) }]);
+    scene.drain_at(117);
+    assert_eq!(scene.counts(A).covered, 1);
 }
 
 #[test]

@@ -175,10 +175,16 @@ impl Rule<'_> {
             return !self.is_sent_out_of_order(link, newest);
         }
         let is_owners = self.owner == Some(sample.source());
-        if sample.is_marker() && (newest.is_marker() || !is_owners && self.goes_on(link)) {
+        // The storage may have taken a value without saying so, before it denied that.
+        let has_ended = newest.is_marker() && !self.was_denied_after(sample.source(), newest);
+        if sample.is_marker() && (has_ended || !is_owners && self.goes_on(link)) {
             return true;
         }
         self.is_of_stored_round(link) && !(sample.is_marker() && self.may_end_on_purpose(link))
+    }
+
+    fn was_denied_after(&self, source: Slot, stored: Stamp) -> bool {
+        self.sources[source].denied_until > Some(stored.time())
     }
 
     /// Returns whether another source's stored value has the round of a sample.
@@ -318,7 +324,7 @@ impl Rule<'_> {
                     match self.waits_for_scrapes(link, (source, until), now) {
                         Some(waits) => return Some(waits),
                         // The target has left the better source, and the sample's own has not gone on with it.
-                        None if source != better => {
+                        None if source != better && !self.has_gone_past(link, next) => {
                             return self.next_beside_scrape(link, (better, next), None, now);
                         }
                         None => {}
@@ -333,6 +339,12 @@ impl Rule<'_> {
         (is_overruled || self.better_sources(link).next().is_none() && !self.do_all_agree(link))
             .then_some(())?;
         self.waits_for_scrapes(link, (own, until), now).or(is_overruled.then_some(passed))
+    }
+
+    /// Returns whether a sample's source has sent a value of the series after a better source's `next` sample.
+    fn has_gone_past(&self, link: Link, next: Option<Stamp>) -> bool {
+        let newest = self.series.newest_of(self.held[link.request].source);
+        newest.zip(next).is_some_and(|(it, next)| !it.is_marker() && it.time() > next.time())
     }
 
     /// Decides about a sample whose round a better source has scraped well. `next` is that one's next sample.
@@ -532,10 +544,18 @@ impl Rule<'_> {
         let source = &self.sources[marker.source()];
         let step = self.pace(link).map_or(0, |it| it.step);
         let is_over = |until| source.has_passed(horizon(until, step) - source.old_timestamps_ms());
+        let may_get_up = || {
+            let first = self.targets.first_without_up(self.held[link].scope, marker.source());
+            first.is_some_and(|it| source.backlog.has_piled_up(it) && !is_over(it))
+        };
         match self.targets.presence_at(self.held[link].scope, marker, self.series.steps) {
             _ if !source.is_live => Presence::Missed,
             _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
             Presence::Unknown(_, until) if is_over(until) => Presence::Missed,
+            // In a backlog a new target's `up` may be far behind, and a rule may have the time of a failed scrape.
+            Presence::Scraped { .. } if may_get_up() => {
+                Presence::Unknown(marker.source(), marker.time())
+            }
             presence => presence,
         }
     }
@@ -564,7 +584,10 @@ impl Rule<'_> {
         let (HeldSample { time, scope, follows_value, .. }, own) =
             (self.held[link], self.held[link.request].source);
         let Some(stored) = self.stored.newest else { return false };
-        let is_whole = || self.targets.is_whole(scope, own, [stored.time(), time], pace);
+        let is_whole = || {
+            self.targets.is_whole(scope, own, [stored.time(), time], pace)
+                && !self.was_denied_after(own, stored)
+        };
         let is_meant = || match (stored.is_marker(), stored.source() == own) {
             (false, is_own) => is_own && self.has_own_times(link) && is_whole(),
             (true, _) if follows_value => false,

@@ -298,6 +298,12 @@ impl Targets {
         !self.has_up(scope) && self.stand_ins.contains(&sample)
     }
 
+    /// Returns the time of a source's first value of a target that has no `up` so far.
+    pub fn first_without_up(&self, scope: Scope, source: Slot) -> Option<i64> {
+        let target = self.all.get(scope.0 as usize).filter(|it| !it.has_up())?;
+        Some(target.scrapes.first()?.log(source)?.began)
+    }
+
     /// Returns whether a source has sent an `up` of a target.
     pub fn is_scraped_by(&self, scope: Scope, source: Slot) -> bool {
         self.has_up(scope) && self.target(scope).scrapes.iter().any(|it| it.log(source).is_some())
