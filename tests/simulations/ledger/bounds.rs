@@ -33,13 +33,17 @@ pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
 /// Returns the outage in which the most of one replica's series was acknowledged, and the time that this spans.
 fn longest_lead(plan: &Plan, record: &Record) -> Option<(u64, u64)> {
     let outages = plan.faults.iter().filter(|(_, fault)| *fault == Fault::Failing);
-    let leads = outages.flat_map(|(outage, _)| {
+    // An earlier fault in the list may give another answer for a while.
+    let outages = outages.filter_map(|(outage, _)| {
+        let ways = record.series.iter().flat_map(|it| it.taken.values());
+        let answers = ways.filter_map(|it| it.decided).filter(|at| outage.contains(at));
+        let mut bounds = Vec::from_iter(answers.chain([outage.start, outage.end]));
+        bounds.sort_unstable();
+        bounds.windows(2).map(|it| (it[0], it[1])).max_by_key(|(start, end)| end - start)
+    });
+    let leads = outages.flat_map(|(start, end)| {
         record.series.iter().filter_map(move |series| {
-            let during = |at: u64| outage.contains(&at);
-            // An earlier fault in the list may give another answer.
-            if series.taken.values().any(|way| way.decided.is_some_and(during)) {
-                return None;
-            }
+            let during = |at: u64| (start..end).contains(&at);
             let lead = |replica| {
                 let taken = series.taken.iter().filter(|(it, way)| {
                     it.replica == replica && during(way.taken) && during(it.time as u64)
@@ -48,7 +52,7 @@ fn longest_lead(plan: &Plan, record: &Record) -> Option<(u64, u64)> {
                 let begins = taken.map(|(it, way)| (it.time, way.request_from));
                 let (first, last) =
                     begins.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
-                Some((outage.start, (last - first).max(0) as u64))
+                Some((start, (last - first).max(0) as u64))
             };
             (0..plan.senders.len()).filter_map(lead).max()
         })

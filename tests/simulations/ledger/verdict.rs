@@ -462,12 +462,16 @@ impl<'w> Witness<'w> {
         })
     }
 
-    /// Returns whether a sample's replica was lost before it could show that it goes on.
+    /// Returns whether a sample's replica was lost, or has lost its next samples, before it could show that it goes on.
     fn was_lost(&self, sample: Sample) -> bool {
-        let from = sample.time as u64;
-        (from..from + 4 * self.target.longest_interval())
-            .step_by(STEP as usize)
-            .any(|at| !self.record.was_live(sample.replica, at))
+        let soon = sample.time as u64..sample.time as u64 + 4 * self.target.longest_interval();
+        let mut later = self
+            .series
+            .taken
+            .keys()
+            .filter(|it| it.replica == sample.replica && it.time > sample.time);
+        later.next().is_none_or(|it| !soon.contains(&(it.time as u64)))
+            || soon.step_by(STEP as usize).any(|at| !self.record.was_live(sample.replica, at))
     }
 
     /// Recognises a tick whose sample has never come, and was not seen to be owed.
@@ -482,7 +486,9 @@ impl<'w> Witness<'w> {
         let has_come = last.is_some_and(|it| it.time >= time - self.unevenness() as i64);
         // A reload or a restart may have renamed the series.
         let has_paused = |last: Sample| {
-            ticks[..at].iter().any(|it| it.time > last.time && it.outcome != Outcome::Good)
+            let mut deaths = self.plan.faults.iter().filter(|it| it.1 == Fault::Dead(replica));
+            deaths.any(|(dead, _)| (last.time..time).contains(&(dead.start as i64)))
+                || ticks[..at].iter().any(|it| it.time > last.time && it.outcome != Outcome::Good)
         };
         match last {
             _ if has_come => None,
@@ -499,11 +505,7 @@ impl<'w> Witness<'w> {
             Finding::Missing { sample, .. } => (self.by_scrapes(sample))
                 .or_else(|| self.at_begin(sample))
                 .or_else(|| self.late(sample).filter(|_| is_strict || self.is_time_taken(sample)))
-                .or_else(|| {
-                    self.follows_waking(sample)
-                        .then_some(Limit::SoonAfterWaking)
-                        .filter(|_| self.waited_until(sample) <= self.series.taken[&sample].taken)
-                })
+                .or_else(|| self.soon_after_waking(sample))
                 .or_else(|| self.denied_after_429(sample))
                 .or_else(|| self.step_unknown_for_missing(sample))
                 .or_else(|| self.step_changed(sample))
@@ -514,6 +516,7 @@ impl<'w> Witness<'w> {
                     self.late(sample)
                         .or_else(|| self.by_scrapes(sample))
                         .or_else(|| self.overtaken(sample))
+                        .or_else(|| self.soon_after_waking(sample))
                         .or_else(|| self.step_unknown_at(sample, self.waited_until(sample)))
                         .or_else(|| self.step_changed(sample))
                         .or_else(|| self.step_changed_in_backlog(sample))
@@ -528,6 +531,10 @@ impl<'w> Witness<'w> {
                         .filter(|_| self.series.taken[&marker].is_made)
                 })
                 .or_else(|| self.late_for(goes_on, marker))
+                .or_else(|| {
+                    let mut before = self.series.taken.range(..goes_on).map(|it| *it.0);
+                    self.soon_after_waking(before.rfind(|it| it.replica == goes_on.replica)?)
+                })
                 .or_else(|| self.step_changed(goes_on))
                 .or_else(|| self.step_changed_in_backlog(marker)),
             Finding::MissingMarker(marker) => {
@@ -669,7 +676,26 @@ impl<'w> Witness<'w> {
             own.sort_unstable();
             let taught = taught.map(|(taken, _)| taken).chain(own.iter().take(4 + 2 * replicas));
             taught.max().is_some_and(|at| *at as i64 >= sample.time)
+                || !self.has_four_rounds(came[it].0, sample)
         })
+    }
+
+    /// Returns whether four distances in a row have shown the interval, between a time and the arrival of a sample.
+    /// Those that follow a stale marker show nothing, nor those of a backlog that the series has gone past.
+    fn has_four_rounds(&self, since: u64, sample: Sample) -> bool {
+        let (all, came) = (&self.up().taken, self.series.taken.get(&sample).map(|it| it.taken));
+        let new = all.iter().filter(|(it, way)| {
+            (since..came.unwrap_or(u64::MAX)).contains(&way.taken)
+                && !all.range(*it..).any(|(_, newer)| newer.sent.is_some_and(|at| at < way.taken))
+        });
+        let mut distances = Vec::from_iter(new.filter_map(|(it, way)| {
+            let (before, _) = all.range(..it).rfind(|(before, _)| before.replica == it.replica)?;
+            let is_round = it.time - before.time
+                <= (self.target.interval_at(before.time as u64) + JITTER) as i64;
+            (!before.is_marker).then_some((way.taken, it.time, is_round))
+        }));
+        distances.sort_unstable();
+        distances.windows(4).any(|four| four.iter().all(|(.., is_round)| *is_round))
     }
 
     fn step_changed(&self, sample: Sample) -> Option<Limit> {
@@ -716,13 +742,17 @@ impl<'w> Witness<'w> {
             || matches!(self.target.origin, Origin::Rule { labels: RuleLabels::OfWatched, .. })
     }
 
-    /// Returns whether a sample is of the first tick after its replica has woken, and so came sooner than any should.
-    fn follows_waking(&self, sample: Sample) -> bool {
+    /// Recognises a sample of the first tick after its replica has woken. It came sooner than any should, and its
+    /// series had gone on.
+    fn soon_after_waking(&self, sample: Sample) -> Option<Limit> {
         let (time, round) =
             ((sample.time + self.target.offset()) as u64, self.target.longest_interval());
         let mut wakings =
             self.plan.faults.iter().filter(|it| it.1 == Fault::Frozen(sample.replica));
-        wakings.any(|(frozen, _)| (frozen.end + STEP..frozen.end + round).contains(&time))
+        let is_first =
+            wakings.any(|(frozen, _)| (frozen.end + STEP..frozen.end + round).contains(&time));
+        (is_first && self.waited_until(sample) <= self.series.taken[&sample].taken)
+            .then_some(Limit::SoonAfterWaking)
     }
 
     fn unevenness(&self) -> u64 {
