@@ -7,9 +7,9 @@
 //!
 //! The comparison needs no order and no history: one source's last value, and how much that has lately risen.
 
+use crate::ledger::link::SeriesIndex;
 use crate::ledger::series::{Series, Stamp};
 use crate::ledger::sources::{BATCH_WAIT_MS, Slot};
-use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::RoughValue;
 
 /// Two values of one counter are at most so many rises further apart than their times explain. A rule or a cache

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
-use crate::ledger::table::SeriesIndex;
+use crate::ledger::link::SeriesIndex;
 
 /// Each shard that has something to send pushes within this time, after a batch's wait or a backoff.
 const LATELY: Millis = Millis(10_000);

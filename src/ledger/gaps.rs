@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
+use crate::ledger::link::SeriesIndex;
 use crate::ledger::series::Stamp;
 use crate::ledger::steps::Pace;
-use crate::ledger::table::SeriesIndex;
 
 /// An outage of all sources leaves a gap in each series of a usual group. Beyond, the oldest are forgotten.
 const GAPS_MAX: usize = 2_000_000;

@@ -24,15 +24,17 @@ use crate::ledger::backoff::Backoff;
 use crate::ledger::census::Census;
 use crate::ledger::counters::Counters;
 use crate::ledger::counts::SampleCounts;
+use crate::ledger::front::Tail;
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
-use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::missed::ListedMisses;
+use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::{Duty, Floor, Rule};
 use crate::ledger::series::{Series, Stamp, Stored};
 use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
 use crate::ledger::survey::Survey;
-use crate::ledger::table::{PARTS, SeriesIndex, SeriesTable};
+use crate::ledger::table::{PARTS, SeriesTable};
 use crate::ledger::targets::{Scope, Targets};
 use crate::queue::settings::OutOfOrder;
 use crate::wire::http::answer::names_series_limit;
@@ -96,7 +98,16 @@ pub struct Batch {
     pub places: Vec<u32>,
     index: RequestIndex,
     /// The whole request, if its source waits for the answer.
-    forwarded: Option<intake::Push>,
+    forwarded: Option<Push>,
+}
+
+/// A request that has come, before the ledger takes its samples.
+#[derive(Clone, Copy, Debug)]
+struct Push {
+    fingerprint: Fingerprint,
+    /// See [`backlog`](crate::ledger::backlog).
+    position: i64,
+    tail: Option<Tail>,
 }
 
 /// The answer of all endpoints together.

@@ -8,12 +8,11 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
-use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::PackedPace;
-use crate::ledger::table::SeriesIndex;
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
 

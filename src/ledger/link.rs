@@ -1,4 +1,8 @@
-//! Names of held requests and of their samples, by which series and samples refer to them.
+//! Names of series, of held requests and of their samples, by which they refer to each other.
+
+/// Place of an entry in the table. It may be used again once its series is forgotten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SeriesIndex(pub(super) u32);
 
 /// Place of a request among the held ones. It is used again once the request is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,10 +5,10 @@
 //!
 //! Series without an `up` have a log too. Each of their values counts as a good scrape there.
 
+use crate::ledger::link::SeriesIndex;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{BATCH_WAIT_MS, Slot};
 use crate::ledger::steps::{Pace, Steps};
-use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::Kind;
 
 /// A source with more holes forgets its oldest stretch, and counts as away in that time.

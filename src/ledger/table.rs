@@ -9,6 +9,7 @@
 //! 104 bits of an identity count: 8 choose the part, 32 lie in the index and 64 in the entry. Among
 //! 20 million series, two share them with a chance of 1 in 10^17.
 
+use crate::ledger::link::SeriesIndex;
 use crate::ledger::series::Series;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -19,10 +20,6 @@ pub const PREFETCHED_MAX: usize = 32;
 pub const FREE: u64 = u64::MAX;
 /// Entries that are allocated together: 256 KiB.
 const CHUNK_ENTRIES: usize = 4096;
-
-/// Place of an entry. It may be used again once its series is forgotten.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SeriesIndex(pub(super) u32);
 
 impl SeriesIndex {
     /// Stands for a series that the table had no room for.

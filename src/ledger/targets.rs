@@ -11,11 +11,11 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use crate::base::text::shortened;
+use crate::ledger::link::SeriesIndex;
 use crate::ledger::scrapes::{Presence, Question, ScrapeLog, Scrapes};
 use crate::ledger::series::{Series, Stamp};
 use crate::ledger::sources::Slot;
 use crate::ledger::steps::{Pace, PackedPace, Steps, Timing};
-use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::{Kind, TargetId};
 
 /// Memory of a target with one `up` and two sources, in both collections.

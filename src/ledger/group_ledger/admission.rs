@@ -20,10 +20,10 @@ use crate::base::limits::{
 };
 use crate::base::time::Millis;
 use crate::ledger::held::{RetryCause, State};
+use crate::ledger::link::SeriesIndex;
 use crate::ledger::rule::{Duty, lead_max};
 use crate::ledger::series::Series;
 use crate::ledger::sources::Slot;
-use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::Sample;
 
 /// The position of a request is the median of so many of its series.

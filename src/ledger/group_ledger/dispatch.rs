@@ -1,13 +1,11 @@
 //! Puts the samples that may go into batches, and takes in the endpoints' answers to them.
 
-use super::intake::Push;
-use super::{Answer, Batch, Ledger, Quota, minute_of};
+use super::{Answer, Batch, Ledger, Push, Quota, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::held::{HeldRequest, HeldSample, RetryCause, State};
-use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::rule::{Duty, Next};
-use crate::ledger::table::SeriesIndex;
 
 /// One call looks at about so many samples. After an election a whole backlog is ready, and other groups
 /// must not wait for that.

@@ -1,18 +1,18 @@
 //! Takes the samples of a request into their series.
 
-use super::{Admission, Batch, Ledger, Orphan, PRESENT_MS, Room, minute_of, time_of};
+use super::{Admission, Batch, Ledger, Orphan, PRESENT_MS, Push, Room, minute_of, time_of};
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::census::Census;
 use crate::ledger::front::Tail;
 use crate::ledger::held::{HeldSample, RequestId, State};
-use crate::ledger::link::{Link, RequestIndex};
+use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::retries::Fingerprint;
 use crate::ledger::rule::Duty;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, horizon};
 use crate::ledger::steps::{LastDistance, Pace, PackedPace, Timing};
-use crate::ledger::table::{PREFETCHED_MAX, SeriesIndex};
+use crate::ledger::table::PREFETCHED_MAX;
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
@@ -23,15 +23,6 @@ const UNSORTED_SAMPLES_MAX: usize = 8192;
 /// In a request with so many samples or more, the census counts one in [`CENSUS_EVERY`], a power of two.
 const CENSUS_WHOLE_MAX: usize = 500;
 const CENSUS_EVERY: u32 = 16;
-
-/// A request that has come, before the ledger takes its samples.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Push {
-    pub fingerprint: Fingerprint,
-    /// See [`backlog`](crate::ledger::backlog).
-    position: i64,
-    pub tail: Option<Tail>,
-}
 
 /// The way by which a request has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ledger;
 use crate::ledger::held::State;
-use crate::ledger::table::SeriesIndex;
+use crate::ledger::link::SeriesIndex;
 
 impl Ledger {
     /// Panics if the held samples, their series and the counts disagree. Visits each held sample.

@@ -6,10 +6,9 @@
 use super::{Ledger, Orphan};
 use crate::base::time::Millis;
 use crate::ledger::held::HeldSample;
-use crate::ledger::link::Link;
+use crate::ledger::link::{Link, SeriesIndex};
 use crate::ledger::rule::Duty;
 use crate::ledger::steps::Pace;
-use crate::ledger::table::SeriesIndex;
 use crate::wire::remote_write::samples::Kind;
 
 impl Ledger {
