@@ -1,7 +1,7 @@
 //! Gives each source its seat by the ledger's [census](crate::ledger::census), and notes what is odd about it.
 //!
 //! A source that sends the series of a promoted one is a replica of it, and belongs to its seat. One that
-//! sends others gets a seat of its own. A wrong seat costs no sample: it makes some wait for longer.
+//! sends others gets a seat of its own. Sources of two seats do not wait for each other, so in doubt they stay in one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,8 +83,12 @@ impl Placement {
             self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
                 && so_far >= Some(REPLICA_PERCENT_MIN)
         };
-        let can_compare =
-            promoted.is_none_or(|(_, it)| it.newest_sample().is_some() && !is_undecided(it.id));
+        // While the endpoints fail it repeats its first requests, and those show few of its series.
+        let is_held_up =
+            |other: SourceId| ledger.is_failing() && !self.censuses.contains_key(&other);
+        let can_compare = promoted.is_none_or(|(_, it)| {
+            it.newest_sample().is_some() && !is_undecided(it.id) && !is_held_up(it.id)
+        });
         if can_compare && self.place(seat, source, group, context).is_some() {
             source.on_placed();
         }
