@@ -381,7 +381,10 @@ impl Witness<'_> {
     /// Returns whether the leader had not been told that this sample is delivered. A low mark says nothing of
     /// old samples that come after its time, to this node or to one that transfers them.
     fn is_after_told(&self, point: Point, choice: Choice) -> bool {
-        let machine = self.record.processes.keys().filter(|by| by.0 == choice.by.0);
+        // Only a hold directory tells a process what the one before it on its machine has had.
+        let is_known =
+            |by: &&At| **by == choice.by || self.plan.has_hold_dir && by.0 == choice.by.0;
+        let machine = self.record.processes.keys().filter(is_known);
         let arrived = machine.filter_map(|by| self.known(*by, point).since()).min();
         let time = arrived.map(|it| it as i64 + self.plan.skews[choice.by.0]).max(Some(point.at));
         let transferred = self.known(choice.by, point).transferred.filter(|it| *it <= choice.when);
