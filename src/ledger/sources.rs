@@ -89,7 +89,8 @@ pub struct Source {
 }
 
 impl Source {
-    /// A request has come. `is_followed` says whether the source has sent a newer sample than the last of another.
+    /// A request has come. `is_followed` takes the last sample of an earlier request, and says whether the source has
+    /// sent a newer one of that series since.
     pub fn on_push(
         &mut self,
         oldest: i64,

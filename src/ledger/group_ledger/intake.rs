@@ -334,7 +334,8 @@ impl Ledger {
             .oldest_scraped
             .into_iter()
             .for_each(|it| source.scraped.on_push(it, push.tail, now));
-        // Old timestamps alone are as old as the source's clock says. In a backlog another shard may be minutes ahead.
+        // A request without a scraped sample is dated by its source's newest sample and the time since that came.
+        // That fails in a backlog, where another shard may be minutes ahead.
         let is_old = request.is_retry || source.backlog.has_piled_up(push.position);
         let clock = source.reached.saturating_add_unsigned(now.since(source.reached_at).0);
         request.reached = oldest.unwrap_or(if is_old { i64::MIN } else { clock });

@@ -83,7 +83,7 @@ impl Placement {
             self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
                 && so_far >= Some(REPLICA_PERCENT_MIN)
         };
-        // While the endpoints fail it repeats its first requests, and those show few of its series.
+        // While the endpoints fail, a source repeats its first requests, which show few of its series.
         let is_held_up =
             |other: SourceId| ledger.is_failing() && !self.censuses.contains_key(&other);
         let can_compare = promoted.is_none_or(|(_, it)| {
