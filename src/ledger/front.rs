@@ -2,7 +2,7 @@
 //!
 //! Nothing says which shard of a sender a request is from. So a request stands for its shard until each shard has had
 //! time to push again. In a catch-up that time would be the longest part of each window. There a request counts only
-//! until its last series comes again, which shows that its shard has gone on.
+//! until its last open series comes again, which shows that its shard has gone on.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ const LATELY: Millis = Millis(10_000);
 /// Further requests of a backlog count for the whole time.
 const PILED_UP_MAX: usize = 4096;
 
-/// The series and the time of the last sample in a request that has [piled up](super::backlog).
+/// A series of a request that has [piled up](super::backlog), and the time of its last sample there.
 pub type Tail = (SeriesIndex, i64);
 
 #[derive(Debug)]
@@ -96,5 +96,25 @@ impl Front {
     pub fn all_shards_due(&self, horizon: i64) -> Option<Millis> {
         let (resumed, before) = self.resumed;
         (before <= horizon).then(|| resumed.after(LATELY))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_of_a_backlog_beyond_the_bound_count_for_the_whole_time() {
+        let mut front = Front::NONE;
+        let push = |front: &mut Front, time: i64, now: Millis| {
+            front.on_push(time, Some((SeriesIndex::NONE, time)), now);
+        };
+        (0..2 * PILED_UP_MAX as i64).for_each(|time| push(&mut front, time, Millis(0)));
+        assert_eq!((front.time(), front.piled_up.len()), (0, PILED_UP_MAX));
+        for (now, time) in [(LATELY, PILED_UP_MAX as i64), (Millis(LATELY.0 + 1), 1_000_000)] {
+            front.forget(now, |_, _| true);
+            push(&mut front, 1_000_000, now);
+            assert_eq!(front.time(), time);
+        }
     }
 }

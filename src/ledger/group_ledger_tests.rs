@@ -1384,6 +1384,27 @@ fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_be
     assert_eq!(front(7, &[990]), Some(0));
 }
 
+#[test]
+fn in_a_catch_up_a_request_that_ends_with_a_stale_marker_does_not_hold_the_front() {
+    let mut scene = Scene::empty();
+    scene.elect([true, false]);
+    scene.ledger.set_present(UnixMillis(1_000_000));
+    for second in [990, 995, 999] {
+        scene.now = Millis(1000 * second);
+        let admission = scene.ledger.on_request(A, &[sample(7, 0), sample(8, 0)], scene.now);
+        if let Admission::Taken { batch: Some(batch), .. } = admission {
+            scene.answer(batch, FAILED);
+        }
+    }
+    for second in [1005, 1010] {
+        scene.drain_at(second);
+        scene.deliver(A, &[7, 8].map(|it| sample(it, second as i64 - 1005)));
+    }
+    scene.deliver(A, &[sample(7, 16), ended(sample(8, 16))]);
+    scene.play(&[32, 48, 64].map(|it| (A, it)));
+    assert_eq!(scene.ledger.low_mark(), Some(UnixMillis(48_000)));
+}
+
 /// `a` and `b` have sent three rounds of series 7 with their `up`.
 fn scraped_scene(out_of_order: OutOfOrder) -> Scene {
     let mut scene = Scene::empty_with(out_of_order);

@@ -99,7 +99,8 @@ impl Ledger {
             known.backlog.on_progress(position, now.after(self.settings.hold_window), now);
         }
         known.retries.on_request(fingerprint, now);
-        let last = samples.last().filter(|_| known.backlog.has_piled_up(position));
+        let last =
+            known.backlog.has_piled_up(position).then(|| last_of_open_series(samples)).flatten();
         let tail = last.and_then(|it| Some((table.find(it.series)?, time_of(it))));
         let is_followed = |(series, time): Tail| {
             table[series].newest_of(source).is_some_and(|it| it.time() > time)
@@ -486,4 +487,10 @@ fn order_of(samples: &[Sample]) -> impl Iterator<Item = u32> + use<> {
         sorted.sort_by_key(|place| samples[*place as usize].time);
     }
     (0..samples.len() as u32).map(move |place| sorted.get(place as usize).copied().unwrap_or(place))
+}
+
+/// Returns the last sample of the series that has the request's last value. A series that has ended does not come again.
+fn last_of_open_series(samples: &[Sample]) -> Option<&Sample> {
+    let value = samples.iter().rfind(|it| it.kind != Kind::StaleMarker).or(samples.last())?;
+    samples.iter().rfind(|it| it.series == value.series)
 }
