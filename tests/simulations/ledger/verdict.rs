@@ -144,6 +144,17 @@ pub fn equals_promoted_twin(plan: &Plan, record: &Record, time: Range<u64>) -> R
         let witness = Witness::of(plan, record, number);
         let is_within = |it: &Sample| time.contains(&(it.time as u64));
         let is_meant = |it: &Sample| is_within(it) && record.was_promoted(it.replica, time.start);
+        // Series without a target follow the promoted source only once most series are known to be common to both.
+        let is_of_stranger = |it: &Sample| {
+            it.time as u64 + witness.target.longest_interval() >= time.start
+                && !record.was_promoted(it.replica, time.start)
+                && !has_most_in_common(record, *it, time.start)
+        };
+        if matches!(witness.target.origin, Origin::Rule { labels: RuleLabels::NoTarget, .. })
+            && series.stored.iter().any(is_of_stranger)
+        {
+            continue;
+        }
         for (sample, arrived) in series.twins.iter().filter(|(it, _)| is_meant(it)) {
             let way = series.taken.get(sample).filter(|it| it.is_stored);
             // A twin does without the round trips to the storage.
@@ -159,13 +170,39 @@ pub fn equals_promoted_twin(plan: &Plan, record: &Record, time: Range<u64>) -> R
                 ));
             }
         }
-        let mut stored = series.stored.iter().filter(|it| is_within(it));
+        // A source that was promoted before this time ends the series that it has left open.
+        let ends_own = |marker: &Sample| {
+            let before = series.stored.iter().filter(|it| it.time < marker.time).max();
+            marker.is_marker
+                && before.is_some_and(|it| {
+                    !it.is_marker
+                        && !is_within(it)
+                        && it.replica == marker.replica
+                        && record.was_promoted(it.replica, it.time as u64)
+                })
+        };
+        let mut stored = series.stored.iter().filter(|it| is_within(it) && !ends_own(it));
         if let Some(sample) = stored.find(|it| !is_meant(it) && !witness.began_off_tick(**it)) {
             let samples = witness.describe(Finding::MissingMarker(*sample));
             return Err(format!("series {number}: {sample:?} is a standby's\n{samples}"));
         }
     }
     Ok(())
+}
+
+/// Returns whether most of a replica's values up to `sample` are in series that the source promoted at `at` had then.
+fn has_most_in_common(record: &Record, sample: Sample, at: u64) -> bool {
+    let (mut all, mut common) = (0, 0);
+    for series in &record.series {
+        let is_own = |it: &Sample| it.replica == sample.replica && it.time <= sample.time;
+        for (_, own) in series.taken.iter().filter(|(it, _)| is_own(it) && !it.is_marker) {
+            let before = series.taken.iter().filter(|(_, way)| way.taken <= own.taken);
+            let newest =
+                before.map(|it| it.0).filter(|it| record.was_promoted(it.replica, at)).max();
+            (all, common) = (all + 1, common + usize::from(newest.is_some_and(|it| !it.is_marker)));
+        }
+    }
+    2 * common > all
 }
 
 /// Returns the least and the most rounds that may be reported as missed. A gap may be off by a round at each end.
@@ -326,9 +363,10 @@ pub fn judge_queries(plan: &Plan, record: &Record) -> Result<usize, String> {
             let is_steady =
                 is_steady && !witness.better(up).any(|it| witness.ticks(it).iter().any(is_near));
             let is_opposite =
-                |it: &Tick| ((it.time - up.time).abs() - gap / 3).abs() <= 2 * JITTER as i64;
+                |time: i64| ((time - up.time).abs() - gap / 3).abs() <= 2 * JITTER as i64;
             let is_tied = !is_pair
-                && (0..plan.senders.len()).any(|it| witness.ticks(it).iter().any(is_opposite));
+                && (0..plan.senders.len())
+                    .any(|it| witness.ticks(it).iter().any(|it| is_opposite(it.time)));
             let is_steady = is_steady && !is_tied;
             let seen = |place: usize| {
                 let stored = record.series[first + place].stored.iter();
@@ -337,7 +375,14 @@ pub fn judge_queries(plan: &Plan, record: &Record) -> Result<usize, String> {
             let is_histogram = target.flips_after.is_none() && target.relabelled.is_empty();
             for (place, other) in [(OLD, NEW), (NEW, OLD)] {
                 let (seen, beside) = (seen(place), seen(other));
-                let is_right = match is_steady {
+                // A lost source may have had any series in the backlog that it has not sent.
+                let is_of_failover = seen.is_some_and(|it| {
+                    let sent = record.series[first + place].taken[it].sent.unwrap_or_default();
+                    it.replica != up.replica && !record.was_live(up.replica, sent)
+                });
+                // A series that both have can keep the other's rounds for as long as their jitter decides.
+                let keeps_rounds = tick.has[place] && seen.is_some_and(|it| is_opposite(it.time));
+                let is_right = match is_steady && !is_of_failover && !keeps_rounds {
                     true => seen == tick.has[place].then_some(&up),
                     false => !is_histogram || seen == beside,
                 };
