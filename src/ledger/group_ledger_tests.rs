@@ -1487,3 +1487,187 @@ fn a_rule_with_an_offset_waits_behind_its_gap_long_after_its_sources_last_scrape
     scene.deliver(B, &[sample(7, 100)]);
     assert_eq!(scene.counts(B).filled, 1);
 }
+
+#[test]
+fn a_series_follows_its_up_to_a_third_replica_at_the_very_end_of_the_round() {
+    let (mut scene, c) = (Scene::empty(), SourceId(3));
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    scene.ledger.on_election(&[A, B, c].map(source));
+    for (source, second) in
+        [0, 16, 32].into_iter().flat_map(|it| [(A, it), (c, it + 7), (B, it + 8)])
+    {
+        scene.deliver(source, &[up(second), scraped(7, second)]);
+    }
+    scene.deliver(A, &[Sample { kind: Kind::Down, ..up(48) }, ended(scraped(7, 48))]);
+    scene.deliver(B, &[up(57), scraped(7, 57)]);
+    scene.deliver(A, &[up(66), scraped(7, 66)]);
+    scene.drain_at(70);
+    scene.deliver(c, &[up(55), scraped(7, 55)]);
+    scene.drain_at(200);
+    assert_eq!([B, c].map(|it| scene.counts(it).filled), [0, 2]);
+}
+
+#[test]
+fn a_late_sample_before_a_stored_marker_waits_for_that_markers_up() {
+    for (kind, filled) in [(Kind::Value, 0), (Kind::Down, 1)] {
+        let mut scene = scraped_scene(OutOfOrder::Allowed);
+        scene.elect([true, false]);
+        scene.deliver(A, &[up(48), scraped(7, 48)]);
+        assert_eq!(scene.deliver(A, &[ended(scraped(7, 64))]), 1);
+        scene.elect([true, true]);
+        scene.deliver(B, &[scraped(7, 57)]);
+        scene.deliver(A, &[Sample { kind, ..up(64) }]);
+        scene.drain_at(70);
+        assert_eq!(scene.counts(B).filled, filled, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_standbys_sample_between_good_scrapes_is_passed_though_another_shard_stays_behind() {
+    let mut scene = scraped_scene(OutOfOrder::Refused);
+    scene.deliver(A, &[up(48), ended(scraped(7, 48))]);
+    scene.deliver(B, &[up(52), scraped(7, 52)]);
+    for second in 53..130 {
+        let slow = Sample { series: SeriesId(2), target: TargetId(2), ..up(0) };
+        scene.deliver(A, &[Sample { time: UnixMillis(40_000 + second), ..slow }]);
+        if second % 16 == 0 {
+            scene.deliver(A, &[up(second)]);
+        }
+        scene.drain_at(second as u64);
+    }
+    scene.drain_at(200);
+    assert_eq!(scene.counts(B).filled, 0);
+}
+
+#[test]
+fn a_standby_that_has_had_a_target_for_long_fills_the_round_before_the_first_scrape_of_the_promoted_source()
+ {
+    let mut scene = Scene::empty();
+    for second in 0..120 {
+        scene.deliver(A, &[sample(8, second)]);
+        match second {
+            4 | 20 | 36 | 52 | 84 => _ = scene.deliver(B, &[up(second), scraped(7, second)]),
+            68 => {
+                _ = scene
+                    .deliver(B, &[Sample { kind: Kind::Down, ..up(68) }, ended(scraped(7, 68))])
+            }
+            94 | 110 => _ = scene.deliver(A, &[up(second), scraped(7, second)]),
+            _ => scene.drain_at(second as u64),
+        }
+    }
+    scene.drain_at(300);
+    assert_eq!(scene.counts(B).filled, 12);
+}
+
+#[test]
+fn an_alert_that_the_source_before_has_left_open_fires_again_at_once() {
+    let alert = |second| Sample { role: Role::Alert, ..sample(7, second) };
+    let mut scene = Scene::empty();
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    scene.ledger.on_election(&[B, A].map(source));
+    for second in (0..160).step_by(16) {
+        scene.deliver(A, &[up(second)]);
+        scene.deliver(B, &[if second <= 32 { alert(second + 4) } else { up(second + 4) }]);
+        if second == 32 {
+            scene.elect([true, true]);
+        }
+    }
+    assert_eq!(scene.deliver(A, &[up(160), alert(160)]), 2);
+}
+
+#[test]
+fn the_promoted_sources_marker_behind_a_standbys_goes_within_a_second_of_its_up() {
+    let mut scene = scraped_scene(OutOfOrder::Refused);
+    scene.deliver(B, &[up(44), ended(scraped(7, 44))]);
+    scene.deliver(A, &[ended(scraped(7, 48))]);
+    scene.deliver(A, &[up(48)]);
+    scene.drain_at(49);
+    let stored = scene.ledger.explain(SeriesId(7), scene.now).and_then(|it| it.stored);
+    assert!(stored.is_some_and(|it| it.is_marker), "{stored:?}");
+}
+
+#[test]
+fn a_standby_does_not_fill_an_alert_that_it_left_open_when_it_was_promoted() {
+    let alert = |second| Sample { role: Role::Alert, ..sample(7, second) };
+    let mut scene = Scene::empty();
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    scene.ledger.on_election(&[B, A].map(source));
+    for second in (0..160).step_by(16) {
+        scene.deliver(A, &[up(second)]);
+        scene.deliver(B, &[up(second + 4), alert(second + 4)]);
+        if second == 32 {
+            scene.elect([true, true]);
+        }
+    }
+    scene.deliver(A, &[up(160), alert(160)]);
+    scene.drain_at(300);
+    assert_eq!(scene.counts(B).filled, 0);
+}
+
+#[test]
+fn a_returning_standbys_last_sample_of_a_target_that_is_gone_waits_for_its_up() {
+    let mut scene = Scene::empty();
+    scene.deliver(B, &[sample(8, 0)]);
+    for second in [0, 16, 32, 48] {
+        scene.deliver(A, &[up(second), scraped(7, second), sample(8, second)]);
+        scene.deliver(B, &[sample(8, second + 4)]);
+        while scene.ledger.poll_census(scene.now).is_some() {}
+    }
+    scene.deliver(A, &[ended(up(64))]);
+    scene.deliver(B, &[scraped(9, 60)]);
+    scene.deliver(B, &[up(60), ended(up(76))]);
+    scene.drain_at(300);
+    let stored = scene.ledger.explain(SeriesId(9), scene.now).and_then(|it| it.stored);
+    assert!(stored.is_none(), "{stored:?}");
+}
+
+#[test]
+fn a_round_that_the_promoted_source_owes_waits_for_the_scrape_of_the_better_standby() {
+    let (mut scene, c) = (Scene::empty(), SourceId(3));
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    scene.ledger.on_election(&[A, B, c].map(source));
+    let failed = |second| [Sample { kind: Kind::Down, ..up(second) }, ended(scraped(7, second))];
+    let good = |second| [up(second), scraped(7, second)];
+    for (source, second) in
+        [16, 32, 48].into_iter().flat_map(|it| [(B, it - 1), (A, it), (c, it + 8)])
+    {
+        scene.deliver(source, &good(second));
+    }
+    scene.deliver(B, &failed(63));
+    scene.deliver(A, &failed(64));
+    scene.deliver(c, &good(72));
+    scene.deliver(B, &failed(79)[..1]);
+    for (source, second) in [(A, 80), (c, 88), (A, 97), (B, 95)] {
+        scene.deliver(source, &good(second));
+        scene.drain_at(second as u64 + 4);
+    }
+    scene.drain_at(200);
+    assert_eq!([B, c].map(|it| scene.counts(it).filled), [2, 2]);
+}
+
+#[test]
+fn after_an_outage_a_rule_with_an_offset_holds_up_no_scraped_sample_for_another_window() {
+    let mut scene = Scene::empty();
+    for second in (64..=208).step_by(16) {
+        scene.ledger.set_present(UnixMillis(1000 * second));
+        scene.now = Millis(1000 * second as u64);
+        let scrape = [up(second), scraped(8, second)];
+        if second == 128 {
+            let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &scrape, scene.now)
+            else {
+                panic!("it is refused");
+            };
+            scene.answer(batch.expect("it goes"), FAILED);
+            scene.drain_at(130);
+        }
+        scene.deliver(A, &scrape);
+        scene.deliver(A, &[sample(7, second - 48)]);
+        if second <= 160 {
+            let own = (second == 160).then_some(scraped(9, 164));
+            scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(own)));
+        }
+        scene.drain_at(second as u64 + 12);
+    }
+    let facts = scene.ledger.explain(SeriesId(9), scene.now).expect("the series is known");
+    assert!(facts.waiting.is_empty() && facts.stored.is_none(), "{facts:?}");
+}

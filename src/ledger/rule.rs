@@ -310,7 +310,10 @@ impl Rule<'_> {
                 && !self.has_own_times(link)
                 && self.owes(better, link, None)
             {
-                break;
+                match self.waits_for_rival(link, better, now) {
+                    Some(waits) => return Some(waits),
+                    None => break,
+                }
             }
             match self.presence(link, better, next) {
                 Presence::Missed => {}
@@ -356,7 +359,7 @@ impl Rule<'_> {
         now: Millis,
     ) -> Option<Next> {
         let (sample, passed) = (self.held.stamp(link), |ends| Next::Passed { link, ends });
-        let open = self.stored.newest.filter(|it| !it.is_marker());
+        let open = self.open_for(link, better);
         match next.filter(|it| it.time() <= self.answer_end(link)) {
             Some(next) if next.is_marker() => return Some(passed(None)),
             // The ranks have changed since, and the rounds have chosen this sample before the other.
@@ -371,8 +374,11 @@ impl Rule<'_> {
             let is_taken_up = next.is_some_and(|it| it.time() <= sample.time() + step);
             let ends = open.and_then(|stored| self.orphan_end(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
-            let is_known =
-                next.is_some() || self.is_opinion(link) || self.has_passed_round(link, better);
+            // When the wait ends, a good `up` still decides. Other series of the source are no such evidence.
+            let is_known = next.is_some()
+                || self.is_opinion(link)
+                || self.targets.has_up(self.held[link].scope)
+                || self.has_passed_round(link, better);
             return self
                 .waits_for_restart(link, better, next, now)
                 .or(is_known.then_some(passed(ends)))
@@ -389,10 +395,22 @@ impl Rule<'_> {
         waits.flatten().or_else(|| (!is_missed()).then(|| passed(None)))
     }
 
+    /// Returns the stored value that a sample continues. An alert that another source than `better` has left open
+    /// rounds ago can only be ended.
+    fn open_for(&self, link: Link, better: Slot) -> Option<Stamp> {
+        let HeldSample { time, scope, kind, .. } = self.held[link];
+        let is_left = |it: &Stamp| {
+            (scope, kind) == (Scope::ALERT, Kind::Value)
+                && it.source() != better
+                && self.round_of(time, self.pace(link)) == Some(Round::AfterGap)
+        };
+        self.stored.newest.filter(|it| !it.is_marker() && !is_left(it))
+    }
+
     /// Returns whether a source has sent the series of a sample before it, and has not ended it.
     fn owes(&self, source: Slot, link: Link, resumed: Option<i64>) -> bool {
         let Some(newest) = self.series.newest_of(source) else { return false };
-        let is_open = self.stored.newest.is_some_and(|it| !it.is_marker());
+        let is_open = self.open_for(link, source).is_some();
         let mut later = self
             .held
             .chain(link)
@@ -589,7 +607,9 @@ impl Rule<'_> {
                 && !self.was_denied_after(own, stored)
         };
         let is_meant = || match (stored.is_marker(), stored.source() == own) {
-            (false, is_own) => is_own && self.has_own_times(link) && is_whole(),
+            (false, true) => self.has_own_times(link) && is_whole(),
+            // An alert that another source has left open begins anew.
+            (false, false) => scope == Scope::ALERT && !follows_value && is_whole(),
             (true, _) if follows_value => false,
             (true, true) => {
                 self.is_on_purpose(link, stored) && (self.is_opinion(link) || is_whole())

@@ -165,7 +165,10 @@ impl Scrapes {
             !it.is_marker() && (it.source() != question.better || !log.is_in_first_life())
         });
         // Two sources discover a target at the same moment, and scrape it up to a round apart.
-        if !is_open && log.has_scraped() && (log.began - pace.step..log.began).contains(&time) {
+        let was_there =
+            own.is_some_and(|it| it.began < log.began - pace.gap && it.newest().1 == Kind::Value);
+        let is_new = !is_open && !was_there && log.has_scraped();
+        if is_new && (log.began - pace.step..log.began).contains(&time) {
             return Presence::Scraped { resumed: None };
         }
         let (newest, kind) = log.newest();
@@ -186,10 +189,8 @@ impl Scrapes {
             Kind::StaleMarker if is_next(newest) => {
                 match own.map(|it| (it.newest(), it.last_good())) {
                     Some(((_, Kind::StaleMarker), good)) if good <= Some(newest) => in_last(),
-                    Some(((scrape, _), _)) if scrape <= newest => {
-                        Presence::Unknown(question.sample.source(), known_at)
-                    }
-                    Some(_) | None => Presence::Missed,
+                    Some(((scrape, _), _)) if scrape > newest => Presence::Missed,
+                    Some(_) | None => Presence::Unknown(question.sample.source(), known_at),
                 }
             }
             // Without an `up`, any shard may still bring a value that closes the hole.

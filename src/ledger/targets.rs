@@ -210,15 +210,14 @@ impl Targets {
         if !target.has_up() && sample.is_marker() {
             target.scrapes.iter_mut().for_each(|it| it.on_marker(sample));
         } else if !target.has_up() {
-            // A slow series must not bridge a failed scrape of the target.
-            let known = target
-                .scrapes
-                .first()
-                .filter(|it| scope != Scope::NO_TARGET && it.minute == target.minute);
-            let steps = known
-                .map(|it| it.steps)
-                .filter(|it| it.pace().min(steps.pace()) == it.pace())
-                .unwrap_or(steps);
+            // A slow series must not bridge a failed scrape of the target, nor an odd distance break good ones.
+            let is_certain = |it: Steps| it.is_confirmed() && it.is_exact();
+            let stays = |it: &&Scrapes| {
+                it.minute == target.minute && it.steps.pace().min(steps.pace()) == it.steps.pace()
+                    || is_certain(it.steps) && !is_certain(steps)
+            };
+            let known = target.scrapes.first().filter(|_| scope != Scope::NO_TARGET).filter(stays);
+            let steps = known.map_or(steps, |it| it.steps);
             target.on_scrape(
                 SeriesIndex::NONE,
                 sample.source(),

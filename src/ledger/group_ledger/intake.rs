@@ -327,17 +327,16 @@ impl Ledger {
     fn note_scraped(&mut self, index: RequestIndex, push: Push, oldest: Option<i64>, now: Millis) {
         let request = &mut self.held[index];
         let source = &mut self.sources[request.source];
-        // A request without such a sample has old timestamps alone, unless its shard is held up.
-        let is_held_up =
-            request.is_retry || source.backlog.awaited_until(push.position, now).is_some();
-        request.oldest_scraped = oldest.or(is_held_up.then_some(push.fingerprint.oldest));
+        // A request without such a sample has old timestamps alone, unless it is of a backlog.
+        let is_return = source.back_since == Some(push.fingerprint.oldest);
+        let is_old = request.is_retry || is_return || source.backlog.has_piled_up(push.position);
+        request.oldest_scraped = oldest.or(is_old.then_some(push.fingerprint.oldest));
         request
             .oldest_scraped
             .into_iter()
             .for_each(|it| source.scraped.on_push(it, push.tail, now));
         // A request without a scraped sample is dated by its source's newest sample and the time since that came.
         // That fails in a backlog, where another shard may be minutes ahead.
-        let is_old = request.is_retry || source.backlog.has_piled_up(push.position);
         let clock = source.reached.saturating_add_unsigned(now.since(source.reached_at).0);
         request.reached = oldest.unwrap_or(if is_old { i64::MIN } else { clock });
     }

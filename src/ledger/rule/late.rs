@@ -76,8 +76,15 @@ impl Rule<'_> {
                 Some(self.targets.presence(sample.scope, question))
                     .filter(|it| !matches!(it, Presence::Scraped { .. }))
             }
-            () => Some(Presence::Missed),
+            () => Some(self.awaited_up(link, newest).unwrap_or(Presence::Missed)),
         }
+    }
+
+    /// Returns the wait for the `up` that tells whether the promoted source's stored marker ends the series on purpose.
+    fn awaited_up(&self, link: Link, stored: Stamp) -> Option<Presence> {
+        let is_promoted = self.sources.speaker(stored.source(), stored.time()) == stored.source();
+        let scrape = (stored.is_marker() && is_promoted).then(|| self.scrape_of(link, stored));
+        scrape.filter(|it| matches!(it, Presence::Unknown(..)))
     }
 
     /// Returns whether a sample that is stored now ends a gap, or lies in one.

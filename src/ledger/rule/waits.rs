@@ -14,6 +14,7 @@ use super::{Next, Rule, lead_max};
 use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
 use crate::ledger::link::Link;
+use crate::ledger::scrapes::Presence;
 use crate::ledger::series::Stamp;
 use crate::ledger::sources::{Slot, Source, horizon};
 use crate::ledger::steps::Pace;
@@ -48,8 +49,7 @@ impl Rule<'_> {
                 )
         };
         let is_better = |other| is_down || self.sources[other].rank < self.sources[own].rank;
-        let gap_end =
-            pace.filter(|it| self.leaves_gap(link, *it)).map(|it| sample.time() - it.half());
+        let gap_end = pace.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
         // While the sources come back, one shard may have a hole that the source's first request had not.
         let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
         let own_hole = Some(sample.time()).filter(|it| is_return && *it > self.floor.whole_until);
@@ -81,6 +81,14 @@ impl Rule<'_> {
         };
         self.others(own)
             .find_map(|it| by_rounds(it).or_else(|| (!has_rounds).then(|| by_backlog(it))?))
+    }
+
+    /// Returns the latest time of a sample that would fill the gap before this one.
+    fn gap_end(&self, link: Link, pace: Pace) -> i64 {
+        // A failed `up` waits for the whole round after the stored one, and the series must follow the same scrape.
+        let stored = self.stored.value_time.filter(|_| self.targets.has_up(self.held[link].scope));
+        let time = self.held[link].time;
+        stored.map_or(i64::MIN, |it| (it + pace.gap).min(time - 1)).max(time - pace.half())
     }
 
     pub(super) fn awaited_by_marker(
@@ -171,6 +179,19 @@ impl Rule<'_> {
         })
     }
 
+    /// Waits for the `up` of a better standby, whose scrape would fill the round that `owing` lacks.
+    pub(super) fn waits_for_rival(&self, link: Link, owing: Slot, now: Millis) -> Option<Next> {
+        let has_up = self.targets.has_up(self.held[link].scope);
+        self.better_sources(link).filter(|it| has_up && *it != owing).find_map(|rival| {
+            match self.presence(link, rival, self.next_sample_of(rival, link)) {
+                Presence::Unknown(source, until) => {
+                    self.waits_for_scrapes(link, (source, until), now)
+                }
+                Presence::Scraped { .. } | Presence::Missed => None,
+            }
+        })
+    }
+
     /// Waits until all shards of a source have passed a time.
     pub(super) fn waits_for_scrapes(
         &self,
@@ -194,9 +215,11 @@ impl Rule<'_> {
         let due = self.due(link, pace).max(told);
         let end = self.wait_for(link, (slot, horizon), due, now).filter(|_| source.is_live)?;
         // The wait for a backlog can last for hours, and ends soon after that source goes on.
-        // Only the promoted source's own samples are in a hurry.
-        let is_promoted = self.sources.is_promoted(self.held[link.request].source);
-        let pause = if is_promoted {
+        // Only the promoted source's own samples are in a hurry, and its marker may stand behind this sample.
+        let is_behind = |it: Stamp| it.is_marker() && it.time() >= self.held[link].time;
+        let behind = self.series.newest().filter(|it| is_behind(*it)).map(Stamp::source);
+        let mut held_up = behind.chain([self.held[link.request].source]);
+        let pause = if held_up.any(|it| self.sources.is_promoted(it)) {
             UP_ASKED_EVERY
         } else {
             UP_ASKED_EVERY.max(Millis(step.unsigned_abs() / 4))
