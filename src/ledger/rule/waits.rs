@@ -13,10 +13,11 @@
 use super::{Next, Rule, lead_max};
 use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
+use crate::ledger::held::SHORT_CHAIN_MAX;
 use crate::ledger::link::Link;
 use crate::ledger::scrapes::Presence;
 use crate::ledger::series::Stamp;
-use crate::ledger::sources::{Slot, Source, horizon};
+use crate::ledger::sources::{BATCH_WAIT_MS, Slot, Source, horizon};
 use crate::ledger::steps::Pace;
 use crate::wire::remote_write::samples::Kind;
 
@@ -215,11 +216,15 @@ impl Rule<'_> {
         let due = self.due(link, pace).max(told);
         let end = self.wait_for(link, (slot, horizon), due, now).filter(|_| source.is_live)?;
         // The wait for a backlog can last for hours, and ends soon after that source goes on.
-        // Only the promoted source's own samples are in a hurry, and its marker may stand behind this sample.
-        let is_behind = |it: Stamp| it.is_marker() && it.time() >= self.held[link].time;
-        let behind = self.series.newest().filter(|it| is_behind(*it)).map(Stamp::source);
-        let mut held_up = behind.chain([self.held[link.request].source]);
-        let pause = if held_up.any(|it| self.sources.is_promoted(it)) {
+        // Only the promoted source's own samples are in a hurry. A marker behind this sample gets its `up` with the next batch.
+        let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
+        let is_new_marker = |it: Link| {
+            self.held[it].kind == Kind::StaleMarker
+                && now.since(self.held[it.request].arrived).0 <= BATCH_WAIT_MS.unsigned_abs()
+        };
+        let has_marker = self.series.newest().any(Stamp::is_marker);
+        let mut behind = self.held.chain(link).take(if has_marker { SHORT_CHAIN_MAX } else { 0 });
+        let pause = if is_promoted(link) || behind.any(|it| is_promoted(it) && is_new_marker(it)) {
             UP_ASKED_EVERY
         } else {
             UP_ASKED_EVERY.max(Millis(step.unsigned_abs() / 4))
