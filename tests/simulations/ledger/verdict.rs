@@ -494,6 +494,7 @@ impl<'w> Witness<'w> {
                 _ if at + 1 == ticks.len() && !is_later => Some(Limit::FirstOrLastScrape),
                 Outcome::Good => self.lost_on_the_way(replica, at),
                 Outcome::Skipped if is_rule => self.lost_on_the_way(replica, at),
+                Outcome::Failed if self.begins_ahead_of_up(replica, at) => Some(Limit::BeginLost),
                 Outcome::Failed | Outcome::Unloaded | Outcome::Skipped => None,
             }
         };
@@ -505,6 +506,17 @@ impl<'w> Witness<'w> {
                 .filter(|(_, it)| (it.time - sample.time).abs() <= reach);
             near.into_iter().find_map(|(at, _)| of_tick(replica, at))
         })
+    }
+
+    /// Returns whether a replica begins the series right after a failed scrape, and has delivered that before the `up` = 0.
+    fn begins_ahead_of_up(&self, replica: usize, at: usize) -> bool {
+        let (ticks, place) = (self.ticks(replica), self.number % SERIES_OF_TARGET);
+        let taken = |series: &SeriesRecord, tick: &Tick| {
+            Some(series.taken.get(&Sample { time: tick.time, replica, is_marker: false })?.taken)
+        };
+        let begins = ticks.get(at + 1).and_then(|it| taken(self.series, it));
+        ticks[..at].last().is_some_and(|it| it.outcome == Outcome::Good && !it.has[place])
+            && begins.zip(taken(self.up(), &ticks[at])).is_some_and(|(begins, up)| begins <= up)
     }
 
     /// Returns whether a sample's replica was lost, or has lost its next samples, before it could show that it goes on.
