@@ -1671,3 +1671,29 @@ fn after_an_outage_a_rule_with_an_offset_holds_up_no_scraped_sample_for_another_
     let facts = scene.ledger.explain(SeriesId(9), scene.now).expect("the series is known");
     assert!(facts.waiting.is_empty() && facts.stored.is_none(), "{facts:?}");
 }
+
+#[test]
+fn a_standby_waits_for_the_series_of_a_good_scrape_at_the_very_begin_of_its_round() {
+    let mut scene = scraped_scene(OutOfOrder::Refused);
+    scene.deliver(A, &[Sample { kind: Kind::Down, ..up(48) }, ended(scraped(7, 48))]);
+    scene.deliver(B, &[up(52), scraped(7, 52)]);
+    scene.deliver(A, &[up(62), Sample { kind: Kind::Down, ..up(78) }]);
+    scene.drain_at(79);
+    scene.deliver(B, &[up(72), scraped(7, 72)]);
+    scene.drain_at(80);
+    assert_eq!(scene.deliver(A, &[scraped(7, 62)]), 1);
+}
+
+#[test]
+fn a_series_of_a_fill_runs_over_by_one_round_at_most() {
+    let mut scene = scraped_scene(OutOfOrder::Refused);
+    scene.deliver(A, &[Sample { kind: Kind::Down, ..up(48) }]);
+    for second in [47, 63, 79] {
+        scene.deliver(B, &[up(second), scraped(8, second)]);
+        scene.deliver(A, &[up(second + 17)]);
+    }
+    scene.deliver(A, &[scraped(8, 95)]);
+    let facts = scene.ledger.explain(SeriesId(8), scene.now).expect("the series is known");
+    scene.drain_at(200);
+    assert_eq!(scene.ledger.take_orphans().len(), 1, "{facts:?}");
+}

@@ -371,7 +371,13 @@ impl Rule<'_> {
         if !self.owes(better, link, resumed) {
             // A series that a fill has begun is ended, unless the better source takes it up with its next scrape.
             let step = self.pace(link).map_or(0, |it| it.step);
-            let is_taken_up = next.is_some_and(|it| it.time() <= sample.time() + step);
+            // A fill in the round of the first good scrape has run over by one round already.
+            let first = resumed.filter(|_| self.targets.has_up(self.held[link].scope));
+            let has_run_over = open
+                .zip(first)
+                .is_some_and(|(it, first)| (1..=step / 2).contains(&(first - it.time())));
+            let is_taken_up =
+                !has_run_over && next.is_some_and(|it| it.time() <= sample.time() + step);
             let ends = open.and_then(|stored| self.orphan_end(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
             // When the wait ends, a good `up` still decides. Other series of the source are no such evidence.

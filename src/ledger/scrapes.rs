@@ -165,8 +165,10 @@ impl Scrapes {
             !it.is_marker() && (it.source() != question.better || !log.is_in_first_life())
         });
         // Two sources discover a target at the same moment, and scrape it up to a round apart.
-        let was_there =
-            own.is_some_and(|it| it.began < log.began - pace.gap && it.newest().1 == Kind::Value);
+        // Not so a standby that has had it for longer, and whose failed scrape has ended the series.
+        let was_there = question.stored.is_some_and(Stamp::is_marker)
+            && own
+                .is_some_and(|it| it.began < log.began - pace.gap && it.newest().1 == Kind::Value);
         let is_new = !is_open && !was_there && log.has_scraped();
         if is_new && (log.began - pace.step..log.began).contains(&time) {
             return Presence::Scraped { resumed: None };

@@ -41,13 +41,10 @@ impl Rule<'_> {
         let has_taken_over = self.stored.newest.is_some_and(|it| it.is_value_of(own));
         let is_recent =
             |time: i64| pace.is_none_or(|it| horizon(time + it.gap, step) > sample.time());
+        let round_begin = (round_end - step).min(sample.time() - step / 2);
         let sends = |other| {
             self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it.time()))
-                || self.targets.has_scraped_since(
-                    self.held[link].scope,
-                    other,
-                    sample.time() - step / 2,
-                )
+                || self.targets.has_scraped_since(self.held[link].scope, other, round_begin)
         };
         let is_better = |other| is_down || self.sources[other].rank < self.sources[own].rank;
         let gap_end = pace.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
