@@ -382,6 +382,8 @@ fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
         // Live requests wait for their turn meanwhile.
         assert_eq!(light.ask(&write("l", 1, Protocol::V1, start + 20_600, 2.0)).status, 204);
         await_hand_overs(&rig.proxy, 1);
+        // The live request was acknowledged, and is no part of the hand-over.
+        until("the live one is sent on", || stored(&constant).contains(&(start + 20_600, 2.0)));
         let of_heavy = (0..5).map(|scrape| (start + scrape * 1000, 1.0));
         let of_light = (4..21).map(|scrape| (start + scrape * 1000 + 600, 2.0));
         assert_eq!(stored(&constant), of_heavy.chain(of_light).collect::<Vec<_>>());
