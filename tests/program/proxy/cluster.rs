@@ -148,12 +148,14 @@ fn when_the_leader_goes_the_other_takes_over_and_the_promoted_source_stays() {
             let at = start + scrape * 1000;
             // The heavier source is new, and has to wait.
             let standby = clients[1].ask(&write("b", 0, Protocol::V1, at + 300, 2.0));
-            assert_eq!(standby.status, 204, "{scrape}: {}", String::from_utf8_lossy(&standby.body));
-            assert_eq!(
-                clients[0].ask(&write("a", 1, Protocol::V1, at, 1.0)).status,
-                204,
-                "{scrape}"
-            );
+            for answer in [standby, clients[0].ask(&write("a", 1, Protocol::V1, at, 1.0))] {
+                assert_eq!(
+                    answer.status,
+                    204,
+                    "{scrape}: {}",
+                    String::from_utf8_lossy(&answer.body)
+                );
+            }
             std::thread::sleep(Duration::from_millis(50));
         }
         stopping.join().expect("it stops");
