@@ -213,7 +213,8 @@ impl Rule<'_> {
         let due = self.due(link, pace).max(told);
         let end = self.wait_for(link, (slot, horizon), due, now).filter(|_| source.is_live)?;
         // The wait for a backlog can last for hours, and ends soon after that source goes on.
-        // Only the promoted source's own samples are in a hurry. A marker behind this sample gets its `up` with the next batch.
+        // Only the promoted source's own samples are in a hurry. Its marker behind this sample gets
+        // its `up` with the next batch.
         let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
         let is_new_marker = |it: Link| {
             self.held[it].kind == Kind::StaleMarker
