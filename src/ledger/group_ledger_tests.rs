@@ -284,7 +284,6 @@ fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
 
 #[test]
 fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
-    let alert = |second| Sample { role: Role::Alert, ..sample(7, second) };
     for last_scrape in 33..48 {
         let mut scene = Scene::empty();
         let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
@@ -1559,19 +1558,28 @@ fn a_standby_that_has_had_a_target_for_long_fills_the_round_before_the_first_scr
     assert_eq!(scene.counts(B).filled, 12);
 }
 
-#[test]
-fn an_alert_that_the_source_before_has_left_open_fires_again_at_once() {
-    let alert = |second| Sample { role: Role::Alert, ..sample(7, second) };
+fn alert(second: i64) -> Sample {
+    Sample { role: Role::Alert, ..sample(7, second) }
+}
+
+/// Ten rounds, in the first three of which `b` is promoted. `a` sends only its `up`.
+fn scene_of_b_promoted_first(request_of_b: impl Fn(i64) -> Vec<Sample>) -> Scene {
     let mut scene = Scene::empty();
     let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
     scene.ledger.on_election(&[B, A].map(source));
     for second in (0..160).step_by(16) {
         scene.deliver(A, &[up(second)]);
-        scene.deliver(B, &[if second <= 32 { alert(second + 4) } else { up(second + 4) }]);
+        scene.deliver(B, &request_of_b(second + 4));
         if second == 32 {
             scene.elect([true, true]);
         }
     }
+    scene
+}
+
+#[test]
+fn an_alert_that_the_source_before_has_left_open_fires_again_at_once() {
+    let mut scene = scene_of_b_promoted_first(|it| vec![if it <= 36 { alert(it) } else { up(it) }]);
     assert_eq!(scene.deliver(A, &[up(160), alert(160)]), 2);
 }
 
@@ -1588,17 +1596,7 @@ fn the_promoted_sources_marker_behind_a_standbys_goes_within_a_second_of_its_up(
 
 #[test]
 fn a_standby_does_not_fill_an_alert_that_it_left_open_when_it_was_promoted() {
-    let alert = |second| Sample { role: Role::Alert, ..sample(7, second) };
-    let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
-    scene.ledger.on_election(&[B, A].map(source));
-    for second in (0..160).step_by(16) {
-        scene.deliver(A, &[up(second)]);
-        scene.deliver(B, &[up(second + 4), alert(second + 4)]);
-        if second == 32 {
-            scene.elect([true, true]);
-        }
-    }
+    let mut scene = scene_of_b_promoted_first(|it| vec![up(it), alert(it)]);
     scene.deliver(A, &[up(160), alert(160)]);
     scene.drain_at(300);
     assert_eq!(scene.counts(B).filled, 0);
