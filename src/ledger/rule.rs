@@ -525,11 +525,13 @@ impl Rule<'_> {
 
     /// Returns whether a stale marker gives way to another source's value. Only a better source overrules a good scrape.
     fn goes_on(&self, link: Link) -> bool {
-        let is_better = |source| self.better_sources(link).any(|it| it == source);
-        self.has_value_after(link, |_| true)
-            && !self.held[link.request].is_own
-            && (self.scrape_of(link, self.held.stamp(link)) == Presence::Missed
-                || self.has_value_after(link, is_better))
+        match self.scrape_of(link, self.held.stamp(link)) {
+            _ if self.held[link.request].is_own => false,
+            Presence::Missed => self.has_value_after(link, |_| true),
+            Presence::Scraped { .. } | Presence::Unknown(..) => self
+                .better_sources(link)
+                .any(|better| self.has_value_after(link, |it| it == better)),
+        }
     }
 
     /// Returns whether one of some other sources has a value in the round that a stale marker would end.
