@@ -1695,3 +1695,19 @@ fn a_series_of_a_fill_runs_over_by_one_round_at_most() {
     scene.drain_at(200);
     assert_eq!(scene.ledger.take_orphans().len(), 1, "{facts:?}");
 }
+
+#[test]
+fn a_rule_that_the_promoted_source_has_ended_between_two_scrapes_stays_ended_when_that_is_lost() {
+    let mut scene = Scene::empty();
+    for second in [0, 16, 32] {
+        scene.deliver(A, &[up(second), scraped(7, second + 10)]);
+        scene.deliver(B, &[up(second + 4), scraped(7, second + 11)]);
+    }
+    scene.deliver(A, &[up(48), ended(scraped(7, 58))]);
+    scene.deliver(B, &[up(52), scraped(7, 59)]);
+    scene.drain_at(80);
+    scene.elect([false, true]);
+    scene.drain_at(200);
+    let stored = scene.ledger.explain(SeriesId(7), scene.now).and_then(|it| it.stored);
+    assert_eq!((scene.counts(B).stored, scene.counts(B).filled), (0, 0), "{stored:?}");
+}

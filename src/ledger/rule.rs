@@ -323,6 +323,9 @@ impl Rule<'_> {
                         None => break,
                     }
                 }
+                Presence::Unknown(..) if self.has_ended_in_round(link, better) => {
+                    return Some(passed);
+                }
                 Presence::Unknown(source, until) => {
                     match self.waits_for_scrapes(link, (source, until), now) {
                         Some(waits) => return Some(waits),
@@ -342,6 +345,16 @@ impl Rule<'_> {
         (is_overruled || self.better_sources(link).next().is_none() && !self.do_all_agree(link))
             .then_some(())?;
         self.waits_for_scrapes(link, (own, until), now).or(is_overruled.then_some(passed))
+    }
+
+    /// Returns whether a better source's stored stale marker is of a sample's round, and ends the series on purpose.
+    /// A rule runs between the scrapes of the target that it names, so those may not tell yet.
+    fn has_ended_in_round(&self, link: Link, better: Slot) -> bool {
+        self.stored.newest.zip(self.pace(link)).is_some_and(|(stored, pace)| {
+            stored.source() == better
+                && Round::of(self.held[link].time, stored.time(), pace) == Round::Stored
+                && self.is_on_purpose(link, stored)
+        })
     }
 
     /// Returns whether a sample's source has sent a value of the series after a better source's `next` sample.
