@@ -129,6 +129,16 @@ fn second(began_ms: &OnceLock<i64>) -> i64 {
 }
 
 fn serve(stream: TcpStream, jobs: &[Job], began_ms: &OnceLock<i64>) -> io::Result<()> {
+    serve_pages(stream, |path| {
+        let path: Vec<&str> = path.split('/').collect();
+        let job = jobs.iter().find(|job| job.name == path[1]).expect("a known job");
+        let [target, replica] = [path[2], path[3]].map(|it| it.parse().expect("a number"));
+        job.answers(target, replica, second(began_ms)).then(page)
+    })
+}
+
+/// Answers each scrape with the page of its path, or with 503 if there is none.
+pub fn serve_pages(stream: TcpStream, page: impl Fn(&str) -> Option<String>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let mut head = String::new();
@@ -137,12 +147,9 @@ fn serve(stream: TcpStream, jobs: &[Job], began_ms: &OnceLock<i64>) -> io::Resul
                 return Ok(());
             }
         }
-        let path: Vec<&str> = head.split(' ').nth(1).expect("a path").split('/').collect();
-        let job = jobs.iter().find(|job| job.name == path[1]).expect("a known job");
-        let [target, replica] = [path[2], path[3]].map(|it| it.parse().expect("a number"));
-        let (status, body) = match job.answers(target, replica, second(began_ms)) {
-            true => ("200 OK", page()),
-            false => ("503 Service Unavailable", String::new()),
+        let (status, body) = match page(head.split(' ').nth(1).expect("a path")) {
+            Some(page) => ("200 OK", page),
+            None => ("503 Service Unavailable", String::new()),
         };
         let answer = format!(
             "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\n\

@@ -6,8 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, BufRead, BufReader, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,6 +19,7 @@ use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::proxy::{Place, Proxy};
 use crate::recorder::{Labels, REPLICA_LABEL, Recorder};
+use crate::scenes::serve_pages;
 use crate::stage::{arrived, note};
 use crate::target::now_ms;
 
@@ -67,26 +67,6 @@ fn page(path: &str, now: i64) -> Option<String> {
     Some(page)
 }
 
-fn serve(stream: TcpStream) -> io::Result<()> {
-    let mut stream = BufReader::new(stream);
-    loop {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            if stream.read_line(&mut head)? == 0 {
-                return Ok(());
-            }
-        }
-        let page = page(head.split(' ').nth(1).expect("a path"), now_ms());
-        let (status, body) =
-            page.map_or(("503 Service Unavailable", String::new()), |it| ("200 OK", it));
-        let head = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\r\n",
-            body.len()
-        );
-        stream.get_mut().write_all((head + &body).as_bytes())?;
-    }
-}
-
 fn config(replica: usize, exporter: SocketAddr, rules: &str, writes: &[SocketAddr]) -> String {
     let mut config = format!(
         "global:\n  scrape_interval: {INTERVAL_MS}ms\n  evaluation_interval: {INTERVAL_MS}ms\n  \
@@ -126,8 +106,11 @@ fn await_push(recorder: &Recorder, replica: usize) {
 #[test]
 fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the_status_is_quiet() {
     let (dir, local) = (fresh_dir("twin"), || SocketAddr::new(LOCAL, free_port()));
-    let (exporter, rules, stored_at) =
-        (Listener::open(LOCAL, serve), dir.join("rules.yml"), local());
+    let (exporter, rules, stored_at) = (
+        Listener::open(LOCAL, |stream| serve_pages(stream, |path| page(path, now_ms()))),
+        dir.join("rules.yml"),
+        local(),
+    );
     fs::write(&rules, RULES).expect("a file for the rules");
     // The direct copy keeps its replica label, so one storage has room for both.
     let storage = Prometheus::start_storage(&dir, stored_at.port());
