@@ -31,6 +31,8 @@ enum Limit {
     Uneven,
     /// A replica had delivered only some buckets of a scrape: for good, or as it began or resumed the series.
     PartOfScrape,
+    /// A replica has read a value more than half an interval after the time that it has given the sample.
+    ReadLate,
 }
 
 /// The records and events of a run.
@@ -158,7 +160,8 @@ impl SceneVerdict {
         let values: Vec<&Recorded> = values.collect();
         if [COUNTER, BUCKET].contains(&series.name()) {
             for two in values.windows(2).filter(|two| two[1].value() < two[0].value()) {
-                self.note(series, None, &("the counter falls", two));
+                let limit = series.is_read_late(two[0]).then_some(Limit::ReadLate);
+                self.note(series, limit, &("the counter falls", two));
             }
         }
         for down in values.iter().filter(|it| series.name() == "up" && it.value() == 0.0) {
@@ -286,6 +289,11 @@ impl<'w> Witness<'w> {
 
     fn jitter_at(&self, time: i64) -> i64 {
         JITTER_MIN_MS + self.deviation_at(time).min(self.interval_ms() / 10)
+    }
+
+    /// The value of a counter is the time at which its target has answered.
+    fn is_read_late(&self, sample: &Recorded) -> bool {
+        sample.value() as i64 - sample.time > self.interval_ms() / 2
     }
 
     /// Returns whether a sample, or its replica's second one, was still in a batch when a later one was stored.
