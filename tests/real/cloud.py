@@ -171,7 +171,9 @@ def roles():
     if not flask.g.owner and request.form.get("WebIdentityToken") != WORKLOAD_TOKEN:
         return "SignatureDoesNotMatch", 403
     host = "https://sts.amazonaws.com"
-    xml = sts.post("/", base_url=host, data=request.get_data(), content_type=request.content_type).text
+    # Each request has a thread, and they share the client.
+    with lock:
+        xml = sts.post("/", base_url=host, data=request.get_data(), content_type=request.content_type).text
     key, *flask.g.issued = (re.search(f"<{it}>(.*?)<", xml)[1] for it in ("AccessKeyId", "SecretAccessKey", "SessionToken"))
     keys[key] = (*flask.g.issued, request.form["RoleArn"].rsplit("/")[-1])
     return xml

@@ -44,7 +44,7 @@ fn write_by(
     let entries = |way: &str| -> String {
         let entry = |(number, (url, keys, _)): (usize, &Stanza<'_>)| {
             format!(
-                "- {{name: e{number}, url: '{url}/{way}/a%20b:{number}?z=1&a=%2F', headers: {{X-Scope-OrgID: t}}, {keys}}}\n"
+                "- {{name: e{number}, url: '{url}/{name}/{way}/a%20b:{number}?z=1&a=%2F', headers: {{X-Scope-OrgID: t}}, {keys}}}\n"
             )
         };
         stanzas.iter().enumerate().map(entry).collect()
@@ -76,7 +76,8 @@ fn write_by(
     );
     let ways = &["through", "direct"][..1 + usize::from(is_compared)];
     let stored = |requests: &[Value], way: &str, number: usize| {
-        let path = format!("/store/{way}/a b:{number}");
+        // The stand-ins may still be noting requests of the last call, which has another name.
+        let path = format!("/store/{name}/{way}/a b:{number}");
         let is_first_try = |it: &&Value| it["headers"]["retry-attempt"].is_null();
         requests.iter().filter(is_first_try).find(|it| it["path"] == path).cloned()
     };
