@@ -75,11 +75,10 @@ impl SceneVerdict {
     pub fn of(world: &World) -> SceneVerdict {
         let mut verdict = SceneVerdict::default();
         for (labels, delivered) in &world.delivered {
-            let pushed = world.pushed.get(labels).map_or(&[][..], Vec::as_slice);
             // A sample may be delivered before its push is answered and recorded.
             let judged = delivered.iter().filter(|it| it.time < world.period.end);
             let is_wrong = |it: &&Recorded| {
-                it.replica.is_some() || it.status == 400 || origin(it, pushed).is_none()
+                it.replica.is_some() || it.status == 400 || world.origin(labels, it).is_none()
             };
             let wrong = judged.filter(is_wrong);
             let wrong =
@@ -98,7 +97,8 @@ impl SceneVerdict {
             }
         }
         for counter in all.iter().filter(|it| it.name() == COUNTER) {
-            let of_target = |name| all.iter().filter(move |it| it.is_beside(counter, name));
+            let of_target =
+                |name| all.iter().filter(move |it| is_of_target(it.labels, counter.labels, name));
             match (counter.is_relabelled(), counter.labels.contains_key("team")) {
                 (false, _) => verdict.judge_buckets(of_target(BUCKET).collect(), &world.period),
                 (true, false) => verdict.judge_sum(of_target(COUNTER).collect(), &world.period),
@@ -116,10 +116,19 @@ impl SceneVerdict {
         assert!(self.limits.values().sum::<usize>() <= stored / 20, "{self}");
     }
 
-    fn note(&mut self, series: &Witness, limit: Option<Limit>, what: &dyn fmt::Debug) {
+    fn note(
+        &mut self,
+        series: &[&Witness],
+        time: i64,
+        limit: Option<Limit>,
+        what: &dyn fmt::Debug,
+    ) {
         match limit {
             Some(limit) => *self.limits.entry(limit).or_default() += 1,
-            None => self.faults.push(format!("{:?}: {what:?}", series.labels)),
+            None => {
+                let histories: String = series.iter().map(|it| it.history_around(time)).collect();
+                self.faults.push(format!("{what:?}, in milliseconds from {time}:{histories}"));
+            }
         }
     }
 
@@ -150,10 +159,7 @@ impl SceneVerdict {
                 }
             };
             if period.contains(&sample.time) {
-                let is_near = |it: &&Recorded| (it.time - sample.time).abs() <= 2 * BATCH_WAIT_MS;
-                let near = series.pushed.iter().filter(is_near);
-                let pushes = near.map(|it| (it.replica, it.time, it.status, it.answered_ms));
-                self.note(series, limit, &(finding, pushes.collect::<Vec<_>>()));
+                self.note(&[series], sample.time, limit, &finding);
             }
         }
         let values = series.stored.iter().filter(|it| period.contains(&it.time) && !it.is_marker());
@@ -161,7 +167,7 @@ impl SceneVerdict {
         if [COUNTER, BUCKET].contains(&series.name()) {
             for two in values.windows(2).filter(|two| two[1].value() < two[0].value()) {
                 let limit = series.is_read_late(two[0]).then_some(Limit::ReadLate);
-                self.note(series, limit, &("the counter falls", two));
+                self.note(&[series], two[1].time, limit, &("the counter falls", two));
             }
         }
         for down in values.iter().filter(|it| series.name() == "up" && it.value() == 0.0) {
@@ -169,7 +175,7 @@ impl SceneVerdict {
             let is_up = |it: &&Recorded| it.value() == 1.0 && (it.time - down.time).abs() < reach;
             if let Some(up) = series.acknowledged.iter().find(is_up) {
                 let limit = series.limit_of(for_judge(up), lost);
-                self.note(series, limit, &("down, though a replica reached it", down, up));
+                self.note(&[series], down.time, limit, &"down, though a replica reached it");
             }
         }
     }
@@ -182,7 +188,7 @@ impl SceneVerdict {
                 let is_part =
                     buckets.iter().any(|it| it.scrapes_near(time) != buckets[0].scrapes_near(time));
                 let limit = is_part.then_some(Limit::PartOfScrape);
-                self.note(buckets[0], limit, &("buckets out of order", time, values));
+                self.note(&buckets, time, limit, &("buckets out of order", values));
             }
         }
     }
@@ -209,7 +215,7 @@ impl SceneVerdict {
                  and has a pause of {longest_ms} ms",
                 versions.len()
             );
-            self.note(versions[0], None, &what);
+            self.note(&versions, period.end, None, &what);
         }
     }
 }
@@ -225,6 +231,29 @@ impl fmt::Display for SceneVerdict {
 type LostSpan = (usize, Range<i64>);
 
 impl World<'_> {
+    /// Finds the push of a delivered sample. A stale marker that the proxy has made stands for a replica's good
+    /// scrape without the series, less than an interval away.
+    fn origin(&self, labels: &Labels, delivered: &Recorded) -> Option<Recorded> {
+        let pushed = self.pushed.get(labels)?;
+        let is_same = |it: &&Recorded| (it.time, it.bits) == (delivered.time, delivered.bits);
+        if let found @ Some(_) = pushed.iter().find(is_same) {
+            return found.copied();
+        }
+        let (_, ups) = self.pushed.iter().find(|(it, _)| is_of_target(it, labels, "up"))?;
+        let lacks_series = |up: &&Recorded| {
+            let is_its = |it: &Recorded| (it.replica, it.time) == (up.replica, up.time);
+            up.value() == 1.0
+                && (up.time - delivered.time).abs() < self.job(labels).scrape_seconds * 1000
+                && !pushed.iter().any(|it| is_its(it) && !it.is_marker())
+        };
+        let up = ups.iter().find(lacks_series).filter(|_| delivered.is_marker())?;
+        Some(Recorded { replica: up.replica, ..*delivered })
+    }
+
+    fn job(&self, labels: &Labels) -> &Job {
+        self.jobs.iter().find(|job| job.name == labels["job"]).expect("a known job")
+    }
+
     fn lost_spans(&self) -> Vec<LostSpan> {
         let span = |&(replica, start_ms): &(usize, i64)| {
             let own = self.pushed.values().flatten().filter(|it| it.replica == Some(replica));
@@ -239,12 +268,12 @@ impl World<'_> {
 
 impl<'w> Witness<'w> {
     fn of(world: &'w World, labels: &'w Labels) -> Witness<'w> {
-        let job = world.jobs.iter().find(|job| job.name == labels["job"]).expect("a known job");
+        let job = world.job(labels);
         let mut pushed = world.pushed[labels].clone();
         pushed.sort_by_key(|it| (it.time, it.replica));
         let delivered = world.delivered.get(labels).into_iter().flatten();
         let stored = delivered.filter(|it| it.is_acknowledged());
-        let stored = stored.filter_map(|it| origin(it, &pushed)).collect();
+        let stored = stored.filter_map(|it| world.origin(labels, it)).collect();
         let (interval, mut last) = (job.scrape_seconds * 1000, BTreeMap::new());
         let deviations = pushed.iter().filter_map(|it| {
             let rest = (it.time - last.insert(it.replica, it.time)?) % interval;
@@ -263,6 +292,25 @@ impl<'w> Witness<'w> {
         Witness { labels, job, pushed, acknowledged, stored, deviations }
     }
 
+    /// Lists the pushes near a time, as `b-163!>840:204*`: replica, time, `!` for a stale marker, the time and the
+    /// status of the answer, and `*` if the sample is stored.
+    fn history_around(&self, time: i64) -> String {
+        let near = self.pushed.iter().filter(|it| (it.time - time).abs() <= 2 * BATCH_WAIT_MS);
+        let pushes = near.map(|it| {
+            let is_stored = self.stored.iter().any(|other| for_judge(other) == for_judge(it));
+            format!(
+                " {}{:+}{}>{}:{}{}",
+                ["a", "b"][for_judge(it).replica],
+                it.time - time,
+                if it.is_marker() { "!" } else { "" },
+                it.answered_ms - time,
+                it.status,
+                if is_stored { "*" } else { "" },
+            )
+        });
+        format!("\n  {:?}:{}", self.labels, pushes.collect::<String>())
+    }
+
     fn name(&self) -> &str {
         &self.labels["__name__"]
     }
@@ -273,12 +321,6 @@ impl<'w> Witness<'w> {
 
     fn is_relabelled(&self) -> bool {
         matches!(self.job.scene, Scene::Relabelled(_)) && [COUNTER, BUCKET].contains(&self.name())
-    }
-
-    /// Returns whether this series has this name, and the target of `other`.
-    fn is_beside(&self, other: &Witness, name: &str) -> bool {
-        self.name() == name
-            && ["job", "instance"].iter().all(|it| self.labels[*it] == other.labels[*it])
     }
 
     fn deviation_at(&self, time: i64) -> i64 {
@@ -361,9 +403,9 @@ impl<'w> Witness<'w> {
     }
 }
 
-/// Finds the push of a delivered sample.
-fn origin(delivered: &Recorded, pushed: &[Recorded]) -> Option<Recorded> {
-    pushed.iter().find(|it| (it.time, it.bits) == (delivered.time, delivered.bits)).copied()
+/// Returns whether a series has this name, and the target of `other`.
+fn is_of_target(series: &Labels, other: &Labels, name: &str) -> bool {
+    series["__name__"] == name && ["job", "instance"].iter().all(|it| series[*it] == other[*it])
 }
 
 fn for_judge(pushed: &Recorded) -> Sample {
