@@ -1711,3 +1711,39 @@ fn a_rule_that_the_promoted_source_has_ended_between_two_scrapes_stays_ended_whe
     let stored = scene.ledger.explain(SeriesId(7), scene.now).and_then(|it| it.stored);
     assert_eq!((scene.counts(B).stored, scene.counts(B).filled), (0, 0), "{stored:?}");
 }
+
+#[test]
+fn a_scrape_that_one_shard_has_stored_before_a_promotion_is_stored_whole() {
+    // The standby's scrape lies before and after the one that is stored in part.
+    for second in [46, 52] {
+        let mut scene = scraped_scene(OutOfOrder::Refused);
+        scene.deliver(A, &[up(48)]);
+        let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+        scene.ledger.on_election(&[B, A].map(source));
+        scene.deliver(B, &[up(second), scraped(7, second)]);
+        scene.deliver(A, &[scraped(7, 48)]);
+        assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (8, 0), "{second}");
+        assert_eq!(scene.deliver(B, &[up(second + 16), scraped(7, second + 16)]), 2);
+    }
+}
+
+#[test]
+fn a_series_that_a_standby_has_taken_over_waits_for_a_shard_that_is_behind() {
+    let mut scene = Scene::empty();
+    for second in (4..=100).step_by(16) {
+        scene.deliver(A, &[Sample { target: TargetId(2), series: SeriesId(2), ..up(second - 4) }]);
+        scene.deliver(B, &[up(second), scraped(7, second)]);
+        scene.drain_at(second as u64 + 11);
+    }
+    scene.elect([false, true]);
+    scene.drain_at(112);
+    scene.elect([true, true]);
+    let stored = scene.counts(B).stored;
+    // The promoted source has discovered the target, and the shard with its `up` is a minute behind.
+    scene.deliver(A, &[up(64), scraped(7, 64)]);
+    scene.deliver(B, &[up(116), scraped(7, 116)]);
+    assert_eq!((stored, scene.counts(B).stored), (14, 14));
+    scene.deliver(A, &[80, 96, 112].map(|it| [up(it), scraped(7, it)]).concat());
+    scene.drain_at(200);
+    assert_eq!(scene.counts(B).stored, 14);
+}

@@ -278,10 +278,8 @@ impl Rule<'_> {
                     self.held[*it].kind != Kind::StaleMarker && !self.is_of_stored_round(*it)
                 });
                 let rank = |it: &Link| {
-                    (
-                        self.held[*it].kind == Kind::Down,
-                        self.sources[self.held[it.request].source].rank,
-                    )
+                    let HeldSample { time, kind, .. } = self.held[*it];
+                    (kind == Kind::Down, self.sources.rank_at(self.held[it.request].source, time))
                 };
                 let best = values.fold(oldest, |best, it| std::cmp::min_by_key(best, it, rank));
                 (best, self.awaited_by_value(best, end, pace, now))

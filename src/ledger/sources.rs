@@ -310,6 +310,13 @@ impl Sources {
         }
     }
 
+    /// Orders the sources for a sample of this time, the best first. A promotion does not change the order of older
+    /// samples: some shards have stored those scrapes already, and the others have to follow.
+    pub fn rank_at(&self, slot: Slot, time: i64) -> usize {
+        let was_promoted = !self.is_promoted(slot) && self.speaker(slot, time) == slot;
+        if was_promoted { 0 } else { self[slot].rank.saturating_add(1) }
+    }
+
     /// Returns whether no live source of its seat is better.
     pub fn is_promoted(&self, slot: Slot) -> bool {
         self[slot].replicas.first().is_none_or(|best| self[*best].rank > self[slot].rank)

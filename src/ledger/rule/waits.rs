@@ -39,14 +39,19 @@ impl Rule<'_> {
         let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
         // A source that has taken a series over does not wait each round for one that has stopped sending it.
         let has_taken_over = self.stored.newest.is_some_and(|it| it.is_value_of(own));
-        let is_recent =
-            |time: i64| pace.is_none_or(|it| horizon(time + it.gap, step) > sample.time());
+        // A source that is behind has not stopped.
+        let is_recent = |last: Stamp| {
+            let reached =
+                self.sources[last.source()].front().unwrap_or(i64::MAX).min(sample.time());
+            pace.is_none_or(|it| horizon(last.time() + it.gap, step) > reached)
+        };
         let round_begin = (round_end - step).min(sample.time() - step / 2);
         let sends = |other| {
-            self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it.time()))
+            self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it))
                 || self.targets.has_scraped_since(self.held[link].scope, other, round_begin)
         };
-        let is_better = |other| is_down || self.sources[other].rank < self.sources[own].rank;
+        let rank = self.sources.rank_at(own, sample.time());
+        let is_better = |other| is_down || self.sources.rank_at(other, round_begin) < rank;
         let gap_end = pace.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
         // While the sources come back, one shard may have a hole that the source's first request had not.
         let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
