@@ -29,24 +29,34 @@
 //! The scrapes are those that a source has sent, and not the stored `up`. A stored one is known only after the endpoints'
 //! answer, so each stale marker would wait for a round trip, and a catch-up would take twice as many.
 //!
+//! # Waits
+//!
+//! A sample waits for each live source that may still bring
+//! * a better one in this round,
+//! * any one that would fill the gap before it,
+//! * or, if it is a stale marker, any one that shows that the series goes on.
+//!
+//! A standby's sample also waits until the scrapes of the better sources are known.
+//!
+//! The wait ends after `--hold-window`, unless the endpoints are the reason why the source is
+//! [behind](crate::ledger::backlog). A source that lags by more than that for other reasons is not awaited at all.
+//!
 //! # Beside the rule
 //!
 //! A [counter](super::counters) that each source counts for itself is not filled. It stays with its *owner*, the source
 //! of its newest stored sample, until that has been away for a whole window.
 //!
-//! `rule/waits.rs` says for whom a chosen sample waits, and how long. `rule/late.rs` is about samples that the series
-//! has gone past, or that lie below the [`Floor`] of a ledger that begins.
+//! A sample that its series has gone past is covered, unless it is *late*: the first of a round in a gap. That goes at
+//! once where the endpoints can take it, and is counted as lost elsewhere. See also [`Floor`].
 
-mod late;
-mod waits;
-
+use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::time::Millis;
 use crate::ledger::gaps::Gaps;
 use crate::ledger::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX, State};
 use crate::ledger::link::Link;
 use crate::ledger::scrapes::{Presence, Question};
 use crate::ledger::series::{Series, Stamp, Stored};
-use crate::ledger::sources::{Slot, Source, Sources, horizon};
+use crate::ledger::sources::{BATCH_WAIT_MS, Slot, Source, Sources, horizon};
 use crate::ledger::steps::{Pace, PackedPace};
 use crate::ledger::targets::{Scope, Targets};
 use crate::queue::settings::OutOfOrder;
@@ -54,6 +64,11 @@ use crate::wire::remote_write::samples::Kind;
 
 /// A better source's next sample is looked for among so many held ones: a window's, mostly.
 const SEARCHED_MAX: usize = 256;
+/// A sample whose fate hangs on an `up` is looked at again after this. They are few.
+const UP_ASKED_EVERY: Millis = Millis(1_000);
+
+/// An awaited source with the horizon that it has to pass, and the end of the wait.
+type Wait = ((Slot, i64), Millis);
 
 /// The round of a sample, seen from the newest stored value of its series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,6 +176,7 @@ pub struct Rule<'r> {
     pub out_of_order: OutOfOrder,
 }
 
+/// Rounds and scrapes.
 impl Rule<'_> {
     /// Returns whether the endpoints have a sample that makes this waiting one needless. All before it
     /// must be covered.
@@ -730,6 +746,427 @@ impl Rule<'_> {
             // The series has ended for both, and a last value would be a jump.
             None => Some(Next::Passed { link, ends: None }),
         }
+    }
+}
+
+/// Waits.
+impl Rule<'_> {
+    fn awaited_by_value(
+        &self,
+        link: Link,
+        round_end: i64,
+        pace: Option<Pace>,
+        now: Millis,
+    ) -> Option<Wait> {
+        let (sample, is_down) = (self.held.stamp(link), self.held[link].kind == Kind::Down);
+        let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
+        // A source that has taken a series over does not wait each round for one that has stopped sending it.
+        let has_taken_over = self.stored.newest.is_some_and(|it| it.is_value_of(own));
+        // A source that is behind has not stopped.
+        let is_recent = |last: Stamp| {
+            let reached =
+                self.sources[last.source()].front().unwrap_or(i64::MAX).min(sample.time());
+            pace.is_none_or(|it| horizon(last.time() + it.gap, step) > reached)
+        };
+        let round_begin = (round_end - step).min(sample.time() - step / 2);
+        let sends = |other| {
+            self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it))
+                || self.targets.has_scraped_since(self.held[link].scope, other, round_begin)
+        };
+        let rank = self.sources.rank_at(own, sample.time());
+        let is_better = |other| is_down || self.sources.rank_at(other, round_begin) < rank;
+        let gap_end = pace.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
+        // While the sources come back, one shard may have a hole that the source's first request had not.
+        let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
+        let own_hole = Some(sample.time()).filter(|it| is_return && *it > self.floor.whole_until);
+        let hole_end = own_hole.or(self.hole_until(own)).filter(|_| self.stored.newest.is_none());
+        let gap_end = gap_end.or(hole_end.map(|end| end - 1));
+        let round_end = match self.is_below_floor(link) {
+            true => round_end.max(self.floor.time + pace.map_or(0, |pace| pace.gap)),
+            false => round_end,
+        };
+        let wait = |other: Slot, until: i64| {
+            self.unless_passed(link, (other, horizon(until, step)), self.due(link, pace), now)
+        };
+        let by_rounds = |other: Slot| {
+            let is_preferred = is_better(other) && (sends(other) || !has_taken_over);
+            let until = if is_preferred { round_end } else { gap_end? };
+            let has_spoken = self.series.newest_of(other).is_some_and(|it| {
+                pace.map_or(it.time() >= sample.time(), |pace| it.time() + pace.soonest() > until)
+            });
+            wait(other, until).filter(|_| !has_spoken)
+        };
+        // Without known rounds, any backlog may have the series' beginning or fill a gap.
+        let has_rounds = self.stored.newest.is_some()
+            && self.series.steps.is_confirmed()
+            && !self.has_own_times(link);
+        let by_backlog = |other: Slot| {
+            let is_behind = self.series.newest_of(other).is_none_or(|it| it.time() < sample.time())
+                && self.sources[other].backlog.awaited_until(sample.time(), now).is_some();
+            wait(other, sample.time() - 1).filter(|_| is_behind)
+        };
+        self.others(own)
+            .find_map(|it| by_rounds(it).or_else(|| (!has_rounds).then(|| by_backlog(it))?))
+    }
+
+    /// Returns the latest time of a sample that would fill the gap before this one.
+    fn gap_end(&self, link: Link, pace: Pace) -> i64 {
+        // A failed `up` waits for the whole round after the stored one, and the series must follow the same scrape.
+        let stored = self.stored.value_time.filter(|_| self.targets.has_up(self.held[link].scope));
+        let time = self.held[link].time;
+        stored.map_or(i64::MIN, |it| (it + pace.gap).min(time - 1)).max(time - pace.half())
+    }
+
+    fn awaited_by_marker(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Wait> {
+        let (marker, step) = (self.held.stamp(link), pace.map_or(0, |pace| pace.step));
+        let until = pace.map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
+        // A value of this round would have covered the marker.
+        let agrees = |newest: Stamp| {
+            let pause = pace.filter(|_| newest.is_marker()).map_or(0, Pace::soonest);
+            newest.time() + pause > marker.time()
+        };
+        let undecided = self
+            .others(marker.source())
+            .filter(|other| !self.series.newest_of(*other).is_some_and(agrees));
+        let (horizon, due) = (horizon(until, step), self.due(link, pace));
+        undecided.filter_map(|other| self.unless_passed(link, (other, horizon), due, now)).next()
+    }
+
+    /// Without a step it is unknown whether another source's sample is of the stored one's round.
+    fn waits_for_step(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Next> {
+        let (own, due) = (self.held[link.request].source, self.due(link, pace));
+        let stored = self.stored.newest.filter(|_| pace.is_none())?.source();
+        let may_tell = self.sources[own].is_live || self.sources[stored].is_live;
+        (stored != own && may_tell && now < due).then_some(Next::Waits { link, awaited: None, due })
+    }
+
+    /// Waits until it is known that a better source has not restarted, and lost the series with its backlog.
+    fn waits_for_restart(
+        &self,
+        link: Link,
+        better: Slot,
+        next: Option<Stamp>,
+        now: Millis,
+    ) -> Option<Next> {
+        let (pace, time) = (self.pace(link), self.held[link].time);
+        let until = time + pace.map_or(0, Pace::half);
+        if next.is_none() {
+            return self.waits_for_scrapes(link, (better, until), now);
+        }
+        let oldest = self.sources[better]
+            .retries
+            .oldest_owed()
+            .filter(|it| *it <= until && !self.is_opinion(link))?;
+        let (awaited, due) =
+            self.unless_passed(link, (better, oldest), self.due(link, pace), now)?;
+        Some(Next::Waits { link, awaited: Some(awaited), due })
+    }
+
+    /// Returns whether a source that has no later sample of the series will bring none for the round of this one.
+    fn has_passed_round(&self, link: Link, source: Slot) -> bool {
+        let (half, step) = self.pace(link).map_or((0, 0), |it| (it.half(), it.step));
+        self.sources[source].has_passed(self.front(
+            link,
+            source,
+            horizon(self.held[link].time + half, step),
+        ))
+    }
+
+    /// Waits for a sample that a better source owes, or for its stale marker. That comes two rounds after a reload.
+    fn waits_for_owed(
+        &self,
+        link: Link,
+        better: Slot,
+        is_taken_over: bool,
+        now: Millis,
+    ) -> Option<Next> {
+        let (time, pace) = (self.held[link].time, self.pace(link));
+        let (step, gap) = pace.map_or((0, 0), |it| (it.step, it.gap));
+        if is_taken_over && self.series.newest_of(better).is_none_or(|it| time > it.time() + gap) {
+            return None;
+        }
+        self.waits_for_scrapes(link, (better, time + 2 * step), now).or_else(|| {
+            // The front says nothing about a rule with a `query_offset` between two of its evaluations.
+            let may_have_offset =
+                !self.series.steps.is_scraped() && !self.sources[better].backlog.has_piled_up(time);
+            let due =
+                self.held[link.request].arrived.after(Millis(horizon(step, step).unsigned_abs()));
+            (may_have_offset && now < due).then_some(Next::Waits { link, awaited: None, due })
+        })
+    }
+
+    /// Waits for the `up` of a better standby, whose scrape would fill the round that `owing` lacks.
+    fn waits_for_rival(&self, link: Link, owing: Slot, now: Millis) -> Option<Next> {
+        let has_up = self.targets.has_up(self.held[link].scope);
+        self.better_sources(link).filter(|it| has_up && *it != owing).find_map(|rival| {
+            match self.presence(link, rival, self.next_sample_of(rival, link)) {
+                Presence::Unknown(source, until) => {
+                    self.waits_for_scrapes(link, (source, until), now)
+                }
+                Presence::Scraped { .. } | Presence::Missed => None,
+            }
+        })
+    }
+
+    /// Waits until all shards of a source have passed a time.
+    fn waits_for_scrapes(
+        &self,
+        link: Link,
+        (slot, until): (Slot, i64),
+        now: Millis,
+    ) -> Option<Next> {
+        let (source, pace) = (&self.sources[slot], self.pace(link));
+        let step = pace.map_or(0, |it| it.step);
+        let horizon = horizon(until, step);
+        let front = self.front(link, slot, horizon);
+        if source.has_passed(front) {
+            let due = source.all_shards_due(front).filter(|due| now < *due)?;
+            return Some(Next::Waits { link, awaited: None, due });
+        }
+        // Slow scrapes take longer than a window to tell.
+        let told = self.held[link.request]
+            .arrived
+            .max(self.leads_since)
+            .after(Millis(3 * step.unsigned_abs()));
+        let due = self.due(link, pace).max(told);
+        let end = self.wait_for(link, (slot, horizon), due, now).filter(|_| source.is_live)?;
+        // The wait for a backlog can last for hours, and ends soon after that source goes on.
+        // Only the promoted source's own samples are in a hurry. Its marker behind this sample gets
+        // its `up` with the next batch.
+        let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
+        let is_new_marker = |it: Link| {
+            self.held[it].kind == Kind::StaleMarker
+                && now.since(self.held[it.request].arrived).0 <= BATCH_WAIT_MS.unsigned_abs()
+        };
+        let has_marker = self.series.newest().any(Stamp::is_marker);
+        let mut behind = self.held.chain(link).take(if has_marker { SHORT_CHAIN_MAX } else { 0 });
+        let pause = if is_promoted(link) || behind.any(|it| is_promoted(it) && is_new_marker(it)) {
+            UP_ASKED_EVERY
+        } else {
+            UP_ASKED_EVERY.max(Millis(step.unsigned_abs() / 4))
+        };
+        let due = if now < due { now.after(pause) } else { end };
+        Some(Next::Waits { link, awaited: Some((slot, front)), due })
+    }
+
+    /// Returns the time that a source's front has to pass for a `horizon` of a sample. The source's old timestamps
+    /// hold up only the samples that are as old.
+    #[inline(always)]
+    fn front(&self, link: Link, source: Slot, horizon: i64) -> i64 {
+        let front = horizon - self.sources[source].old_timestamps_ms();
+        match self.age_ms(link, source) {
+            0 => front,
+            // Further on the source would be refused for this series' sake.
+            age => {
+                let gap = self.series.steps.pace().unpack().map_or(0, |it| it.gap);
+                let lead = lead_max(self.series, self.hold_window) - gap;
+                self.held[link].time.saturating_add(lead).clamp(front, front + age)
+            }
+        }
+    }
+
+    /// Returns how much older a sample is than the scrapes that it came with.
+    #[inline(always)]
+    fn age_ms(&self, link: Link, source: Slot) -> i64 {
+        let has_age =
+            !self.series.steps.is_scraped() && self.sources[source].scrapes_since.is_some();
+        let time = self.held[link].time;
+        if has_age { self.held[link.request].reached.max(time) - time } else { 0 }
+    }
+
+    /// Returns the time at which a sample has waited for a whole window.
+    fn due(&self, link: Link, pace: Option<Pace>) -> Millis {
+        let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
+        self.held[link.request].arrived.max(self.leads_since).after(step.max(self.hold_window))
+    }
+
+    /// The live sources that share this one's seat, or have sent the series. Some come twice.
+    fn others(&self, own: Slot) -> impl Iterator<Item = Slot> {
+        let senders = self.series.newest().map(Stamp::source);
+        let senders = senders.filter(move |other| *other != own && self.sources[*other].is_live);
+        self.sources[own].replicas.iter().copied().chain(senders)
+    }
+
+    fn unless_passed(
+        &self,
+        link: Link,
+        (source, horizon): (Slot, i64),
+        due: Millis,
+        now: Millis,
+    ) -> Option<Wait> {
+        let front = self.front(link, source, horizon);
+        if self.sources[source].has_passed(front) {
+            return None;
+        }
+        Some(((source, front), self.wait_for(link, (source, horizon), due, now)?))
+    }
+
+    /// Returns the end of the wait for a source that has not passed the horizon. `None`: it is over, or in vain.
+    fn wait_for(
+        &self,
+        link: Link,
+        (source, horizon): (Slot, i64),
+        due: Millis,
+        now: Millis,
+    ) -> Option<Millis> {
+        let Source { backlog, newest, .. } = &self.sources[source];
+        // A source that is far behind the present may be the one that this series is being stored from.
+        let is_far_behind = |stored: Stamp| {
+            stored.time() > *newest && stored.time().abs_diff(*newest) > self.hold_window.0
+        };
+        if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
+            return None;
+        }
+        // A source that is further ahead is refused for this series' sake, and the series must not wait for it.
+        // Samples before one that goes in this batch are about to end.
+        let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
+        let oldest = self.held[oldest.unwrap_or(link)].time;
+        let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
+        // A rule with a `query_offset` comes in requests of a later position.
+        let age = self.age_ms(link, source);
+        let until = horizon.saturating_add(age).min(window_end);
+        Some(due).filter(|due| now < *due).or_else(|| backlog.awaited_until(until, now))
+    }
+}
+
+/// Samples that their series has gone past, or that are older than the ledger.
+impl Rule<'_> {
+    /// Returns whether a sample goes although it is no newer than `newest`, the stored one.
+    fn is_sent_out_of_order(&self, link: Link, newest: Stamp) -> bool {
+        // The storage decides about a source's own older samples, as it would without this program.
+        // Samples held for another leader have come in order, and that leader has passed them.
+        // A retry may bring samples that another source had covered or passed at the first try.
+        let (sample, request) = (self.held.stamp(link), &self.held[link.request]);
+        let is_last = newest.source() == sample.source()
+            && request.arrived >= self.leads_since
+            && sample.time() > self.sources[sample.source()].duplicates_until;
+        let has_rival = || self.series.is_mixed() || self.better_sources(link).next().is_some();
+        let is_own = is_last && !(request.is_retry && has_rival());
+        let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
+        let is_backfill =
+            is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
+        (may_fill && self.late_round(link).is_some() || is_backfill)
+            && !request.is_own
+            && self.duty == Duty::Leads
+    }
+
+    /// Returns the fate of a sample that is not covered, although the series has gone past it.
+    fn next_if_late(&self, link: Link, now: Millis) -> Next {
+        match self.late_round(link).filter(|_| !self.held[link].is_backfill) {
+            Some(Presence::Unknown(own, until)) => {
+                (self.waits_for_scrapes(link, (own, until), now))
+                    .unwrap_or(Next::Passed { link, ends: None })
+            }
+            Some(_) | None => Next::Goes(link, self.packed_pace(link)),
+        }
+    }
+
+    /// Returns whether a value that the series has gone past is the first of a round in a gap.
+    pub fn is_late(&self, link: Link) -> bool {
+        self.late_round(link) == Some(Presence::Missed)
+    }
+
+    /// Says whether the storage has missed the round of such a value. `None`: it has not.
+    fn late_round(&self, link: Link) -> Option<Presence> {
+        let (sample, pace) = (self.held[link], self.pace(link)?);
+        let newest = self.stored.newest.filter(|it| sample.time < it.time())?;
+        let is_after = |time: i64| sample.time > time + pace.half();
+        let may_be_late = sample.kind != Kind::StaleMarker
+            && !sample.is_passed_over
+            && !self.is_before_first(link)
+            && !self.is_passed_by_owner(link)
+            && !self.is_opinion(link)
+            && self.stored.filled.is_none_or(is_after);
+        // The gap before the marker of a failed scrape has no end yet.
+        let is_in_open_gap =
+            || self.stored.value_time.is_some_and(is_after) && !self.is_on_purpose(link, newest);
+        let is_last = sample.time + pace.step > newest.time();
+        match () {
+            () if !may_be_late => None,
+            () if self.gaps.around(sample.series, sample.time, pace).is_some() => {
+                Some(Presence::Missed)
+            }
+            () if !is_in_open_gap() => None,
+            () if is_last && self.targets.has_left_at(sample.scope, newest) => {
+                let question = self.question(link, newest.source(), None);
+                Some(self.targets.presence(sample.scope, question))
+                    .filter(|it| !matches!(it, Presence::Scraped { .. }))
+            }
+            () => Some(self.awaited_up(link, newest).unwrap_or(Presence::Missed)),
+        }
+    }
+
+    /// Returns the wait for the `up` that tells whether the promoted source's stored marker ends the series on purpose.
+    fn awaited_up(&self, link: Link, stored: Stamp) -> Option<Presence> {
+        let is_promoted = self.sources.speaker(stored.source(), stored.time()) == stored.source();
+        let scrape = (stored.is_marker() && is_promoted).then(|| self.scrape_of(link, stored));
+        scrape.filter(|it| matches!(it, Presence::Unknown(..)))
+    }
+
+    /// Returns whether a sample that is stored now ends a gap, or lies in one.
+    pub fn may_border_gap(&self, link: Link, pace: Pace) -> bool {
+        let sample = self.held.stamp(link);
+        match self.stored.value_time.is_some_and(|it| sample.time() <= it) {
+            true => !sample.is_marker(),
+            false => {
+                self.leaves_gap(link, pace)
+                    && (!sample.is_marker() || self.may_end_on_purpose(link))
+            }
+        }
+    }
+
+    /// Returns the time of the first stored sample, if the storage may lack the round of a value well before it.
+    pub fn first_stored_after(&self, link: Link, pace: Pace) -> Option<i64> {
+        let HeldSample { time, scope, .. } = self.held[link];
+        let first = self.series.known_since().unwrap_or(self.stored.newest?.time());
+        let has_scraped = |it| {
+            matches!(
+                self.targets.presence(scope, self.question(link, it, None)),
+                Presence::Scraped { .. }
+            )
+        };
+        let may_lack = (self.floor.time + 1..first - pace.gap).contains(&time)
+            && !self.has_own_times(link)
+            && !self.is_opinion(link)
+            && !self.better_sources(link).any(has_scraped);
+        may_lack.then_some(first)
+    }
+
+    /// Returns whether a sample is of a round before all that the ledger knows of its series.
+    fn is_before_first(&self, link: Link) -> bool {
+        let half = self.pace(link).map_or(0, Pace::half);
+        let is_before = |since: i64| self.held[link].time + half < since;
+        self.series.known_since().map_or(self.series.stored().newest.is_some(), is_before)
+    }
+
+    /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the
+    /// promoted source may have delivered before the ledger began.
+    fn is_below_floor(&self, link: Link) -> bool {
+        let (own, time) = (self.held[link.request].source, self.held[link].time);
+        if self.stored.newest.is_some()
+            || self.duty == Duty::Follows
+            || self.sources.is_promoted(own)
+        {
+            return false;
+        }
+        let goes_on = self.hole_until(self.sources[own].replicas[0]).is_none();
+        time <= self.floor.time + self.pace(link).filter(|_| goes_on).map_or(0, Pace::half)
+    }
+
+    fn is_below_floor_and_sent(&self, link: Link) -> bool {
+        self.is_below_floor(link) && {
+            let promoted = self.sources[self.held[link.request].source].replicas[0];
+            // A sample that has ended without being stored, as after a 401, covers nothing.
+            let sent = self.series.newest_of(promoted).map(Stamp::time);
+            // The promoted source sends in order, so it can't have delivered a round that it has not reached.
+            let round = self.held[link].time - self.pace(link).map_or(0, Pace::half);
+            sent > self.sources[promoted].denied_until && sent >= Some(round)
+        }
+    }
+
+    /// Returns the first sample of a source that has come with a hole behind the floor.
+    fn hole_until(&self, source: Slot) -> Option<i64> {
+        self.sources[source].first.filter(|first| *first > self.floor.whole_until)
     }
 }
 
