@@ -1747,3 +1747,34 @@ fn a_series_that_a_standby_has_taken_over_waits_for_a_shard_that_is_behind() {
     scene.drain_at(200);
     assert_eq!(scene.counts(B).stored, 14);
 }
+
+#[test]
+fn a_source_that_never_repeats_a_failed_request_has_lost_the_series_behind_it() {
+    let mut scene = scraped_scene(OutOfOrder::Refused);
+    scene.deliver(A, &[up(48)]);
+    let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &[scraped(7, 48)], scene.now)
+    else {
+        panic!("it is refused");
+    };
+    scene.answer(batch.expect("it goes"), FAILED);
+    scene.deliver(B, &[up(52), scraped(7, 52)]);
+    // `a` restarts after this `up`, and misses no scrape. Series 8 has begun in the shard that was held up.
+    scene.deliver(A, &[up(64)]);
+    scene.deliver(B, &[up(68), scraped(7, 68), scraped(8, 68)]);
+    for second in [80, 96, 112] {
+        scene.deliver(A, &[up(second), scraped(7, second), scraped(8, second)]);
+        scene.drain_at(second as u64 + 11);
+    }
+    assert_eq!(scene.counts(B).filled, 2);
+}
+
+#[test]
+fn a_held_request_waits_for_the_answer_about_one_of_its_series_and_goes_in_one_piece() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    let under_way = scene.push(A, 48).expect("it goes");
+    scene.deliver(B, &[sample(7, 68), sample(8, 68)]);
+    scene.elect([false, true]);
+    assert!(scene.poll_at(69).is_none());
+    scene.answer(under_way, Answer::Stored);
+    assert_eq!(scene.poll_at(69).map(|batch| batch.places), Some(vec![0, 1]));
+}

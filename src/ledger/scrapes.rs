@@ -367,6 +367,12 @@ mod tests {
     }
 
     #[test]
+    fn a_scrape_that_a_later_one_has_overtaken_closes_its_hole() {
+        let is_whole = |seconds: &[i64]| good_at(seconds.to_vec()).is_whole(A, [0, 30_000], PACE);
+        assert_eq!([is_whole(&[0, 10, 30]), is_whole(&[0, 10, 30, 20])], [Some(false), Some(true)]);
+    }
+
+    #[test]
     fn a_scrape_that_a_fill_has_covered_covers_nothing() {
         let scrapes = good_at([0, 20]);
         let filled = |second: i64| Stamp::new(1000 * second, B, Kind::Value);
