@@ -17,6 +17,8 @@ const JITTER_MIN_MS: i64 = 20;
 const UNEVEN_ROUNDS: i64 = 12;
 /// The longest wait of a sample in a default batch.
 const BATCH_WAIT_MS: i64 = 5_000;
+/// Further faults are only counted. The judge looks once a second, on the machine that it judges.
+const FAULTS_SHOWN: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Limit {
@@ -110,7 +112,7 @@ impl SceneVerdict {
 
     /// Asserts that there is no fault, and that the limits have not excused much of the run.
     pub fn assert_whole(&self) {
-        let first = &self.faults[..self.faults.len().min(12)];
+        let first = &self.faults[..self.faults.len().min(FAULTS_SHOWN)];
         assert!(first.is_empty(), "{self}; the first faults:\n{}", first.join("\n"));
         let stored: usize = self.stored.values().flatten().sum();
         assert!(self.limits.values().sum::<usize>() <= stored / 20, "{self}");
@@ -126,7 +128,8 @@ impl SceneVerdict {
         match limit {
             Some(limit) => *self.limits.entry(limit).or_default() += 1,
             None => {
-                let histories: String = series.iter().map(|it| it.history_around(time)).collect();
+                let shown = series.iter().filter(|_| self.faults.len() < FAULTS_SHOWN);
+                let histories: String = shown.map(|it| it.history_around(time)).collect();
                 self.faults.push(format!("{what:?}, in milliseconds from {time}:{histories}"));
             }
         }
