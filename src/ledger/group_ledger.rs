@@ -296,6 +296,8 @@ impl Ledger {
     pub fn set_duty(&mut self, duty: Duty, now: Millis) {
         if std::mem::replace(&mut self.duty, duty) == Duty::Follows && duty == Duty::Leads {
             (self.leads_since, self.inherited_until) = (now, self.present);
+            // A follower ranks the sources as their records come, which says nothing about whose scrapes were stored.
+            self.sources.iter_mut().for_each(|source| source.predecessor = None);
             self.held.set_ready_where(|_| true);
         }
     }

@@ -81,7 +81,7 @@ pub struct Source {
     /// Its samples up to this time have come through another node. They may come again, and are no backfill.
     pub duplicates_until: i64,
     /// The source that was promoted before this one, and its newest sample at the change.
-    predecessor: Option<(Slot, i64)>,
+    pub predecessor: Option<(Slot, i64)>,
     /// The census under way.
     pub census: Option<Census<Slot>>,
     pub held_requests: usize,
