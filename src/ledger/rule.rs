@@ -94,6 +94,8 @@ impl Round {
 pub struct Calm {
     pub source: Slot,
     pub promoted: Slot,
+    /// Rounds that begin before this time may be of the source that was promoted before.
+    pub time_min: i64,
     /// Later samples may be of a wrong clock.
     pub time_max: i64,
     /// Series with times of their own wait for any backlog.
@@ -105,7 +107,8 @@ impl Calm {
     /// of the promoted source, and the interval is certain.
     #[inline(always)]
     pub fn steady(self, series: &Series) -> Option<(i64, PackedPace, Pace)> {
-        let stored = series.stored_value_of(self.promoted).filter(|time| *time <= self.time_max)?;
+        let is_usual = |time: &i64| (self.time_min..=self.time_max).contains(time);
+        let stored = series.stored_value_of(self.promoted).filter(is_usual)?;
         let packed = Some(series.steps.pace()).filter(|_| series.steps.is_confirmed())?;
         Some((stored, packed, packed.unpack()?))
     }

@@ -27,10 +27,13 @@ impl Ledger {
             && self.sources[best].rank == 0
             && self.sources[best].is_live;
         let has_backlog = self.sources.known().any(|it| it.backlog.may_be_awaited());
+        let predecessor =
+            self.sources[best].predecessor.filter(|(it, _)| self.sources[*it].is_live);
         is_calm.then_some(Calm {
             source,
             promoted: best,
             has_backlog,
+            time_min: predecessor.map_or(i64::MIN, |(_, until)| until),
             time_max: self.present + PRESENT_MS,
         })
     }
