@@ -10,16 +10,21 @@
 //! A write that hangs can't report itself, and cores keep time only by the beat. So the thread sets a timer
 //! before each write and clears it afterwards. A second thread wakes only if that timer runs out, marks the
 //! disk as slow, and wakes the cores. On a healthy disk it never runs.
+//!
+//! Nothing here takes a lock. The atomics are lone numbers and flags, accessed relaxed: the inbox and the
+//! tickets publish their own contents, and a thread is woken after a flag for it is set.
 
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam::queue::{ArrayQueue, SegQueue};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -41,11 +46,26 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// The cores' side of the thread.
 #[derive(Debug)]
 pub struct HoldDirWriter {
-    /// Never locked during I/O.
-    inbox: Mutex<Inbox>,
-    has_work: Condvar,
-    /// Changed under the lock, and read without it by waiting requests.
+    inbox: SegQueue<QueuedRecord>,
+    /// Memory of these records, and of those being written.
+    bytes: AtomicUsize,
+    thread: OnceLock<Thread>,
+    is_stopping: AtomicBool,
+    has_ended: AtomicBool,
     is_slow: AtomicBool,
+    /// Begin of the I/O that is under way. Like all times here it is in milliseconds, and 0 for none.
+    busy_since: AtomicU64,
+    /// Time spent in slow I/O since the disk was last quick.
+    slow_spent: AtomicU64,
+    slow_until: AtomicU64,
+    /// Cores that have waited for a record.
+    cores: ArcSwap<Vec<Arc<CoreWaker>>>,
+    /// Unwritten records of [`QueuedRecord::is_acknowledged_early`], and when the last one was given up.
+    early_records: AtomicUsize,
+    early_record_lost: AtomicU64,
+    /// The two parts of a [`FaultReport`].
+    fault: ArrayQueue<HoldDirFault>,
+    unwritten: AtomicU64,
     timer: OwnedFd,
     clock: Clock,
 }
@@ -90,54 +110,45 @@ pub struct QueuedRecord {
     core: Arc<CoreWaker>,
 }
 
-#[derive(Debug, Default)]
-struct Inbox {
-    records: Vec<QueuedRecord>,
-    /// Memory of these records, and of those being written.
-    bytes: usize,
-    is_awaited: bool,
-    is_asleep: bool,
-    is_stopping: bool,
-    has_ended: bool,
-    /// Begin of the I/O that is under way.
-    busy_since: Option<Millis>,
-    /// Time spent in slow I/O since the disk was last quick.
-    slow_spent: Millis,
-    slow_until: Millis,
-    /// Cores that have waited for a record.
-    cores: Vec<Arc<CoreWaker>>,
-    /// Unwritten records of [`QueuedRecord::is_acknowledged_early`], and when the last one was given up.
-    early_records: usize,
-    early_record_lost: Option<Millis>,
-    report: FaultReport,
-}
-
 impl WriterThread {
     pub fn start<D>(dir: HoldDir<D>, clock: Clock) -> io::Result<WriterThread>
     where
         D: Disk<File: Send> + Send + 'static,
     {
         let writer = Arc::new(HoldDirWriter {
-            inbox: Mutex::default(),
-            has_work: Condvar::new(),
+            inbox: SegQueue::new(),
+            bytes: AtomicUsize::new(0),
+            thread: OnceLock::new(),
+            is_stopping: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
+            busy_since: AtomicU64::new(0),
+            slow_spent: AtomicU64::new(0),
+            slow_until: AtomicU64::new(0),
+            cores: ArcSwap::default(),
+            early_records: AtomicUsize::new(0),
+            early_record_lost: AtomicU64::new(0),
+            fault: ArrayQueue::new(1),
+            unwritten: AtomicU64::new(0),
             timer: timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?,
             clock,
         });
         let (end, ended) = bounded(0);
         let (writing, watching) = (writer.clone(), writer.clone());
-        thread::Builder::new().name("hold-dir".into()).spawn(move || {
+        let started = thread::Builder::new().name("hold-dir".into()).spawn(move || {
             let _end: Sender<()> = end;
             writing.run(dir);
         })?;
+        writer.thread.get_or_init(|| started.thread().clone());
         thread::Builder::new().name("hold-dir timer".into()).spawn(move || watching.watch())?;
         Ok(WriterThread { writer, ended })
     }
 
     /// Writes the rest and unlocks the folder. Returns false if the disk has not done that within `timeout`.
     pub fn stop(self, timeout: Millis) -> bool {
-        self.writer.lock().is_stopping = true;
-        self.writer.has_work.notify_one();
+        // Release: the thread that sees the flag finds all records in the inbox.
+        self.writer.is_stopping.store(true, Ordering::Release);
+        self.writer.wake();
         // The thread sends nothing: its end closes the channel.
         self.ended.recv_timeout(timeout.into()) != Err(RecvTimeoutError::Timeout)
     }
@@ -146,50 +157,47 @@ impl WriterThread {
 impl HoldDirWriter {
     /// Hands a record to the thread. At the inbox's bound the ticket fails at once.
     pub fn submit(&self, queued: QueuedRecord) -> WriteTicket {
-        let (ticket, mut inbox) = (queued.ticket.clone(), self.lock());
-        inbox.early_records += usize::from(queued.is_acknowledged_early());
+        let (ticket, wait) = (queued.ticket.clone(), queued.wait);
+        self.early_records.fetch_add(queued.is_acknowledged_early().into(), Ordering::Relaxed);
         // While the disk is quick, each body in the inbox belongs to a request that waits for it.
-        if self.is_slow() && !inbox.has_room(queued.wait, self.clock.now()) {
-            inbox.on_done(&queued, Err(HoldDirFault::Slow), self.clock.now());
+        if self.is_slow() && !self.has_room(wait) {
+            self.on_done(&queued, Err(HoldDirFault::Slow));
             return ticket;
         }
-        if queued.wait != WriteWait::None {
-            inbox.is_awaited = true;
-            add_core(&mut inbox.cores, &queued.core);
+        if wait != WriteWait::None && !has_core(&self.cores.load(), &queued.core) {
+            self.cores.rcu(|cores| [&cores[..], std::slice::from_ref(&queued.core)].concat());
         }
-        inbox.bytes += queued.bytes();
-        inbox.records.push(queued);
-        let wakes = inbox.is_awaited && std::mem::take(&mut inbox.is_asleep);
-        drop(inbox);
-        if wakes {
-            self.has_work.notify_one();
+        self.bytes.fetch_add(queued.bytes(), Ordering::Relaxed);
+        self.inbox.push(queued);
+        if wait != WriteWait::None {
+            self.wake();
         }
         ticket
     }
 
     pub fn is_slow(&self) -> bool {
-        // Relaxed: a lone flag. The cores are woken after it is set.
         self.is_slow.load(Ordering::Relaxed)
     }
 
     /// Counts a record as unwritten whose request waits no longer. The thread still writes it.
     pub fn on_timeout(&self, ticket: &WriteTicket) {
-        self.lock().settle(ticket, Err(HoldDirFault::Slow));
+        self.settle(ticket, Err(HoldDirFault::Slow));
     }
 
     pub fn take_report(&self) -> FaultReport {
-        let mut inbox = self.lock();
-        if inbox.is_named_slow(self.clock.now()) {
-            inbox.report.fault.get_or_insert(HoldDirFault::Slow);
-        }
-        std::mem::take(&mut inbox.report)
+        let fault = self.fault.pop().or_else(|| self.is_named_slow().then_some(HoldDirFault::Slow));
+        FaultReport { fault, unwritten: self.unwritten.swap(0, Ordering::Relaxed) }
     }
 
     /// Returns whether the next process may miss held samples whose source has had its 204.
     pub fn lacks_acknowledged(&self) -> bool {
-        let (inbox, now) = (self.lock(), self.clock.now());
-        inbox.early_records > 0 && self.is_slow()
-            || inbox.early_record_lost.is_some_and(|lost| now.since(lost) < HOLD_WINDOW)
+        // Acquire: a record that is counted no more has left the time of its loss.
+        self.early_records.load(Ordering::Acquire) > 0 && self.is_slow()
+            || self.time_since(&self.early_record_lost).is_some_and(|it| it < HOLD_WINDOW)
+    }
+
+    fn wake(&self) {
+        self.thread.get().into_iter().for_each(Thread::unpark);
     }
 
     fn run<D: Disk>(&self, mut dir: HoldDir<D>) {
@@ -200,69 +208,66 @@ impl HoldDirWriter {
             }
             if self.clock.now() >= next_beat {
                 if let (Err(fault), _) = self.timed(|| dir.on_beat()) {
-                    self.lock().report.fault = Some(fault);
+                    self.fault.force_push(fault);
                 }
                 next_beat = self.clock.now().after(BEAT);
             }
         }
-        self.lock().has_ended = true;
+        self.has_ended.store(true, Ordering::Relaxed);
         self.set_timer(Millis(1));
     }
 
     /// Waits for a record that a request waits for, or until `due`. Returns false when the thread is to end.
     fn take_batch(&self, batch: &mut Vec<QueuedRecord>, due: Millis) -> bool {
-        let mut inbox = self.lock();
-        if !inbox.is_awaited && !inbox.is_stopping {
-            inbox.is_asleep = true;
-            let woken = self.has_work.wait_timeout(inbox, due.since(self.clock.now()).into());
-            (inbox, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        // Acquire: see `WriterThread::stop`.
+        let is_stopping = self.is_stopping.load(Ordering::Acquire);
+        if !is_stopping && self.inbox.is_empty() {
+            thread::park_timeout(due.since(self.clock.now()).into());
         }
-        (inbox.is_asleep, inbox.is_awaited) = (false, false);
-        std::mem::swap(&mut inbox.records, batch);
-        !(inbox.is_stopping && batch.is_empty())
+        batch.extend(std::iter::from_fn(|| self.inbox.pop()).take(self.inbox.len()));
+        !(is_stopping && batch.is_empty())
     }
 
     fn write_batch<D: Disk>(&self, dir: &mut HoldDir<D>, batch: &mut Vec<QueuedRecord>) {
         let mut records: Vec<_> = batch.iter().map(|it| (it.record(), &it.group)).collect();
         let (results, was_quick) = self.timed(|| dir.append_all(&mut records));
-        let (mut cores, mut inbox, now) = (Vec::new(), self.lock(), self.clock.now());
         // Only a write proves that the disk is quick again: a beat mostly does no I/O.
-        if was_quick && now >= inbox.slow_until && results.iter().any(Result::is_ok) {
-            inbox.slow_spent = Millis(0);
-            // Relaxed: see `is_slow`.
+        let is_over = self.clock.now().0 >= self.slow_until.load(Ordering::Relaxed);
+        if was_quick && is_over && results.iter().any(Result::is_ok) {
+            self.slow_spent.store(0, Ordering::Relaxed);
             self.is_slow.store(false, Ordering::Relaxed);
         }
+        let mut cores = Vec::new();
         for (queued, result) in batch.iter().zip(results) {
-            inbox.bytes -= queued.bytes();
-            inbox.on_done(queued, result, now);
-            if queued.wait != WriteWait::None {
-                add_core(&mut cores, &queued.core);
+            self.bytes.fetch_sub(queued.bytes(), Ordering::Relaxed);
+            self.on_done(queued, result);
+            if queued.wait != WriteWait::None && !has_core(&cores, &queued.core) {
+                cores.push(queued.core.clone());
             }
         }
-        drop(inbox);
         cores.iter().for_each(|core| core.wake());
         batch.clear();
     }
 
     /// Runs `work` under the timer. Also returns whether it was quick.
     fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, bool) {
-        let began = self.clock.now();
-        self.lock().busy_since = Some(began);
+        self.busy_since.store(self.clock.now().0, Ordering::Relaxed);
         self.set_timer(HOLD_QUICK_WRITE);
         let done = work();
         self.set_timer(Millis(0));
-        let (mut inbox, now) = (self.lock(), self.clock.now());
-        let took = now.since(began);
-        if took >= HOLD_QUICK_WRITE {
-            if inbox.is_named_slow(now) {
-                inbox.report.fault.get_or_insert(HoldDirFault::Slow);
-            }
-            inbox.slow_spent = inbox.slow_spent.after(took);
-            // A hiccup is forgotten in a moment, and a disk that stalls again and again stays slow.
-            inbox.slow_until = inbox.slow_until.max(now.after(took.times(10).min(QUEUE_SLOW_FOR)));
-            self.mark_slow(&inbox);
+        let took = self.busy_for();
+        if self.is_named_slow() {
+            // Any other fault says more.
+            let _ = self.fault.push(HoldDirFault::Slow);
         }
-        inbox.busy_since = None;
+        self.busy_since.store(0, Ordering::Relaxed);
+        if took >= HOLD_QUICK_WRITE {
+            self.slow_spent.fetch_add(took.0, Ordering::Relaxed);
+            // A hiccup is forgotten in a moment, and a disk that stalls again and again stays slow.
+            let until = self.clock.now().after(took.times(10).min(QUEUE_SLOW_FOR));
+            self.slow_until.fetch_max(until.0, Ordering::Relaxed);
+            self.mark_slow();
+        }
         (done, took < HOLD_QUICK_WRITE)
     }
 
@@ -271,20 +276,18 @@ impl HoldDirWriter {
         loop {
             // An interrupted read costs one look.
             let _ = rustix::io::read(&self.timer, &mut [0; 8]);
-            let inbox = self.lock();
-            if inbox.has_ended {
+            if self.has_ended.load(Ordering::Relaxed) {
                 return;
             }
-            if inbox.busy_for(self.clock.now()) >= HOLD_QUICK_WRITE {
-                self.mark_slow(&inbox);
+            if self.busy_for() >= HOLD_QUICK_WRITE {
+                self.mark_slow();
             }
         }
     }
 
-    fn mark_slow(&self, inbox: &Inbox) {
-        // Relaxed: see `is_slow`.
+    fn mark_slow(&self) {
         if !self.is_slow.swap(true, Ordering::Relaxed) {
-            inbox.cores.iter().for_each(|core| core.wake());
+            self.cores.load().iter().for_each(|core| core.wake());
         }
     }
 
@@ -298,49 +301,52 @@ impl HoldDirWriter {
         let _ = timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &time);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inbox> {
-        // A panic ends the process.
-        self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Inbox {
-    fn has_room(&self, wait: WriteWait, now: Millis) -> bool {
+    fn has_room(&self, wait: WriteWait) -> bool {
+        let bytes = self.bytes.load(Ordering::Relaxed);
         match wait {
             // A standby keeps what is refused, so it leaves half to records that never come again.
             WriteWait::UntilWritten => {
-                self.bytes < HOLD_INBOX_BYTES_MAX / 2 && self.busy_for(now) < HOLD_WRITE_DEADLINE
+                bytes < HOLD_INBOX_BYTES_MAX / 2 && self.busy_for() < HOLD_WRITE_DEADLINE
             }
-            WriteWait::WhileQuick | WriteWait::None => self.bytes < HOLD_INBOX_BYTES_MAX,
+            WriteWait::WhileQuick | WriteWait::None => bytes < HOLD_INBOX_BYTES_MAX,
         }
     }
 
-    fn busy_for(&self, now: Millis) -> Millis {
-        self.busy_since.map_or(Millis(0), |since| now.since(since))
+    fn time_since(&self, time: &AtomicU64) -> Option<Millis> {
+        // The clock is read first. A thread that is held up in between must not take a short write for a long one.
+        let (now, time) = (self.clock.now(), time.load(Ordering::Relaxed));
+        (time > 0).then(|| now.since(Millis(time)))
     }
 
-    fn is_named_slow(&self, now: Millis) -> bool {
-        let busy = self.busy_for(now);
-        busy >= HOLD_QUICK_WRITE && self.slow_spent.after(busy) >= HOLD_SLOW_NAMED_AFTER
+    fn busy_for(&self) -> Millis {
+        self.time_since(&self.busy_since).unwrap_or_default()
     }
 
-    fn on_done(&mut self, queued: &QueuedRecord, result: Result<(), HoldDirFault>, now: Millis) {
+    fn is_named_slow(&self) -> bool {
+        let (spent, busy) = (Millis(self.slow_spent.load(Ordering::Relaxed)), self.busy_for());
+        busy >= HOLD_QUICK_WRITE && spent.after(busy) >= HOLD_SLOW_NAMED_AFTER
+    }
+
+    fn on_done(&self, queued: &QueuedRecord, result: Result<(), HoldDirFault>) {
         if queued.is_acknowledged_early() {
-            self.early_records -= 1;
             if result.is_err() {
-                self.early_record_lost = Some(now);
+                self.early_record_lost.store(self.clock.now().0, Ordering::Relaxed);
             }
+            // Release: see `lacks_acknowledged`.
+            self.early_records.fetch_sub(1, Ordering::Release);
         }
         self.settle(&queued.ticket, result);
     }
 
     /// The first result of a ticket counts.
-    fn settle(&mut self, ticket: &WriteTicket, result: Result<(), HoldDirFault>) {
-        let is_first = ticket.0.set(result.is_ok()).is_ok();
-        if let Err(fault) = result {
-            self.report.unwritten += u64::from(is_first);
-            self.report.fault = Some(fault);
-        }
+    fn settle(&self, ticket: &WriteTicket, result: Result<(), HoldDirFault>) {
+        let is_written = result.is_ok();
+        // Before the ticket is set: the request that sees it reports the fault.
+        result.err().into_iter().for_each(|fault| _ = self.fault.force_push(fault));
+        ticket.0.get_or_init(|| {
+            self.unwritten.fetch_add(u64::from(!is_written), Ordering::Relaxed);
+            is_written
+        });
     }
 }
 
@@ -387,10 +393,8 @@ impl QueuedRecord {
     }
 }
 
-fn add_core(cores: &mut Vec<Arc<CoreWaker>>, core: &Arc<CoreWaker>) {
-    if !cores.iter().any(|known| Arc::ptr_eq(known, core)) {
-        cores.push(core.clone());
-    }
+fn has_core(cores: &[Arc<CoreWaker>], core: &Arc<CoreWaker>) -> bool {
+    cores.iter().any(|known| Arc::ptr_eq(known, core))
 }
 
 #[cfg(test)]
