@@ -80,3 +80,4 @@ pub mod survey;
 pub mod table;
 pub mod targets;
 pub mod timeline;
+pub mod trail;

@@ -11,6 +11,7 @@
 
 use crate::ledger::link::SeriesIndex;
 use crate::ledger::series::Series;
+use crate::ledger::trail::Trail;
 use crate::wire::remote_write::series::SeriesId;
 
 pub const PARTS: usize = 256;
@@ -77,11 +78,11 @@ impl SeriesTable {
             .map(|place| place.entry)
     }
 
-    /// Returns the entry behind `last` if it is this series'. A scrape repeats the order of the one before, so
-    /// this spares most look-ups their cache miss. The 64 bits of the key are enough for one candidate.
-    pub fn find_behind(&self, SeriesIndex(last): SeriesIndex, id: SeriesId) -> Option<SeriesIndex> {
-        let next = last.checked_add(1)? as usize;
-        (self.entry(next)?.key == split(id).2).then_some(SeriesIndex(next as u32))
+    /// Returns the series' entry if it lies on the trail. The 64 bits of the key are enough for these few candidates.
+    #[inline(always)]
+    pub fn guess(&self, trail: &mut Trail, id: SeriesId) -> Option<SeriesIndex> {
+        let key = split(id).2;
+        trail.guess(|place| (self.entry(place)?.key == key).then_some(SeriesIndex(place as u32)))
     }
 
     /// Brings the places of these series in the index into the cache, and then their entries. Without a branch
@@ -135,7 +136,7 @@ impl SeriesTable {
             self.parts[part].entries().partition(|place| has_ended(&self[place.entry]));
         if !ended.is_empty() {
             self.series -= ended.len();
-            // A free entry must not be found behind its neighbour.
+            // A free entry must not be guessed.
             ended.iter().for_each(|place| self[place.entry].key = !self[place.entry].key);
             self.free.extend(ended.iter().map(|place| place.entry));
             self.rebuild(part, kept);

@@ -24,6 +24,7 @@ use crate::ledger::link::SeriesIndex;
 use crate::ledger::rule::{Duty, lead_max};
 use crate::ledger::series::Series;
 use crate::ledger::sources::Slot;
+use crate::ledger::trail::Trail;
 use crate::wire::remote_write::samples::Sample;
 
 /// The position of a request is the median of so many of its series.
@@ -121,7 +122,7 @@ impl Ledger {
         position: i64,
         now: Millis,
     ) -> Obstacles {
-        let (mut met, mut last) = (Obstacles::default(), SeriesIndex::NONE);
+        let (mut met, mut trail) = (Obstacles::default(), Trail::default());
         let (is_refusing, is_promoted) =
             (self.backoff.is_refusing(now), self.sources.is_promoted(source));
         // The sender has gone on after a 429, so it has dropped that request. The ledger has tried for long enough.
@@ -130,12 +131,13 @@ impl Ledger {
             && self.backoff.throttled_for(now) >= Some(THROTTLED_WAIT_MAX);
         self.held.count_steps(samples.len());
         for sample in samples {
-            let found = self.table.find_behind(last, sample.series);
-            let Some(index) = found.or_else(|| self.table.find(sample.series)) else {
+            let found = self.table.guess(&mut trail, sample.series);
+            let look_up =
+                || self.table.find(sample.series).inspect(|it| trail.on_found(it.0 as usize));
+            let Some(index) = found.or_else(look_up) else {
                 met.unknown_series = true;
                 continue;
             };
-            last = index;
             let (time, sent) = (time_of(sample), self.table[index].newest_of(source));
             met.refused |= is_refusing && self.table[index].flight.is_under_way();
             // A retry takes the place of its first try.

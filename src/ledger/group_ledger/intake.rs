@@ -14,6 +14,7 @@ use crate::ledger::sources::{Slot, horizon};
 use crate::ledger::steps::{LastDistance, Pace, PackedPace, Timing};
 use crate::ledger::table::PREFETCHED_MAX;
 use crate::ledger::targets::Scope;
+use crate::ledger::trail::Trail;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
 /// The samples of a larger request are taken in by time. In a sender's order each could cost a walk along all
@@ -197,23 +198,23 @@ impl Ledger {
         self.sources[source].held_requests += 1;
         let may_grow = self.room < Room::Full || self.duty == Duty::Follows || via != Via::Source;
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
-        let (mut last, mut missed, mut prefetched) = (SeriesIndex::NONE, u32::MAX, 0);
+        let (mut trail, mut missed, mut prefetched) = (Trail::default(), u32::MAX, 0);
         self.unnamed.clear();
         self.own_counter = None;
         for (place, sample) in (0..).zip(samples) {
-            let found = self.table.find_behind(last, sample.series);
+            let found = self.table.guess(&mut trail, sample.series);
             let series = found.or_else(|| {
                 // One miss is the next target. Two in a row are new series, or a sender with other shards.
                 if std::mem::replace(&mut missed, place + 1) == place && place >= prefetched {
                     self.table.prefetch(samples[place as usize..].iter().map(|it| it.series));
                     prefetched = place + PREFETCHED_MAX as u32;
                 }
-                match may_grow {
+                let found = match may_grow {
                     true => Some(self.table.find_or_add(sample.series)),
                     false => self.table.find(sample.series),
-                }
+                };
+                found.inspect(|it| trail.on_found(it.0 as usize))
             });
-            last = series.unwrap_or(last);
             let held =
                 self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), minute);
             match series {
