@@ -5,8 +5,8 @@
 //!   refers to. It refuses for a bound only a body beyond it.
 //! * Reading and selecting agree with the slow reference, and so do counts, the first time, and
 //!   refusals. A reader that was used before finds the same.
-//! * Taking a replica label out changes nothing else of a series, and reading without it finds the same.
-//!   Parting a request among its senders loses no point.
+//! * Taking a replica label out changes nothing else of a series, and reading without it finds the same,
+//!   with the label cache too. Parting a request among its senders loses no point.
 //! * The parser made from the schemas reads it alike. Only groups, references to nothing, and
 //!   faults in labels of series without a point divide the two.
 //! * A made request has the series that it was made of, the same in both versions.
@@ -58,7 +58,7 @@ const LABELS_MAX: usize = 4096;
 const READING_SIZE_FACTOR: usize = 3;
 const EXAMPLES_BYTES_MAX: usize = 4 * (16 << 10);
 const LABEL_OVERHEAD_BYTES: usize = 18;
-const COMMON_BYTES_MAX: usize = 24 << 10;
+const KNOWN_PAIRS_BYTES: usize = 24 << 10;
 const ALERT_BYTES: usize = 32;
 
 /// A label of made requests that is taken for the replica label.
@@ -142,9 +142,9 @@ fn check_low_limit(
     reading: &Result<Reading, BodyError>,
 ) {
     let (low, peak) = MEMORY.peak_of(|| read(protocol, body, LOW_BYTES_MAX));
-    // Symbols, the labels that series have in common, and a list of the labels of one series, of which each
+    // Symbols, the labels that have come before, and a list of the labels of one series, of which each
     // takes two bytes in the body. A vector that grows counts three times.
-    let texts = 3 * (LOW_BYTES_MAX + COMMON_BYTES_MAX);
+    let texts = 3 * (LOW_BYTES_MAX + KNOWN_PAIRS_BYTES);
     let labels = 4 * size_of::<(&[u8], &[u8])>() * LABELS_MAX.min(body.len() / 2);
     let lists = 3 * (READING_SIZE_FACTOR * LOW_BYTES_MAX + EXAMPLES_BYTES_MAX);
     assert!(peak <= texts + labels + lists, "{peak} bytes taken");

@@ -76,8 +76,13 @@ impl BodyReader {
         aliases: &[Alias],
     ) -> Result<(Opened, Vec<Tally>), BodyError> {
         let message = self.decoder.decode(body, self.decoded_bytes_max)?;
-        let read =
-            self.reader.read_without(labels, protocol, message, aliases, self.decoded_bytes_max);
+        let read = self.reader.read_without(
+            labels,
+            (protocol, message),
+            aliases,
+            None,
+            self.decoded_bytes_max,
+        );
         match read {
             Ok((reading, LeftOut { tallies, edits: Some(edits) })) => {
                 let message = Message::InDecoder(self.decoder.last(), edits);
@@ -114,8 +119,9 @@ impl BodyReader {
         };
         let read = match &message {
             Some(Message::Whole(whole)) => Some(self.reader.read(protocol, whole, aliases, limit)),
-            Some(Message::InDecoder(decoded, _)) => (self.decoder.again(*decoded))
-                .map(|it| Ok(self.reader.read_without(labels, protocol, it, aliases, limit)?.0)),
+            Some(Message::InDecoder(decoded, _)) => (self.decoder.again(*decoded)).map(|it| {
+                Ok(self.reader.read_without(labels, (protocol, it), aliases, None, limit)?.0)
+            }),
             None => None,
         };
         match message.zip(read) {

@@ -30,6 +30,10 @@ impl Edit {
         Edit { length: length as u32, ..Edit::cut(bytes) }
     }
 
+    pub(super) fn place(&self) -> Range<usize> {
+        self.from as usize..self.to as usize
+    }
+
     #[inline(always)]
     pub(super) fn bytes_saved(&self) -> usize {
         let written = match self.length {

@@ -1,18 +1,20 @@
 //! The identity, target and role of each series in a request, and its replica labels.
 //!
-//! All follow from the [hashes](super::series) of its labels, in one walk. Labels that the series before it had
-//! [too](super::common_labels) are only compared. Labels that no sender writes in that way lead to the same
+//! All follow from the [hashes](super::series) of its labels, in one walk. A series that the
+//! [cache](super::label_cache) knows needs none. Labels that are not written as senders do it lead to the same
 //! result through the general parser.
 
 use std::ops::Range;
 
 use super::canonical::{TAG_LABEL, TAG_NAME, TAG_VALUE};
-use super::common_labels::CommonLabels;
 use super::edits::Edit;
 use super::error::BodyError;
-use super::label_sum::{LabelSum, Role};
+use super::known_pairs::KnownPairs;
+use super::label_cache::{LabelCache, LabelKey, LabelKeys, PREFETCHED_MAX};
+use super::label_sum::{Identity, LabelSum, Role};
 use super::labels::{Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols};
 use super::labels::{label_pairs, pair, take_reference};
+use super::points::guess_label_bytes;
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
@@ -23,8 +25,8 @@ pub const SYMBOL_BYTES: usize = 8 + size_of::<TextHash>();
 
 const METRIC: &str = "__name__";
 
-/// Bounds the time for a request whose series all have labels of other names.
-const OWN_NAMES_MAX: usize = 128;
+/// The tag and the length before a usual series.
+const SERIES_HEAD_BYTES_MAX: usize = 3;
 
 /// Identifies a series with `name`=`from` as if it had `name`=`to`. The data stays unchanged.
 ///
@@ -47,16 +49,23 @@ struct UsualLabel {
     behind: usize,
 }
 
+/// The result of reading a series' labels.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Identified {
+    pub identity: Identity,
+    /// Sum of the replica labels.
+    pub replica: u64,
+}
+
 /// Memory that an [`Identifier`] reuses from one request to the next.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     symbols: Symbols,
     hashes: Vec<TextHash>,
-    common: CommonLabels,
+    pairs: KnownPairs,
 }
 
 /// Identifies the series of one request. Places are those in its message.
-#[derive(Debug)]
 pub(super) struct Identifier<'r, 'b> {
     protocol: Protocol,
     body: &'b [u8],
@@ -71,8 +80,13 @@ pub(super) struct Identifier<'r, 'b> {
     replica_names: Vec<TextHash>,
     /// The name and the value of each alias, with its replacement.
     aliases: Vec<([TextHash; 2], &'r [u8], TextHash)>,
-    /// Names of labels that have differed between the series of one target.
-    own_names: Vec<u64>,
+    cache: Option<&'r mut dyn LabelCache>,
+    keys: LabelKeys<'r, 'b>,
+    /// Sum of the replica labels that the keys leave out.
+    expected_replica: u64,
+    /// The end of the last series that the cache has not guessed, and of the last one that is prefetched.
+    missed_end: usize,
+    prefetched_end: usize,
     /// The edits that take the replica labels out. `None`: the references of a series are not in one piece.
     pub edits: Option<Vec<Edit>>,
 }
@@ -81,10 +95,10 @@ impl<'r, 'b> Identifier<'r, 'b> {
     /// Begins a request, whose symbols may take `bytes_max` bytes.
     pub fn open(
         (protocol, body): (Protocol, &'b [u8]),
-        hasher: &'r SeriesHasher,
+        (hasher, cache): (&'r SeriesHasher, Option<&'r mut dyn LabelCache>),
         (aliases, replica_labels): (&'r [Alias], &ReplicaLabels),
         scratch: &'r mut Scratch,
-        bytes_max: usize,
+        (series_expected, bytes_max): (usize, usize),
     ) -> Result<Identifier<'r, 'b>, BodyError> {
         if protocol == Protocol::V2 {
             let Scratch { symbols, hashes, .. } = scratch;
@@ -92,8 +106,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
             hashes.clear();
             hashes.shrink_to(SYMBOLS_KEPT_MAX);
             hashes.extend(symbols.iter(body).map(|it| hasher.front(it.text, it.length)));
+            scratch.pairs.clear();
         }
-        scratch.common.clear();
         let replica_names: Vec<_> = replica_labels.names().map(|it| hasher.text(it)).collect();
         let alias = |Alias { name, from, to }: &'r Alias| {
             ([hasher.text(name), hasher.text(from)], &**to, hasher.text(to))
@@ -102,6 +116,12 @@ impl<'r, 'b> Identifier<'r, 'b> {
         let marked = replica_names.iter().chain(aliases.iter().map(|([name, _], ..)| name));
         let [metric, instance, job] =
             [METRIC, "instance", "job"].map(|name| hasher.text(name.as_bytes()));
+        let alias_texts = aliases.iter().flat_map(|([name, from], _, to)| [*name, *from, *to]);
+        let count = hasher.text(&replica_names.len().to_le_bytes());
+        let settings = replica_names.iter().copied().chain(alias_texts).fold(count, TextHash::then);
+        // A cut, the length of the series, and in version 2 that of its references.
+        let edits_of_series = 2 + usize::from(protocol == Protocol::V2);
+        let edits_expected = series_expected * edits_of_series * replica_names.len().min(1);
         Ok(Identifier {
             protocol,
             body,
@@ -113,17 +133,106 @@ impl<'r, 'b> Identifier<'r, 'b> {
             marked: marked.fold(0, |bits, name| bits | bit_of(*name)),
             replica_names,
             aliases,
-            own_names: Vec::new(),
-            edits: Some(Vec::new()),
+            cache: cache.filter(|_| protocol == Protocol::V1),
+            keys: LabelKeys::new(body, hasher, settings),
+            expected_replica: 0,
+            missed_end: 0,
+            prefetched_end: 0,
+            edits: Some(Vec::with_capacity(edits_expected)),
         })
     }
 
-    /// Adds the labels from `at` on, as long as they are written as senders do. Returns the place behind them.
+    /// Reads the labels at the front of a series, as long as they are written as senders do. Returns the place
+    /// behind them too.
     #[inline(always)]
-    pub fn add_usual(&mut self, sum: &mut LabelSum, at: usize, end: usize) -> usize {
-        if self.protocol == Protocol::V1 {
-            return self.add_run(sum, at..end, Protocol::V1);
+    pub fn identify(&mut self, series: Range<usize>) -> (Identified, usize) {
+        let Some(cache) = &mut self.cache else { return self.parse(series) };
+        let labels_end = series.start + guess_label_bytes(&self.body[series.clone()]);
+        let key = self.keys.key(series.start..labels_end);
+        match key.and_then(|key| cache.guess(key)) {
+            Some(identity) => (self.on_cached(identity), labels_end),
+            None => self.find_or_parse(series, labels_end, key),
         }
+    }
+
+    #[inline(always)]
+    fn on_cached(&mut self, identity: Identity) -> Identified {
+        if let Some(edits) = &mut self.edits {
+            self.keys.left_out().for_each(|cut| edits.push(cut));
+        }
+        Identified { identity, replica: self.expected_replica }
+    }
+
+    #[inline(never)]
+    fn find_or_parse(
+        &mut self,
+        series: Range<usize>,
+        labels_end: usize,
+        key: Option<LabelKey>,
+    ) -> (Identified, usize) {
+        let found = key.and_then(|key| self.cache.as_mut()?.find(key));
+        let identified = match found {
+            Some(identity) => (self.on_cached(identity), labels_end),
+            None => self.parse_and_add(series.clone(), labels_end, key),
+        };
+        // One miss is the next target. Two in a row are new series, or a sender with other shards.
+        let follows_miss = series.start - self.missed_end <= SERIES_HEAD_BYTES_MAX;
+        self.missed_end = series.end;
+        if follows_miss && series.end >= self.prefetched_end {
+            self.prefetch(series.end);
+        }
+        identified
+    }
+
+    /// `missed` is the key that the cache does not have.
+    fn parse_and_add(
+        &mut self,
+        series: Range<usize>,
+        labels_end: usize,
+        missed: Option<LabelKey>,
+    ) -> (Identified, usize) {
+        let first_edit = self.edit_count();
+        let (identified, behind) = self.parse(series.clone());
+        let cuts = self.edits.as_ref().map_or(&[][..], |it| &it[first_edit..]);
+        let was_expected = self.keys.expect(cuts);
+        self.expected_replica = identified.replica;
+        let key = if was_expected { missed } else { self.keys.key(series.start..labels_end) };
+        // Only a key of exactly these labels may be added: the bytes of a replica label can stand in a value too.
+        if let Some((key, cache)) = key.zip(self.cache.as_mut())
+            && behind == labels_end
+            && self.keys.left_out().eq(cuts.iter().copied())
+            && (was_expected || cache.find(key).is_none())
+        {
+            cache.add(key, identified.identity);
+        }
+        (identified, behind)
+    }
+
+    /// Lets the cache prepare for the series from this place on.
+    fn prefetch(&mut self, from: usize) {
+        let (mut keys, mut fields) =
+            ([LabelKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]));
+        for key in &mut keys {
+            let Some(Ok((_, FieldValue::Bytes(series)))) = fields.next() else { break };
+            let start = self.body.len() - fields.rest().len() - series.len();
+            *key = self.keys.key(start..start + guess_label_bytes(series)).unwrap_or_default();
+        }
+        self.prefetched_end = self.body.len() - fields.rest().len();
+        self.cache.iter().for_each(|cache| cache.prefetch(&keys));
+    }
+
+    #[inline(always)]
+    fn parse(&mut self, Range { start, end }: Range<usize>) -> (Identified, usize) {
+        let mut sum = LabelSum::EMPTY;
+        let behind = match self.protocol {
+            Protocol::V1 => self.add_run(&mut sum, start..end, Protocol::V1),
+            Protocol::V2 => self.add_references(&mut sum, start, end),
+        };
+        (Identified::of(&sum), behind)
+    }
+
+    #[inline(always)]
+    fn add_references(&mut self, sum: &mut LabelSum, at: usize, end: usize) -> usize {
         let mut fields = Fields::of(&self.body[at..end]);
         let Some(Ok((_, FieldValue::Bytes(references)))) =
             fields.next().filter(|_| self.body[at] == TAG_LABEL)
@@ -132,7 +241,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         };
         let (behind, first_edit) = (end - fields.rest().len(), self.edit_count());
         let from = behind - references.len();
-        if self.add_run(sum, from..behind, Protocol::V2) < behind {
+        if self.add_pairs(sum, from..behind) < behind {
             // The general parser reads all references again, and tells what is wrong with them.
             return at;
         }
@@ -140,61 +249,45 @@ impl<'r, 'b> Identifier<'r, 'b> {
         behind
     }
 
+    /// Like [`Identifier::add_run`] for version 2. Each pair of references is read once a request.
+    #[inline(always)]
+    fn add_pairs(
+        &mut self,
+        sum: &mut LabelSum,
+        Range { start: mut at, end }: Range<usize>,
+    ) -> usize {
+        loop {
+            let missed;
+            (at, missed) = self.scratch.pairs.add_known(sum, self.body, at..end, &mut self.edits);
+            let Some(UsualLabel { hashes, value, behind }) = self.usual_references(at, end) else {
+                return at;
+            };
+            let mut one = LabelSum::EMPTY;
+            let is_replica = !self.add(&mut one, hashes, !value.is_empty(), || &self.body[value]);
+            if is_replica {
+                self.cut(at, behind);
+            }
+            sum.add(&one);
+            missed.into_iter().for_each(|pair| self.scratch.pairs.insert(pair, one, is_replica));
+            at = behind;
+        }
+    }
+
     /// Adds labels as long as they are usual ones, and returns the place behind them.
     #[inline(always)]
     fn add_run(
         &mut self,
         sum: &mut LabelSum,
-        Range { start, end }: Range<usize>,
+        Range { start: mut at, end }: Range<usize>,
         protocol: Protocol,
     ) -> usize {
-        let (mut at, mut matched) = (start, 0);
         while let Some(UsualLabel { hashes, value, behind }) = self.usual(protocol, at, end) {
             if !self.add(sum, hashes, !value.is_empty(), || &self.body[value]) {
                 self.cut(at, behind);
             }
-            let (common, edits) = (&self.scratch.common, &mut self.edits);
-            let labels = common.matching(matched, &self.body[behind..], end - behind);
-            (at, matched) = (behind, labels.end);
-            if !labels.is_empty() {
-                at += common.add(labels, sum, |it| {
-                    edits
-                        .iter_mut()
-                        .for_each(|all| all.push(Edit::cut(behind + it.start..behind + it.end)));
-                });
-            }
-        }
-        if matched < self.scratch.common.len().max(1) {
-            self.learn(sum, start..at);
-        }
-        at
-    }
-
-    /// Makes these labels of a series the common ones, but for those that are known to be its own.
-    #[cold]
-    fn learn(&mut self, sum: &LabelSum, Range { start, end }: Range<usize>) {
-        let mut common = std::mem::take(&mut self.scratch.common);
-        let text = &self.body[start..end];
-        if common.sum().identity().target == sum.identity().target {
-            let lacked =
-                common.iter().filter(|(_, label)| memchr::memmem::find(text, label).is_none());
-            self.own_names.extend(lacked.map(|(name, _)| name));
-            self.own_names.truncate(OWN_NAMES_MAX);
-        }
-        common.clear();
-        // The first label is always read, and is the name as a rule.
-        let mut at = self.usual(self.protocol, start, end).map_or(end, |first| first.behind);
-        while let Some(UsualLabel { hashes: hashes @ [name, _], value, behind }) =
-            self.usual(self.protocol, at, end)
-        {
-            if name != self.metric && !self.own_names.contains(&name.short()) {
-                let mut one = LabelSum::EMPTY;
-                let is_replica = !self.add(&mut one, hashes, !value.is_empty(), || &[]);
-                common.push(&self.body[at..behind], name.short(), one, is_replica);
-            }
             at = behind;
         }
-        self.scratch.common = common;
+        at
     }
 
     /// The protocol is given so that each loop is compiled for one.
@@ -251,22 +344,33 @@ impl<'r, 'b> Identifier<'r, 'b> {
         Some(UsualLabel { hashes, value: symbols.place(value)?, behind: end - references.len() })
     }
 
-    /// Adds a label that lies from `from` to `to`, of version 1, however it is written.
+    /// Reads all labels of a series again, wherever they stand. It has the edits from `first_edit` on.
     #[cold]
-    pub fn add_field(
+    pub fn identify_any(
         &mut self,
-        sum: &mut LabelSum,
-        (field, from, to): (FieldValue<'b>, usize, usize),
-    ) -> Result<(), BodyError> {
-        if !self.add_pair(sum, pair(field.bytes()?)?) {
-            self.cut(from, to);
-        }
-        Ok(())
+        series: Range<usize>,
+        first_edit: usize,
+    ) -> Result<Identified, BodyError> {
+        self.edits.iter_mut().for_each(|edits| edits.truncate(first_edit));
+        let sum = match self.protocol {
+            Protocol::V1 => self.sum_of_pairs(series)?,
+            Protocol::V2 => self.sum_of_references(&self.body[series])?,
+        };
+        Ok(Identified::of(&sum))
     }
 
-    /// Reads all labels of a series of version 2 whose references are not in one piece at its front.
-    #[cold]
-    pub fn sum_of(&mut self, series: &'b [u8]) -> Result<LabelSum, BodyError> {
+    fn sum_of_pairs(&mut self, series: Range<usize>) -> Result<LabelSum, BodyError> {
+        let (mut sum, mut fields) = (LabelSum::EMPTY, Fields::of(&self.body[series.clone()]));
+        while let Some(field) = fields.next_with_bytes() {
+            let ((number, value, whole), behind) = (field?, series.end - fields.rest().len());
+            if number == SERIES_LABELS && !self.add_pair(&mut sum, pair(value.bytes()?)?) {
+                self.cut(behind - whole.len(), behind);
+            }
+        }
+        Ok(sum)
+    }
+
+    fn sum_of_references(&mut self, series: &'b [u8]) -> Result<LabelSum, BodyError> {
         let (body, Scratch { symbols, hashes, .. }) = (self.body, &*self.scratch);
         let (mut sum, mut name, mut has_replica) = (LabelSum::EMPTY, None, false);
         let mut on_reference = |number: u64| {
@@ -347,15 +451,27 @@ impl<'r, 'b> Identifier<'r, 'b> {
     #[inline(always)]
     pub fn shorten(&mut self, first: usize, place: Range<usize>, length: usize) {
         if let Some(edits) = self.edits.as_mut().filter(|edits| edits.len() > first) {
-            let saved: usize = edits[first..].iter().map(Edit::bytes_saved).sum();
-            edits.push(Edit::length(place, length - saved));
-            (first + 1..edits.len()).rev().for_each(|at| edits.swap(at - 1, at));
+            // Nearly always one edit moves, or two.
+            let (mut moved, mut saved) = (edits[first], 0);
+            for edit in &mut edits[first + 1..] {
+                saved += moved.bytes_saved();
+                moved = std::mem::replace(edit, moved);
+            }
+            edits.push(moved);
+            edits[first] = Edit::length(place, length - saved - moved.bytes_saved());
         }
     }
 
     /// Collects the real labels of a series with its replica labels, in the order of the body.
     pub fn labels(&self, series: &'b [u8]) -> Result<Vec<Label<'b>>, BodyError> {
         label_pairs(self.protocol, series, self.body, &self.scratch.symbols)
+    }
+}
+
+impl Identified {
+    #[inline(always)]
+    fn of(sum: &LabelSum) -> Identified {
+        Identified { identity: sum.identity(), replica: sum.replica }
     }
 }
 

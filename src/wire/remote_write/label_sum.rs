@@ -38,8 +38,8 @@ impl Role {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Identity {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
     pub series: SeriesId,
     pub target: TargetId,
     pub role: Role,
@@ -61,16 +61,13 @@ impl LabelSum {
     pub const EMPTY: LabelSum =
         LabelSum { series: 0, instance: 0, job: 0, role: Role::Plain, replica: 0 };
 
-    /// Adds the labels that `after` has beyond `before`. None of them may be a name.
     #[inline(always)]
-    pub fn plus(self, after: &LabelSum, before: &LabelSum) -> LabelSum {
-        LabelSum {
-            series: self.series.wrapping_add(after.series).wrapping_sub(before.series),
-            instance: self.instance.wrapping_add(after.instance).wrapping_sub(before.instance),
-            job: self.job.wrapping_add(after.job).wrapping_sub(before.job),
-            replica: self.replica.wrapping_add(after.replica).wrapping_sub(before.replica),
-            role: self.role,
-        }
+    pub fn add(&mut self, other: &LabelSum) {
+        self.series = self.series.wrapping_add(other.series);
+        self.instance = self.instance.wrapping_add(other.instance);
+        self.job = self.job.wrapping_add(other.job);
+        self.replica = self.replica.wrapping_add(other.replica);
+        self.role = self.role.max(other.role);
     }
 
     #[inline(always)]

@@ -8,12 +8,13 @@ pub mod announcement;
 #[cfg(any(test, feature = "reference"))]
 pub mod bodies;
 mod canonical;
-mod common_labels;
 pub mod edits;
 pub mod encoding;
 pub mod error;
 mod identity;
 pub mod invalid_series;
+mod known_pairs;
+pub mod label_cache;
 mod label_set;
 mod label_sum;
 mod labels;

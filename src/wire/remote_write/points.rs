@@ -8,7 +8,7 @@
 
 use super::encoding::{Decoder, Encoding};
 use super::error::BodyError;
-use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
+use super::protobuf::{FieldValue, Fields, ProtobufError, take_bytes, take_varint};
 use super::protocol::{Point, Protocol};
 use super::v1::STALE_MARKER;
 use super::zstd;
@@ -90,12 +90,29 @@ fn all_series(
 pub(super) fn after_labels(series: &[u8]) -> &[u8] {
     const LABEL: u8 = 1 << 3 | 2;
     let mut rest = series;
-    while let [LABEL, length @ ..0x80, label @ ..] = rest
-        && let Some(after) = label.get(usize::from(*length)..)
+    while let [LABEL, behind @ ..] = rest
+        && let mut label = behind
+        && let Ok(length) = take_varint(&mut label)
+        && take_bytes(&mut label, length).is_ok()
     {
-        rest = after;
+        rest = label;
     }
     rest
+}
+
+/// Guesses the length of the labels at the front of a series of version 1. Behind them is one sample as a rule, whose
+/// time has six bytes, and whose value is left out if it is 0.
+#[inline(always)]
+pub(super) fn guess_label_bytes(series: &[u8]) -> usize {
+    const SAMPLE: u8 = 2 << 3 | 2;
+    if let Some((labels, last)) = series.split_last_chunk::<18>() {
+        let has_value = (last[0] == SAMPLE) & (last[1] == 16) & (last[2] == VALUE);
+        let is_zero = (last[9] == SAMPLE) & (last[10] == 7);
+        if (has_value | is_zero) & (last[11] == TIME) {
+            return labels.len() + 9 * usize::from(!has_value);
+        }
+    }
+    series.len() - after_labels(series).len()
 }
 
 /// Returns the time of a point, 0 if it has none.

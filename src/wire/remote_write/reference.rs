@@ -4,10 +4,11 @@
 //! each of them. [`check`] asserts that both agree about a body, well-formed or not. Unit tests
 //! call it with random bodies, fuzz targets with arbitrary bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::edits;
 use super::error::BodyError;
+use super::label_cache::LabelCache;
 use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
 use super::replica_labels::{ReplicaLabels, Tally};
@@ -396,7 +397,8 @@ fn target(hasher: &SeriesHasher, labels: &Labels) -> TargetId {
 /// Asserts that reading a body without its replica labels is reading what is left when they are taken out.
 pub fn check_without(protocol: Protocol, body: &[u8], labels: &ReplicaLabels, aliases: &[Alias]) {
     let reader = || SampleReader::new(SeriesHasher::new(1));
-    let found = reader().read_without(labels, protocol, body, aliases, DECODED_BYTES_MAX);
+    let found = reader().read_without(labels, (protocol, body), aliases, None, DECODED_BYTES_MAX);
+    check_cached(protocol, &[body, body], labels, aliases, &mut HashMap::new());
     let read = |message: &[u8]| reader().read(protocol, message, aliases, DECODED_BYTES_MAX);
     let expected = labels.strip(protocol, body).and_then(|it| Ok((read(&it.message)?, it)));
     let ((reading, left_out), (expected, stripped)) = match (found, expected) {
@@ -418,6 +420,23 @@ pub fn check_without(protocol: Protocol, body: &[u8], labels: &ReplicaLabels, al
     let again = labels.strip(protocol, &edited).expect("well-formed");
     assert_eq!(again.message, stripped.message);
     assert!(again.tallies.iter().all(|tally| tally.value.is_empty()));
+}
+
+/// Asserts that a cache changes nothing in the reading of these bodies, whatever it has seen before.
+pub fn check_cached(
+    protocol: Protocol,
+    bodies: &[&[u8]],
+    labels: &ReplicaLabels,
+    aliases: &[Alias],
+    cache: &mut dyn LabelCache,
+) {
+    for body in bodies {
+        let read = |cache: Option<&mut dyn LabelCache>| {
+            let mut reader = SampleReader::new(SeriesHasher::new(1));
+            reader.read_without(labels, (protocol, body), aliases, cache, DECODED_BYTES_MAX)
+        };
+        assert_eq!(read(Some(cache)), read(None));
+    }
 }
 
 fn check_first_timestamp(protocol: Protocol, body: &[u8], expected: Option<i64>) {

@@ -1,15 +1,17 @@
 //! The fast decoder agrees with the reference.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::bodies::{MadeSeries, Random, Style, make_series, write};
 use super::encoding::Decoder;
 use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
-use super::reference::{Labels, check, check_without, decode, identity};
+use super::reference::{Labels, check, check_cached, check_without, decode, identity};
 use super::replica_labels::ReplicaLabels;
 use super::samples::{Alias, SampleReader};
 use super::series::{SeriesHasher, SeriesId};
+use super::v1::{Sample, WriteRequestBuilder};
+use super::v2::RequestBuilder;
 use super::{snappy, zstd};
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
@@ -69,6 +71,77 @@ fn reading_without_replica_labels_is_taking_them_out_and_reading() {
             }
         }
     }
+}
+
+#[test]
+fn one_cache_serves_all_bodies_replica_labels_and_aliases() {
+    let mut cache = HashMap::new();
+    let names: [&[&str]; 4] = [&[], &["pod"], &["a", "prometheus"], &["__name__", "job"]];
+    let names =
+        names.map(|it| ReplicaLabels::new(&Vec::from_iter(it.iter().map(|it| (*it).into()))));
+    for seed in 0..1500 {
+        let random = &mut Random(seed);
+        let all = make_series(random, 30);
+        let aliases = if seed % 3 == 0 { aliases(&all, random) } else { Vec::new() };
+        let style = if seed % 5 == 0 { Style::Strange } else { Style::Plain };
+        let body = write(Protocol::V1, &all, style, random);
+        let mut spoiled = body.clone();
+        if let Some(last) = body.len().checked_sub(1) {
+            spoiled[random.below(last as u64 + 1) as usize] = random.draw() as u8;
+        }
+        let labels = &names[seed as usize % names.len()];
+        check_cached(Protocol::V1, &[&body, &spoiled, &body], labels, &aliases, &mut cache);
+    }
+    assert!(cache.len() > 5000, "{}", cache.len());
+}
+
+/// Writes a message of version 1 with one sample for each of these series.
+fn message_of(all: &[&[(&str, &str)]], value: f64) -> Vec<u8> {
+    let mut message = WriteRequestBuilder::new();
+    all.iter().for_each(|it| message.push(it, &[Sample { value, timestamp_ms: 1 << 40 }]));
+    message.finish()
+}
+
+#[test]
+fn replicas_share_the_entries_of_their_series_whatever_the_samples_are() {
+    let (mut cache, labels) = (HashMap::new(), ReplicaLabels::new(&["replica".into()]));
+    for (replica, value) in [("a", 1.0), ("longer", 0.0)] {
+        let of = |name, zone| [("__name__", name), ("replica", replica), ("zone", zone)];
+        let body = message_of(&[&of("up", "z"), &of("other", "z"), &of("up", "longer")], value);
+        check_cached(Protocol::V1, &[&body], &labels, &[], &mut cache);
+        assert_eq!(cache.len(), 3);
+    }
+}
+
+#[test]
+fn a_value_that_reads_like_a_replica_label_or_a_sample_misleads_no_cache() {
+    let (mut cache, labels) = (HashMap::new(), ReplicaLabels::new(&["r".into()]));
+    let (like_label, like_sample) = ("\n\x06\n\x01r\x12\x01a", "\x12\x10\x09value.");
+    let all: [&[(&str, &str)]; 7] = [
+        &[("b", "v"), ("r", "a")],
+        &[("b", like_label), ("r", "a")],
+        &[("b", like_label), ("r", "a"), ("z", like_label)],
+        &[("b", like_label)],
+        &[("b", ""), ("r", "a"), ("r", "a")],
+        &[("r", "a"), ("z", like_sample)],
+        &[("b", "v"), ("r", "b")],
+    ];
+    for (one, other) in all.iter().flat_map(|one| all.map(|other| (*one, other))) {
+        let bodies = [0.0, 1.0].map(|value| message_of(&[one, other, other, one], value));
+        check_cached(Protocol::V1, &[&bodies[0], &bodies[1]], &labels, &[], &mut cache);
+    }
+}
+
+#[test]
+fn references_of_one_to_three_bytes_are_read_as_the_reference_does() {
+    let mut message = RequestBuilder::new();
+    for number in (0..20_000).chain(0..300).map(|number| number.to_string()) {
+        let labels = [("__name__", "up"), (&number[..], "v"), ("job", &number), ("pod", "p")];
+        message.push(&labels, &[Sample { value: 1.0, timestamp_ms: 1 }]);
+    }
+    let body = message.finish();
+    check(Protocol::V2, &body, &[], || true).expect("well-formed");
+    check_without(Protocol::V2, &body, &ReplicaLabels::new(&["pod".into()]), &[]);
 }
 
 #[test]

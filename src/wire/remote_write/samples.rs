@@ -7,9 +7,10 @@
 use super::edits::Edit;
 use super::error::BodyError;
 pub use super::identity::{Alias, SYMBOL_BYTES};
-use super::identity::{Identifier, Scratch};
+use super::identity::{Identified, Identifier, Scratch};
+use super::label_cache::LabelCache;
 pub use super::label_set::LabelSet;
-use super::label_sum::{Identity, LabelSum};
+use super::label_sum::Identity;
 pub use super::label_sum::{Role, TargetId};
 use super::labels::{Label, SERIES_LABELS, text_bytes};
 use super::points::{Counts, lone_sample, time_and_value, timestamp_ms};
@@ -73,7 +74,7 @@ impl RoughValue {
 }
 
 /// The contents of one request.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
     /// All samples and histograms in the order of the body. A sample's index is its place.
     pub samples: Vec<Sample>,
@@ -91,7 +92,7 @@ pub struct Reading {
 }
 
 /// The replica labels that a request was read without.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct LeftOut {
     /// As in [`Stripped`](super::replica_labels::Stripped).
     pub tallies: Vec<Tally>,
@@ -129,16 +130,16 @@ impl SampleReader {
         decoded_bytes_max: usize,
     ) -> Result<Reading, BodyError> {
         let none = &ReplicaLabels::default();
-        Ok(self.read_without(none, protocol, message, aliases, decoded_bytes_max)?.0)
+        Ok(self.read_without(none, (protocol, message), aliases, None, decoded_bytes_max)?.0)
     }
 
-    /// Reads a decoded request as if its series had no replica labels.
+    /// Reads a decoded request as if its series had no replica labels. A cache must be used with one hasher only.
     pub fn read_without(
         &mut self,
         replica_labels: &ReplicaLabels,
-        protocol: Protocol,
-        message: &[u8],
+        (protocol, message): (Protocol, &[u8]),
         aliases: &[Alias],
+        cache: Option<&mut dyn LabelCache>,
         decoded_bytes_max: usize,
     ) -> Result<(Reading, LeftOut), BodyError> {
         // Places and counts have 32 bits, and a point takes at least two bytes.
@@ -151,10 +152,17 @@ impl SampleReader {
         let capacity = (expected + expected / 8 + 1).min(bytes_left / size_of::<Sample>());
         let (body, names, scratch) =
             ((protocol, message), (aliases, replica_labels), &mut self.scratch);
+        let hashes = (&self.hasher, cache.map(|it| it as _));
         let mut walk = Walk {
             protocol,
             message,
-            identifier: Identifier::open(body, &self.hasher, names, scratch, decoded_bytes_max)?,
+            identifier: Identifier::open(
+                body,
+                hashes,
+                names,
+                scratch,
+                (capacity, decoded_bytes_max),
+            )?,
             reading: Reading { samples: Vec::with_capacity(capacity), ..Reading::default() },
             bytes_left,
             replica_labels,
@@ -221,13 +229,13 @@ impl<'b> Walk<'_, 'b> {
     /// The series ends at `end` in the message.
     #[inline(always)]
     fn read_series(&mut self, series: &'b [u8], end: usize) -> Result<(), BodyError> {
-        let mut sum = LabelSum::EMPTY;
-        let at = self.identifier.add_usual(&mut sum, end - series.len(), end);
+        let first_edit = self.identifier.edit_count();
+        let (identified, at) = self.identifier.identify(end - series.len()..end);
         let Some((time, bits)) = lone_sample(self.protocol, &self.message[at..end]) else {
-            return self.read_rest(series, sum, at..end);
+            return self.read_rest(series, (identified, first_edit), at..end);
         };
         self.spend(size_of::<Sample>())?;
-        let Identity { series: id, target, role } = sum.identity();
+        let Identity { series: id, target, role } = identified.identity;
         let kind = kind_of(Point::Sample, bits, role);
         self.reading.counts.samples += 1;
         self.reading.samples.push(Sample {
@@ -238,7 +246,7 @@ impl<'b> Walk<'_, 'b> {
             role,
             value: RoughValue::of_bits(bits),
         });
-        self.on_identified(series, &sum)?;
+        self.on_identified(series, &identified)?;
         if role == Role::Alert {
             self.add_alert(series, id)?;
         }
@@ -249,27 +257,22 @@ impl<'b> Walk<'_, 'b> {
     fn read_rest(
         &mut self,
         series: &'b [u8],
-        mut sum: LabelSum,
+        (identified, first_edit): (Identified, usize),
         rest: std::ops::Range<usize>,
     ) -> Result<(), BodyError> {
         let (place, exemplars) = (self.reading.samples.len(), self.reading.counts.exemplars);
-        let (mut fields, mut labels, mut has_more) =
-            (Fields::of(&self.message[rest.clone()]), Ok(()), false);
-        while let Some(field) = fields.next_with_bytes() {
-            let ((number, value, whole), behind) = (field?, rest.end - fields.rest().len());
+        let mut has_more_labels = false;
+        for field in Fields::of(&self.message[rest.clone()]) {
+            let (number, value) = field?;
             match self.protocol.point(number) {
                 Some(point) => self.read_point(point, value.bytes()?)?,
-                None if number != SERIES_LABELS => {}
-                None if self.protocol == Protocol::V2 => has_more = true,
-                None => {
-                    let label = (value, behind - whole.len(), behind);
-                    labels = labels.and(self.identifier.add_field(&mut sum, label));
-                }
+                None => has_more_labels |= number == SERIES_LABELS,
             }
         }
-        if has_more {
-            labels = self.identifier.sum_of(series).map(|whole| sum = whole);
-        }
+        let identified = match has_more_labels {
+            true => self.identifier.identify_any(rest.end - series.len()..rest.end, first_edit),
+            false => Ok(identified),
+        };
         let has_samples = self.reading.samples.len() > place;
         if !has_samples && self.reading.counts.exemplars == exemplars {
             self.reading.has_metadata = true;
@@ -277,10 +280,11 @@ impl<'b> Walk<'_, 'b> {
             if self.replica_labels.is_empty() {
                 return Ok(());
             }
-            return labels.and_then(|()| self.on_identified(series, &sum));
+            return self.on_identified(series, &identified?);
         }
-        labels.and_then(|()| self.on_identified(series, &sum))?;
-        let Identity { series: id, target, role } = sum.identity();
+        let identified = identified?;
+        self.on_identified(series, &identified)?;
+        let Identity { series: id, target, role } = identified.identity;
         if !has_samples {
             self.spend(size_of::<SeriesId>() + size_of::<u32>())?;
             self.reading.exemplar_series.push(id);
@@ -317,14 +321,14 @@ impl<'b> Walk<'_, 'b> {
 
     /// Counts a series for the values of its replica labels.
     #[inline(always)]
-    fn on_identified(&mut self, series: &'b [u8], sum: &LabelSum) -> Result<(), BodyError> {
+    fn on_identified(&mut self, series: &'b [u8], found: &Identified) -> Result<(), BodyError> {
         if self.replica_labels.is_empty() {
             return Ok(());
         }
-        if self.last_replica.replace(sum.replica) != Some(sum.replica) {
+        if self.last_replica.replace(found.replica) != Some(found.replica) {
             self.tallies.turn_to(&self.replica_labels.values_of(&self.identifier.labels(series)?));
         }
-        self.tallies.add(sum.identity().role == Role::Up);
+        self.tallies.add(found.identity.role == Role::Up);
         Ok(())
     }
 

@@ -17,6 +17,9 @@ const PAIR_BYTES: usize = 16;
 /// A longer text is padded to this length, so that its hash takes no branch. Still longer ones go to XXH3.
 const TEXT_BYTES_MAX: usize = 4 * PAIR_BYTES;
 
+/// The most bytes of labels that are hashed in one piece: ten times those of a usual series.
+const PIECE_BYTES_MAX: usize = 4096;
+
 /// A window into this keeps the first bytes of a text.
 static MASKS: [u8; 2 * TEXT_BYTES_MAX] = {
     let (mut masks, mut at) = ([0; 2 * TEXT_BYTES_MAX], 0);
@@ -38,11 +41,14 @@ pub(super) struct TextHash(u128);
 /// Computes identities with the secret of the process.
 #[derive(Clone)]
 pub struct SeriesHasher {
-    keys: [[u64; 2]; TEXT_BYTES_MAX / PAIR_BYTES],
+    keys: BlockKeys,
     /// A key for each length, since the padding is zeros.
     lengths: Box<[u128; TEXT_BYTES_MAX + 1]>,
     secret: [u8; SECRET_WORDS * 8],
+    piece_keys: Box<[BlockKeys; PIECE_BYTES_MAX / TEXT_BYTES_MAX]>,
 }
+
+type BlockKeys = [[u64; 2]; TEXT_BYTES_MAX / PAIR_BYTES];
 
 impl SeriesHasher {
     /// Derives the secret from `seed`, which must be secret. Equal
@@ -59,6 +65,7 @@ impl SeriesHasher {
             keys: std::array::from_fn(|_| std::array::from_fn(|_| key())),
             lengths: Box::new(std::array::from_fn(|_| u128::from(key()) << 64 | u128::from(key()))),
             secret,
+            piece_keys: Box::new(std::array::from_fn(|_| std::array::from_fn(|_| [key(), key()]))),
         }
     }
 
@@ -87,6 +94,20 @@ impl SeriesHasher {
         }
     }
 
+    /// Hashes the first `length` of these bytes behind those of `before`. `None`: they are too many.
+    #[inline(always)]
+    pub(super) fn chain(&self, before: TextHash, bytes: &[u8], length: usize) -> Option<TextHash> {
+        let blocks = bytes[..length].as_chunks::<TEXT_BYTES_MAX>().0;
+        let (keys, rest) = (self.piece_keys.get(..blocks.len())?, length % TEXT_BYTES_MAX);
+        let TextHash(mut sum) = self.front(&bytes[length - rest..], rest);
+        for (block, keys) in blocks.iter().zip(keys) {
+            for (pair, keys) in block.as_chunks().0.iter().zip(keys) {
+                sum = sum.wrapping_add(product(pair, &[0xff; PAIR_BYTES], *keys));
+            }
+        }
+        Some(before.then(TextHash(sum)))
+    }
+
     #[inline(always)]
     fn padded(&self, bytes: &[u8; TEXT_BYTES_MAX], length: usize) -> TextHash {
         let mask = &MASKS[TEXT_BYTES_MAX - length..][..TEXT_BYTES_MAX];
@@ -109,6 +130,17 @@ impl TextHash {
         // The rotation tells a=b from b=a.
         let both = value ^ self.0.rotate_left(37);
         u128::from(both as u64) * (both >> 64)
+    }
+
+    /// Returns the hash of this text and the next.
+    #[inline(always)]
+    pub fn then(self, next: TextHash) -> TextHash {
+        TextHash(self.with(next))
+    }
+
+    #[inline(always)]
+    pub fn bits(self) -> u128 {
+        self.0
     }
 
     /// Returns enough of the hash to tell the names of labels apart.
@@ -163,6 +195,30 @@ mod tests {
         all.sort_unstable();
         all.dedup();
         assert_eq!(all.len(), count);
+    }
+
+    #[test]
+    fn each_byte_of_a_piece_counts_and_so_does_the_place_of_a_cut() {
+        let (hasher, start) = (SeriesHasher::new(5), TextHash::default());
+        let mut bytes = vec![0; PIECE_BYTES_MAX + 2 * TEXT_BYTES_MAX];
+        let chain =
+            |before, bytes: &[u8], length| hasher.chain(before, bytes, length).expect("short");
+        let mut all = Vec::new();
+        for length in (0..300).chain([PIECE_BYTES_MAX]) {
+            let hash = chain(start, &bytes, length);
+            assert_eq!(chain(start, &bytes[..length], length), hash);
+            all.extend([hash.0, chain(hash, &bytes, PIECE_BYTES_MAX - length).0]);
+            for at in 0..length {
+                bytes[at] = 1;
+                all.push(chain(start, &bytes, length).0);
+                bytes[at] = 0;
+            }
+        }
+        let count = all.len();
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), count);
+        assert_eq!(hasher.chain(start, &bytes, PIECE_BYTES_MAX + TEXT_BYTES_MAX), None);
     }
 
     /// Numbered targets and metrics are the hard case for a sum. A million values of 32 bits collide 116 times.

@@ -237,9 +237,15 @@ impl WriteRequest {
         Ok(WriteRequest { protocol: Protocol::V1, ..self.with_head_and_block(head, &block) })
     }
 
+    /// Copies the request without its series.
+    pub fn emptied(&self) -> WriteRequest {
+        // The block of an empty message is its length.
+        self.with_body(&[0])
+    }
+
     /// Copies the request without its series, in remote write 1.0 and snappy.
     pub fn emptied_in_version_1(&self) -> Result<WriteRequest, BodyError> {
-        let empty = self.with_message(&[])?;
+        let empty = self.emptied();
         match empty.protocol {
             Protocol::V1 => Ok(empty),
             Protocol::V2 => empty.in_version_1(1),

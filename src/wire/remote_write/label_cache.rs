@@ -1,0 +1,120 @@
+//! Recognizes a series of version 1 by the bytes of its labels, so that they are parsed only once.
+//!
+//! A sender writes the labels of a series in the same way each time. Their bytes are hashed as they lie, and a
+//! [`LabelCache`] returns what the parser has found in them before. A hit proves that the bytes are whole labels,
+//! so their end may be guessed from the back.
+//!
+//! Replica labels are left out of the hash, so that the replicas of a group share their entries. They are the same
+//! bytes as in the series before, or else the series is parsed.
+//!
+//! In version 2 the same bytes mean other labels in each request, see [`known_pairs`](super::known_pairs).
+
+use std::ops::Range;
+
+use memchr::memmem::Finder;
+
+use super::edits::Edit;
+pub use super::label_sum::Identity;
+use super::series::{SeriesHasher, TextHash};
+
+/// Series whose look-ups overlap, once the order of the last scrape has failed.
+pub const PREFETCHED_MAX: usize = 32;
+
+/// A longer text is searched for by a slower method.
+const SEARCHED_BYTES_MAX: usize = 32;
+
+/// Keyed hash of the bytes of a series' labels, and of the settings that they are read with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct LabelKey(pub u128);
+
+/// Remembers identities. It may forget any, but must never return that of another key.
+pub trait LabelCache {
+    /// Looks only where the order of an earlier scrape leads.
+    fn guess(&mut self, key: LabelKey) -> Option<Identity>;
+
+    fn find(&mut self, key: LabelKey) -> Option<Identity>;
+
+    /// Prepares for [`LabelCache::find`] of these keys.
+    fn prefetch(&self, keys: &[LabelKey]);
+
+    fn add(&mut self, key: LabelKey, identity: Identity);
+}
+
+/// The plain twin of the shared cache.
+#[cfg(any(test, feature = "reference"))]
+impl LabelCache for std::collections::HashMap<LabelKey, Identity> {
+    fn guess(&mut self, _: LabelKey) -> Option<Identity> {
+        None
+    }
+
+    fn find(&mut self, key: LabelKey) -> Option<Identity> {
+        self.get(&key).copied()
+    }
+
+    fn prefetch(&self, _: &[LabelKey]) {}
+
+    fn add(&mut self, key: LabelKey, identity: Identity) {
+        assert!(self.insert(key, identity).is_none(), "a series is added once");
+    }
+}
+
+/// Computes the keys of the series in one message.
+pub(super) struct LabelKeys<'r, 'b> {
+    message: &'b [u8],
+    hasher: &'r SeriesHasher,
+    settings: TextHash,
+    /// The replica labels of the last series that was parsed.
+    replica_labels: Vec<ReplicaLabel<'b>>,
+}
+
+struct ReplicaLabel<'b> {
+    field: &'b [u8],
+    /// Searches for the front of the field.
+    finder: Finder<'b>,
+    /// Its place in the last series, and the bytes from there to the end of the labels.
+    at: usize,
+    from_end: usize,
+}
+
+impl<'r, 'b> LabelKeys<'r, 'b> {
+    pub fn new(message: &'b [u8], hasher: &'r SeriesHasher, settings: TextHash) -> Self {
+        LabelKeys { message, hasher, settings, replica_labels: Vec::new() }
+    }
+
+    /// Returns the key of the labels at this place. `None`: they lack an expected replica label, or are very long.
+    #[inline(always)]
+    pub fn key(&mut self, Range { start, end }: Range<usize>) -> Option<LabelKey> {
+        let (mut from, mut hash) = (start, self.settings);
+        for label in &mut self.replica_labels {
+            let (rest, field) = (&self.message[from..end], label.field);
+            let is_there = |at: &usize| rest[*at..].starts_with(field);
+            let same_place = rest.len().checked_sub(label.from_end).filter(is_there);
+            let offset = same_place.or_else(|| label.finder.find(rest).filter(is_there))?;
+            hash = self.hasher.chain(hash, &self.message[from..], offset)?;
+            (label.at, label.from_end) = (from + offset, rest.len() - offset);
+            from += offset + field.len();
+        }
+        Some(LabelKey(self.hasher.chain(hash, &self.message[from..], end - from)?.bits()))
+    }
+
+    /// Returns the places of the replica labels that the last [`LabelKeys::key`] has left out.
+    #[inline(always)]
+    pub fn left_out(&self) -> impl Iterator<Item = Edit> {
+        self.replica_labels.iter().map(|it| Edit::cut(it.at..it.at + it.field.len()))
+    }
+
+    /// Expects the replica labels at these places in the next series too. Returns whether they were expected.
+    pub fn expect(&mut self, cuts: &[Edit]) -> bool {
+        let message = self.message;
+        let fields = cuts.iter().map(|it| &message[it.place()]);
+        let is_same = fields.clone().eq(self.replica_labels.iter().map(|it| it.field));
+        if !is_same {
+            let label = |field: &'b [u8]| {
+                let finder = Finder::new(&field[..field.len().min(SEARCHED_BYTES_MAX)]);
+                ReplicaLabel { field, finder, at: 0, from_end: 0 }
+            };
+            self.replica_labels = fields.map(label).collect();
+        }
+        is_same
+    }
+}
