@@ -78,9 +78,8 @@
 //!
 //! **A request** stays on one core. [`proxy`] lists its steps. It ends at the endpoint
 //! ([`upstream::delivery`]), in queues ([`queue::io::handle`]), or among the held ones
-//! ([`ledger::io::request_ledger`]). It takes the lock of its own group's ledger
-//! ([`ledger::io::shared_ledger`]) and that of a queue, and with `--replica-labels` that of the values that
-//! name senders; each briefly and never across a wait.
+//! ([`ledger::io::request_ledger`]). It borrows its own group's ledger
+//! ([`ledger::io::shared_ledger`]) for the list of its samples.
 //!
 //! **A tick**, every `--health-tick`: [`proxy::ticker`] checks the silence of all sources and has
 //! [`election::promotion`] decide. Its event goes to

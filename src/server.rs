@@ -37,7 +37,6 @@ use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::journal::io::writer::WriterThread;
-use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::io::memory::HoldMemory;
@@ -130,12 +129,13 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         losses: Arc::default(),
         searches: Searches::default(),
         hasher: hasher(cluster.as_ref()),
+        label_table: Arc::default(),
         log: log.clone(),
     }));
     let losses = &ledgers.context.losses;
     let loss_file = config.hold_dir.as_ref().map(|dir| loss_file::start(dir, losses.clone(), &log));
     let loss_file = loss_file.transpose().map_err(StartError::Thread)?;
-    let mut reader = BodyReader::new(ledgers.context.hasher.clone(), config.decoded_bytes_max);
+    let mut reader = ledgers.context.body_reader(config.decoded_bytes_max);
     for (seat, source, record, time) in inherited {
         let at = Moment { now: clock.now(), unix_now: time };
         inheriting::inherit(&ledgers, &mut reader, (&seat, &source), record, at);
@@ -354,7 +354,7 @@ impl RunningServer {
         self.ticker.stop();
         self.reloader.stop(deadline);
         let at = Moment { now: self.clock.now(), unix_now: self.clock.unix_now() };
-        self.admin_state.ledgers.all().values().for_each(|it| it.lock().on_stopped(at));
+        self.admin_state.ledgers.on_stopped(at);
         self.loss_file.into_iter().for_each(loss_file::LossFileThread::stop);
         // The admin listener goes last, so that the shutdown can be watched.
         if let Some(admin) = self.admin {

@@ -20,7 +20,9 @@ use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::wire::http::page::{Page, PageStatus};
 use crate::wire::http::target;
+use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::samples::{LabelSet, SampleReader};
+use crate::wire::remote_write::selection::stale_markers;
 use crate::wire::remote_write::selector::Selector;
 
 /// Pauses of a millisecond for the locks of all ledgers together. A core that hangs must not hang this thread.
@@ -59,9 +61,17 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     let (now, context) = (state.clock.now(), &state.ledgers.context);
     let (found, goes_on) = context.searches.ask(question, now)?;
     let (mut reader, mut pauses) = (SampleReader::new(context.hasher.clone()), 0);
-    let mut facts_of = |ledger: &SharedLedger, labels: &LabelSet| loop {
-        match ledger.try_lock() {
-            Some(ledger) => break ledger.explain(&mut reader, labels, now),
+    let mut series_of = |ledger: &SharedLedger, labels: &LabelSet| {
+        // Read as a request is, so that the aliases count.
+        let message = stale_markers([(labels, UnixMillis(0))].into_iter());
+        let bytes_max = context.settings.load().decoded_bytes_max;
+        let reading = reader.read(Protocol::V1, &message, &ledger.aliases(), bytes_max).ok()?;
+        Some(reading.samples.first()?.series)
+    };
+    let mut facts_of = |shared: &SharedLedger, labels: &LabelSet| loop {
+        let series = series_of(shared, labels)?;
+        match shared.ledger.try_lock() {
+            Some(ledger) => break ledger.explain(series, now),
             None if pauses == PAUSES_MAX => break None,
             None => thread::sleep(Duration::from_millis(1)),
         }

@@ -248,7 +248,7 @@ impl AdminState {
         }));
         faults.extend(each(&groups, OddReplica, |it| group_faults::odd_replicas(it)));
         faults.extend(each(&groups, OddReplica, |it| {
-            self.groups.replica_values.kept_label_note(&it.name, now)
+            self.groups.replica_values.lock_blocking().kept_label_note(&it.name, now)
         }));
         let upstreams = self.upstreams.load();
         let is_passed_on = |name: &str| upstreams.endpoints.iter().any(|it| !it.replaces(name));

@@ -169,6 +169,13 @@ fn cores(state: &AdminState, out: &mut Exposition) {
     for handle in &state.cores {
         family.sample(&core(handle.index), seconds(beat_age(handle, state.clock.now())));
     }
+    let help = "The longest time in the last one to two minutes for which a core's work kept new requests waiting.";
+    let mut family = out.family("highlander_core_longest_turn_seconds", MetricKind::Gauge, help);
+    for handle in &state.cores {
+        // Relaxed: a lone number.
+        let nanos = handle.load.longest_turn.load(Ordering::Relaxed);
+        family.sample(&core(handle.index), nanos as f64 / 1e9);
+    }
 }
 
 fn groups(state: &AdminState, out: &mut Exposition) {

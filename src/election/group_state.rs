@@ -12,17 +12,18 @@ use crate::base::limits::{GROUPS_MAX, LOST_GROUPS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
 use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole, Peer, RouteDecision};
-use crate::election::io::shared_replica_values::SharedReplicaValues;
 use crate::election::lost_standby::LostStandby;
 use crate::election::mirror_state::Reach;
 use crate::election::progress::GroupProgress;
 use crate::election::promotion::{ViewChange, WantedSource};
 use crate::election::refusals::RefusalLog;
 use crate::election::replica_notes::ReplicaNote;
+use crate::election::replica_values::ReplicaValues;
 use crate::election::seat_history::SeatHistory;
 use crate::election::seats::{Seats, seat_name};
 use crate::election::source::{GroupId, GroupName, Payload, SourceId, SourceName, Weight};
 use crate::election::source_state::SourceState;
+use crate::runtime::core_lock::CoreLock;
 
 /// One group: its view, its sources, its marks.
 #[derive(Debug)]
@@ -403,7 +404,8 @@ pub enum RegistryFull {
 /// All groups of the process.
 #[derive(Debug)]
 pub struct GroupRegistry {
-    pub replica_values: SharedReplicaValues,
+    /// The values of all groups, because a request's group may not exist before its sender is known.
+    pub replica_values: CoreLock<ReplicaValues>,
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
     groups: ArcSwap<BTreeMap<GroupName, Arc<GroupState>>>,
@@ -447,7 +449,7 @@ impl GroupRegistry {
         let (initial_view, groups_max) = (GroupView::EMPTY, AtomicUsize::new(GROUPS_MAX));
         let sources_max = AtomicUsize::new(sources_max);
         GroupRegistry {
-            replica_values: SharedReplicaValues::default(),
+            replica_values: CoreLock::default(),
             refusals: RefusalLog::default(),
             groups,
             next_source,

@@ -296,7 +296,7 @@ impl SourceConn {
         request: &InboundRequest,
         body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
-        journaling::on_copies(&self.core, self.content(&body))?.wait(&self.core).await?;
+        journaling::on_copies(&self.core, self.content(&body)).await?.wait(&self.core).await?;
         // The idle time of the connection counts from here.
         self.core.now();
         self.write(reply::accepted(self.core.date.get(), request.version, request.persistence))

@@ -7,12 +7,14 @@
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
+use std::future::poll_fn;
 use std::mem::{Discriminant, discriminant};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 
 use crossbeam::channel::Sender;
 use crossbeam::queue::{ArrayQueue, SegQueue};
@@ -35,7 +37,8 @@ use crate::journal::io::writer::HoldDirWriter;
 use crate::journal::outbox::Outbox;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::request_ledger::RequestLedger;
+use crate::ledger::io::shared_ledger::{Ledgers, SharedLedger};
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::{ReaderPlace, SideReader};
@@ -43,10 +46,12 @@ use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
 use crate::runtime::buffers::{LargeBodyBudget, ReadPool};
 use crate::runtime::clock::{Clock, Deadlines};
+use crate::runtime::core_lock::{CoreLock, CoreLockGuard};
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{CoreLoad, Counters, RequestOutcome};
 use crate::runtime::pending_replies::PendingReplies;
+use crate::runtime::turns::Turns;
 use crate::runtime::waker::CoreWaker;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
@@ -81,8 +86,9 @@ pub struct Core {
     pub drained_cores: Arc<AtomicUsize>,
     /// Number of held requests that this core is sending.
     pub replays: Cell<usize>,
-    /// The groups whose held requests a task of this core is working through.
-    pub replaying: RefCell<BTreeSet<GroupId>>,
+    /// The tasks that run for the ledgers whose home is this core.
+    pub ledger_tasks: RefCell<BTreeSet<(GroupId, LedgerTask)>>,
+    pub turns: Rc<Turns>,
     pub parked: ParkedTasks,
     pub journal: CoreJournal,
     pub appends: PendingAppends,
@@ -107,6 +113,15 @@ pub struct Core {
     pub date: Cell<HttpDate>,
     /// State of the generator behind [`Core::retry_after_seconds`].
     pub jitter: Cell<u64>,
+}
+
+/// Work for a ledger on its home core. At most one task of each kind runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LedgerTask {
+    /// A tick that has found the ledger taken.
+    Tick,
+    Jobs,
+    Sending,
 }
 
 /// One core's part of the journal, see [`journaling`](crate::proxy::journaling).
@@ -155,6 +170,31 @@ impl Core {
         work: impl FnOnce(&mut BodyReader) -> T + Send + 'static,
     ) -> T {
         self.side_reader.run((place, &self.body_scratch), work).await
+    }
+
+    /// Takes a lock. While another thread has it, this core runs its other tasks.
+    pub async fn lock<'l, T>(&self, lock: &'l CoreLock<T>) -> CoreLockGuard<'l, T> {
+        poll_fn(|context| {
+            let guard = lock.lock_or_wake(&self.handle.waker);
+            if guard.is_none() {
+                self.parked.add(context.waker());
+            }
+            guard.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+
+    /// Runs `work` with a ledger, on this core or on the thread of its side reader.
+    pub async fn with_ledger<T: Send + 'static>(
+        &self,
+        (place, shared): (ReaderPlace, &Arc<SharedLedger>),
+        work: impl FnOnce(&mut RequestLedger) -> T + Send + 'static,
+    ) -> T {
+        if place == ReaderPlace::Core {
+            return work(&mut *self.lock(&shared.ledger).await);
+        }
+        let shared = shared.clone();
+        self.with_reader(place, move |_| work(&mut shared.ledger.lock_blocking())).await
     }
 
     /// Samples and more in a request. `None`: it can't be read.

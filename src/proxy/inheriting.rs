@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use crate::election::group_state::GroupState;
+use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::{inherited_of, take_in};
 use crate::journal::record::{COPY_SALT, Record, RecordKind, Records};
 use crate::ledger::io::body_reader::BodyReader;
-use crate::ledger::io::context::Moment;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::request_ledger::RequestLedger;
 use crate::ledger::io::request_ledger::inherited::Inherited;
 use crate::ledger::io::request_ledger::transfer::Moving;
 use crate::ledger::io::shared_ledger::{Ledgers, SharedLedger};
@@ -19,56 +21,89 @@ use crate::wire::remote_write::samples::Reading;
 
 type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
 
-/// Takes in a request of another node. `keep` gets the records that belong in `--hold-dir`.
-pub fn on_batch(
-    (ledgers, reader): (&Ledgers, &mut BodyReader),
-    bytes: &[u8],
-    labels: &Arc<ReplicaLabels>,
-    at: Moment,
-    mut keep: impl FnMut(Record<'_>, &Arc<GroupState>),
-) -> Result<(), Refusal> {
-    let (memory, mut records) = (&ledgers.context.memory, Records::of(bytes, COPY_SALT));
-    let (mut has_room, mut is_transfer, mut slots) =
-        (memory.has_room_for_copies(), false, Vec::new());
-    for record in &mut records {
-        let known = take_in(&ledgers.context.groups, &record.source, at.unix_now, at.now);
-        let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
-        match (record.content.kind, inherited_of(&record.content, labels)) {
-            (RecordKind::Source, _) if !memory.has_room_for_transfers() => {
-                return Err(Refusal::HoldFull);
-            }
-            (RecordKind::Source, _) => {
-                (has_room, is_transfer) = (true, true);
-                slots.extend(u16::try_from(record.content.id).map(|slot| (Slot(slot), source.id)));
-            }
-            (_, None) => {
-                let taken = ledgers.of(&seat).lock().on_table(record.content.body, &slots, at);
-                taken.map_err(|Moving| Refusal::ShuttingDown)?;
-            }
-            // Sent and answered requests cover held ones, and so make room.
-            (_, Some(Inherited::Held(_))) if !has_room => {}
-            (_, Some(inherited)) => {
-                if is_transfer {
-                    let (ledger, inherited, reading) =
-                        read(ledgers, reader, (&seat, &source), inherited);
-                    let request = (&inherited, record.time);
-                    let taken = ledger.lock().on_transferred_request(&source, request, reading, at);
-                    taken.map_err(|Moving| Refusal::ShuttingDown)?;
-                } else {
-                    inherit(ledgers, reader, (&seat, &source), inherited, at);
-                }
-                // After all nodes have restarted, this one may be the first to lead.
-                keep(Record { time: at.unix_now, ..record }, &seat);
-            }
-        }
-    }
-    if !has_room {
-        return Err(Refusal::HoldFull);
-    }
-    if records.rest().is_empty() { Ok(()) } else { Err(Refusal::CopiesUnreadable) }
+/// A request of another node. Each record is read, and then taken in while its ledger is borrowed.
+pub struct InheritedBatch<'b> {
+    ledgers: &'b Ledgers,
+    labels: &'b Arc<ReplicaLabels>,
+    records: Records<'b>,
+    has_room: bool,
+    is_transfer: bool,
+    slots: Vec<(Slot, SourceId)>,
 }
 
-/// Gives a record of an earlier process, or of the node that leads, to its group's ledger.
+pub struct ReadRecord<'b> {
+    record: Record<'b>,
+    seat: Arc<GroupState>,
+    source: Arc<SourceState>,
+    /// `None`: the record is a chunk of a table.
+    request: Option<(Inherited, Option<Reading>)>,
+}
+
+impl<'b> InheritedBatch<'b> {
+    pub fn new(ledgers: &'b Ledgers, bytes: &'b [u8], labels: &'b Arc<ReplicaLabels>) -> Self {
+        let (records, has_room) =
+            (Records::of(bytes, COPY_SALT), ledgers.context.memory.has_room_for_copies());
+        InheritedBatch { ledgers, labels, records, has_room, is_transfer: false, slots: Vec::new() }
+    }
+
+    /// Returns the next record with its ledger, or `None` when the whole batch has been taken.
+    pub fn read_next(
+        &mut self,
+        reader: &mut BodyReader,
+        at: Moment,
+    ) -> Result<Option<(Arc<SharedLedger>, ReadRecord<'b>)>, Refusal> {
+        let LedgerContext { groups, memory, .. } = &*self.ledgers.context;
+        for record in &mut self.records {
+            let known = take_in(groups, &record.source, at.unix_now, at.now);
+            let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
+            match (record.content.kind, inherited_of(&record.content, self.labels)) {
+                (RecordKind::Source, _) if !memory.has_room_for_transfers() => {
+                    return Err(Refusal::HoldFull);
+                }
+                (RecordKind::Source, _) => {
+                    (self.has_room, self.is_transfer) = (true, true);
+                    let slot = u16::try_from(record.content.id);
+                    self.slots.extend(slot.map(|slot| (Slot(slot), source.id)));
+                }
+                // Sent and answered requests cover held ones, and so make room.
+                (_, Some(Inherited::Held(_))) if !self.has_room => {}
+                (_, inherited) => {
+                    let shared = self.ledgers.of(&seat);
+                    let request = inherited.map(|it| read(&shared, reader, (&seat, &source), it));
+                    return Ok(Some((shared, ReadRecord { record, seat, source, request })));
+                }
+            }
+        }
+        if !self.has_room {
+            return Err(Refusal::HoldFull);
+        }
+        if self.records.rest().is_empty() { Ok(None) } else { Err(Refusal::CopiesUnreadable) }
+    }
+
+    /// Returns the record with its seat if it belongs in `--hold-dir`.
+    pub fn take_in(
+        &self,
+        ReadRecord { record, seat, source, request }: ReadRecord<'b>,
+        ledger: &mut RequestLedger,
+        at: Moment,
+    ) -> Result<Option<(Record<'b>, Arc<GroupState>)>, Refusal> {
+        let Some((inherited, reading)) = request else {
+            let taken = ledger.on_table(record.content.body, &self.slots, at);
+            return taken.map(|()| None).map_err(|Moving| Refusal::ShuttingDown);
+        };
+        if self.is_transfer {
+            let taken =
+                ledger.on_transferred_request(&source, (&inherited, record.time), reading, at);
+            taken.map_err(|Moving| Refusal::ShuttingDown)?;
+        } else {
+            ledger.on_inherited(&source, &inherited, reading, at);
+        }
+        // After all nodes have restarted, this one may be the first to lead.
+        Ok(Some((Record { time: at.unix_now, ..record }, seat)))
+    }
+}
+
+/// Gives a record of an earlier process to its group's ledger, before the cores run.
 pub fn inherit(
     ledgers: &Ledgers,
     reader: &mut BodyReader,
@@ -76,25 +111,25 @@ pub fn inherit(
     inherited: Inherited,
     at: Moment,
 ) {
-    let (ledger, inherited, reading) = read(ledgers, reader, seated, inherited);
-    ledger.lock().on_inherited(seated.1, &inherited, reading, at);
+    let shared = ledgers.of(seated.0);
+    let (inherited, reading) = read(&shared, reader, seated, inherited);
+    shared.ledger.lock_blocking().on_inherited(seated.1, &inherited, reading, at);
 }
 
 /// Gives a record's request its source's key, and reads its samples.
 fn read(
-    ledgers: &Ledgers,
+    ledger: &SharedLedger,
     reader: &mut BodyReader,
     (seat, source): Seated<'_>,
     inherited: Inherited,
-) -> (Arc<SharedLedger>, Inherited, Option<Reading>) {
+) -> (Inherited, Option<Reading>) {
     let keyed = |request| source_keys::of_inherited(seat, &source.name, request);
     let inherited = match inherited {
         Inherited::Held(request) => Inherited::Held(keyed(request)),
         Inherited::Sent(request) => Inherited::Sent(keyed(request)),
         Inherited::Answered(digest) => Inherited::Answered(digest),
     };
-    let ledger = ledgers.of(seat);
     let reading =
         inherited.request().and_then(|it| reader.read(it, None, &ledger.aliases()).ok()?.reading);
-    (ledger, inherited, reading)
+    (inherited, reading)
 }

@@ -24,10 +24,10 @@ use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWa
 use crate::journal::outbox::{CopyBatch, Outbox};
 use crate::journal::record::{Record, RecordContent};
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::request_ledger::Path;
+use crate::ledger::io::request_ledger::{Path, RequestLedger};
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::core::Core;
-use crate::proxy::inheriting;
+use crate::proxy::inheriting::InheritedBatch;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::runtime::metrics::Counter;
 use crate::runtime::pending_replies::PendingReply;
@@ -142,36 +142,33 @@ pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
 }
 
 /// Takes in the records of another node. Returns the write of the last one, which ends after all others.
-pub fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusal> {
+pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusal> {
     let (config, mut written) = (core.config(), PendingWrite::default());
-    let (labels, mut reader) =
-        (&config.identity_config.replica_labels, core.body_scratch.borrow_mut());
-    inheriting::on_batch(
-        (&core.ledgers, &mut reader),
-        bytes,
-        labels,
-        core.moment(),
-        |record, seat| {
-            written = append(core, &record, None, seat, WriteWait::WhileQuick);
-        },
-    )?;
-    Ok(written)
+    let mut batch =
+        InheritedBatch::new(&core.ledgers, bytes, &config.identity_config.replica_labels);
+    loop {
+        let next = batch.read_next(&mut core.body_scratch.borrow_mut(), core.moment())?;
+        let Some((shared, read)) = next else { return Ok(written) };
+        let kept = batch.take_in(read, &mut *core.lock(&shared.ledger).await, core.moment())?;
+        if let Some((record, seat)) = kept {
+            written = append(core, &record, None, &seat, WriteWait::WhileQuick);
+        }
+    }
 }
 
 /// Sends a group's [transfer](crate::ledger::io::request_ledger::transfer), if one is due, in a task of its own.
-pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
-    let poll = |core: &Core, shared: &SharedLedger| {
-        shared.lock().poll_transfer(&mut core.body_scratch.borrow_mut(), core.moment())
-    };
+pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
     let has_room = core.journal.transfers.get() < TRANSFERS_MAX;
-    let Some(first) = has_room.then(|| poll(core, shared)).flatten() else { return };
+    let Some(first) = has_room.then(|| ledger.poll_transfer(core.moment())).flatten() else {
+        return;
+    };
     core.journal.transfers.update(|count| count + 1);
-    let (core, shared, mut next) = (core.clone(), shared.clone(), Some(first));
-    monoio::spawn(async move {
+    let (turns, core, shared, mut next) = (&core.turns, core.clone(), shared.clone(), Some(first));
+    turns.spawn(async move {
         while let Some(batch) = next {
             let (config, of) = (core.config(), (&*core.groups, &shared.group));
             let bytes = transfer::encode(
-                &batch,
+                (&batch, &mut core.body_scratch.borrow_mut()),
                 of,
                 |it| config.common_head(it).ok(),
                 core.clock.unix_now(),
@@ -182,8 +179,9 @@ pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
                 let text = format!("the node at {} has not taken held requests: {why}", batch.to);
                 tell(&core, &core.handle.copies_trouble, text);
             }
-            shared.lock().on_transferred(result, core.now());
-            next = poll(&core, &shared);
+            let mut ledger = core.lock(&shared.ledger).await;
+            ledger.on_transferred(result, core.now());
+            next = ledger.poll_transfer(core.moment());
         }
         core.journal.transfers.update(|count| count - 1);
     });
@@ -222,7 +220,7 @@ fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> Pendi
         return None;
     }
     if outbox.begin_sending() {
-        monoio::spawn(send_copies(core.clone(), to));
+        core.turns.spawn(send_copies(core.clone(), to));
     }
     outbox.is_awaited().then_some(pending)
 }

@@ -15,10 +15,9 @@
 //! cluster, [`journaling`] records each request that is held or sent. A thread of its own
 //! [writes](crate::journal::io::writer) the files.
 //!
-//! A request reads the group's published [view](crate::election::group_view) without a lock. It takes two
-//! kinds of short ones, never across a wait: that of its own group's ledger, and that of a queue's or `--hold-dir`'s inbox.
-//! With `--replica-labels` it also looks up their values, under a lock of the process. While an endpoint denies a
-//! token, its answers take a lock of that endpoint.
+//! A request reads the group's published [view](crate::election::group_view) without a lock. It borrows its group's
+//! ledger, and with `--replica-labels` their values, through a [lock that no event loop sleeps
+//! on](crate::runtime::core_lock). `docs/performance.md` lists the few plain locks beside these.
 //!
 //! Beside the cores runs the [`ticker`]. At every beat it wakes them, and has the election check each group
 //! with what its [`group_monitor`] remembers.

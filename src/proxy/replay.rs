@@ -1,4 +1,4 @@
-//! Ticks the ledgers whose home is this core, and sends the samples that have waited in them.
+//! Ticks the ledgers whose home is this core, runs their jobs, and sends the samples that have waited in them.
 //!
 //! Their sources have had their answers, so this program does what a source would do: the ledger has a request
 //! tried until every endpoint has answered it for good.
@@ -12,9 +12,9 @@ use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
 use crate::ledger::group_ledger::{Answer, Patience, Quota};
-use crate::ledger::io::request_ledger::Outgoing;
+use crate::ledger::io::request_ledger::{Outgoing, RequestLedger};
 use crate::ledger::io::shared_ledger::SharedLedger;
-use crate::proxy::core::Core;
+use crate::proxy::core::{Core, LedgerTask};
 use crate::proxy::fan_out::{
     Boxed, EndpointResult, UNANSWERED, join_all, record_sending, together,
 };
@@ -31,23 +31,29 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 pub fn on_beat(core: &Rc<Core>) {
     for shared in core.ledgers.all().values().filter(|it| is_home(core, it)) {
-        // A large request may have the ledger for longer than other groups should wait.
-        let locked =
-            if core.side_reader.is_busy() { shared.try_lock() } else { Some(shared.lock()) };
-        let Some(mut ledger) = locked else { continue };
-        // With a journal on disk, the next process goes on waiting.
-        if core.draining.get() && !journaling::is_held_on_disk(core) {
-            ledger.on_stopping();
+        match shared.ledger.try_lock() {
+            Some(mut ledger) => tick(core, shared, &mut ledger),
+            None if is_running(core, shared, LedgerTask::Tick) => {}
+            None => start(core, shared, LedgerTask::Tick, async |core, shared| {
+                tick(core, shared, &mut *core.lock(&shared.ledger).await);
+            }),
         }
-        if core.draining.get() {
-            ledger.on_draining();
-        }
-        ledger.on_tick(&mut core.body_scratch.borrow_mut(), &core.handle.counters, core.moment());
-        drop(ledger);
-        send_due(core, shared);
-        if core.config().relay.is_some() {
-            journaling::transfer(core, shared);
-        }
+    }
+}
+
+fn tick(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+    // With a journal on disk, the next process goes on waiting.
+    if core.draining.get() && !journaling::is_held_on_disk(core) {
+        ledger.on_stopping();
+    }
+    if core.draining.get() {
+        ledger.on_draining();
+    }
+    ledger.on_tick(&core.handle.counters, core.moment());
+    send_due(core, shared, ledger);
+    run_jobs(core, shared, ledger);
+    if core.config().relay.is_some() {
+        journaling::transfer(core, shared, ledger);
     }
 }
 
@@ -56,13 +62,13 @@ pub fn is_done(core: &Core) -> bool {
     // Acquire: until it has drained, another core may add to these ledgers.
     let are_drained = core.drained_cores.load(Ordering::Acquire) == core.cores;
     let (is_on_disk, is_alone) = (journaling::is_held_on_disk(core), core.config().relay.is_none());
-    let is_sent = |it: &Arc<SharedLedger>| {
-        let ledger = it.lock();
-        are_drained && (is_on_disk || !ledger.has_unsent()) && !ledger.has_untransferred()
+    let is_sent = |shared: &Arc<SharedLedger>| {
+        let ledger = shared.ledger.try_lock().filter(|_| are_drained);
+        ledger.is_some_and(|it| (is_on_disk || !it.has_unsent()) && !it.has_untransferred())
     };
     let own = core.ledgers.all();
     core.replays.get() == 0
-        && core.replaying.borrow().is_empty()
+        && core.ledger_tasks.borrow().is_empty()
         && (is_on_disk && is_alone || own.values().filter(|it| is_home(core, it)).all(is_sent))
 }
 
@@ -70,38 +76,68 @@ fn is_home(core: &Core, ledger: &SharedLedger) -> bool {
     ledger.home_core(core.cores) == core.handle.index
 }
 
+fn is_running(core: &Core, shared: &SharedLedger, task: LedgerTask) -> bool {
+    core.ledger_tasks.borrow().contains(&(shared.group.id, task))
+}
+
+fn start(
+    core: &Rc<Core>,
+    shared: &Arc<SharedLedger>,
+    task: LedgerTask,
+    work: impl AsyncFnOnce(&Rc<Core>, &Arc<SharedLedger>) + 'static,
+) {
+    core.ledger_tasks.borrow_mut().insert((shared.group.id, task));
+    let (turns, core, shared) = (&core.turns, core.clone(), shared.clone());
+    turns.spawn(async move {
+        work(&core, &shared).await;
+        core.ledger_tasks.borrow_mut().remove(&(shared.group.id, task));
+    });
+}
+
+/// Runs the ledger's [jobs](crate::ledger::io::jobs), one in each turn of the core.
+fn run_jobs(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+    let is_free = !is_running(core, shared, LedgerTask::Jobs);
+    let mut next @ Some(_) = is_free.then(|| ledger.poll_job(core.now())).flatten() else { return };
+    start(core, shared, LedgerTask::Jobs, async move |core, shared| {
+        while let Some(job) = next.take() {
+            core.deadlines.take_turn().await;
+            let place = ReaderPlace::of(job.request.body());
+            let done = core.with_reader(place, |reader| job.run(reader)).await;
+            let mut ledger = core.lock(&shared.ledger).await;
+            ledger.on_job_done(done, &core.handle.counters, core.now());
+            next = ledger.poll_job(core.now());
+        }
+    });
+}
+
 /// Sends what is due, one request in each turn of the core: a backlog must not hold up other groups.
-fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>) {
-    if core.replaying.borrow().contains(&shared.group.id) || !send_next(core, shared) {
+fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+    if is_running(core, shared, LedgerTask::Sending) || !send_next(core, shared, ledger) {
         return;
     }
-    core.replaying.borrow_mut().insert(shared.group.id);
-    let (core, shared) = (core.clone(), shared.clone());
-    monoio::spawn(async move {
+    start(core, shared, LedgerTask::Sending, async |core, shared| {
         core.deadlines.take_turn().await;
-        while send_next(&core, &shared) {
+        while send_next(core, shared, &mut *core.lock(&shared.ledger).await) {
             core.deadlines.take_turn().await;
         }
-        core.replaying.borrow_mut().remove(&shared.group.id);
     });
 }
 
 /// Returns whether more may be due.
-fn send_next(core: &Rc<Core>, shared: &Arc<SharedLedger>) -> bool {
-    let mut ledger = shared.lock();
+fn send_next(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) -> bool {
     let Some(outgoing) = ledger.poll_outgoing(core.moment()) else {
         return ledger.has_due(core.now());
     };
-    drop(ledger);
     core.replays.set(core.replays.get() + 1);
-    let (core, shared) = (core.clone(), shared.clone());
-    monoio::spawn(async move {
+    let (turns, core, shared) = (&core.turns, core.clone(), shared.clone());
+    turns.spawn(async move {
         core.deadlines.take_turn().await;
         let answer = send_held(&core, &shared.group, &outgoing).await;
         core.deadlines.take_turn().await;
-        shared.lock().on_answer(outgoing, answer, core.moment());
+        let mut ledger = core.lock(&shared.ledger).await;
+        ledger.on_answer(outgoing, answer, core.moment());
         core.replays.set(core.replays.get() - 1);
-        send_due(&core, &shared);
+        send_due(&core, &shared, &mut ledger);
     });
     true
 }
@@ -110,10 +146,9 @@ fn send_next(core: &Rc<Core>, shared: &Arc<SharedLedger>) -> bool {
 async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
     // The configuration of now: the request may have been held for long.
     let config = core.config();
-    let (held, part) = (outgoing.request.clone(), outgoing.part.clone());
+    let (held, content) = (outgoing.request.clone(), outgoing.content.clone());
     let place = ReaderPlace::of(held.body());
-    let written =
-        core.with_reader(place, move |reader| reader.write(&held, None, part.as_ref())).await;
+    let written = core.with_reader(place, move |reader| reader.write(&held, None, &content)).await;
     // The request was read when it came, and no head of ours is unreadable.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
         return Answer::Rejected;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::context::LedgerContext;
 use crate::wire::remote_write::encoding::{self, Decoder};
-use crate::wire::remote_write::series::SeriesHasher;
 
 /// Three times a request of 2000 samples, and 2 to 8 ms of work.
 const DECODED_ON_CORE_BYTES_MAX: usize = 2 << 20;
@@ -43,7 +43,7 @@ impl ReaderPlace {
 }
 
 pub struct SideReader {
-    hasher: SeriesHasher,
+    context: Arc<LedgerContext>,
     wake: Arc<Wake>,
     /// The thread starts with the first large body. `None`: the system has refused it.
     jobs: OnceCell<Option<Sender<Job>>>,
@@ -56,9 +56,9 @@ struct Turn<'s>(&'s SideReader);
 
 impl SideReader {
     /// The thread calls `wake` after each job, and the core then has to call [`SideReader::on_woken`].
-    pub fn new(hasher: SeriesHasher, wake: Arc<Wake>) -> SideReader {
+    pub fn new(context: Arc<LedgerContext>, wake: Arc<Wake>) -> SideReader {
         let (jobs, is_busy, waiting) = Default::default();
-        SideReader { hasher, wake, jobs, is_busy, waiting }
+        SideReader { context, wake, jobs, is_busy, waiting }
     }
 
     /// Runs `work` with the reader of this place. `own` is the core's.
@@ -67,7 +67,7 @@ impl SideReader {
         (place, own): (ReaderPlace, &RefCell<BodyReader>),
         work: impl FnOnce(&mut BodyReader) -> T + Send + 'static,
     ) -> T {
-        let start = || start(self.wake.clone(), self.hasher.clone());
+        let start = || start(self.wake.clone(), self.context.clone());
         let jobs = (place == ReaderPlace::Side).then(|| self.jobs.get_or_init(start).as_ref());
         let Some(jobs) = jobs.flatten() else { return work(&mut own.borrow_mut()) };
         let _turn = self.wait_for(|| (!self.is_busy.replace(true)).then(|| Turn(self))).await;
@@ -79,10 +79,6 @@ impl SideReader {
         };
         jobs.send(Box::new(job)).expect("the thread runs for as long as it can get jobs");
         self.wait_for(|| result.try_recv().ok()).await
-    }
-
-    pub fn is_busy(&self) -> bool {
-        self.is_busy.get()
     }
 
     /// To be called whenever the core is woken.
@@ -107,17 +103,17 @@ impl Drop for Turn<'_> {
     }
 }
 
-fn start(wake: Arc<Wake>, hasher: SeriesHasher) -> Option<Sender<Job>> {
+fn start(wake: Arc<Wake>, context: Arc<LedgerContext>) -> Option<Sender<Job>> {
     // A job is sent only when the one before is done.
     let (jobs, inbox) = unbounded();
     let thread = std::thread::Builder::new().name("side reader".into());
-    thread.spawn(move || run(&inbox, &*wake, &hasher)).ok().map(|_| jobs)
+    thread.spawn(move || run(&inbox, &*wake, &context)).ok().map(|_| jobs)
 }
 
-fn run(inbox: &Receiver<Job>, wake: &Wake, hasher: &SeriesHasher) {
+fn run(inbox: &Receiver<Job>, wake: &Wake, context: &LedgerContext) {
     // The core's own decoder is of generation 0.
     for (generation, first) in (1..).zip(inbox) {
-        let mut reader = BodyReader::new(hasher.clone(), 0);
+        let mut reader = context.body_reader(0);
         reader.decoder = Decoder::of_generation(generation);
         for job in
             std::iter::once(first).chain(std::iter::from_fn(|| inbox.recv_timeout(IDLE).ok()))

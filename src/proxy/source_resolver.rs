@@ -330,7 +330,7 @@ impl SourceResolver {
 
     /// Finds the senders of a request with these replica labels, the main one first. A request without series
     /// has none.
-    pub fn find_senders(&mut self, tallies: &[Tally]) -> Vec<Sender> {
+    pub async fn find_senders(&mut self, tallies: &[Tally]) -> Vec<Sender> {
         let Some(by_head) = &self.by_head else { return vec![Sender::ByHead] };
         if tallies.is_empty() {
             return Vec::new();
@@ -343,7 +343,8 @@ impl SourceResolver {
             connection: self.sender_value.as_ref(),
             now: self.core.now(),
         };
-        let found = self.core.groups.replica_values.on_request(tallies, &context);
+        let found =
+            self.core.lock(&self.core.groups.replica_values).await.on_request(tallies, &context);
         if found.was_misnamed {
             self.replica = None;
         }
@@ -586,6 +587,11 @@ impl SourceResolver {
 
     pub fn source(&self) -> &Arc<SourceState> {
         &self.resolved().source
+    }
+
+    /// Returns the time that the source of the last request has reached.
+    pub fn newest_sample(&self) -> Option<UnixMillis> {
+        self.resolved.as_ref()?.source.newest_sample()
     }
 
     /// True if the source's data goes out.

@@ -18,6 +18,7 @@ use crate::election::io::state_file::StateFileThread;
 use crate::election::promotion::{Candidate, WantedSource};
 use crate::election::source::GroupId;
 use crate::election::thread_settings::{SharedThreadSettings, ThreadSettings};
+use crate::ledger::io::context::LedgerContext;
 use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::core::CoreHandle;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
@@ -85,6 +86,8 @@ impl Ticker {
             for core in &self.cores {
                 core.wake();
             }
+            let LedgerContext { label_table, memory, .. } = &*self.ledgers.context;
+            label_table.on_tick(memory.budget().saturating_sub(memory.taken()), now);
             if is_tick {
                 next_tick = now.after(self.settings.tick);
                 self.state_file.iter_mut().for_each(StateFileThread::request_update);

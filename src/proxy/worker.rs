@@ -18,7 +18,6 @@ use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
 use crate::journal::io::writer::HoldDirWriter;
-use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::conn;
 use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
@@ -33,6 +32,7 @@ use crate::runtime::clock::{Clock, Deadlines, unix_now};
 use crate::runtime::driver::{self, DriverChoice, DriverKind};
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counter;
+use crate::runtime::turns::Turns;
 use crate::upstream::conn::ConnPool;
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
@@ -127,15 +127,15 @@ fn new_core(
     };
     let appends = PendingAppends::new(wake());
     let password_checks = PendingChecks::new(wake());
-    let side_reader = SideReader::new(start.ledgers.context.hasher.clone(), Arc::new(wake()));
-    let reader =
-        BodyReader::new(start.ledgers.context.hasher.clone(), start.settings.decoded_bytes_max);
+    let side_reader = SideReader::new(start.ledgers.context.clone(), Arc::new(wake()));
+    let reader = start.ledgers.context.body_reader(start.settings.decoded_bytes_max);
     Core {
         ledgers: start.ledgers,
         cores: start.cores,
         drained_cores: start.drained_cores,
         replays: Cell::new(0),
-        replaying: RefCell::default(),
+        ledger_tasks: RefCell::default(),
+        turns: Turns::start(start.clock),
         parked: ParkedTasks::default(),
         journal: CoreJournal {
             hold_dir: start.hold_dir,
@@ -179,6 +179,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         if read? == 0 {
             return Err(io::Error::other("the stream that wakes this core is closed"));
         }
+        core.turns.on_work();
         while let Some(accepted) = core.handle.take() {
             serve_connection(&core, accepted);
         }
@@ -216,6 +217,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         }
         // Relaxed: lone numbers; the beat is read by a watcher that is late anyway.
         core.handle.load.beat.store(now.0, Ordering::Relaxed);
+        core.handle.load.longest_turn.store(core.turns.longest(now).0, Ordering::Relaxed);
         let has_connections = core.handle.load.connections.load(Ordering::Relaxed) > 0;
         if core.draining.get() && !has_connections && !std::mem::replace(&mut is_drained, true) {
             // Release: whoever sees this finds all requests of this core in their ledgers.
@@ -245,8 +247,8 @@ fn start_sender(core: &Rc<Core>, unstarted: UnstartedSender) {
     };
     let sender = task.handle();
     core.senders.add(sender.clone());
-    let core = core.clone();
-    monoio::spawn(async move {
+    let (core, turns) = (core.clone(), &core.turns);
+    turns.spawn(async move {
         task.run().await;
         core.senders.remove(&sender);
         // A thread that waits for the last sender looks now.
@@ -269,8 +271,8 @@ fn serve_connection(core: &Rc<Core>, accepted: Accepted) {
     let Accepted { stream, peer, number } = accepted;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     core.handle.counters.add(Counter::Connections, 1);
-    let core = core.clone();
-    monoio::spawn(async move {
+    let (core, turns) = (core.clone(), &core.turns);
+    turns.spawn(async move {
         conn::serve(core, stream, peer, number).await;
         drop(counted);
     });

@@ -249,6 +249,8 @@ pub struct CoreLoad {
     pub connections: CachePadded<AtomicU64>,
     /// Time of the core's last beat, in milliseconds.
     pub beat: CachePadded<AtomicU64>,
+    /// Its longest [turn](crate::runtime::turns) of late, in nanoseconds, as of the last beat.
+    pub longest_turn: AtomicU64,
 }
 
 macro_rules! labels {

@@ -3,6 +3,7 @@
 
 pub mod buffers;
 pub mod clock;
+pub mod core_lock;
 pub mod driver;
 pub mod log;
 pub mod metrics;
@@ -10,4 +11,5 @@ pub mod named_file;
 pub mod pending_replies;
 pub mod process;
 pub mod resolver;
+pub mod turns;
 pub mod waker;

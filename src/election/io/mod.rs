@@ -2,5 +2,4 @@
 
 pub mod inheritance;
 pub mod publish;
-pub mod shared_replica_values;
 pub mod state_file;

@@ -10,13 +10,14 @@ use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::record_of;
 use crate::journal::record::{RecordContent, RecordKind};
+use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::request_ledger::inherited::Inherited;
-use crate::ledger::io::request_ledger::transfer::TransferBatch;
+use crate::ledger::io::request_ledger::transfer::{TransferBatch, TransferredRequest};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// `common_head` returns a request's head without the credentials of an endpoint.
 pub fn encode(
-    batch: &TransferBatch,
+    (batch, reader): (&TransferBatch, &mut BodyReader),
     (groups, group): (&GroupRegistry, &Arc<GroupState>),
     common_head: impl Fn(&WriteRequest) -> Option<Cow<'_, [u8]>>,
     time: UnixMillis,
@@ -37,7 +38,8 @@ pub fn encode(
     if let Some((chunk, (source, _))) = batch.table.as_ref().zip(batch.sources.first()) {
         put(source, RecordContent::plain(RecordKind::Table, 0, chunk), time);
     }
-    for (source, inherited, recorded) in &batch.requests {
+    for it @ TransferredRequest { source, recorded, .. } in &batch.requests {
+        let Some(inherited) = &it.write(reader) else { continue };
         // No head of ours is unreadable.
         let Some(head) = inherited.request().and_then(&common_head) else { continue };
         match inherited {

@@ -25,7 +25,7 @@ const ALERT_BYTES: usize = 96;
 pub struct Alerts {
     /// Each with the time at which a promoted source has sent it last.
     all: BTreeMap<SeriesId, (LabelSet, Millis)>,
-    /// An empty request in 1.0 with the head of a promoted source's last one that had alerts.
+    /// An empty request with the head of a promoted source's last one that had alerts.
     pub template: Option<WriteRequest>,
     bytes: usize,
 }
@@ -46,7 +46,7 @@ impl Alerts {
         now: Millis,
     ) {
         if !alerts.is_empty() && (is_promoted || self.template.is_none()) {
-            self.template = request.emptied_in_version_1().ok();
+            self.template = Some(request.emptied());
         }
         for (series, labels) in alerts {
             let has_room = self.all.len() < ALERTS_MAX;

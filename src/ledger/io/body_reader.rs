@@ -1,18 +1,39 @@
 //! Reads the body of a request into samples, and writes a part of one. Each thread that does so has one reader.
 
+use std::sync::Arc;
+
+use crate::base::time::UnixMillis;
+use crate::ledger::io::label_table::{Cursor, LabelTable};
 use crate::wire::remote_write::edits::{self, Edit};
 use crate::wire::remote_write::encoding::{Decoded, Decoder};
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::{ReplicaLabels, Tally};
-use crate::wire::remote_write::samples::{Alias, LeftOut, Reading, SampleReader};
-use crate::wire::remote_write::selection::{Selection, select};
+use crate::wire::remote_write::samples::{Alias, LabelSet, LeftOut, Reading, SampleReader};
+use crate::wire::remote_write::selection::{Selection, select, stale_markers};
 use crate::wire::remote_write::series::SeriesHasher;
+use crate::wire::remote_write::series_labels::each_series;
 use crate::wire::remote_write::snappy::BlockEncoder;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Memory for an edited message that is kept between two requests: more than for 2000 samples.
 const EDITED_BYTES_KEPT_MAX: usize = 4 << 20;
+
+/// The contents of a request that is made from another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    Whole,
+    Part(Part),
+    StaleMarkers(StaleMarkers),
+}
+
+/// Stale markers of this program's own, each with its time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StaleMarkers {
+    /// For the series of the samples at these places, which ascend.
+    OfSamples(Vec<(u32, UnixMillis)>),
+    OfLabels(Vec<(LabelSet, UnixMillis)>),
+}
 
 /// The points of a request that go out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,22 +63,67 @@ pub struct Opened {
 pub struct BodyReader {
     pub decoder: Decoder,
     pub encoder: BlockEncoder,
-    reader: SampleReader,
+    reader: CachedReader,
     edited: Vec<u8>,
     /// `--max-decoded`.
     pub decoded_bytes_max: usize,
 }
 
+#[derive(Debug)]
+struct CachedReader {
+    samples: SampleReader,
+    cache: Option<(Arc<LabelTable>, Cursor)>,
+}
+
+impl Content {
+    pub fn samples(samples: Vec<u32>) -> Content {
+        Content::Part(Part { samples, ..Part::default() })
+    }
+}
+
+impl StaleMarkers {
+    /// Returns the markers at these places.
+    pub fn part(&self, places: &[u32]) -> StaleMarkers {
+        let places = places.iter().map(|place| *place as usize);
+        match self {
+            StaleMarkers::OfSamples(all) => {
+                StaleMarkers::OfSamples(places.map(|it| all[it]).collect())
+            }
+            StaleMarkers::OfLabels(all) => {
+                StaleMarkers::OfLabels(places.map(|it| all[it].clone()).collect())
+            }
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        match self {
+            StaleMarkers::OfSamples(all) => size_of_val(&all[..]),
+            StaleMarkers::OfLabels(all) => {
+                all.iter().map(|it| size_of_val(it) + it.0.bytes()).sum()
+            }
+        }
+    }
+
+    fn times(&self) -> Vec<UnixMillis> {
+        match self {
+            StaleMarkers::OfSamples(all) => all.iter().map(|(_, time)| *time).collect(),
+            StaleMarkers::OfLabels(all) => all.iter().map(|(_, time)| *time).collect(),
+        }
+    }
+}
+
 impl BodyReader {
+    /// Makes a reader that parses the labels of each series.
     pub fn new(hasher: SeriesHasher, decoded_bytes_max: usize) -> BodyReader {
         let (decoder, encoder, edited) = Default::default();
-        BodyReader {
-            decoder,
-            encoder,
-            reader: SampleReader::new(hasher),
-            edited,
-            decoded_bytes_max,
-        }
+        let reader = CachedReader { samples: SampleReader::new(hasher), cache: None };
+        BodyReader { decoder, encoder, reader, edited, decoded_bytes_max }
+    }
+
+    /// All readers of one table must have the same hasher.
+    pub fn with_cache(mut self, table: Arc<LabelTable>) -> BodyReader {
+        self.reader.cache = Some((table, Cursor::default()));
+        self
     }
 
     /// Runs `work` under the limit for new requests. Held ones may have come under a higher one, before a reload.
@@ -76,13 +142,7 @@ impl BodyReader {
         aliases: &[Alias],
     ) -> Result<(Opened, Vec<Tally>), BodyError> {
         let message = self.decoder.decode(body, self.decoded_bytes_max)?;
-        let read = self.reader.read_without(
-            labels,
-            (protocol, message),
-            aliases,
-            None,
-            self.decoded_bytes_max,
-        );
+        let read = self.reader.read(labels, (protocol, message), aliases, self.decoded_bytes_max);
         match read {
             Ok((reading, LeftOut { tallies, edits: Some(edits) })) => {
                 let message = Message::InDecoder(self.decoder.last(), edits);
@@ -118,20 +178,77 @@ impl BodyReader {
             opened => opened.map(|it| it.message),
         };
         let read = match &message {
-            Some(Message::Whole(whole)) => Some(self.reader.read(protocol, whole, aliases, limit)),
-            Some(Message::InDecoder(decoded, _)) => (self.decoder.again(*decoded)).map(|it| {
-                Ok(self.reader.read_without(labels, (protocol, it), aliases, None, limit)?.0)
-            }),
+            Some(Message::Whole(whole)) => Some((&none, &whole[..])),
+            Some(Message::InDecoder(decoded, _)) => {
+                self.decoder.again(*decoded).map(|it| (labels, it))
+            }
             None => None,
         };
+        let read =
+            read.map(|(labels, it)| self.reader.read(labels, (protocol, it), aliases, limit));
         match message.zip(read) {
-            Some((message, read)) => Ok(Opened { message, reading: read.ok() }),
+            Some((message, read)) => Ok(Opened { message, reading: read.ok().map(|it| it.0) }),
             None => Ok(self.open((protocol, request.body()), labels, aliases)?.0),
         }
     }
 
-    /// Returns the request as it goes out. `None` for the part stands for all of it.
+    /// Returns the request as it goes out.
     pub fn write(
+        &mut self,
+        request: &WriteRequest,
+        message: Option<&Message>,
+        content: &Content,
+    ) -> Result<WriteRequest, BodyError> {
+        let written = match content {
+            Content::Whole => self.write_points(request, message, None),
+            Content::Part(part) => self.write_points(request, message, Some(part)),
+            Content::StaleMarkers(markers) => {
+                let (labels, times) = (self.labels(request, content)?, markers.times());
+                // Two places in one series entry would get one marker.
+                if labels.len() != times.len() {
+                    return Err(BodyError::TooManySamples);
+                }
+                request
+                    .emptied_in_version_1()?
+                    .with_message(&stale_markers(labels.iter().zip(times)))
+            }
+        };
+        if self.edited.capacity() > EDITED_BYTES_KEPT_MAX {
+            self.edited = Vec::new();
+        }
+        written
+    }
+
+    /// Returns the labels of each series entry in the request as it would go out.
+    pub fn labels(
+        &mut self,
+        request: &WriteRequest,
+        content: &Content,
+    ) -> Result<Vec<LabelSet>, BodyError> {
+        let places = match content {
+            Content::Whole => None,
+            Content::Part(part) => Some(part.samples.clone()),
+            Content::StaleMarkers(StaleMarkers::OfSamples(all)) => {
+                Some(all.iter().map(|(place, _)| *place).collect())
+            }
+            Content::StaleMarkers(StaleMarkers::OfLabels(all)) => {
+                return Ok(all.iter().map(|(labels, _)| labels.clone()).collect());
+            }
+        };
+        let (protocol, mut all) = (request.protocol(), Vec::new());
+        let mut message = request.message(&mut self.decoder, self.decoded_bytes_max)?;
+        if let Some(samples) = &places {
+            message =
+                select(protocol, &message, Selection { samples, ..Selection::default() })?.into();
+        }
+        each_series(protocol, &message, |labels, _| {
+            all.push(LabelSet::of(labels.iter().copied()))
+        })?;
+        Ok(all)
+    }
+
+    /// `None` for the part stands for all points.
+    fn write_points(
         &mut self,
         request: &WriteRequest,
         message: Option<&Message>,
@@ -174,10 +291,21 @@ impl BodyReader {
                 self.encoder.encode(&select(request.protocol(), message, selection)?)?
             }
         };
-        if self.edited.capacity() > EDITED_BYTES_KEPT_MAX {
-            self.edited = Vec::new();
-        }
         Ok(request.with_body(&block))
+    }
+}
+
+impl CachedReader {
+    fn read(
+        &mut self,
+        labels: &ReplicaLabels,
+        message: (Protocol, &[u8]),
+        aliases: &[Alias],
+        decoded_bytes_max: usize,
+    ) -> Result<(Reading, LeftOut), BodyError> {
+        let mut table = self.cache.as_mut().map(|(table, cursor)| table.open(cursor));
+        let cache = table.as_mut().map(|it| it as _);
+        self.samples.read_without(labels, message, aliases, cache, decoded_bytes_max)
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupRegistry;
 use crate::election::thread_settings::SharedThreadSettings;
+use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::history::HandoverHistory;
+use crate::ledger::io::label_table::LabelTable;
 use crate::ledger::io::memory::HoldMemory;
 use crate::ledger::io::searches::Searches;
 use crate::runtime::log::Log;
@@ -20,7 +22,14 @@ pub struct LedgerContext {
     pub losses: Arc<LossList>,
     pub searches: Searches,
     pub hasher: SeriesHasher,
+    pub label_table: Arc<LabelTable>,
     pub log: Log,
+}
+
+impl LedgerContext {
+    pub fn body_reader(&self, decoded_bytes_max: usize) -> BodyReader {
+        BodyReader::new(self.hasher.clone(), decoded_bytes_max).with_cache(self.label_table.clone())
+    }
 }
 
 #[cfg(test)]
@@ -35,6 +44,7 @@ impl LedgerContext {
             losses: Arc::default(),
             searches: Searches::default(),
             hasher: SeriesHasher::new(1),
+            label_table: Arc::default(),
             log: Log::start(Level::Error, Format::Text).expect("a thread"),
         }
     }

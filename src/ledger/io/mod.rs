@@ -2,7 +2,8 @@
 //!
 //! * [`shared_ledger`]: the ledger of each group behind its lock, and what others read without it.
 //! * [`request_ledger`]: keeps the bodies, and says which parts of which go out.
-//! * [`body_reader`]: reads a body into samples, and writes a part of one.
+//! * [`body_reader`]: reads a body into samples, and writes a part of one. [`label_table`] spares it the labels.
+//! * [`jobs`]: work on bodies, which is done while the ledger is free.
 //! * [`ranking`]: the election's sources as the ledger ranks them; [`placement`]: seats by its counts.
 //! * [`handovers`], [`history`]: a change of the promoted source as operators see it.
 //! * [`alerts`]: stale markers for alerts that the promoted source no longer has.
@@ -17,6 +18,8 @@ pub mod context;
 pub mod exemplars;
 pub mod handovers;
 pub mod history;
+pub mod jobs;
+pub mod label_table;
 pub mod memory;
 pub mod placement;
 pub mod ranking;

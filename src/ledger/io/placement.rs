@@ -169,12 +169,8 @@ impl Placement {
                 notes.extend(labels.oddity(source.id, name).or_else(twice));
                 let shard =
                     shard_series.seat(seat.id).filter(|_| seat.view().is_promoted(source.id));
-                notes.extend(shard.map(|it| {
-                    ReplicaNote::shards(
-                        &it.value,
-                        &it.beside,
-                        it.example.clone().unwrap_or_default(),
-                    )
+                notes.extend(shard.and_then(|it| {
+                    Some(ReplicaNote::shards(&it.value, &it.beside, it.example.clone()?))
                 }));
                 let counter = self.own_counters.get(&source.id);
                 notes.extend(

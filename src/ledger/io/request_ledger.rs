@@ -31,10 +31,11 @@ use crate::ledger::group_ledger::{
 };
 use crate::ledger::held::RequestId;
 use crate::ledger::io::alerts::Alerts;
-use crate::ledger::io::body_reader::Part;
+use crate::ledger::io::body_reader::{Content, Part, StaleMarkers};
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::exemplars::Exemplars;
 use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
+use crate::ledger::io::jobs::{Jobs, Named};
 use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
@@ -135,8 +136,7 @@ enum Pusher {
 pub struct Outgoing {
     pub source: Arc<SourceState>,
     pub request: WriteRequest,
-    /// `None`: all of it.
-    pub part: Option<Part>,
+    pub content: Content,
     pub patience: Patience,
     ticket: Ticket,
 }
@@ -156,6 +156,8 @@ enum Ticket {
 struct HeldBody {
     source: Arc<SourceState>,
     request: WriteRequest,
+    /// These are held in place of the request's own samples, and are written when they go.
+    markers: Option<Arc<StaleMarkers>>,
     arrived: Millis,
     /// The request's arrival on the wall clock, at this process or an earlier one.
     recorded: UnixMillis,
@@ -201,10 +203,16 @@ struct Reports {
     /// The requests and counts of each source at the last report.
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// The late and the throttled samples since the last report.
-    losses: [Option<Loss>; 2],
-
+    losses: [Option<NotedLoss>; 2],
     /// `None` until the list of losses has been told either.
     is_silent: Option<bool>,
+}
+
+#[derive(Debug)]
+struct NotedLoss {
+    loss: Loss,
+    /// One of its samples.
+    example: Option<(WriteRequest, Content)>,
 }
 
 pub struct RequestLedger {
@@ -223,6 +231,7 @@ pub struct RequestLedger {
     handovers: Handovers,
     alerts: Alerts,
     reports: Reports,
+    jobs: Jobs,
     bodies: BTreeMap<RequestId, HeldBody>,
     exemplars: Exemplars,
     unread: VecDeque<HeldBody>,
@@ -274,6 +283,7 @@ impl RequestLedger {
             handovers: Handovers::default(),
             alerts: Alerts::default(),
             reports: Reports::default(),
+            jobs: Jobs::default(),
             bodies: BTreeMap::new(),
             exemplars: Exemplars::default(),
             unread: VecDeque::new(),
@@ -307,8 +317,7 @@ impl RequestLedger {
         let seat = self.shard_series.seat(id)?;
         let value = seat.value.clone();
         if seat.example.is_none() {
-            let example = self.labels_at(request, &places[..1]).pop().map(|it| it.describe());
-            self.shard_series.set_example(id, example.unwrap_or_default());
+            self.jobs.name(Named::ShardSeries(id), request, Content::samples(vec![places[0]]));
         }
         Some((places, value))
     }
@@ -369,11 +378,11 @@ impl RequestLedger {
     ) -> Intake {
         let is_promoted = pusher == Pusher::Promoted;
         let (source, request) = (&body.source, &body.request);
-        let forwarded = |body: &HeldBody, part, batch| {
-            body.outgoing(part, Patience::None, Ticket::Forwarded(batch))
+        let forwarded = |body: &HeldBody, content, batch| {
+            body.outgoing(content, Patience::None, Ticket::Forwarded(batch))
         };
         let Some(mut reading) = reading else {
-            let outgoing = is_promoted.then(|| forwarded(&body, None, None));
+            let outgoing = is_promoted.then(|| forwarded(&body, Content::Whole, None));
             if !is_promoted {
                 self.body_bytes += body.bytes();
                 self.unread.push_back(body);
@@ -420,9 +429,13 @@ impl RequestLedger {
             && has_metadata == reading.has_metadata;
         let goes = batch.is_some()
             || is_promoted && (is_whole || has_metadata || !exemplar_series.is_empty());
-        let part =
-            (!is_whole).then(|| Part { samples: samples.to_vec(), exemplar_series, has_metadata });
-        let outgoing = goes.then(|| forwarded(&body, part, batch));
+        let content = match is_whole {
+            true => Content::Whole,
+            false => {
+                Content::Part(Part { samples: samples.to_vec(), exemplar_series, has_metadata })
+            }
+        };
+        let outgoing = goes.then(|| forwarded(&body, content, batch));
         self.keep(id, body);
         Intake::Taken { outgoing, is_held }
     }
@@ -489,20 +502,19 @@ impl RequestLedger {
         let batch = self.ledger.poll_batch(now)?;
         self.in_flight.push(batch.request);
         let body = &self.bodies[&batch.request];
-        let part = (body.only_samples != Some(batch.places.len()))
-            .then(|| Part { samples: batch.places.clone(), ..Part::default() });
-        Some(body.outgoing(part, self.ledger.patience(&batch), Ticket::Held(batch)))
+        let content = body.content(&batch.places);
+        Some(body.outgoing(content, self.ledger.patience(&batch), Ticket::Held(batch)))
     }
 
     fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
         if let Some((source, request, exemplar_series)) = self.exemplars.poll_due() {
-            let part = Some(Part { exemplar_series, ..Part::default() });
+            let content = Content::Part(Part { exemplar_series, ..Part::default() });
             let (patience, ticket) = (Patience::None, Ticket::Exemplars);
-            return Some(Outgoing { source, request, part, patience, ticket });
+            return Some(Outgoing { source, request, content, patience, ticket });
         }
         let first = self.first_unread().filter(|_| now >= self.unread_due)?;
         let body = self.unread.remove(first)?;
-        let outgoing = body.outgoing(None, Patience::Full, Ticket::Unread);
+        let outgoing = body.outgoing(Content::Whole, Patience::Full, Ticket::Unread);
         self.unread.push_front(body);
         self.unread_due = Millis(u64::MAX);
         Some(outgoing)
@@ -518,7 +530,7 @@ impl RequestLedger {
         self.unanswered -= 1;
         if answer == Answer::Rejected
             && matches!(outgoing.ticket, Ticket::Forwarded(_))
-            && outgoing.part.is_none()
+            && outgoing.content == Content::Whole
         {
             self.rejected.truncate(REJECTED_MAX - 1);
             self.rejected.push_front((outgoing.request.digest(), at.now));
@@ -607,7 +619,7 @@ impl HeldBody {
     ) -> HeldBody {
         let (source, request) = (source.clone(), request.clone());
         let (arrived, recorded) = (at.now, at.unix_now);
-        HeldBody { source, request, arrived, recorded, only_samples: None, also_at }
+        HeldBody { source, request, markers: None, arrived, recorded, only_samples: None, also_at }
     }
 
     /// Returns the request's arrival, to compare with a leader's low mark. `None`: the leader may never have got it.
@@ -617,17 +629,31 @@ impl HeldBody {
         (!is_unheard).then_some(self.recorded)
     }
 
-    fn outgoing(&self, part: Option<Part>, patience: Patience, ticket: Ticket) -> Outgoing {
+    /// Returns the content of a request with the samples at these places.
+    fn content(&self, places: &[u32]) -> Content {
+        let is_whole = self.markers.is_none() && self.only_samples == Some(places.len());
+        if is_whole { Content::Whole } else { self.part(places) }
+    }
+
+    fn part(&self, places: &[u32]) -> Content {
+        match &self.markers {
+            Some(markers) => Content::StaleMarkers(markers.part(places)),
+            None => Content::samples(places.to_vec()),
+        }
+    }
+
+    fn outgoing(&self, content: Content, patience: Patience, ticket: Ticket) -> Outgoing {
         Outgoing {
             source: self.source.clone(),
             request: self.request.clone(),
-            part,
+            content,
             patience,
             ticket,
         }
     }
 
     fn bytes(&self) -> usize {
-        self.request.bytes_allocated() + size_of::<HeldBody>()
+        let markers = self.markers.as_ref().map_or(0, |it| it.bytes());
+        self.request.bytes_allocated() + markers + size_of::<HeldBody>()
     }
 }

@@ -1,22 +1,27 @@
 //! The ledger of each group, as all threads reach it.
 //!
 //! A body is decoded, read and written on the core that has received it. Only the list of its samples goes
-//! into the ledger, under a lock of that group alone, which is never held across a wait. Sending the list to
-//! a core that owns the ledger would cost each request two wake-ups of other threads, and that core's time.
+//! into the ledger, which has one writer at a time. A core that finds it taken serves other connections meanwhile,
+//! see [`CoreLock`]. Sending each list to a core that owns the ledger would cost a request four wake-ups, also
+//! when the ledger is free.
 //!
-//! Each group has a home core, which ticks its ledger and sends what has waited. The admin listener reads the
-//! status of the last tick, and never waits for the lock.
+//! Each group has a home core, which ticks its ledger, runs its jobs and sends what has waited. The admin listener
+//! reads the status of the last tick.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
 
+use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::ledger::io::context::LedgerContext;
+use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::request_ledger::{LedgerStatus, Published, RequestLedger};
+use crate::runtime::core_lock::CoreLock;
+use crate::runtime::metrics::Counters;
 use crate::wire::remote_write::samples::Alias;
 
 /// The ledgers of all groups that have had remote write. All seats of a group share one.
@@ -29,7 +34,7 @@ pub struct SharedLedger {
     /// The first seat.
     pub group: Arc<GroupState>,
     published: Arc<Published>,
-    ledger: Mutex<RequestLedger>,
+    pub ledger: CoreLock<RequestLedger>,
 }
 
 impl Ledgers {
@@ -48,7 +53,7 @@ impl Ledgers {
             let published = Arc::<Published>::default();
             let ledger = RequestLedger::new(group.clone(), self.context.clone(), published.clone());
             let shared =
-                SharedLedger { group: group.clone(), published, ledger: Mutex::new(ledger) };
+                SharedLedger { group: group.clone(), published, ledger: CoreLock::new(ledger) };
             let mut more = BTreeMap::clone(&all);
             more.insert(group.id, Arc::new(shared));
             self.all.compare_and_swap(&*all, Arc::new(more));
@@ -65,6 +70,15 @@ impl Ledgers {
         all.get(&group.id).map(|it| it.published.status.load_full()).unwrap_or_default()
     }
 
+    /// The cores have ended: lists the last losses.
+    pub fn on_stopped(&self, at: Moment) {
+        let mut reader = self.context.body_reader(self.context.settings.load().decoded_bytes_max);
+        for shared in self.all().values() {
+            shared.ledger.lock_blocking().on_stopped(at);
+            shared.run_jobs(&mut reader, &Counters::default(), at.now);
+        }
+    }
+
     /// Drops the ledgers of forgotten groups.
     pub fn forget_unused(&self) {
         if self.all.load().values().any(|ledger| ledger.group.is_forgotten()) {
@@ -78,14 +92,13 @@ impl Ledgers {
 }
 
 impl SharedLedger {
-    pub fn lock(&self) -> MutexGuard<'_, RequestLedger> {
-        // A thread that panics ends the process, so the lock is never found poisoned.
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns `None` while another thread has the ledger.
-    pub fn try_lock(&self) -> Option<MutexGuard<'_, RequestLedger>> {
-        self.ledger.try_lock().ok()
+    /// Runs all jobs that are due. Not for event loops.
+    pub fn run_jobs(&self, reader: &mut BodyReader, counters: &Counters, now: Millis) {
+        let poll_job = || self.ledger.lock_blocking().poll_job(now);
+        while let Some(job) = poll_job() {
+            let done = job.run(reader);
+            self.ledger.lock_blocking().on_job_done(done, counters, now);
+        }
     }
 
     /// True while the group's only source is forwarded unread.

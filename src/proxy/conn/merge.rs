@@ -14,9 +14,9 @@ use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::has_lone_source;
 use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::body_reader::{BodyReader, Message, Opened};
+use crate::ledger::io::body_reader::{BodyReader, Content, Message, Opened};
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::request_ledger::{Intake, Outgoing, Path};
+use crate::ledger::io::request_ledger::{Intake, Outgoing, Path, RequestLedger};
 use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{RequestError, SourceConn};
@@ -30,25 +30,35 @@ use crate::upstream::exchange;
 use crate::wire::http::head::Persistence;
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::added_label::with_label;
-use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::points::{Counts, first_timestamp};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
-use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// A request on its way to the ledger, in a form that the [side reader](crate::proxy::side_reader) can take.
 struct Arrival {
     request: WriteRequest,
     path: Path,
+    /// `None`: the body can't be decoded, or nobody has tried yet.
     opened: Option<Opened>,
+    /// The whole request as it would go out, if it was written while the ledger was taken.
+    written: Option<WriteRequest>,
+    /// The replica label, until the ledger has been asked which [series get it back](crate::ledger::io::shard_series).
+    shard_label: Option<Arc<ReplicaLabels>>,
     ledger: Arc<SharedLedger>,
     seat: Arc<GroupState>,
     source: Arc<SourceState>,
     core: Arc<CoreHandle>,
     clock: Clock,
     decoded_bytes_max: usize,
-    replica_labels: Arc<ReplicaLabels>,
+}
+
+/// The ledger's reply to an [`Arrival`].
+#[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
+enum Reply {
+    Intake(Intake, Option<Counts>),
+    /// The series of the samples at these places need the replica label with this value first.
+    NeedsLabel(Vec<u32>, String),
 }
 
 /// A request that the ledger has taken.
@@ -65,22 +75,25 @@ impl WriteRequestHandler<'_> {
     pub(super) async fn merge(&mut self) -> Result<Persistence, RequestError> {
         let (core, in_flight) = (self.conn.core.clone(), self.conn.resolver.in_flight());
         let path = self.conn.resolver.path();
-        self.give_way_if_behind().await;
+        // A body that is decoded already has waited before.
+        if self.opened.is_none() {
+            self.conn.wait_to_decode().await;
+        }
+        let labels = core.config().identity_config.replica_labels.clone();
         let arrival = Arrival {
             request: self.request.clone(),
             path,
             opened: self.opened.take(),
+            written: None,
+            shard_label: Some(labels).filter(|it| !it.is_empty()),
             ledger: self.conn.resolver.ledger().clone(),
             seat: self.conn.resolver.group().clone(),
             source: self.conn.resolver.source().clone(),
             core: core.handle.clone(),
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
-            replica_labels: core.config().identity_config.replica_labels.clone(),
         };
-        let place = ReaderPlace::of(self.request.body());
-        let Taken { goes, is_held, counts, request } =
-            core.with_reader(place, |reader| arrival.ask_ledger(reader)).await?;
+        let Taken { goes, is_held, counts, request } = self.ask_ledger(arrival).await?;
         let (seat, source) = (self.conn.resolver.group(), self.conn.resolver.source());
         // The data of the promoted source goes on whatever a disk does.
         let is_promoted = self.conn.resolver.is_promoted();
@@ -111,12 +124,34 @@ impl WriteRequestHandler<'_> {
             .await
     }
 
-    /// Lets other requests go first if the source catches up: its next one is always ready.
-    async fn give_way_if_behind(&self) {
+    /// Reads the request, lets the ledger decide, and writes what goes.
+    async fn ask_ledger(&self, arrival: Arrival) -> Result<Taken, Refusal> {
         let SourceConn { core, resolver, .. } = &*self.conn;
-        let in_time = core.clock.unix_now().before(SENDER_LAG_MAX);
-        if resolver.source().newest_sample().is_some_and(|newest| newest < in_time) {
-            core.deadlines.take_turn().await;
+        let (place, shared) = (ReaderPlace::of(self.request.body()), resolver.ledger());
+        let mut arrival = core.with_reader(place, |reader| arrival.read(reader)).await;
+        loop {
+            // During a wait, the core's next request would take the place of this message in the decoder.
+            if place == ReaderPlace::Core
+                && resolver.is_promoted()
+                && shared.ledger.try_lock().is_none()
+            {
+                arrival.write_ahead(&mut core.body_scratch.borrow_mut());
+            }
+            let (mut asked, reply) = core.with_ledger((place, shared), |it| arrival.ask(it)).await;
+            match reply {
+                Reply::Intake(intake, counts) => {
+                    return core
+                        .with_reader(place, move |it| asked.on_intake(intake, counts, it))
+                        .await;
+                }
+                Reply::NeedsLabel(places, value) => {
+                    let labelled = move |reader: &mut BodyReader| {
+                        asked.add_shard_label(&places, &value, reader);
+                        asked.read(reader)
+                    };
+                    arrival = core.with_reader(place, labelled).await;
+                }
+            }
         }
     }
 
@@ -128,7 +163,7 @@ impl WriteRequestHandler<'_> {
         is_held: bool,
     ) -> SourceAnswer {
         let SourceConn { core, resolver, slot, .. } = &*self.conn;
-        let (seat, is_part) = (resolver.group(), outgoing.part.is_some());
+        let (seat, is_part) = (resolver.group(), outgoing.content != Content::Whole);
         core.handle.counters.add(Counter::Filtered, u64::from(is_part));
         // A lone source sends again whatever is not answered, and nobody holds what its requests cover.
         let is_recorded = core.journal.is_on()
@@ -138,8 +173,8 @@ impl WriteRequestHandler<'_> {
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
             fan_out::send(core, slot, seat, recorded_for, (request, Keeper::Ledger)).await;
-        self.give_way_if_behind().await;
-        resolver.ledger().lock().on_answer(outgoing, outcome, core.moment());
+        self.conn.give_way_if_behind().await;
+        core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
         match answer {
             // A 2xx to a part is no answer to the whole.
             Ok(Some((upstream, head))) if is_part && outcome == Answer::Stored => {
@@ -152,14 +187,29 @@ impl WriteRequestHandler<'_> {
 }
 
 impl Arrival {
-    fn ask_ledger(mut self, reader: &mut BodyReader) -> Result<Taken, Refusal> {
-        let read = reader.limited(self.decoded_bytes_max, |it| self.read(it));
-        let Arrival { request, ledger, seat, source, core, .. } = &self;
-        let (message, reading) = match read {
-            Ok(Opened { message, reading }) => (Some(message), reading),
-            Err(_) => (None, None),
-        };
-        let at = Moment { now: self.clock.now(), unix_now: self.clock.unix_now() };
+    fn read(mut self, reader: &mut BodyReader) -> Arrival {
+        let (request, opened, aliases) = (&self.request, self.opened.take(), self.ledger.aliases());
+        self.opened =
+            reader.limited(self.decoded_bytes_max, |it| it.read(request, opened, &aliases)).ok();
+        self
+    }
+
+    fn write_ahead(&mut self, reader: &mut BodyReader) {
+        let message = self.opened.as_ref().map(|it| &it.message);
+        self.written = reader.write(&self.request, message, &Content::Whole).ok();
+    }
+
+    fn ask(mut self, ledger: &mut RequestLedger) -> (Arrival, Reply) {
+        let Arrival { request, seat, source, core, opened, shard_label, path, clock, .. } =
+            &mut self;
+        let at = Moment { now: clock.now(), unix_now: clock.unix_now() };
+        let reading = opened.as_ref().and_then(|it| it.reading.as_ref());
+        if let Some(reading) = reading.filter(|_| shard_label.is_some())
+            && let Some((places, value)) = ledger.shard_label(source, (request, reading), at.now)
+        {
+            return (self, Reply::NeedsLabel(places, value));
+        }
+        let reading = opened.as_mut().and_then(|it| it.reading.take());
         let counts = reading.as_ref().map(|reading| reading.counts);
         match &reading {
             // One target with times of its own must not speak for the source's clock.
@@ -167,7 +217,17 @@ impl Arrival {
                 .for_each(|middle| source.on_sample(core.index, middle.time, at.unix_now)),
             None => core.counters.add(Counter::Unreadable, 1),
         }
-        let intake = ledger.lock().on_request((seat, source), request, reading, self.path, at);
+        let intake = ledger.on_request((seat, source), request, reading, *path, at);
+        (self, Reply::Intake(intake, counts))
+    }
+
+    fn on_intake(
+        self,
+        intake: Intake,
+        counts: Option<Counts>,
+        reader: &mut BodyReader,
+    ) -> Result<Taken, Refusal> {
+        let Arrival { request, opened, written, core, .. } = self;
         let (outgoing, is_held) = match intake {
             Intake::Taken { outgoing, is_held } => (outgoing, is_held),
             Intake::Behind => return Err(Refusal::Behind),
@@ -182,45 +242,53 @@ impl Arrival {
             }
         };
         let goes = outgoing.map(|outgoing| {
+            let (content, message) = (&outgoing.content, opened.as_ref().map(|it| &it.message));
+            let written = written.filter(|_| *content == Content::Whole);
+            let written = written.or_else(|| reader.write(&request, message, content).ok());
             // A message that was read can be written. One that can't be read goes as it is.
-            let written = reader.write(request, message.as_ref(), outgoing.part.as_ref());
-            let written = written.unwrap_or_else(|_| request.clone());
-            (outgoing, written)
+            (outgoing, written.unwrap_or_else(|| request.clone()))
         });
-        Ok(Taken { goes, is_held, counts, request: self.request })
+        Ok(Taken { goes, is_held, counts, request })
     }
 
-    /// Reads the request. Series that [another shard sends too](crate::ledger::io::shard_series) get their replica
-    /// label back first.
-    fn read(&mut self, reader: &mut BodyReader) -> Result<Opened, BodyError> {
-        let aliases = self.ledger.aliases();
-        let opened = reader.read(&self.request, self.opened.take(), &aliases)?;
-        let labelled = opened.reading.as_ref().and_then(|it| self.with_shard_label(it, reader));
-        let Some((request, message)) = labelled else { return Ok(opened) };
-        self.request = request;
-        let opened = Opened { message: Message::Whole(message), reading: None };
-        reader.read(&self.request, Some(opened), &aliases)
-    }
-
-    /// Returns the request and its message with the label. `None`: no series needs it, or the message can't take it.
-    fn with_shard_label(
-        &self,
-        reading: &Reading,
-        BodyReader { decoder, encoder, decoded_bytes_max, .. }: &mut BodyReader,
-    ) -> Option<(WriteRequest, Vec<u8>)> {
-        let Arrival { request, ledger, source, clock, .. } = self;
-        let name = self.replica_labels.name_to_keep()?;
-        let (places, value) = ledger.lock().shard_label(source, (request, reading), clock.now())?;
-        let message = request.message(decoder, *decoded_bytes_max).ok()?;
-        let message = with_label(request.protocol(), &message, &places, (name, value.as_bytes()));
+    /// Gives the series at these places their replica label back. `None`: the message can't take it.
+    fn add_shard_label(
+        &mut self,
+        places: &[u32],
+        value: &str,
+        BodyReader { decoder, encoder, .. }: &mut BodyReader,
+    ) -> Option<()> {
+        let (labels, request) = (self.shard_label.take()?, &self.request);
+        let label = (labels.name_to_keep()?, value.as_bytes());
+        let message = request.message(decoder, self.decoded_bytes_max).ok()?;
+        let message = with_label(request.protocol(), &message, places, label);
         // A held request is decoded again, under the same limit.
-        let message = message.ok().filter(|it| it.len() <= *decoded_bytes_max)?;
+        let message = message.ok().filter(|it| it.len() <= self.decoded_bytes_max)?;
         let labelled = request.with_body(&encoder.encode(&message).ok()?);
-        Some((labelled.with_received_digest(request.received_digest()), message))
+        self.request = labelled.with_received_digest(request.received_digest());
+        self.opened = Some(Opened { message: Message::Whole(message), reading: None });
+        self.written = None;
+        Some(())
     }
 }
 
 impl SourceConn {
+    /// Lets the core look at its sockets first, if it has worked for a while. A sender's shards push at one moment.
+    pub(super) async fn wait_to_decode(&self) {
+        self.give_way_if_behind().await;
+        while self.core.turns.is_full() {
+            self.slot.yield_to_others().await;
+        }
+    }
+
+    /// Lets other requests go first if the source catches up: its next one is always ready.
+    async fn give_way_if_behind(&self) {
+        let in_time = self.core.clock.unix_now().before(SENDER_LAG_MAX);
+        if self.resolver.newest_sample().is_some_and(|newest| newest < in_time) {
+            self.core.deadlines.take_turn().await;
+        }
+    }
+
     /// Returns whether a request that is forwarded unread is to be asked for its first timestamp.
     pub(super) fn is_sampling_due(&mut self) -> bool {
         let now = self.core.just_now();

@@ -52,6 +52,7 @@ impl SourceConn {
         if self.resolver.is_stripped() {
             return self.follow_route(request, body).await;
         }
+        self.wait_to_decode().await;
         let (mut parts, counts) = match self.part_by_sender(request, &body, protocol).await {
             Ok(Parted::Anew(parts, counts)) => (parts, counts),
             Ok(Parted::Whole { sender, opened, has_labels }) => {
@@ -147,16 +148,17 @@ impl SourceConn {
                     .await
             }
         }?;
-        let mut senders = self.resolver.find_senders(&tallies);
+        let mut senders = self.resolver.find_senders(&tallies).await;
         let values: Vec<ReplicaValue> =
             senders.iter().map(|sender| sender.value().cloned().unwrap_or_default()).collect();
         let main = values.first().cloned().unwrap_or_default();
         if tallies.iter().all(|tally| tally.value.is_within(&main)) {
             return Ok(Parted::Whole { sender: senders.pop(), opened, has_labels });
         }
-        let labels = labels.clone();
-        let cut =
-            core.with_reader(place, move |reader| cut_last(reader, protocol, &labels, &values));
+        let (labels, block) = (labels.clone(), self.content(body).to_vec());
+        let cut = core.with_reader(place, move |reader| {
+            cut(reader, (protocol, &block, opened.message), &labels, &values)
+        });
         let (parts, counts) = cut.await?;
         let digest = digest_of(self.content(body)) as u64;
         let parts = senders.into_iter().zip(parts);
@@ -203,13 +205,16 @@ fn open(
     Ok((opened, tallies, has_labels))
 }
 
-/// Cuts the message that the reader has opened last into a message and a block for each sender.
-fn cut_last(
-    BodyReader { decoder, encoder, .. }: &mut BodyReader,
-    protocol: Protocol,
+/// Cuts a body that has been opened into a message and a block for each sender.
+fn cut(
+    BodyReader { decoder, encoder, decoded_bytes_max, .. }: &mut BodyReader,
+    (protocol, body, opened): (Protocol, &[u8], Message),
     labels: &ReplicaLabels,
     senders: &[ReplicaValue],
 ) -> Result<(Vec<MessageAndBlock>, Counts), BodyError> {
+    if !matches!(opened, Message::InDecoder(decoded, _) if decoded == decoder.last()) {
+        decoder.decode(body, *decoded_bytes_max)?;
+    }
     let counts = match (senders.len(), protocol) {
         (2.., Protocol::V2) => Counts::of(protocol, decoder.last_message())?,
         _ => Counts::default(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::base::limits::{BEAT, PARK_MAX};
 use crate::base::time::Millis;
 use crate::election::group_view::RouteDecision;
+use crate::ledger::io::body_reader::Content;
 use crate::ledger::io::body_reader::Opened;
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
@@ -162,7 +163,7 @@ impl<'c> WriteRequestHandler<'c> {
         }
         let (request, opened) = (self.request.clone(), self.opened.take());
         let written = self.conn.core.with_reader(ReaderPlace::of(request.body()), move |reader| {
-            reader.write(&request, opened.as_ref().map(|it| &it.message), None)
+            reader.write(&request, opened.as_ref().map(|it| &it.message), &Content::Whole)
         });
         // The body was read when its labels were found, so writing it does not fail.
         if let Ok(request) = written.await {

@@ -10,10 +10,11 @@ use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::v2::RequestBuilder;
+use highlander::wire::remote_write::write_request::digest_of;
 use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::authority::Authority;
-use crate::proxy::admin::{admin, get};
+use crate::proxy::admin::{admin, get, text};
 use crate::proxy::handover::{await_hand_overs, now_ms, samples};
 use crate::proxy::reload::{Rig, remote_write};
 use crate::support::*;
@@ -96,6 +97,57 @@ fn a_pair_that_differs_in_its_replica_label_only_fails_over_without_a_sample_twi
         let of_two = (3..6).map(|scrape| start + scrape * 1000 + 600);
         assert_eq!(times(&endpoint), of_one.chain(of_two).collect::<Vec<_>>());
         assert!(!has_label(&endpoint));
+    });
+}
+
+#[test]
+fn shards_that_meet_at_one_ledger_from_two_cores_are_stored_once_each_without_their_label() {
+    const SHARDS: usize = 6;
+    const SCRAPES: i64 = 20;
+    let message = |replica: Option<&str>, shard: usize, timestamp_ms: i64| {
+        let mut message = WriteRequestBuilder::new();
+        // The first shard's bodies go to the side reader, which has the ledger for longer.
+        let long = "x".repeat(if shard == 0 { 3_000 } else { 1 });
+        for name in (0..800).map(|series| format!("m{shard}_{series}")) {
+            let mut labels = vec![("__name__", &name[..]), ("long", &long)];
+            labels.extend(replica.map(|it| ("prometheus_replica", it)));
+            message.push(&labels, &[Sample { value: 1.0, timestamp_ms }]);
+        }
+        message.finish()
+    };
+    on_both_drivers(|driver| {
+        let endpoint = Endpoint::storage();
+        let proxy = Proxy::run(Proxy::config(driver, endpoint.address, |cli| {
+            cli.replica_labels = vec!["prometheus_replica".into()];
+            (cli.cores, cli.admin) = (Some("2".into()), Some("127.0.0.1:0".into()));
+        }));
+        let (start, mut first) = (now_ms() - 30_000, proxy.connect());
+        assert_eq!(first.ask(&write(Protocol::V1, &["k8s-0"], start)).status, 204);
+        let pushes = |shard| (0..SCRAPES).map(move |scrape| (shard, start + scrape * 1000));
+        std::thread::scope(|scope| {
+            for (shard, mut source) in (0..SHARDS).map(|shard| (shard, proxy.connect())) {
+                scope.spawn(move || {
+                    for (shard, time) in pushes(shard) {
+                        let body = message(Some("k8s-0"), shard, time);
+                        let answer = source.ask(&request(&body, "prometheus.WriteRequest"));
+                        assert_eq!(answer.status, 204);
+                    }
+                });
+            }
+        });
+        let decoded = |body: &[u8]| digest_of(&encoding::decode(body, 1 << 24).expect("a block"));
+        let mut stored = Vec::from_iter(endpoint.got()[1..].iter().map(|got| decoded(&got.body)));
+        let expected = (0..SHARDS).flat_map(pushes);
+        let mut expected = Vec::from_iter(expected.map(|it| digest_of(&message(None, it.0, it.1))));
+        stored.sort_unstable();
+        expected.sort_unstable();
+        assert_eq!(stored, expected);
+        until("both cores show a turn", || {
+            let metrics = text(&get(&mut admin(&proxy), "/metrics"));
+            let turns =
+                metrics.lines().filter(|it| it.starts_with("highlander_core_longest_turn_"));
+            turns.filter(|it| !it.ends_with(" 0")).count() == 2
+        });
     });
 }
 

@@ -18,7 +18,8 @@ use highlander::journal::record::{COPY_SALT, Record, RecordContent, RecordKind, 
 use highlander::ledger::io::context::Moment;
 use highlander::ledger::io::request_ledger::inherited::Inherited;
 use highlander::ledger::io::shared_ledger::SharedLedger;
-use highlander::proxy::inheriting::{inherit, on_batch};
+use highlander::proxy::inheriting::{InheritedBatch, inherit};
+use highlander::wire::http::reply::Refusal;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
@@ -146,13 +147,13 @@ impl Node {
     /// Sends the next batch of a group's transfer, if one is due.
     pub fn transfer(&mut self, shared: &Arc<SharedLedger>) {
         let at = self.moment();
-        let Some(mut batch) = shared.lock().poll_transfer(&mut self.body_reader, at) else {
+        let Some(mut batch) = shared.ledger.lock_blocking().poll_transfer(at) else {
             return;
         };
         batch.table.take_if(|_| self.mutation == Mutation::DropTable);
         batch.requests.retain(|_| self.mutation != Mutation::DropTransferred);
         let bytes = transfer::encode(
-            &batch,
+            (&batch, &mut self.body_reader),
             (&self.groups, &shared.group),
             |it| Some(it.head().into()),
             at.unix_now,
@@ -165,7 +166,10 @@ impl Node {
     /// The other node has taken a batch, or has failed to.
     pub fn on_copied(&mut self, id: CopyId, result: Result<(), ()>) {
         if let Some(shared) = self.journal.transfers.remove(&id) {
-            shared.lock().on_transferred(result.map_err(|()| String::new()), self.now());
+            shared
+                .ledger
+                .lock_blocking()
+                .on_transferred(result.map_err(|()| String::new()), self.now());
             return self.transfer(&shared);
         }
         let Some(mut numbers) = self.journal.batches.remove(&id) else { return };
@@ -198,17 +202,20 @@ impl Node {
                 _ => record.put_copy(&mut read),
             }
         }
-        let taken = on_batch(
-            (&self.ledgers, &mut self.body_reader),
-            &read,
-            &Arc::default(),
-            at,
-            |record, seat| {
-                let mut bytes = Vec::new();
-                record.put_copy(&mut bytes);
-                kept.push((bytes, seat.clone()));
-            },
-        );
+        let labels = Arc::default();
+        let mut batch = InheritedBatch::new(&self.ledgers, &read, &labels);
+        let mut take_all = || {
+            while let Some((shared, next)) = batch.read_next(&mut self.body_reader, at)? {
+                let taken = batch.take_in(next, &mut shared.ledger.lock_blocking(), at)?;
+                kept.extend(taken.map(|(record, seat)| {
+                    let mut bytes = Vec::new();
+                    record.put_copy(&mut bytes);
+                    (bytes, seat)
+                }));
+            }
+            Ok::<(), Refusal>(())
+        };
+        let taken = take_all();
         for (bytes, seat) in &kept {
             Records::of(bytes, COPY_SALT).for_each(|mut it| self.append(id.core, &mut it, seat));
         }

@@ -156,6 +156,7 @@ impl Node {
             losses: Arc::default(),
             searches: Default::default(),
             hasher: SeriesHasher::new(plan.hash_seed),
+            label_table: Arc::default(),
             log: log(),
         }));
         let wall_nanos: &AtomicU64 = Box::leak(Box::default());
@@ -291,7 +292,7 @@ impl Node {
     /// Returns whether a planned stop has come to its end, and tells the other nodes then.
     pub fn has_stopped(&mut self) -> bool {
         let is_done = |it: &Arc<SharedLedger>| {
-            let mut ledger = it.lock();
+            let mut ledger = it.ledger.lock_blocking();
             ledger.on_draining();
             !ledger.has_untransferred()
         };
@@ -309,7 +310,7 @@ impl Node {
     pub fn steps(&self, group: Group) -> u64 {
         let all = self.ledgers.all();
         let own = all.values().filter(|it| Group::of(&it.group.name) == group);
-        own.map(|it| it.lock().steps()).sum()
+        own.map(|it| it.ledger.lock_blocking().steps()).sum()
     }
 
     /// The cluster has given the node the lead: it may have no group yet.
@@ -478,11 +479,12 @@ impl Node {
         self.journal.on_beat();
         let at = self.moment();
         for shared in self.ledgers.all().values() {
-            shared.lock().on_tick(&mut self.body_reader, &self.ticker.counters, at);
+            shared.ledger.lock_blocking().on_tick(&self.ticker.counters, at);
             self.send_due(shared);
+            shared.run_jobs(&mut self.body_reader, &self.ticker.counters, at.now);
             self.transfer(shared);
             if is_tick {
-                shared.lock().assert_invariants();
+                shared.ledger.lock_blocking().assert_invariants();
             }
         }
         self.member.leadership().assert_invariants();

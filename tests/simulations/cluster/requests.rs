@@ -207,7 +207,13 @@ impl Node {
         let reading = self.body_reader.read(&push, None, &shared.aliases()).ok();
         let reading = reading.and_then(|opened| opened.reading).expect("it is well formed");
         source.on_sample(core, reading.samples[reading.samples.len() / 2].time, at.unix_now);
-        let intake = shared.lock().on_request((seat, &source), &push, Some(reading), path, at);
+        let intake = shared.ledger.lock_blocking().on_request(
+            (seat, &source),
+            &push,
+            Some(reading),
+            path,
+            at,
+        );
         let Intake::Taken { outgoing, is_held } = intake else {
             self.outs.push(Out::Learned(sender.group, News::Refused(points)));
             return self.answer(id, 503);

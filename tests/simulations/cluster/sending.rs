@@ -58,10 +58,10 @@ impl Node {
     /// Sends the samples that have waited in a ledger.
     pub fn send_due(&mut self, shared: &SharedLedger) {
         loop {
-            let outgoing = shared.lock().poll_outgoing(self.moment());
+            let outgoing = shared.ledger.lock_blocking().poll_outgoing(self.moment());
             let outgoing = match outgoing {
                 Some(outgoing) => outgoing,
-                None if shared.lock().has_due(self.now()) => continue,
+                None if shared.ledger.lock_blocking().has_due(self.now()) => continue,
                 None => return,
             };
             let seat = self.seat_of(&shared.group, &outgoing.source);
@@ -71,7 +71,7 @@ impl Node {
     }
 
     fn job_of(&mut self, seat: &Arc<GroupState>, core: usize, outgoing: Outgoing) -> Job {
-        let written = self.body_reader.write(&outgoing.request, None, outgoing.part.as_ref());
+        let written = self.body_reader.write(&outgoing.request, None, &outgoing.content);
         Job {
             received: None,
             seat: seat.clone(),
@@ -131,7 +131,7 @@ impl Node {
         }
         let shared = self.ledgers.of(&job.seat);
         if let Some(outgoing) = job.outgoing {
-            shared.lock().on_answer(outgoing, answer, self.moment());
+            shared.ledger.lock_blocking().on_answer(outgoing, answer, self.moment());
         }
         let Some(id) = job.received else { return self.send_due(&shared) };
         self.requests.received.entry(id).and_modify(|received| received.status = Some(status));

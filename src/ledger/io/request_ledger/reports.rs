@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Reports, RequestLedger};
+use super::{NotedLoss, Reports, RequestLedger};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::inspection::SeriesFacts;
+use crate::ledger::io::body_reader::Content;
 use crate::ledger::io::context::Moment;
+use crate::ledger::io::jobs::Named;
 use crate::ledger::missed::{ListedMisses, Missed};
 use crate::ledger::rule::Duty;
 use crate::ledger::timeline::Activity;
 use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
-use crate::wire::remote_write::encoding::Decoder;
-use crate::wire::remote_write::protocol::Protocol;
-use crate::wire::remote_write::samples::{LabelSet, SampleReader};
-use crate::wire::remote_write::selection::{Selection, select, stale_markers};
-use crate::wire::remote_write::series_labels::each_series;
+use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const LATE_WORDS: &str = "they came after newer samples of their series were stored";
@@ -36,19 +35,27 @@ impl RequestLedger {
         self.report_losses(at.unix_now);
     }
 
-    /// The cores have ended: lists the losses of the last second.
+    /// The cores have ended: reports the losses of the last second. Their [jobs](crate::ledger::io::jobs) have to be run.
     pub fn on_stopped(&mut self, at: Moment) {
         self.report_losses(at.unix_now);
     }
 
     fn report_losses(&mut self, now: UnixMillis) {
-        for loss in std::mem::take(&mut self.reports.losses).into_iter().flatten() {
+        for NotedLoss { loss, example } in
+            std::mem::take(&mut self.reports.losses).into_iter().flatten()
+        {
             let (group, list) = (self.group_labels(), &self.context.losses);
             let said = list.last_throttling(&group).filter(|_| loss.cause == LossCause::Throttled);
             let (endpoint, words) = said.map_or((None, loss.words), |it| (it.endpoint, it.words));
             let new = Loss::new(loss.cause, words, now).between(loss.from.0, loss.to.0);
             let (group, samples) = (Some(group), loss.samples);
-            list.add(Loss { group, endpoint, samples, examples: loss.examples, ..new });
+            let loss = Loss { group, endpoint, samples, ..new };
+            match example {
+                Some((request, sample)) => {
+                    self.jobs.name(Named::Loss(loss.into()), &request, sample)
+                }
+                None => list.add(loss),
+            }
         }
     }
 
@@ -112,15 +119,13 @@ impl RequestLedger {
             listed.into_iter().enumerate()
         {
             let Some(((from, to), (request, sample))) = span.zip(example) else { continue };
-            let mut loss = self.reports.losses[place].take().unwrap_or_else(|| {
-                let labels =
-                    self.bodies.get(&request).map(|it| self.labels_at(&it.request, &[sample]));
-                let examples = labels.iter().flatten().map(LabelSet::describe).collect();
-                Loss { examples, ..Loss::new(cause, words.into(), UnixMillis(from)) }
+            let NotedLoss { loss, .. } = self.reports.losses[place].get_or_insert_with(|| {
+                let body = self.bodies.get(&request);
+                let example = body.map(|it| (it.request.clone(), it.part(&[sample])));
+                NotedLoss { loss: Loss::new(cause, words.into(), UnixMillis(from)), example }
             });
             (loss.from, loss.to) = (loss.from.min(UnixMillis(from)), loss.to.max(UnixMillis(to)));
             loss.samples += samples;
-            self.reports.losses[place] = Some(loss);
         }
     }
 
@@ -129,16 +134,9 @@ impl RequestLedger {
         let mut unnamed = self.ledger.take_unnamed();
         // A series entry may have several samples.
         unnamed.dedup_by_key(|(_, target)| *target);
-        if unnamed.is_empty() {
-            return;
-        }
-        let places: Vec<u32> = unnamed.iter().map(|(place, _)| *place).collect();
-        for ((_, target), labels) in unnamed.into_iter().zip(self.labels_at(request, &places)) {
-            let value = |name: &[u8]| {
-                String::from_utf8_lossy(labels.iter().find(|it| it.0 == name).unwrap_or_default().1)
-            };
-            self.ledger
-                .set_target_name(target, &format!("{} / {}", value(b"job"), value(b"instance")));
+        if !unnamed.is_empty() {
+            let (places, targets) = unnamed.into_iter().unzip();
+            self.jobs.name(Named::Targets(targets), request, Content::samples(places));
         }
     }
 
@@ -150,41 +148,42 @@ impl RequestLedger {
         now: Millis,
     ) {
         let Some(place) = self.ledger.take_own_counter() else { return };
-        let example = match self.placement.own_counters.remove(&source) {
-            Some((example, _)) => Some(example),
-            None => self.labels_at(request, &[place]).pop().map(|it| it.describe()),
-        };
-        self.placement.own_counters.insert(source, (example.unwrap_or_default(), now));
+        match self.placement.own_counters.get_mut(&source) {
+            Some((_, seen)) => *seen = now,
+            None => {
+                self.jobs.name(Named::OwnCounter(source), request, Content::samples(vec![place]))
+            }
+        }
     }
 
-    /// Returns the labels of the samples at these places, which ascend. Two of one series entry get one.
-    pub(super) fn labels_at(&self, request: &WriteRequest, samples: &[u32]) -> Vec<LabelSet> {
-        let (mut decoder, mut all) = (Decoder::default(), Vec::new());
-        let selection = Selection { samples, exemplar_series: &[], has_metadata: false };
-        let message = request.message(&mut decoder, self.context.settings.load().decoded_bytes_max);
-        // The body was read when it came. Should it fail now, a report lacks a name.
-        let _ = message
-            .and_then(|message| select(request.protocol(), &message, selection))
-            .and_then(|series| {
-                each_series(request.protocol(), &series, |labels, _| {
-                    all.push(LabelSet::of(labels.iter().copied()))
-                })
-            });
-        all
+    /// Takes the labels that a report has asked for.
+    pub(super) fn on_named(&mut self, named: Named, all: &[LabelSet], now: Millis) {
+        let example = || all.first().map(LabelSet::describe);
+        match named {
+            Named::Targets(targets) => {
+                for (target, labels) in targets.into_iter().zip(all) {
+                    let [job, instance] = [&b"job"[..], b"instance"].map(|name| {
+                        String::from_utf8_lossy(
+                            labels.iter().find(|it| it.0 == name).unwrap_or_default().1,
+                        )
+                    });
+                    self.ledger.set_target_name(target, &format!("{job} / {instance}"));
+                }
+            }
+            Named::OwnCounter(source) => {
+                self.placement.own_counters.insert(source, (example().unwrap_or_default(), now));
+            }
+            Named::ShardSeries(seat) => {
+                self.shard_series.set_example(seat, example().unwrap_or_default());
+            }
+            Named::Loss(loss) => {
+                self.context.losses.add(Loss { examples: Vec::from_iter(example()), ..*loss });
+            }
+        }
     }
 
-    /// Returns the state of the series with exactly these labels.
-    pub fn explain(
-        &self,
-        reader: &mut SampleReader,
-        labels: &LabelSet,
-        now: Millis,
-    ) -> Option<SeriesFacts> {
-        // Read as a request is, so that the aliases count.
-        let message = stale_markers([(labels, UnixMillis(0))].into_iter());
-        let bytes_max = self.context.settings.load().decoded_bytes_max;
-        let reading = reader.read(Protocol::V1, &message, self.labels.aliases(), bytes_max).ok()?;
-        self.ledger.explain(reading.samples.first()?.series, now)
+    pub fn explain(&self, series: SeriesId, now: Millis) -> Option<SeriesFacts> {
+        self.ledger.explain(series, now)
     }
 }
 
@@ -200,6 +199,7 @@ mod tests {
     use crate::ledger::io::request_ledger::Intake;
     use crate::ledger::io::request_ledger::Path;
     use crate::runtime::metrics::Counters;
+    use crate::wire::remote_write::protocol::Protocol;
     use crate::wire::remote_write::snappy;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 
@@ -239,7 +239,10 @@ mod tests {
                     ledger.on_answer(outgoing, Answer::Stored, at);
                 }
             }
-            ledger.on_tick(&mut reader, &counters, at);
+            ledger.on_tick(&counters, at);
+            while let Some(job) = ledger.poll_job(at.now) {
+                ledger.on_job_done(job.run(&mut reader), &counters, at.now);
+            }
             while let Some(outgoing) = ledger.poll_outgoing(at) {
                 ledger.on_answer(outgoing, Answer::Stored, at);
             }

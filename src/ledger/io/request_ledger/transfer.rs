@@ -25,12 +25,13 @@ use crate::election::mirror_state::Reach;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::transfer::Unsettled;
-use crate::ledger::io::body_reader::{BodyReader, Part};
+use crate::ledger::io::body_reader::{BodyReader, Content};
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::Slot;
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::series::SeriesId;
+use crate::wire::remote_write::write_request::WriteRequest;
 
 /// One request to another node. Its result must come back to [`RequestLedger::on_transferred`].
 #[derive(Debug)]
@@ -40,13 +41,35 @@ pub struct TransferBatch {
     /// At least one, with the slots by which the table names them.
     pub sources: Vec<(Arc<SourceState>, Option<Slot>)>,
     pub table: Option<Vec<u8>>,
-    /// Each with its arrival, by which the receiver drops what an earlier leader has ended.
-    pub requests: Vec<(Arc<SourceState>, Inherited, UnixMillis)>,
+    pub requests: Vec<TransferredRequest>,
+}
+
+#[derive(Debug)]
+pub struct TransferredRequest {
+    pub source: Arc<SourceState>,
+    /// Its arrival, by which the receiver drops what an earlier leader has ended.
+    pub recorded: UnixMillis,
+    request: WriteRequest,
+    /// `None`: it goes as it is held.
+    content: Option<Content>,
+    /// The endpoints may have stored its samples.
+    is_in_doubt: bool,
 }
 
 /// This node gives the group away itself, and would lose what it is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moving;
+
+impl TransferredRequest {
+    /// Returns `None` only if a body that has been read can't be read again.
+    pub fn write(&self, reader: &mut BodyReader) -> Option<Inherited> {
+        let request = match &self.content {
+            Some(content) => reader.write(&self.request, None, content).ok()?,
+            None => self.request.clone(),
+        };
+        Some(if self.is_in_doubt { Inherited::Sent(request) } else { Inherited::Held(request) })
+    }
+}
 
 impl Transfers {
     /// A leader that has not given up its lead by now has gone on, and its table is old.
@@ -81,7 +104,7 @@ impl RequestLedger {
     }
 
     /// Returns the next batch for another node. Only the group's home core asks.
-    pub fn poll_transfer(&mut self, reader: &mut BodyReader, at: Moment) -> Option<TransferBatch> {
+    pub fn poll_transfer(&mut self, at: Moment) -> Option<TransferBatch> {
         if self.transfers.is_sending {
             return None;
         }
@@ -96,7 +119,7 @@ impl RequestLedger {
             (None, Some(lead)) => self.begin_lead_transfer(lead, at.now)?,
             (None, None) => self.begin_transfer_to(leader?, at.now)?,
         };
-        let batch = self.next_batch(&mut transfer, reader, at);
+        let batch = self.next_batch(&mut transfer, at);
         match batch {
             Some(_) => (self.transfers.current, self.transfers.is_sending) = (Some(transfer), true),
             None => self.end_transfer(transfer),
@@ -157,12 +180,7 @@ impl RequestLedger {
     }
 
     /// The table goes first, so that the receiver holds only samples that are not stored.
-    fn next_batch(
-        &self,
-        transfer: &mut Transfer,
-        reader: &mut BodyReader,
-        at: Moment,
-    ) -> Option<TransferBatch> {
+    fn next_batch(&self, transfer: &mut Transfer, at: Moment) -> Option<TransferBatch> {
         let (to, sources) = (transfer.to.listen, transfer.sources.clone());
         if let Some(export) = &mut transfer.table {
             let (chunk, is_last) = self.ledger.export(export, self.hash_probe(), at.now);
@@ -174,15 +192,11 @@ impl RequestLedger {
             && let Some((body, in_doubt)) = transfer.unsent.pop_front()
         {
             let recorded = body.recorded_for_leader().unwrap_or(at.unix_now);
-            let HeldBody { source, request, only_samples, .. } = body;
+            let markers = || body.markers.as_deref().cloned().map(Content::StaleMarkers);
+            let content = in_doubt.as_ref().map(|places| body.content(places)).or_else(markers);
+            let (HeldBody { source, request, .. }, is_in_doubt) = (body, in_doubt.is_some());
             bytes += request.bytes_allocated();
-            let sent = in_doubt.and_then(|samples| {
-                let part = (only_samples != Some(samples.len()))
-                    .then(|| Part { samples, ..Part::default() });
-                reader.write(&request, None, part.as_ref()).ok()
-            });
-            let inherited = sent.map_or(Inherited::Held(request), Inherited::Sent);
-            requests.push((source, inherited, recorded));
+            requests.push(TransferredRequest { source, recorded, request, content, is_in_doubt });
         }
         (!requests.is_empty()).then_some(TransferBatch { to, sources, table: None, requests })
     }

@@ -12,20 +12,17 @@ use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::MergeMode;
 use crate::ledger::group_ledger::{LedgerSettings, Orphan};
-use crate::ledger::io::body_reader::{BodyReader, Part};
+use crate::ledger::io::body_reader::StaleMarkers;
 use crate::ledger::io::context::Moment;
+use crate::ledger::io::jobs::{BodyJob, DoneJob};
 use crate::ledger::rule::{Duty, Floor};
 use crate::queue::settings::OutOfOrder;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
-use crate::wire::remote_write::selection::stale_markers;
-
-/// Bodies that are made smaller in one tick. Each takes a quarter of a millisecond.
-const SHRUNK_AT_ONCE_MAX: usize = 16;
 
 impl RequestLedger {
     /// To be called at every beat, by the group's home core.
-    pub fn on_tick(&mut self, reader: &mut BodyReader, counters: &Counters, at: Moment) {
+    pub fn on_tick(&mut self, counters: &Counters, at: Moment) {
         self.follow_election(None, at);
         self.follow_lead(at);
         self.ledger.on_tick(at.now);
@@ -34,7 +31,7 @@ impl RequestLedger {
             self.placement.on_census(source, census, known, &self.context);
             self.follow_election(None, at);
         }
-        self.shrink_sparse(reader, counters, at.now);
+        self.jobs.on_tick();
         if at.now >= self.next_second {
             self.next_second = at.now.after(Millis(1_000));
             self.once_a_second(at);
@@ -185,7 +182,8 @@ impl RequestLedger {
         let (source, owed) = self.alerts.poll_owed(&self.ledger, at.now)?;
         let (_, source) = self.ranking.find(source)?.clone();
         let ahead = Millis(self.clocks.ahead_ms(source.id).unsigned_abs());
-        let message = stale_markers(owed.iter().map(|it| (it.labels, it.time.after(ahead))));
+        let markers = owed.iter().map(|it| (it.labels.clone(), it.time.after(ahead)));
+        let markers = Some(Arc::new(StaleMarkers::OfLabels(markers.collect())));
         let (target, kind, role) = (TargetId::NONE, Kind::StaleMarker, Role::Alert);
         let value = RoughValue::default();
         let samples = owed.iter().map(|it| Sample {
@@ -197,10 +195,9 @@ impl RequestLedger {
             value,
         });
         let samples: Vec<Sample> = samples.collect();
-        let body =
-            HeldBody::of(&source, &template.with_message(&message).ok()?, AlsoAt::Nobody, at);
+        let body = HeldBody::of(&source, &template, AlsoAt::Nobody, at);
         let id = self.ledger.on_own_markers(source.id, &samples, at.now);
-        self.keep(id, HeldBody { only_samples: Some(samples.len()), ..body });
+        self.keep(id, HeldBody { markers, only_samples: Some(samples.len()), ..body });
         Some(())
     }
 
@@ -224,27 +221,37 @@ impl RequestLedger {
         }
     }
 
-    /// Writes the few samples that are left of a request into a body of their own.
-    fn shrink_sparse(
-        &mut self,
-        reader: &mut BodyReader,
-        counters: &Counters,
-        now: Millis,
-    ) -> Option<()> {
-        for _ in 0..SHRUNK_AT_ONCE_MAX {
-            let (id, samples) = self.ledger.sparse_request(now)?;
-            let (body, part) = (self.bodies.get_mut(&id)?, Part { samples, ..Part::default() });
-            let request = reader.write(&body.request, None, Some(&part)).ok()?;
-            self.body_bytes -= body.bytes();
-            (body.request, body.only_samples) = (request, Some(part.samples.len()));
-            self.body_bytes += body.bytes();
-            self.ledger.on_shrunk(id, &part.samples);
-            counters.add(Counter::DeliveredFolded, 1);
-        }
-        Some(())
+    /// Returns the next job. Only one at a time may be under way.
+    pub fn poll_job(&mut self, now: Millis) -> Option<BodyJob> {
+        self.jobs.poll(|| {
+            let (id, places) = self.ledger.sparse_request(now)?;
+            let body = self.bodies.get(&id)?;
+            let content = body.part(&places);
+            Some((id, places, body.request.clone(), content))
+        })
     }
 
-    /// Writes stale markers for the series that only a filled scrape had, while their bodies are still there.
+    pub fn on_job_done(&mut self, done: DoneJob, counters: &Counters, now: Millis) {
+        match done {
+            DoneJob::Shrunk(id, places, request) => {
+                let is_current = |it: (_, Vec<u32>)| it.0 == id && it.1 == places;
+                if let Some((body, request)) = self.bodies.get_mut(&id).zip(request)
+                    && self.ledger.sparse_request(now).is_some_and(is_current)
+                {
+                    self.body_bytes -= body.bytes();
+                    (body.request, body.markers) = (request, None);
+                    body.only_samples = Some(places.len());
+                    self.body_bytes += body.bytes();
+                    self.ledger.on_shrunk(id, &places);
+                    counters.add(Counter::DeliveredFolded, 1);
+                    self.release();
+                }
+            }
+            DoneJob::Named(named, labels) => self.on_named(named, &labels, now),
+        }
+    }
+
+    /// Holds stale markers for the series that only a filled scrape had, while their bodies are still there.
     pub(super) fn mark_orphans(&mut self) {
         for orphans in self.ledger.take_orphans() {
             if let Some(body) = self.markers_of(&orphans) {
@@ -256,16 +263,11 @@ impl RequestLedger {
 
     fn markers_of(&self, orphans: &[Orphan]) -> Option<HeldBody> {
         let body = self.bodies.get(&orphans[0].request)?;
-        let labels =
-            self.labels_at(&body.request, &Vec::from_iter(orphans.iter().map(|it| it.place)));
-        (labels.len() == orphans.len()).then_some(())?;
         let ahead = Millis(self.clocks.ahead_ms(body.source.id).unsigned_abs());
-        let message =
-            stale_markers(labels.iter().zip(orphans.iter().map(|it| it.time().after(ahead))));
-        let request =
-            body.request.emptied_in_version_1().and_then(|it| it.with_message(&message)).ok()?;
-        let (source, only_samples) = (body.source.clone(), Some(orphans.len()));
-        Some(HeldBody { source, request, only_samples, also_at: AlsoAt::Nobody, ..*body })
+        let markers = orphans.iter().map(|it| (it.place, it.time().after(ahead)));
+        let markers = Some(Arc::new(StaleMarkers::OfSamples(markers.collect())));
+        let only_samples = Some(orphans.len());
+        Some(HeldBody { markers, only_samples, also_at: AlsoAt::Nobody, ..body.clone() })
     }
 
     fn publish(&mut self, at: Moment) {
@@ -277,7 +279,7 @@ impl RequestLedger {
         let leads = self.ledger.duty() != Duty::Follows;
         let under_way = self.handovers.under_way();
         // A forgotten group would take its losses with it.
-        let has_losses = self.reports.losses.iter().any(Option::is_some);
+        let has_losses = self.reports.losses.iter().any(Option::is_some) || self.jobs.has_losses();
         // Nobody else may have a follower's held requests while there is no leader, or the leader lacks them.
         let is_orphaned =
             matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);

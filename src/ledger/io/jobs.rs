@@ -1,0 +1,103 @@
+//! Work on bodies that a ledger hands out, so that nothing is decoded or encoded while it is borrowed.
+//!
+//! The group's home core asks for jobs after each tick. The ledger goes on while a job runs, so a result may be out
+//! of date when it comes back.
+
+use std::collections::VecDeque;
+
+use crate::election::source::{GroupId, SourceId};
+use crate::ledger::held::RequestId;
+use crate::ledger::io::body_reader::{BodyReader, Content};
+use crate::ledger::targets::Scope;
+use crate::upstream::loss_list::Loss;
+use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Bodies that are made smaller after one tick. Each takes a quarter of a millisecond.
+const SHRUNK_PER_TICK_MAX: usize = 16;
+/// Each job that waits keeps a body. A name that finds no room is asked for again with the next scrape.
+const NAMINGS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Jobs {
+    namings: VecDeque<BodyJob>,
+    shrinks_left: usize,
+}
+
+/// It must be run, and come back to its ledger.
+#[derive(Debug)]
+#[must_use]
+pub struct BodyJob {
+    pub request: WriteRequest,
+    content: Content,
+    purpose: Purpose,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    /// Writes the few samples that are left of a request, at these places, into a body of their own.
+    Shrink(RequestId, Vec<u32>),
+    Name(Named),
+}
+
+/// The part of a report that needs the labels of some samples.
+#[derive(Debug)]
+pub enum Named {
+    Targets(Vec<Scope>),
+    OwnCounter(SourceId),
+    ShardSeries(GroupId),
+    Loss(Box<Loss>),
+}
+
+#[derive(Debug)]
+#[must_use]
+pub enum DoneJob {
+    /// `None`: the body could not be written.
+    Shrunk(RequestId, Vec<u32>, Option<WriteRequest>),
+    Named(Named, Vec<LabelSet>),
+}
+
+impl Jobs {
+    pub fn on_tick(&mut self) {
+        self.shrinks_left = SHRUNK_PER_TICK_MAX;
+    }
+
+    /// Asks for the labels of these samples. A loss never comes again, and there are two a second at most.
+    pub fn name(&mut self, named: Named, request: &WriteRequest, content: Content) {
+        if self.namings.len() < NAMINGS_MAX || matches!(named, Named::Loss(_)) {
+            let (request, purpose) = (request.clone(), Purpose::Name(named));
+            self.namings.push_back(BodyJob { request, content, purpose });
+        }
+    }
+
+    /// `sparse` returns a request of which few samples are left, with their places and as the content of a body.
+    pub fn poll(
+        &mut self,
+        sparse: impl FnOnce() -> Option<(RequestId, Vec<u32>, WriteRequest, Content)>,
+    ) -> Option<BodyJob> {
+        self.namings.pop_front().or_else(|| {
+            self.shrinks_left = self.shrinks_left.checked_sub(1)?;
+            let (id, places, request, content) = sparse()?;
+            Some(BodyJob { request, content, purpose: Purpose::Shrink(id, places) })
+        })
+    }
+
+    pub fn has_losses(&self) -> bool {
+        self.namings.iter().any(|it| matches!(it.purpose, Purpose::Name(Named::Loss(_))))
+    }
+}
+
+impl BodyJob {
+    pub fn run(self, reader: &mut BodyReader) -> DoneJob {
+        let BodyJob { request, content, purpose } = self;
+        match purpose {
+            Purpose::Shrink(id, places) => {
+                DoneJob::Shrunk(id, places, reader.write(&request, None, &content).ok())
+            }
+            // The body was read when it came. Should it fail now, a report lacks a name.
+            Purpose::Name(named) => {
+                DoneJob::Named(named, reader.labels(&request, &content).unwrap_or_default())
+            }
+        }
+    }
+}

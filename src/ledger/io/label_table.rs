@@ -1,0 +1,338 @@
+//! The [label cache](crate::wire::remote_write::label_cache) of the process, which all cores use without a lock.
+//!
+//! A sender's requests come over any of its connections, so a cache on each core would hold every series on every
+//! core. Here entries are appended once and never change. They lie in the order in which their series first came,
+//! which is the order of later scrapes too, so the index is needed only where a request turns to another target.
+//!
+//! Nothing is removed. A table that is full or an hour old is replaced by an empty one of the size that is needed,
+//! and each series is parsed once more. The table takes only memory that the ledgers leave of `--hold-memory`.
+//!
+//! An entry is checked by 61 bits of its key, and found in the index by 20 to 32 others.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::{ArcSwap, Guard};
+
+use crate::base::time::Millis;
+use crate::ledger::trail::Trail;
+use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelKey, PREFETCHED_MAX};
+use crate::wire::remote_write::samples::{Role, TargetId};
+use crate::wire::remote_write::series::SeriesId;
+
+/// Ended series are forgotten after this time, and a new order of the others is learned.
+const RENEWED_EVERY: Millis = Millis(60 * 60_000);
+/// Entries that are allocated together: 64 KiB.
+const CHUNK_ENTRIES: usize = 2048;
+/// A reader reserves so many entries at once, so that those of two cores don't alternate.
+const RUN_ENTRIES: usize = 128;
+const ENTRIES_MIN: usize = 4 * CHUNK_ENTRIES;
+/// A slot of the index has an entry's number in these bits, and a tag in the others.
+const NUMBER_BITS: u32 = 25;
+const ENTRIES_MAX: usize = (1 << NUMBER_BITS) - CHUNK_ENTRIES;
+/// An entry, and its one and a half slots in the index.
+const ENTRY_BYTES: usize = size_of::<Entry>() + 3 * size_of::<AtomicU32>() / 2;
+
+const ROLES: [Role; 4] = [Role::Plain, Role::Counter, Role::Up, Role::Alert];
+const ROLE_MASK: u64 = 3;
+
+#[derive(Debug)]
+pub struct LabelTable(ArcSwap<Table>);
+
+#[derive(Debug)]
+struct Table {
+    generation: u64,
+    made: Millis,
+    chunks: Box<[OnceLock<Box<[Entry]>>]>,
+    /// Open-addressed, and at most two thirds full. 0 is a free slot.
+    index: Box<[AtomicU32]>,
+    /// The number of entries that readers have asked for. It goes on rising when the table is full.
+    wanted: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+#[repr(align(32))]
+struct Entry {
+    /// The key's check and the role. 0 until the other fields are written.
+    check: AtomicU64,
+    series: [AtomicU64; 2],
+    target: AtomicU64,
+}
+
+/// One reader's place in the table, from request to request.
+#[derive(Debug, Default)]
+pub struct Cursor {
+    generation: u64,
+    trail: Trail,
+    reserved: Range<usize>,
+}
+
+/// The table, as one reader uses it for one request.
+pub struct OpenTable<'c> {
+    table: Guard<Arc<Table>>,
+    cursor: &'c mut Cursor,
+}
+
+impl Default for LabelTable {
+    fn default() -> LabelTable {
+        LabelTable(ArcSwap::from_pointee(Table::new(0, Millis(0), ENTRIES_MIN)))
+    }
+}
+
+impl LabelTable {
+    pub fn open<'c>(&self, cursor: &'c mut Cursor) -> OpenTable<'c> {
+        let table = self.0.load();
+        if cursor.generation != table.generation {
+            *cursor = Cursor { generation: table.generation, ..Cursor::default() };
+        }
+        OpenTable { table, cursor }
+    }
+
+    /// Replaces the table if that is due. Only one thread may call this, and no event loop: it writes a whole index.
+    pub fn on_tick(&self, free_bytes: usize, now: Millis) {
+        let table = self.0.load();
+        // Half of the free memory, so that the table is not replaced each time that changes.
+        let affordable = (free_bytes / 2 / ENTRY_BYTES).clamp(ENTRIES_MIN, ENTRIES_MAX);
+        let (wanted, capacity) = (table.wanted(), table.capacity());
+        let is_due = wanted > capacity && affordable >= capacity / 2 * 3
+            || table.bytes() > free_bytes && capacity > ENTRIES_MIN
+            || now.since(table.made) >= RENEWED_EVERY;
+        if is_due {
+            let entries = wanted.saturating_mul(2).clamp(ENTRIES_MIN, affordable);
+            self.0.store(Arc::new(Table::new(table.generation + 1, now, entries)));
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.load().bytes()
+    }
+}
+
+impl Table {
+    fn new(generation: u64, made: Millis, entries: usize) -> Table {
+        let chunks = entries / CHUNK_ENTRIES;
+        Table {
+            generation,
+            made,
+            chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
+            index: (0..chunks * CHUNK_ENTRIES / 2 * 3).map(|_| AtomicU32::new(0)).collect(),
+            wanted: AtomicUsize::new(0),
+        }
+    }
+
+    fn capacity(&self) -> usize {
+        self.chunks.len() * CHUNK_ENTRIES
+    }
+
+    fn wanted(&self) -> usize {
+        // Relaxed: a lone count.
+        self.wanted.load(Ordering::Relaxed)
+    }
+
+    fn bytes(&self) -> usize {
+        self.wanted().min(self.capacity()) * size_of::<Entry>() + size_of_val(&*self.index)
+    }
+
+    #[inline(always)]
+    fn entry(&self, number: usize) -> Option<&Entry> {
+        self.chunks.get(number / CHUNK_ENTRIES)?.get()?.get(number % CHUNK_ENTRIES)
+    }
+
+    /// Returns the first slot of a key in the index.
+    fn home(&self, LabelKey(key): LabelKey) -> usize {
+        (((key as u64 >> 32) * self.index.len() as u64) >> 32) as usize
+    }
+
+    fn probe(&self, key: LabelKey) -> impl Iterator<Item = &AtomicU32> {
+        let (before, from_home) = self.index.split_at(self.home(key));
+        from_home.iter().chain(before)
+    }
+}
+
+impl Entry {
+    #[inline(always)]
+    fn identity_of(&self, key: LabelKey) -> Option<Identity> {
+        // Acquire: whoever sees the check sees the other fields, which never change afterwards.
+        let check = self.check.load(Ordering::Acquire);
+        (check & !ROLE_MASK == check_of(key)).then(|| {
+            let [low, high] = self.series.each_ref().map(|it| it.load(Ordering::Relaxed));
+            Identity {
+                series: SeriesId(u128::from(high) << 64 | u128::from(low)),
+                target: TargetId(self.target.load(Ordering::Relaxed)),
+                role: ROLES[(check & ROLE_MASK) as usize],
+            }
+        })
+    }
+
+    fn write(&self, key: LabelKey, Identity { series, target, role }: Identity) {
+        self.series[0].store(series.0 as u64, Ordering::Relaxed);
+        self.series[1].store((series.0 >> 64) as u64, Ordering::Relaxed);
+        self.target.store(target.0, Ordering::Relaxed);
+        // Release: see `identity_of`.
+        self.check.store(check_of(key) | role as u64, Ordering::Release);
+    }
+}
+
+// The index is accessed relaxed: a slot is only a hint, and each entry is checked by itself.
+impl LabelCache for OpenTable<'_> {
+    #[inline]
+    fn guess(&mut self, key: LabelKey) -> Option<Identity> {
+        let table = &**self.table;
+        self.cursor.trail.guess(|number| table.entry(number)?.identity_of(key))
+    }
+
+    fn find(&mut self, key: LabelKey) -> Option<Identity> {
+        let slots = self.table.probe(key).map(|it| it.load(Ordering::Relaxed));
+        let tagged = slots.take_while(|it| *it != 0).filter(|it| it >> NUMBER_BITS == tag_of(key));
+        let (number, identity) = tagged
+            .map(number_in)
+            .find_map(|number| Some((number, self.table.entry(number)?.identity_of(key)?)))?;
+        self.cursor.trail.on_found(number);
+        Some(identity)
+    }
+
+    /// Loads the slots, and then their entries. Without a branch between them, their cache misses overlap.
+    fn prefetch(&self, keys: &[LabelKey]) {
+        let mut slots = [0; PREFETCHED_MAX];
+        for (slot, key) in slots.iter_mut().zip(keys) {
+            *slot = self.table.index[self.table.home(*key)].load(Ordering::Relaxed);
+        }
+        let entries = slots.iter().filter_map(|slot| self.table.entry(number_in(*slot)));
+        std::hint::black_box(entries.fold(0, |all, it| all ^ it.check.load(Ordering::Relaxed)));
+    }
+
+    fn add(&mut self, key: LabelKey, identity: Identity) {
+        let OpenTable { table, cursor } = self;
+        let number = cursor.reserved.next().unwrap_or_else(|| {
+            // Relaxed: only the numbers have to differ.
+            let first = table.wanted.fetch_add(RUN_ENTRIES, Ordering::Relaxed);
+            cursor.reserved = first + 1..first + RUN_ENTRIES;
+            first
+        });
+        let Some(chunk) = table.chunks.get(number / CHUNK_ENTRIES) else { return };
+        // The chunk's first reader allocates it. Any other would wait for that, and leaves its series to the next scrape.
+        let entries = match number % CHUNK_ENTRIES {
+            0 => Some(chunk.get_or_init(|| (0..CHUNK_ENTRIES).map(|_| Entry::default()).collect())),
+            _ => chunk.get(),
+        };
+        let Some(entries) = entries else { return };
+        entries[number % CHUNK_ENTRIES].write(key, identity);
+        let slot = tag_of(key) << NUMBER_BITS | (number as u32 + 1);
+        let free = table.probe(key).filter(|it| it.load(Ordering::Relaxed) == 0);
+        let mut taken =
+            free.map(|it| it.compare_exchange(0, slot, Ordering::Relaxed, Ordering::Relaxed));
+        taken.find(Result::is_ok);
+    }
+}
+
+/// Is never 0, and leaves the bits of the role free.
+#[inline(always)]
+fn check_of(LabelKey(key): LabelKey) -> u64 {
+    (key as u64 ^ (key >> 64) as u64) & !ROLE_MASK | (ROLE_MASK + 1)
+}
+
+fn tag_of(LabelKey(key): LabelKey) -> u32 {
+    (key >> 64) as u32 >> NUMBER_BITS
+}
+
+/// Returns no entry's number for a free slot.
+fn number_in(slot: u32) -> usize {
+    (slot as usize % (1 << NUMBER_BITS)).wrapping_sub(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::remote_write::series::SeriesHasher;
+
+    const FREE: usize = 1 << 30;
+
+    fn all_series(count: usize) -> Vec<(LabelKey, Identity)> {
+        let hasher = SeriesHasher::new(1);
+        let series = |number: usize| {
+            let [key, series] = [b"k", b"s"].map(|it| hasher.of(&[(it, &number.to_le_bytes())]));
+            let (target, role) = (TargetId(number as u64), ROLES[number % ROLES.len()]);
+            (LabelKey(key.0), Identity { series, target, role })
+        };
+        (0..count).map(series).collect()
+    }
+
+    /// Looks each series up as a reader does. Returns how many were guessed, and how many were found.
+    fn scrape(table: &LabelTable, cursor: &mut Cursor, all: &[(LabelKey, Identity)]) -> [usize; 2] {
+        let (mut open, mut counts) = (table.open(cursor), [0; 2]);
+        for (key, identity) in all {
+            open.prefetch(&[*key]);
+            let guessed = open.guess(*key);
+            match guessed.or_else(|| open.find(*key)) {
+                Some(found) => {
+                    assert_eq!(found, *identity);
+                    counts[usize::from(guessed.is_none())] += 1;
+                }
+                None => open.add(*key, *identity),
+            }
+        }
+        counts
+    }
+
+    #[test]
+    fn the_order_of_the_last_scrape_is_guessed_and_any_other_is_found() {
+        let (table, mut all) = (LabelTable::default(), all_series(5000));
+        assert_eq!(scrape(&table, &mut Cursor::default(), &all), [0, 0]);
+        assert_eq!(scrape(&table, &mut Cursor::default(), &all), [5000, 0]);
+        all.reverse();
+        assert_eq!(scrape(&table, &mut Cursor::default(), &all).iter().sum::<usize>(), 5000);
+    }
+
+    #[test]
+    fn readers_on_several_threads_find_only_right_entries_while_the_table_is_replaced() {
+        let (table, all) = (LabelTable::default(), all_series(20_000));
+        let read = || {
+            let cursor = &mut Cursor::default();
+            (0..20).flat_map(|_| all.chunks(1_000)).for_each(|it| _ = scrape(&table, cursor, it));
+        };
+        std::thread::scope(|scope| {
+            let readers = [(); 3].map(|()| scope.spawn(read));
+            while !readers.iter().all(|it| it.is_finished()) {
+                table.on_tick(FREE, Millis(1));
+                std::thread::yield_now();
+            }
+        });
+        let known = [(); 3].map(|()| {
+            table.on_tick(FREE, Millis(1));
+            scrape(&table, &mut Cursor::default(), &all).iter().sum::<usize>()
+        });
+        assert_eq!(known[2], all.len());
+    }
+
+    #[test]
+    fn a_full_table_grows_and_an_old_one_shrinks_to_the_series_that_still_come() {
+        let (table, cursor) = (LabelTable::default(), &mut Cursor::default());
+        let all = all_series(50_000);
+        let mut known_at = |all: &[_], now: Millis| {
+            table.on_tick(FREE, now);
+            scrape(&table, cursor, all).iter().sum::<usize>()
+        };
+        assert_eq!([1, 2, 3].map(|now| known_at(&all, Millis(now))), [0, 0, 50_000]);
+        let large = table.bytes();
+        for hour in 1..=2 {
+            let now = RENEWED_EVERY.times(hour).after(Millis(2));
+            assert_eq!([now; 2].map(|now| known_at(&all[..100], now)), [0, 100]);
+        }
+        assert!(table.bytes() < large / 20, "{} of {large}", table.bytes());
+    }
+
+    #[test]
+    fn the_table_takes_only_free_memory_and_keeps_the_series_that_fit() {
+        let (table, cursor) = (LabelTable::default(), &mut Cursor::default());
+        let all = all_series(100_000);
+        for (free, expected) in [(FREE, 100_000), (2 << 20, 26_624), (0, ENTRIES_MIN)] {
+            let rounds = [(); 4].map(|()| {
+                table.on_tick(free, Millis(1));
+                scrape(&table, cursor, &all).iter().sum::<usize>()
+            });
+            assert_eq!(rounds[2..], [expected; 2]);
+            assert!(table.bytes() <= free.max(ENTRIES_MIN * ENTRY_BYTES));
+        }
+    }
+}

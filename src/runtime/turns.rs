@@ -1,0 +1,118 @@
+//! Measures the turns of an event loop. A turn is the work on all events that were ready at once.
+//!
+//! The runtime does not tell when it waits, and two readings of the clock for each poll would cost a small request
+//! 3 %. So the first poll of a turn reads the clock, and puts a task at the end of the queue that reads it again.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+use crate::base::time::{Millis, Nanos};
+use crate::runtime::clock::Clock;
+
+/// A turn is remembered for one to two such periods, so that a scrape each minute sees every one.
+const PERIOD: Millis = Millis(60_000);
+
+/// A turn takes on no further body after this time. A usual request takes about as long.
+const FULL_AFTER: Nanos = Nanos(1_000_000);
+
+pub struct Turns {
+    clock: Clock,
+    began: Cell<Option<Nanos>>,
+    last_task: RefCell<Option<Waker>>,
+    longest: Cell<Longest>,
+}
+
+/// The longest turn of a period, and that of the one before.
+#[derive(Clone, Copy, Debug, Default)]
+struct Longest {
+    period: u64,
+    nanos: [u64; 2],
+}
+
+impl Turns {
+    /// Must be called on the event loop.
+    pub fn start(clock: Clock) -> Rc<Turns> {
+        let (began, last_task, longest) = Default::default();
+        let turns = Rc::new(Turns { clock, began, last_task, longest });
+        let own = turns.clone();
+        monoio::spawn(poll_fn(move |context| {
+            own.last_task.borrow_mut().get_or_insert_with(|| context.waker().clone());
+            if let Some(began) = own.began.take() {
+                let (now, nanos) = own.clock.both();
+                own.longest.set(own.longest.get().at(now).with(nanos.0 - began.0));
+            }
+            Poll::<()>::Pending
+        }));
+        turns
+    }
+
+    /// Runs a task whose polls count.
+    pub fn spawn(self: &Rc<Turns>, task: impl Future<Output = ()> + 'static) {
+        let (turns, mut task) = (self.clone(), Box::pin(task));
+        monoio::spawn(poll_fn(move |context| {
+            turns.on_work();
+            task.as_mut().poll(context)
+        }));
+    }
+
+    /// Begins a turn, unless one is under way.
+    #[inline]
+    pub fn on_work(&self) {
+        if self.began.get().is_none() {
+            self.began.set(Some(self.clock.nanos()));
+            self.last_task.borrow().iter().for_each(Waker::wake_by_ref);
+        }
+    }
+
+    /// Returns whether longer work should wait for the next turn.
+    pub fn is_full(&self) -> bool {
+        self.began.get().is_some_and(|began| self.clock.nanos().0 - began.0 >= FULL_AFTER.0)
+    }
+
+    pub fn longest(&self, now: Millis) -> Nanos {
+        let [current, before] = self.longest.get().at(now).nanos;
+        Nanos(current.max(before))
+    }
+}
+
+impl Longest {
+    fn at(self, now: Millis) -> Longest {
+        let period = now.0 / PERIOD.0;
+        match period.saturating_sub(self.period) {
+            0 => self,
+            1 => Longest { period, nanos: [0, self.nanos[0]] },
+            _ => Longest { period, nanos: [0, 0] },
+        }
+    }
+
+    fn with(self, nanos: u64) -> Longest {
+        Longest { nanos: [self.nanos[0].max(nanos), self.nanos[1]], ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+    use crate::runtime::driver::{self, DriverChoice};
+
+    #[test]
+    fn tasks_that_are_ready_at_once_are_one_turn_and_a_pause_is_none() {
+        static NANOS: AtomicU64 = AtomicU64::new(0);
+        let pass = |nanos| _ = NANOS.fetch_add(nanos, Ordering::Relaxed);
+        let longest = driver::run(DriverChoice::Epoll, async |_| {
+            let turns = Turns::start(Clock::simulated(&NANOS));
+            for tasks in [&[1, 2][..], &[3, 4, 5], &[6]] {
+                tasks.iter().for_each(|&nanos| turns.spawn(async move { pass(nanos) }));
+                monoio::spawn(async {}).await;
+                monoio::spawn(async {}).await;
+                pass(1_000);
+            }
+            [Millis(0), PERIOD, PERIOD.times(2)].map(|now| turns.longest(now).0)
+        });
+        assert_eq!(longest.ok(), Some([12, 12, 0]));
+    }
+}
