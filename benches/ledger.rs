@@ -1,131 +1,152 @@
-//! Costs of a healthy pair with 1.5 million series: decoding, reading and deciding, beside `snap` alone.
+//! Costs of a healthy pair on each shape of page: decoding, reading and deciding, beside `snap` alone.
 //!
-//! Throughput is in samples received. The requests of both replicas come in their real order, round after round.
+//! Times are those of one sample received. The requests of both replicas come in their real order, round after
+//! round, and have a replica label. A group's name tells the bytes of a sample, compressed and decoded.
 
 mod bodies;
 
-use bodies::fleet::{Fleet, Replica, SAMPLES};
-use bodies::{DECODED_BYTES_MAX, INTERVAL_MS, PROTOCOLS, TIME_MS, round};
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use std::sync::Arc;
+
+use bodies::fleet::{Fleet, INTERVAL_MS, KUBERNETES, PERIOD_ROUNDS, Replica, Shape};
+use bodies::{DECODED_BYTES_MAX, PROTOCOLS, Request, TIME_MS, per_sample, round};
+use criterion::{Criterion, criterion_group, criterion_main};
 use highlander::base::limits::BEAT;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{Admission, Answer, Ledger, LedgerSettings};
+use highlander::ledger::io::body_reader::BodyReader;
+use highlander::ledger::io::label_table::LabelTable;
 use highlander::ledger::sources::RankedSource;
 use highlander::queue::settings::OutOfOrder;
-use highlander::wire::remote_write::encoding::Decoder;
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::samples::SampleReader;
+use highlander::wire::remote_write::replica_labels::ReplicaLabels;
 use highlander::wire::remote_write::series::SeriesHasher;
+use highlander::wire::remote_write::snappy::declared_bytes;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Unoptimised builds only check that the benchmarks run.
-const SERIES: usize = if cfg!(debug_assertions) { 8_000 } else { 1_500_000 };
+const SERIES: usize = if cfg!(debug_assertions) { 4_000 } else { 300_000 };
 
-/// Rounds before the measurement, in which the ledger grows and learns the interval.
-const WARM_UP_ROUNDS: usize = 3;
+type Requests = Vec<(SourceId, Request)>;
 
 fn pair(criterion: &mut Criterion) {
-    let fleet = Fleet::new(SERIES);
-    for (version, protocol) in PROTOCOLS {
-        let mut group = criterion.benchmark_group(format!("pair, {version}"));
-        group.throughput(Throughput::Elements(SAMPLES as u64));
-        // A standby with another number of shards has its series in another order.
-        for (name, shards) in [("read and decide", 4), ("read and decide, other shards", 7)] {
+    // A standby with another number of shards has its series in another order.
+    let mixed = [("Kubernetes", 4), ("Kubernetes, other shards", 7)]
+        .map(|(name, shards)| (name.to_owned(), KUBERNETES.to_vec(), shards));
+    let single = Shape::ALL.map(|shape| (format!("{shape:?}"), vec![shape], 4));
+    for (name, shapes, standby_shards) in mixed.into_iter().chain(single) {
+        for (version, protocol) in PROTOCOLS {
+            // The sizes are those of a small fleet, so that a benchmark that is not asked for costs little.
+            let sizes = sizes(&requests_of(protocol, &Fleet::new(&shapes, 21_000), 4, 1));
+            let mut group = criterion.benchmark_group(format!("{name}, {version}, {sizes}"));
+            let requests = std::cell::LazyCell::new(|| {
+                requests_of(protocol, &Fleet::new(&shapes, SERIES), standby_shards, PERIOD_ROUNDS)
+            });
+            let (mut room, mut next) = (vec![0; 4 << 20], 0);
+            group.bench_function("snap", |bencher| {
+                let requests = &*requests;
+                per_sample(bencher, || {
+                    next = (next + 1) % requests.len();
+                    let Request { request, samples, .. } = &requests[next].1;
+                    snap::raw::Decoder::new().decompress(request.body(), &mut room).expect("whole");
+                    *samples
+                });
+            });
             let mut pair = None;
-            group.bench_function(name, |bencher| {
-                let pair = pair.get_or_insert_with(|| Pair::warmed_up(protocol, &fleet, shards));
-                bencher.iter(|| pair.push_next());
+            group.bench_function("later scrape", |bencher| {
+                let pair = pair.get_or_insert_with(|| Pair::warmed_up(&requests));
+                per_sample(bencher, || pair.push_next(&requests));
             });
+            let mut pair = Pair::new();
+            group.bench_function("first scrape", |bencher| {
+                let requests = &*requests;
+                per_sample(bencher, || {
+                    if pair.pushed == requests.len() / PERIOD_ROUNDS as usize {
+                        pair = Pair::new();
+                    }
+                    pair.push_next(requests)
+                });
+            });
+            group.finish();
         }
-        let (mut requests, mut room, mut next) = (None, vec![0; 1 << 20], 0);
-        group.bench_function("snap", |bencher| {
-            let requests = requests.get_or_insert_with(|| requests_of(protocol, &fleet, 4));
-            bencher.iter(|| {
-                next = (next + 1) % requests.len();
-                snap::raw::Decoder::new()
-                    .decompress(&requests[next].body, &mut room)
-                    .expect("well-formed")
-            });
-        });
-        group.finish();
     }
 }
 
-struct Request {
-    source: SourceId,
-    /// Its time within a round.
-    due_ms: i64,
-    body: Vec<u8>,
-}
-
-fn requests_of(protocol: Protocol, fleet: &Fleet, standby_shards: usize) -> Vec<Request> {
-    let mut all = Vec::new();
+fn requests_of(protocol: Protocol, fleet: &Fleet, standby_shards: usize, rounds: i64) -> Requests {
+    let (mut all, labels) =
+        (Vec::new(), Arc::new(ReplicaLabels::new(&["prometheus_replica".into()])));
     for (number, shards) in [(0, 4), (1, standby_shards)] {
-        let bodies = round(protocol, fleet, Replica { number, shards, is_labelled: false });
-        all.extend(bodies.into_iter().map(|(batch, body)| Request {
-            source: SourceId(number),
-            due_ms: (batch.due() * INTERVAL_MS as f64) as i64,
-            body,
+        let replica = Replica { number, shards, is_labelled: true };
+        all.extend((0..rounds).flat_map(|it| round(protocol, fleet, replica, it)).map(|it| {
+            let request = it.request.with_replica_labels(labels.clone());
+            (SourceId(number), Request { request, ..it })
         }));
     }
-    all.sort_by_key(|request| request.due_ms);
+    all.sort_by_key(|(_, request)| request.due_ms);
     all
+}
+
+fn sizes(requests: &Requests) -> String {
+    let sum = |of: fn(&Request) -> usize| requests.iter().map(|(_, it)| of(it)).sum::<usize>();
+    let (samples, compressed) = (sum(|it| it.samples), sum(|it| it.request.body().len()));
+    let decoded = sum(|it| declared_bytes(it.request.body()).expect("it is a block"));
+    format!("{} and {} bytes", compressed / samples, decoded / samples)
 }
 
 /// Two healthy replicas, and an endpoint that stores each batch at once.
 struct Pair {
-    protocol: Protocol,
-    requests: Vec<Request>,
     pushed: usize,
     next_tick: Millis,
-    decoder: Decoder,
-    reader: SampleReader,
+    labels: Arc<LabelTable>,
+    reader: BodyReader,
     ledger: Ledger,
 }
 
 impl Pair {
-    fn warmed_up(protocol: Protocol, fleet: &Fleet, standby_shards: usize) -> Pair {
+    fn new() -> Pair {
         let settings =
             LedgerSettings { hold_window: Millis(60_000), out_of_order: OutOfOrder::Refused };
-        let mut pair = Pair {
-            protocol,
-            requests: requests_of(protocol, fleet, standby_shards),
-            pushed: 0,
-            next_tick: Millis(0),
-            decoder: Decoder::default(),
-            reader: SampleReader::new(SeriesHasher::new(42)),
-            ledger: Ledger::new(settings),
-        };
+        let (mut ledger, labels) = (Ledger::new(settings), Arc::<LabelTable>::default());
         let ranked =
             |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_word_final: false };
-        pair.ledger.on_election(&[0, 1].map(ranked));
-        let sent: usize = (0..WARM_UP_ROUNDS * pair.requests.len()).map(|_| pair.push_next()).sum();
-        assert_eq!(sent, WARM_UP_ROUNDS * SERIES, "the pair is not healthy");
+        ledger.on_election(&[0, 1].map(ranked));
+        let reader =
+            BodyReader::new(SeriesHasher::new(42), DECODED_BYTES_MAX).with_cache(labels.clone());
+        Pair { pushed: 0, next_tick: Millis(0), labels, reader, ledger }
+    }
+
+    /// Pushes until the tables have grown, and the ledger has learned the intervals.
+    fn warmed_up(requests: &Requests) -> Pair {
+        let mut pair = Pair::new();
+        let mut filled_after_period = || {
+            (0..requests.len()).for_each(|_| _ = pair.push_next(requests));
+            pair.ledger.counts(SourceId(1)).expect("the standby is known").filled
+        };
+        let filled = [(); 3].map(|()| filled_after_period());
+        assert_eq!(filled[1], filled[2], "the pair is not healthy");
         pair
     }
 
-    /// Pushes the next request, and returns how many of its samples went at once.
-    fn push_next(&mut self) -> usize {
-        let Request { source, due_ms, body } = &self.requests[self.pushed % self.requests.len()];
-        let round_ms = (self.pushed / self.requests.len()) as i64 * INTERVAL_MS;
-        let (now, ledger) = (Millis((round_ms + due_ms) as u64), &mut self.ledger);
+    /// Pushes the next request, and returns the number of its samples.
+    fn push_next(&mut self, requests: &Requests) -> usize {
+        let (source, Request { request, due_ms, .. }) = &requests[self.pushed % requests.len()];
+        let later_ms = (self.pushed / requests.len()) as i64 * PERIOD_ROUNDS * INTERVAL_MS;
+        let (now, ledger) = (Millis((later_ms + due_ms) as u64), &mut self.ledger);
         self.pushed += 1;
-        let message = self.decoder.decode(body, DECODED_BYTES_MAX).expect("well-formed");
-        let reading = self.reader.read(self.protocol, message, &[], DECODED_BYTES_MAX);
+        let reading = self.reader.read(request, None, &[]).ok().and_then(|it| it.reading);
         let mut samples = reading.expect("well-formed").samples;
-        samples.iter_mut().for_each(|sample| sample.time.0 += round_ms);
+        samples.iter_mut().for_each(|sample| sample.time.0 += later_ms);
         ledger.set_present(UnixMillis(TIME_MS + now.0 as i64));
         let Admission::Taken { batch, .. } = ledger.on_request(*source, &samples, now) else {
             panic!("nothing was refused");
         };
-        let sent = batch.as_ref().map_or(0, |batch| batch.places.len());
         batch.into_iter().for_each(|batch| ledger.on_answer(batch, Answer::Stored, now));
         if now >= self.next_tick {
             self.next_tick = now.after(BEAT);
             ledger.on_tick(now);
+            self.labels.on_tick(usize::MAX, now);
         }
         while ledger.has_due(now) {
             if let Some(batch) = ledger.poll_batch(now) {
@@ -133,7 +154,7 @@ impl Pair {
             }
         }
         while ledger.poll_released().is_some() {}
-        sent
+        samples.len()
     }
 }
 

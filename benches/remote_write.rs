@@ -1,19 +1,21 @@
 //! Costs of one body: decoding and reading it, writing it without a label or without some series, and signing it.
 //!
-//! Reading and writing include the decoding. Throughput is in samples, but for the first timestamp, which is read once
-//! a request.
+//! Reading and writing include the decoding. Times are those of a request of some 1950 samples of a Kubernetes.
 
 mod bodies;
 
-use bodies::fleet::{Batch, Fleet, Replica, SAMPLES};
-use bodies::{DECODED_BYTES_MAX, PROTOCOLS, round};
+use std::sync::Arc;
+
+use bodies::fleet::{Fleet, KUBERNETES, Replica};
+use bodies::{DECODED_BYTES_MAX, PROTOCOLS, Request, round};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use highlander::base::secret::Secret;
-use highlander::base::time::UnixMillis;
+use highlander::base::time::{Millis, UnixMillis};
 use highlander::credentials::credential::Credential;
 use highlander::credentials::issued;
 use highlander::credentials::sigv4::Signer;
-use highlander::ledger::io::body_reader::{BodyReader, Part};
+use highlander::ledger::io::body_reader::{BodyReader, Content};
+use highlander::ledger::io::label_table::LabelTable;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
 use highlander::wire::remote_write::series::SeriesHasher;
@@ -25,8 +27,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Requests are read in turn, and are so many that no body is in the fastest caches any more. Unoptimised
 /// builds only check that the benchmarks run.
 const SERIES: usize = if cfg!(debug_assertions) { 8_000 } else { 200_000 };
-
-const HEAD: &[u8] = b"POST / HTTP/1.1\r\nContent-Length: 0\r\n\r\n";
 
 const HEAD_OF_PROMETHEUS: &[u8] =
     b"POST /workspaces/ws-1/api/v1/remote_write HTTP/1.1\r\nHost: storage\r\n\
@@ -45,20 +45,23 @@ fn credentials() -> [(&'static str, Credential); 2] {
 }
 
 fn one_body(criterion: &mut Criterion) {
-    let labels = std::sync::Arc::new(ReplicaLabels::new(&["prometheus_replica".to_owned()]));
-    let half = Part { samples: (0..SAMPLES as u32).step_by(2).collect(), ..Part::default() };
+    let labels = Arc::new(ReplicaLabels::new(&["prometheus_replica".to_owned()]));
     for (version, protocol) in PROTOCOLS {
         let replica = Replica { number: 0, shards: 4, is_labelled: true };
-        let request = |(batch, body): (Batch, Vec<u8>)| {
-            assert!(batch.series.len() == SAMPLES && batch.due() < 1.0);
-            let plain = WriteRequest::new([HEAD, &body].concat(), HEAD.len(), protocol);
-            [plain.clone(), plain.with_replica_labels(labels.clone())]
+        let made = round(protocol, &Fleet::new(&KUBERNETES, SERIES), replica, 0);
+        let samples = made.iter().map(|it| it.samples).sum::<usize>() / made.len();
+        let both = |Request { request, .. }| {
+            [request.clone(), request.with_replica_labels(labels.clone())]
         };
-        let requests =
-            Vec::from_iter(round(protocol, &Fleet::new(SERIES), replica).into_iter().map(request));
+        let requests = Vec::from_iter(made.into_iter().map(both));
         let mut group = criterion.benchmark_group(version);
-        group.throughput(Throughput::Elements(SAMPLES as u64));
-        let mut reader = BodyReader::new(SeriesHasher::new(42), DECODED_BYTES_MAX);
+        group.throughput(Throughput::Elements(samples as u64));
+        let table = Arc::<LabelTable>::default();
+        let mut reader =
+            BodyReader::new(SeriesHasher::new(42), DECODED_BYTES_MAX).with_cache(table.clone());
+        // The table grows to its size.
+        requests.iter().flatten().for_each(|request| _ = reader.read(request, None, &[]));
+        table.on_tick(usize::MAX, Millis(0));
         let mut time = |name: &str,
                         work: &mut dyn FnMut(
             &mut BodyReader,
@@ -69,7 +72,7 @@ fn one_body(criterion: &mut Criterion) {
                 bencher.iter(|| work(&mut reader, all.next()?).or_else(|| panic!("{name} fails")));
             });
         };
-        let (mut room, mut front) = (vec![0; 1 << 20], Vec::new());
+        let (mut room, mut front) = (vec![0; 4 << 20], Vec::new());
         time("snap", &mut |_, [plain, _]| {
             snap::raw::Decoder::new().decompress(plain.body(), &mut room).ok()
         });
@@ -86,12 +89,13 @@ fn one_body(criterion: &mut Criterion) {
                 Some(reader.read(&both[place], None, &[]).ok()?.reading?.samples.len())
             });
         }
-        for (name, place, part) in
-            [("write without a label", 1, None), ("write half", 0, Some(&half))]
-        {
+        for (name, place) in [("write without a label", 1), ("write half", 0)] {
             time(name, &mut |reader, both| {
                 let opened = reader.read(&both[place], None, &[]).ok()?;
-                Some(reader.write(&both[place], Some(&opened.message), part).ok()?.body().len())
+                let half = (0..opened.reading?.samples.len() as u32).step_by(2);
+                let content =
+                    if place == 1 { Content::Whole } else { Content::samples(half.collect()) };
+                Some(reader.write(&both[place], Some(&opened.message), &content).ok()?.body().len())
             });
         }
         // The hash of the body is the least that a signature can cost.

@@ -14,7 +14,7 @@ use argh::FromArgs;
 
 use crate::endpoint::Endpoint;
 use crate::fault::{During, Fault};
-use crate::fleet::{Fleet, Replica, SAMPLES, TARGET_SERIES};
+use crate::fleet::{Fleet, KUBERNETES, Replica, SAMPLES, TARGET_SERIES};
 use crate::programs;
 use crate::replica::{Answers, INTERVAL_MS, Pushing, Round};
 use crate::runner::bench::{Folder, free_ports, wait_until_ready};
@@ -117,7 +117,8 @@ pub fn run(options: &Options) -> Result<(), Fault> {
 
 fn measure(options: &Options, run: Run) -> Result<Figures, Fault> {
     let series = (options.series / run.parts).next_multiple_of(TARGET_SERIES);
-    let (fleet, shards) = (Arc::new(Fleet::new(series)), series.div_ceil(SAMPLES).min(4));
+    let (fleet, shards) =
+        (Arc::new(Fleet::new(&KUBERNETES, series)), series.div_ceil(SAMPLES).min(4));
     let rounds = [0, 1]
         .map(|number| Round::of(&fleet, Replica { number, shards, is_labelled: run.is_labelled }));
     let (folder, endpoint, answers) = (Folder::create()?, Endpoint::start()?, Answers::shared());

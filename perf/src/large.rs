@@ -14,7 +14,7 @@ use crate::body::now_ms;
 use crate::dedup::{vmagent_binary, vmagent_flags};
 use crate::endpoint::Endpoint;
 use crate::fault::{During, Fault};
-use crate::fleet::{Batch, Fleet, Replica};
+use crate::fleet::{Batch, Fleet, KUBERNETES, Replica};
 use crate::programs;
 use crate::replica::{ANSWER_TIMEOUT, INTERVAL_MS, Round, body_of};
 use crate::runner::bench::{Folder, free_ports, wait_until_ready};
@@ -88,7 +88,7 @@ fn measure(options: &Options, name: &str) -> Result<Vec<[Duration; 2]>, Fault> {
         Child::start(&Recipe { name: name.into(), argv, cores }, &folder.0, Pipes::None)?;
     wait_until_ready(&mut child, || TcpStream::connect(address).map(drop).during(address))?;
     let replica = Replica { number: 0, shards: 1, is_labelled: name != "names" };
-    let round = Round::of(&Arc::new(Fleet::new(options.samples)), replica);
+    let round = Round::of(&Arc::new(Fleet::new(&KUBERNETES, options.samples)), replica);
     let body = |samples: usize, round_ms: i64| {
         let series = (0..samples).map(|series| (series, 0.0)).collect();
         body_of(&round.fleet, replica, &Batch { shard: 0, series }, round_ms)

@@ -15,6 +15,8 @@ mod histogram;
 mod large;
 mod load;
 mod outage;
+#[path = "../../benches/bodies/pages.rs"]
+mod pages;
 mod pair;
 mod programs;
 mod queues;

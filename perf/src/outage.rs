@@ -18,7 +18,7 @@ use argh::FromArgs;
 
 use crate::body::now_ms;
 use crate::fault::{During, Fault};
-use crate::fleet::{Fleet, Replica, SAMPLES, TARGET_SERIES};
+use crate::fleet::{Fleet, Replica, SAMPLES, Shape, TARGET_SERIES};
 use crate::programs;
 use crate::reading::Reader;
 use crate::replica::{Answers, INTERVAL_MS, SharedAnswers, put_labels};
@@ -133,12 +133,12 @@ impl Scene {
         let series = series.map(|it| it.next_multiple_of(TARGET_SERIES));
         let replica = |number, shards| Replica { number, shards, is_labelled: false };
         let wals = [(series[0], options.shards), (series[1], 1)].map(|(series, shards)| {
-            let fleet = Fleet::new(series);
+            let fleet = Fleet::new(&[Shape::Application], series);
             [0, 1].map(|number| Arc::new(Wal::of(&fleet, replica(number, shards))))
         });
         // The smaller fleet's series are the first ones of the larger.
         let all = series[0].max(series[1]);
-        let fleet = Fleet::new(all);
+        let fleet = Fleet::new(&[Shape::Application], all);
         let reader = Reader::with_labels(all, |number| {
             let mut labels = Vec::new();
             put_labels(&mut labels, &fleet.labels(number, replica(0, 1)));

@@ -16,9 +16,9 @@ use argh::FromArgs;
 use crate::body::now_ms;
 use crate::endpoint::Endpoint;
 use crate::fault::{During, Fault};
-use crate::fleet::{Fleet, Replica, TARGET_SERIES};
+use crate::fleet::{Fleet, KUBERNETES, Replica, TARGET_SERIES};
 use crate::programs;
-use crate::replica::{ANSWER_TIMEOUT, INTERVAL_MS, Round, body_of};
+use crate::replica::{ANSWER_TIMEOUT, INTERVAL_MS, Round, body_of, samples_of};
 use crate::runner::bench::{Folder, free_ports, wait_until_ready};
 use crate::runner::child::{Child, Pipes, Recipe};
 use crate::runner::http::Client;
@@ -36,7 +36,7 @@ const SERIES_OF_DEFAULT: usize = 1_500_000;
 #[derive(FromArgs)]
 #[argh(subcommand, name = "rate")]
 pub struct Options {
-    /// series of the pair (default 1500000); each takes 82 bytes of memory for each scrape
+    /// series of the pair (default 1500000); each takes 120 bytes of memory for each scrape
     #[argh(option, default = "SERIES_OF_DEFAULT")]
     series: usize,
     /// pairs among which the series are divided, each a group of its own (default 1)
@@ -65,7 +65,8 @@ type Shard = (Arc<Round>, Vec<(i64, Vec<u8>)>);
 pub fn run(options: &Options) -> Result<(), Fault> {
     let groups = options.groups.max(1);
     let series = (options.series / groups).next_multiple_of(TARGET_SERIES);
-    let (fleet, rounds) = (Arc::new(Fleet::new(series)), WARM_UP_ROUNDS + options.scrapes);
+    let (fleet, rounds) =
+        (Arc::new(Fleet::new(&KUBERNETES, series)), WARM_UP_ROUNDS + options.scrapes);
     let began_ms = now_ms()?.cast_signed() - rounds * INTERVAL_MS;
     let replicas = [0, 1].map(|number| {
         Round::of(&fleet, Replica { number, shards: SHARDS, is_labelled: options.labels })
@@ -93,7 +94,11 @@ pub fn run(options: &Options) -> Result<(), Fault> {
          |--:|--:|--:|--:|",
         options.rounds
     );
-    let samples = (2 * (groups * series) as i64 * options.scrapes) as f64;
+    let batches = || replicas.iter().flat_map(|round| &round.batches);
+    let of_round = |number| -> usize {
+        batches().map(|it| samples_of(&fleet, it, began_ms + number * INTERVAL_MS).count()).sum()
+    };
+    let samples = (groups * (WARM_UP_ROUNDS..rounds).map(of_round).sum::<usize>()) as f64;
     for cores in [1, 2] {
         let all = (0..options.rounds.max(1)).map(|_| measure(options, cores, &shards));
         let all = all.collect::<Result<Vec<[f64; 3]>, Fault>>()?;

@@ -11,11 +11,10 @@ use std::time::{Duration, Instant};
 
 use crate::body::now_ms;
 use crate::fault::Fault;
-use crate::fleet::{Batch, Fleet, Replica, value};
+pub use crate::fleet::INTERVAL_MS;
+use crate::fleet::{Batch, Fleet, Replica};
 use crate::histogram::Histogram;
 use crate::runner::http::Client;
-
-pub const INTERVAL_MS: i64 = 15_000;
 
 /// A Prometheus waits so long for an answer (`remote_timeout`).
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -135,8 +134,9 @@ impl Shard {
                 let due_ms = round_ms + (batch.due() * INTERVAL_MS as f64) as i64;
                 sleep_until(began + Duration::from_millis(due_ms as u64))?;
                 let body = body_of(&round.fleet, round.replica, batch, began_ms + round_ms);
+                let samples = samples_of(&round.fleet, batch, began_ms + round_ms).count();
                 let mut backoff = BACKOFF_MIN;
-                while !self.push(&body, batch.series.len()) {
+                while !self.push(&body, samples) {
                     sleep_until(Instant::now() + backoff)?;
                     backoff = (backoff * 2).min(BACKOFF_MAX);
                 }
@@ -161,30 +161,40 @@ impl Shard {
     }
 }
 
+/// Returns the series and the time of each sample of a request, in the round that begins at this time.
+pub fn samples_of(
+    fleet: &Fleet,
+    batch: &Batch,
+    round_ms: i64,
+) -> impl Iterator<Item = (usize, i64)> {
+    batch.series.iter().filter_map(move |&(series, phase)| {
+        Some((series, fleet.time(series, round_ms + (phase * INTERVAL_MS as f64) as i64)?))
+    })
+}
+
 /// Returns the body of a request, in the round that begins at this time.
 pub fn body_of(fleet: &Fleet, replica: Replica, batch: &Batch, round_ms: i64) -> Vec<u8> {
-    body_with(value, (fleet, replica), batch, round_ms)
+    body_with(|series, time_ms| fleet.value(series, time_ms), (fleet, replica), batch, round_ms)
 }
 
 /// Like [`body_of`], with another value for each series and time.
 pub fn body_with(
-    value: fn(usize, i64) -> f64,
+    value: impl Fn(usize, i64) -> f64,
     (fleet, replica): (&Fleet, Replica),
     batch: &Batch,
     round_ms: i64,
 ) -> Vec<u8> {
     let (mut message, mut entry, mut sample) = (Vec::new(), Vec::new(), Vec::new());
-    for (series, phase) in &batch.series {
-        let time_ms = round_ms + (phase * INTERVAL_MS as f64) as i64;
+    for (series, time_ms) in samples_of(fleet, batch, round_ms) {
         sample.clear();
-        if let bits @ 1.. = value(*series, time_ms).to_bits() {
+        if let bits @ 1.. = value(series, time_ms).to_bits() {
             sample.push(1 << 3 | 1);
             sample.extend(bits.to_le_bytes());
         }
         sample.push(2 << 3);
         put_varint(&mut sample, time_ms as usize);
         entry.clear();
-        put_labels(&mut entry, &fleet.labels(*series, replica));
+        put_labels(&mut entry, &fleet.labels(series, replica));
         put_field(&mut entry, 2, &sample);
         put_field(&mut message, 1, &entry);
     }
@@ -194,10 +204,11 @@ pub fn body_with(
     body
 }
 
-/// All labels of a fleet are short.
 pub fn put_labels(out: &mut Vec<u8>, labels: &[(&str, &str)]) {
     for (name, value) in labels {
-        out.extend([1 << 3 | 2, (name.len() + value.len() + 4) as u8]);
+        out.push(1 << 3 | 2);
+        // A name's length takes one byte, and a value's two at most.
+        put_varint(out, name.len() + value.len() + 4 + usize::from(value.len() >= 0x80));
         put_field(out, 1, name.as_bytes());
         put_field(out, 2, value.as_bytes());
     }
@@ -220,18 +231,21 @@ fn put_varint(out: &mut Vec<u8>, mut number: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::KUBERNETES;
 
-    /// A sample of a Prometheus 3.5 had 41 bytes, and 339 decoded.
+    /// A sample of a Prometheus 3.5 had 54 bytes on the pages of a real Kubernetes, and 460 decoded.
     #[test]
     fn a_sample_has_the_size_of_a_real_one() {
         let (fleet, replica) =
-            (Fleet::new(40_000), Replica { number: 0, shards: 4, is_labelled: true });
-        let body = |batch| body_of(&fleet, replica, batch, 1_770_000_000_000);
-        let batches = fleet.batches(replica);
-        let bodies = Vec::from_iter(batches.iter().map(body));
+            (Fleet::new(&KUBERNETES, 84_000), Replica { number: 0, shards: 4, is_labelled: true });
+        let (batches, round_ms) = (fleet.batches(replica), 1_770_000_000_000);
+        let bodies =
+            Vec::from_iter(batches.iter().map(|it| body_of(&fleet, replica, it, round_ms)));
+        let samples: usize =
+            batches.iter().map(|it| samples_of(&fleet, it, round_ms).count()).sum();
         let decoded: usize =
             bodies.iter().map(|it| snap::raw::decompress_len(it).expect("a block")).sum();
-        let sizes = [bodies.concat().len(), decoded].map(|bytes| bytes / 40_000);
-        assert!((38..=46).contains(&sizes[0]) && (315..=345).contains(&sizes[1]), "{sizes:?}");
+        let sizes = [bodies.concat().len(), decoded].map(|bytes| bytes / samples);
+        assert!((48..=66).contains(&sizes[0]) && (430..=490).contains(&sizes[1]), "{sizes:?}");
     }
 }

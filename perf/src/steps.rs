@@ -1,7 +1,7 @@
 //! Checks that the arrived series go on without a hole and without a step back.
 
 use crate::fault::Fault;
-use crate::fleet::{Fleet, Replica, value};
+use crate::fleet::{Fleet, LOOK_JITTER_MS, Replica};
 use crate::reading::Reader;
 use crate::replica::{INTERVAL_MS, put_labels};
 
@@ -35,10 +35,13 @@ impl Steps {
             reader.read(body, |arrived| {
                 let last = last_ms[arrived.series].replace(arrived.time_ms);
                 let step_ms = last.map_or(1, |last| arrived.time_ms - last);
-                let expected = value(arrived.series, arrived.time_ms);
+                let expected = fleet.value(arrived.series, arrived.time_ms);
                 steps.samples += 1;
                 steps.back += u64::from(step_ms <= 0);
-                steps.gaps += u64::from(step_ms > step_ms_max);
+                // A sample with a time of its own is up to one look older than its scrape.
+                let age_ms =
+                    (INTERVAL_MS + LOOK_JITTER_MS) * i64::from(fleet.has_own_times(arrived.series));
+                steps.gaps += u64::from(step_ms > step_ms_max + age_ms);
                 steps.wrong += u64::from(expected.to_bits() != arrived.value.to_bits());
             })?;
         }
@@ -53,12 +56,15 @@ impl Steps {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::Shape;
     use crate::replica::body_of;
 
     #[test]
     fn a_gap_and_a_step_back_are_found() {
-        let (fleet, replica) =
-            (Fleet::new(500), Replica { number: 0, shards: 1, is_labelled: false });
+        let (fleet, replica) = (
+            Fleet::new(&[Shape::Application], 500),
+            Replica { number: 0, shards: 1, is_labelled: false },
+        );
         let batch = fleet.batches(replica).remove(0);
         let steps = |seconds: &[i64]| {
             let body =

@@ -3,10 +3,10 @@
 //! Two replicas that catch up send a million samples a second, and encoding those would take a whole core.
 //! So each request is compressed once. A timestamp is a literal in the snappy block, or a copy of one, so
 //! changing the literals changes all. The values stay the same from round to round, and so are the same in all replicas:
-//! counters that rest at two totals would be each replica's own.
+//! counters that rest at two totals would be each replica's own. All series must have the time of their scrape.
 
 use crate::body::varint;
-use crate::fleet::{Batch, Fleet, Replica, value};
+use crate::fleet::{Batch, Fleet, Replica};
 use crate::replica::{INTERVAL_MS, body_with};
 
 /// A time between the years 1972 and 2108 takes six bytes.
@@ -34,7 +34,7 @@ struct TimeByte {
 
 impl Stencil {
     pub fn of(fleet: &Fleet, replica: Replica, batch: &Batch) -> Stencil {
-        let resting = |series, _| value(series, FIRST_ROUND_MS);
+        let resting = |series, _| fleet.value(series, FIRST_ROUND_MS);
         let block = body_with(resting, (fleet, replica), batch, FIRST_ROUND_MS);
         let message = snap::raw::Decoder::new().decompress_vec(&block).expect("it was just made");
         let times = time_bytes(&message, batch);
@@ -119,13 +119,16 @@ fn element(block: &[u8]) -> (usize, usize, Option<usize>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::Shape;
     use crate::reading::Reader;
     use crate::replica::{body_of, put_labels};
 
     #[test]
     fn a_later_round_has_the_same_series_and_values_at_its_own_times_and_the_usual_size() {
-        let (fleet, replica) =
-            (Fleet::new(8000), Replica { number: 1, shards: 4, is_labelled: false });
+        let (fleet, replica) = (
+            Fleet::new(&[Shape::Application], 8000),
+            Replica { number: 1, shards: 4, is_labelled: false },
+        );
         let reader = Reader::with_labels(8000, |series| {
             let mut labels = Vec::new();
             put_labels(&mut labels, &fleet.labels(series, replica));
@@ -136,7 +139,11 @@ mod tests {
             let (body, mut read) = (Stencil::of(&fleet, replica, &batch).body(round_ms), vec![]);
             reader.read(&body, |it| read.push((it.series, it.time_ms, it.value))).expect("a body");
             let due = batch.series.iter().map(|&(series, phase)| {
-                (series, round_ms + i64::from(offset_ms(phase)), value(series, FIRST_ROUND_MS))
+                (
+                    series,
+                    round_ms + i64::from(offset_ms(phase)),
+                    fleet.value(series, FIRST_ROUND_MS),
+                )
             });
             assert_eq!(read, Vec::from_iter(due));
             let usual = body_of(&fleet, replica, &batch, FIRST_ROUND_MS).len();
