@@ -10,7 +10,7 @@ use super::canonical::{TAG_LABEL, TAG_NAME, TAG_VALUE};
 use super::edits::Edit;
 use super::error::BodyError;
 use super::known_pairs::KnownPairs;
-use super::label_cache::{LabelCache, LabelKey, LabelKeys, PREFETCHED_MAX};
+use super::label_cache::{LabelCache, LabelKey, LabelKeys, PREFETCHED_MAX, REPLICA_LABELS_MAX};
 use super::label_sum::{Identity, LabelSum, Role};
 use super::labels::{Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols};
 use super::labels::{label_pairs, pair, take_reference};
@@ -194,6 +194,9 @@ impl<'r, 'b> Identifier<'r, 'b> {
         let first_edit = self.edit_count();
         let (identified, behind) = self.parse(series.clone());
         let cuts = self.edits.as_ref().map_or(&[][..], |it| &it[first_edit..]);
+        if cuts.len() > REPLICA_LABELS_MAX {
+            return (identified, behind);
+        }
         let was_expected = self.keys.expect(cuts);
         self.expected_replica = identified.replica;
         let key = if was_expected { missed } else { self.keys.key(series.start..labels_end) };

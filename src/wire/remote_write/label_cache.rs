@@ -20,6 +20,9 @@ use super::series::{SeriesHasher, TextHash};
 /// Series whose look-ups overlap, once the order of the last scrape has failed.
 pub const PREFETCHED_MAX: usize = 32;
 
+/// A series with more replica labels is parsed each time. No sender has so many, and each takes 300 bytes here.
+pub(super) const REPLICA_LABELS_MAX: usize = 4;
+
 /// A longer text is searched for by a slower method.
 const SEARCHED_BYTES_MAX: usize = 32;
 

@@ -133,6 +133,20 @@ fn a_value_that_reads_like_a_replica_label_or_a_sample_misleads_no_cache() {
 }
 
 #[test]
+fn a_series_that_repeats_a_replica_label_again_and_again_stays_out_of_the_cache() {
+    let (mut cache, labels) = (HashMap::new(), ReplicaLabels::new(&["r".into()]));
+    let (usual, odd) = ([("b", "v"), ("r", "a")], [("r", "b"); 100]);
+    check_cached(
+        Protocol::V1,
+        &[&message_of(&[&usual, &odd, &usual], 1.0)],
+        &labels,
+        &[],
+        &mut cache,
+    );
+    assert_eq!(cache.len(), 1);
+}
+
+#[test]
 fn references_of_one_to_three_bytes_are_read_as_the_reference_does() {
     let mut message = RequestBuilder::new();
     for number in (0..20_000).chain(0..300).map(|number| number.to_string()) {
