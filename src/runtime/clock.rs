@@ -152,9 +152,12 @@ impl DeadlineSlot {
             if std::mem::replace(&mut is_back, true) {
                 return Poll::Ready(());
             }
-            self.yielded.wakers.borrow_mut().push(context.waker().clone());
-            // A full pipe means that the core will be woken anyway.
-            let _ = (&self.yielded.wake_socket).write(&[1]);
+            let mut wakers = self.yielded.wakers.borrow_mut();
+            // With another task waiting, or a full pipe, the core will be woken anyway.
+            if wakers.is_empty() {
+                let _ = (&self.yielded.wake_socket).write(&[1]);
+            }
+            wakers.push(context.waker().clone());
             Poll::Pending
         });
         round.await;
