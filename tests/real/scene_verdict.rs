@@ -80,7 +80,7 @@ impl SceneVerdict {
             // A sample may be delivered before its push is answered and recorded.
             let judged = delivered.iter().filter(|it| it.time < world.period.end);
             let is_wrong = |it: &&Recorded| {
-                it.replica.is_some() || it.status == 400 || world.origin(labels, it).is_none()
+                it.replica.is_some() || it.status == 400 || world.origin(labels, it, None).is_none()
             };
             let wrong = judged.filter(is_wrong);
             let wrong =
@@ -236,10 +236,18 @@ type LostSpan = (usize, Range<i64>);
 impl World<'_> {
     /// Finds the push of a delivered sample. A stale marker that the proxy has made stands for a replica's good
     /// scrape without the series, less than an interval away.
-    fn origin(&self, labels: &Labels, delivered: &Recorded) -> Option<Recorded> {
+    ///
+    /// Two replicas may scrape a target in the same millisecond, and push the very same sample. It counts as that of
+    /// `last`, the replica of the sample before: nothing in the storage tells the two apart.
+    fn origin(
+        &self,
+        labels: &Labels,
+        delivered: &Recorded,
+        last: Option<usize>,
+    ) -> Option<Recorded> {
         let pushed = self.pushed.get(labels)?;
         let is_same = |it: &&Recorded| (it.time, it.bits) == (delivered.time, delivered.bits);
-        if let found @ Some(_) = pushed.iter().find(is_same) {
+        if let found @ Some(_) = pushed.iter().filter(is_same).min_by_key(|it| it.replica != last) {
             return found.copied();
         }
         let (_, ups) = self.pushed.iter().find(|(it, _)| is_of_target(it, labels, "up"))?;
@@ -276,7 +284,10 @@ impl<'w> Witness<'w> {
         pushed.sort_by_key(|it| (it.time, it.replica));
         let delivered = world.delivered.get(labels).into_iter().flatten();
         let stored = delivered.filter(|it| it.is_acknowledged());
-        let stored = stored.filter_map(|it| world.origin(labels, it)).collect();
+        let stored = stored.fold(Vec::<Recorded>::new(), |mut all, it| {
+            all.extend(world.origin(labels, it, all.last().and_then(|last| last.replica)));
+            all
+        });
         let (interval, mut last) = (job.scrape_seconds * 1000, BTreeMap::new());
         let deviations = pushed.iter().filter_map(|it| {
             let rest = (it.time - last.insert(it.replica, it.time)?) % interval;
