@@ -4,7 +4,8 @@
 //! one that is too long loses a round. A source that has stood still scrapes once off its tick, so a shorter distance
 //! counts only as the third in a row.
 //!
-//! Missed scrapes make distances multiples of the step, so multiples raise it only as four equal ones.
+//! Missed scrapes make distances multiples of the step, so multiples raise it only as four equal ones. Even those may be
+//! of missed scrapes, so a step that was raised in this way gives way at once to a distance that it is a multiple of.
 //!
 //! A series whose samples have the times of a target's scrapes takes the interval of that `up`. Any other series of
 //! the target has *times of its own*, as cAdvisor's samples and the results of rules do.
@@ -27,6 +28,8 @@ const JITTER_PARTS: i64 = 10;
 
 /// So many shorter distances in a row are left out: both replicas may have stood still together.
 const SHORT_IGNORED: u8 = 2;
+/// Stands in place of their number while multiples have raised the step, and each distance since has been one too.
+const RAISED: u8 = SHORT_IGNORED + 1;
 /// One sample may have the time of a scrape by chance.
 const MATCHES_MIN: u8 = 2;
 /// A scraped series outlasts one sample that is off, as the zero before a new counter is.
@@ -179,18 +182,26 @@ impl Steps {
                 self.shorts(),
                 if interval > 0 && self.is_refuted_by(new) { self.with(new) } else { self.0 },
             ),
+            _ if self.shorts() == RAISED && new.is_whole() && step.0.is_multiple_of(new.0) => {
+                (if new == step { RAISED } else { 0 }, self.with(new))
+            }
             // A young step may span missed scrapes, so only an odd distance leaves it as it is.
             _ if new < step
                 && (self.is_confirmed() || is_odd)
-                && (self.shorts() < SHORT_IGNORED || is_odd && 2 * ms < interval) =>
+                && (self.shorts_in_row() < SHORT_IGNORED || is_odd && 2 * ms < interval) =>
             {
-                ((self.shorts() + 1).min(SHORT_IGNORED), self.0)
+                ((self.shorts_in_row() + 1).min(SHORT_IGNORED), self.0)
             }
             // The first distance was of a scrape off its tick.
             _ if new.is_whole() && !step.is_whole() && self.distances()[1].0 == 0 => {
                 (0, u64::from(new.0))
             }
-            _ => (0, self.with(new)),
+            _ => {
+                let distances = self.with(new);
+                let is_raised = Steps(distances).step() > step || self.shorts() == RAISED;
+                let is_multiple = interval == 0 && step.is_whole() && new.0.is_multiple_of(step.0);
+                (if is_raised && is_multiple { RAISED } else { 0 }, distances)
+            }
         };
         self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
     }
@@ -231,6 +242,10 @@ impl Steps {
     #[inline(always)]
     fn shorts(self) -> u8 {
         (self.0 >> (4 * DISTANCE_BITS + 2)) as u8
+    }
+
+    fn shorts_in_row(self) -> u8 {
+        self.shorts() % RAISED
     }
 
     #[inline(always)]
@@ -329,6 +344,16 @@ mod tests {
             |distances: &[i64]| pace_after(&[&[2_000; 4], distances].concat()).map(|it| it.step);
         assert_eq!(step(&[4_000, 8_000, 4_000, 12_000, 4_000]), Some(2_000));
         assert_eq!(step(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
+    }
+
+    #[test]
+    fn a_step_that_missed_scrapes_have_doubled_ends_with_the_next_two_scrapes_in_a_row() {
+        let step =
+            |distances: &[i64]| pace_after(&[&[2_000; 4], distances].concat()).map(|it| it.step);
+        assert_eq!(step(&[4_000, 4_000, 4_000, 4_000, 4_000, 2_000]), Some(2_000));
+        // A scrape off its tick, by half a step.
+        assert_eq!(step(&[1_000]), Some(2_000));
+        assert_eq!(step(&[4_000, 4_000, 4_000, 4_000, 6_000, 2_000]), Some(4_000));
     }
 
     /// Returns the step of a series with times of its own. A negative distance spans a hole in its target's scrapes.
