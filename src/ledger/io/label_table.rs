@@ -5,7 +5,7 @@
 //! which is the order of later scrapes too, so the index is needed only where a request turns to another target.
 //!
 //! Nothing is removed. A table that is full or an hour old is replaced by an empty one of the size that is needed,
-//! and each series is parsed once more. The table takes only memory that the ledgers leave of `--hold-memory`.
+//! and each series is parsed once more. The table takes at most half of what the ledgers leave of `--hold-memory`.
 //!
 //! An entry is checked by 61 bits of its key, and found in the index by 20 to 32 others.
 
@@ -92,11 +92,12 @@ impl LabelTable {
     /// Replaces the table if that is due. Only one thread may call this, and no event loop: it writes a whole index.
     pub fn on_tick(&self, free_bytes: usize, now: Millis) {
         let table = self.0.load();
-        // Half of the free memory, so that the table is not replaced each time that changes.
-        let affordable = (free_bytes / 2 / ENTRY_BYTES).clamp(ENTRIES_MIN, ENTRIES_MAX);
+        let bytes_max = free_bytes / 2;
+        // Half of that, so that the table is not replaced each time the free memory changes.
+        let affordable = (bytes_max / 2 / ENTRY_BYTES).clamp(ENTRIES_MIN, ENTRIES_MAX);
         let (wanted, capacity) = (table.wanted(), table.capacity());
         let is_due = wanted > capacity && affordable >= capacity / 2 * 3
-            || table.bytes() > free_bytes && capacity > ENTRIES_MIN
+            || table.bytes() > bytes_max && capacity > ENTRIES_MIN
             || now.since(table.made) >= RENEWED_EVERY;
         if is_due {
             let entries = wanted.saturating_mul(2).clamp(ENTRIES_MIN, affordable);
@@ -326,13 +327,13 @@ mod tests {
     fn the_table_takes_only_free_memory_and_keeps_the_series_that_fit() {
         let (table, cursor) = (LabelTable::default(), &mut Cursor::default());
         let all = all_series(100_000);
-        for (free, expected) in [(FREE, 100_000), (2 << 20, 26_624), (0, ENTRIES_MIN)] {
+        for (free, expected) in [(FREE, 100_000), (4 << 20, 26_624), (0, ENTRIES_MIN)] {
             let rounds = [(); 4].map(|()| {
                 table.on_tick(free, Millis(1));
                 scrape(&table, cursor, &all).iter().sum::<usize>()
             });
             assert_eq!(rounds[2..], [expected; 2]);
-            assert!(table.bytes() <= free.max(ENTRIES_MIN * ENTRY_BYTES));
+            assert!(table.bytes() <= (free / 2).max(ENTRIES_MIN * ENTRY_BYTES));
         }
     }
 }
