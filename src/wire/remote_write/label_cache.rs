@@ -7,7 +7,7 @@
 //! Replica labels are left out of the hash, so that the replicas of a group share their entries. They are the same
 //! bytes as in the series before, or else the series is parsed.
 //!
-//! In version 2 the same bytes mean other labels in each request, see [`known_pairs`](super::known_pairs).
+//! In version 2 the same bytes mean other labels in each request, see `known_pairs.rs`.
 
 use std::ops::Range;
 
