@@ -105,7 +105,8 @@ impl LabelTable {
         }
     }
 
-    pub fn bytes(&self) -> usize {
+    #[cfg(test)]
+    fn bytes(&self) -> usize {
         self.0.load().bytes()
     }
 }

@@ -228,7 +228,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
     fn parse(&mut self, Range { start, end }: Range<usize>) -> (Identified, usize) {
         let mut sum = LabelSum::EMPTY;
         let behind = match self.protocol {
-            Protocol::V1 => self.add_run(&mut sum, start..end, Protocol::V1),
+            Protocol::V1 => self.add_run(&mut sum, start..end),
             Protocol::V2 => self.add_references(&mut sum, start, end),
         };
         (Identified::of(&sum), behind)
@@ -276,30 +276,16 @@ impl<'r, 'b> Identifier<'r, 'b> {
         }
     }
 
-    /// Adds labels as long as they are usual ones, and returns the place behind them.
+    /// Adds labels of version 1 as long as they are usual ones, and returns the place behind them.
     #[inline(always)]
-    fn add_run(
-        &mut self,
-        sum: &mut LabelSum,
-        Range { start: mut at, end }: Range<usize>,
-        protocol: Protocol,
-    ) -> usize {
-        while let Some(UsualLabel { hashes, value, behind }) = self.usual(protocol, at, end) {
+    fn add_run(&mut self, sum: &mut LabelSum, Range { start: mut at, end }: Range<usize>) -> usize {
+        while let Some(UsualLabel { hashes, value, behind }) = self.usual_pair(at, end) {
             if !self.add(sum, hashes, !value.is_empty(), || &self.body[value]) {
                 self.cut(at, behind);
             }
             at = behind;
         }
         at
-    }
-
-    /// The protocol is given so that each loop is compiled for one.
-    #[inline(always)]
-    fn usual(&self, protocol: Protocol, at: usize, end: usize) -> Option<UsualLabel> {
-        match protocol {
-            Protocol::V1 => self.usual_pair(at, end),
-            Protocol::V2 => self.usual_references(at, end),
-        }
     }
 
     #[inline(always)]
