@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,7 @@ use crate::base::limits::{
 };
 use crate::base::time::Millis;
 use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::pending_replies::PendingReplies;
 use crate::wire::http::reply::Refusal;
 
@@ -31,7 +32,7 @@ pub struct PasswordChecker {
     access: ListenerAccess,
     checks: Sender<PasswordCheck>,
     /// Number of waiting passwords by client address.
-    waiting: Mutex<HashMap<IpAddr, usize>>,
+    waiting: CopyOnWrite<HashMap<IpAddr, usize>>,
 }
 
 /// A password on its way to the thread.
@@ -56,7 +57,7 @@ const NICE: i32 = 10;
 impl PasswordChecker {
     pub fn start(access: ListenerAccess) -> io::Result<(Arc<PasswordChecker>, JoinHandle<()>)> {
         let (checks, received) = bounded(PASSWORDS_WAITING_MAX);
-        let checker = Arc::new(PasswordChecker { access, checks, waiting: Mutex::default() });
+        let checker = Arc::new(PasswordChecker { access, checks, waiting: CopyOnWrite::default() });
         let weak = Arc::downgrade(&checker);
         let thread = std::thread::Builder::new().name("password".into());
         let thread = thread.spawn(move || check_all(&received, &weak))?;
@@ -97,25 +98,22 @@ struct WaitingPlace<'c> {
 
 impl<'c> WaitingPlace<'c> {
     fn take(checker: &'c PasswordChecker, from: IpAddr) -> Option<WaitingPlace<'c>> {
-        let mut waiting = checker.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = waiting.entry(from).or_default();
-        if *count >= PASSWORDS_WAITING_PER_ADDRESS_MAX {
-            return None;
-        }
-        *count += 1;
-        Some(WaitingPlace { checker, from })
+        let is_taken = checker.waiting.update(|waiting| {
+            let count = waiting.entry(from).or_default();
+            let has_room = *count < PASSWORDS_WAITING_PER_ADDRESS_MAX;
+            *count += usize::from(has_room);
+            has_room
+        });
+        is_taken.then(|| WaitingPlace { checker, from })
     }
 }
 
 impl Drop for WaitingPlace<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.checker.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = waiting.get_mut(&self.from) {
-            *count -= 1;
-            if *count == 0 {
-                waiting.remove(&self.from);
-            }
-        }
+        self.checker.waiting.update(|waiting| {
+            waiting.entry(self.from).and_modify(|count| *count -= 1);
+            waiting.retain(|_, count| *count > 0);
+        });
     }
 }
 

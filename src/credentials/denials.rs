@@ -39,7 +39,7 @@ pub enum Denial {
 }
 
 /// The time of the first denial at each place that has not taken a request since.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Denials(BTreeMap<Place, Millis>);
 
 impl Denials {
@@ -60,6 +60,10 @@ impl Denials {
 
     pub fn on_taken(&mut self, place: Place) {
         self.0.remove(&place);
+    }
+
+    pub fn contains(&self, place: Place) -> bool {
+        self.0.contains_key(&place)
     }
 
     pub fn is_empty(&self) -> bool {

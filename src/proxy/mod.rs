@@ -17,7 +17,7 @@
 //!
 //! A request reads the group's published [view](crate::election::group_view) without a lock. It borrows its group's
 //! ledger, and with `--replica-labels` their values, through a [lock that no event loop sleeps
-//! on](crate::runtime::core_lock). `docs/performance.md` lists the few plain locks beside these.
+//! on](crate::runtime::core_lock). `docs/performance.md` describes all that the cores share.
 //!
 //! Beside the cores runs the [`ticker`]. At every beat it wakes them, and has the election check each group
 //! with what its [`group_monitor`] remembers.

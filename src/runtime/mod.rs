@@ -3,6 +3,7 @@
 
 pub mod buffers;
 pub mod clock;
+pub mod copy_on_write;
 pub mod core_lock;
 pub mod driver;
 pub mod log;

@@ -115,4 +115,23 @@ mod tests {
         });
         assert_eq!(longest.ok(), Some([12, 12, 0]));
     }
+
+    #[test]
+    fn a_turn_is_full_after_a_millisecond_and_the_next_one_is_not() {
+        static NANOS: AtomicU64 = AtomicU64::new(0);
+        let seen = driver::run(DriverChoice::Epoll, async |_| {
+            let turns = Turns::start(Clock::simulated(&NANOS));
+            let mut seen = Vec::new();
+            for _ in 0..2 {
+                monoio::spawn(async {}).await;
+                turns.on_work();
+                for nanos in [999_999, 1] {
+                    NANOS.fetch_add(nanos, Ordering::Relaxed);
+                    seen.push(turns.is_full());
+                }
+            }
+            seen
+        });
+        assert_eq!(seen.ok(), Some(vec![false, true, false, true]));
+    }
 }

@@ -1,14 +1,14 @@
 //! The list of losses: each stretch in which samples of a group were refused or missed, or nobody pushed.
 //!
-//! The list lies this low because a queue's sender adds to it, as well as the ledger. All share one lock,
-//! which no request takes unless it has lost something.
+//! The list lies this low because a queue's sender adds to it, as well as the ledger.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::base::limits::{LOSS_PRESENT, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::series_labels::{describe, each_series};
@@ -120,7 +120,7 @@ impl Loss {
         }
     }
 
-    fn add_examples(&mut self, examples: Vec<String>) {
+    fn add_examples(&mut self, examples: &[String]) {
         for example in examples.iter().map(|it| shortened(it, EXAMPLE_BYTES_MAX).into_owned()) {
             if self.examples.len() < EXAMPLES_MAX && !self.examples.contains(&example) {
                 self.examples.push(example);
@@ -130,53 +130,40 @@ impl Loss {
 }
 
 #[derive(Debug, Default)]
-pub struct LossList(Mutex<Stretches>);
+pub struct LossList {
+    stretches: CopyOnWrite<Stretches>,
+    /// The last 429 of each group whose samples wait in a ledger, as a loss without samples. The latest comes first.
+    throttlings: CopyOnWrite<VecDeque<Arc<Loss>>>,
+}
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Stretches {
     /// The one that has grown last is at the front.
-    all: VecDeque<Loss>,
+    all: VecDeque<Arc<Loss>>,
     changes: u64,
-    /// The last 429 of each group whose samples wait in a ledger, as a loss without samples.
-    throttlings: BTreeMap<GroupLabels, Loss>,
 }
 
 impl LossList {
     /// Continues a present stretch of the same group, cause and endpoint, or begins one.
-    pub fn add(&self, mut loss: Loss) {
-        if loss.samples == 0 && loss.requests == 0 && loss.cause != LossCause::Silence {
-            return;
+    pub fn add(&self, loss: Loss) {
+        if loss.samples > 0 || loss.requests > 0 || loss.cause == LossCause::Silence {
+            self.stretches.update(|list| list.add(loss.clone()));
         }
-        let (mut list, now) = (self.lock(), loss.noted.unwrap_or(loss.to));
-        let is_same = |it: &Loss| {
-            it.cause == loss.cause && it.group == loss.group && it.endpoint == loss.endpoint
-        };
-        let place = list.all.iter().position(|it| is_same(it) && it.is_present(now));
-        let examples = std::mem::take(&mut loss.examples);
-        if let Some(before) = place.and_then(|place| list.all.remove(place)) {
-            (loss.from, loss.to) = (loss.from.min(before.from), loss.to.max(before.to));
-            loss.samples = loss.samples.saturating_add(before.samples);
-            loss.requests = loss.requests.saturating_add(before.requests);
-            loss.examples = before.examples;
-        }
-        loss.add_examples(examples);
-        list.all.truncate(LOSSES_MAX - 1);
-        list.all.push_front(loss);
-        list.changes += 1;
     }
 
     /// Keeps an endpoint's words for the loss that a ledger reports if the throttling lasts.
     pub fn on_throttling(&self, loss: Loss) {
-        let Some(group) = loss.group.clone() else { return };
-        let throttlings = &mut self.lock().throttlings;
-        if throttlings.len() >= LOSSES_MAX && !throttlings.contains_key(&group) {
-            throttlings.pop_first();
-        }
-        throttlings.insert(group, loss);
+        let loss = Arc::new(loss);
+        self.throttlings.update(|all| {
+            all.retain(|it| it.group != loss.group);
+            all.truncate(LOSSES_MAX - 1);
+            all.push_front(loss.clone());
+        });
     }
 
     pub fn last_throttling(&self, group: &GroupLabels) -> Option<Loss> {
-        self.lock().throttlings.get(group).cloned()
+        let all = self.throttlings.load();
+        all.iter().find(|it| it.group.as_ref() == Some(group)).map(|it| Loss::clone(it))
     }
 
     pub fn begin_silence(&self, group: GroupLabels, since: UnixMillis) {
@@ -186,34 +173,55 @@ impl LossList {
 
     /// Does nothing unless the group has a silence that lasts.
     pub fn end_silence(&self, group: &GroupLabels, now: UnixMillis) {
-        let mut list = self.lock();
-        let is_its = |it: &&mut Loss| it.noted.is_none() && it.group.as_ref() == Some(group);
-        if let Some(silence) = list.all.iter_mut().find(is_its) {
-            (silence.to, silence.noted) = (now, Some(now));
-            list.changes += 1;
+        let is_its = |it: &Loss| it.noted.is_none() && it.group.as_ref() == Some(group);
+        if !self.stretches.load().all.iter().any(|it| is_its(it)) {
+            return;
         }
+        self.stretches.update(|list| {
+            if let Some(silence) = list.all.iter_mut().find(|it| is_its(it)).map(Arc::make_mut) {
+                (silence.to, silence.noted) = (now, Some(now));
+                list.changes += 1;
+            }
+        });
     }
 
     /// Takes the stretches of an earlier process, in the order of [`LossList::all`].
     pub fn restore(&self, earlier: Vec<Loss>) {
-        let mut list = self.lock();
-        list.all.extend(earlier);
-        list.all.truncate(LOSSES_MAX);
+        self.stretches.update(|list| {
+            list.all.extend(earlier.iter().cloned().map(Arc::new));
+            list.all.truncate(LOSSES_MAX);
+        });
     }
 
     /// The one that has grown last comes first.
     pub fn all(&self) -> Vec<Loss> {
-        self.lock().all.iter().cloned().collect()
+        self.stretches.load().all.iter().map(|it| Loss::clone(it)).collect()
     }
 
     /// Returns a number that grows with each change.
     pub fn changes(&self) -> u64 {
-        self.lock().changes
+        self.stretches.load().changes
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, Stretches> {
-        // A thread that panics ends the process, so the lock is never found poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl Stretches {
+    fn add(&mut self, mut loss: Loss) {
+        let now = loss.noted.unwrap_or(loss.to);
+        let is_same = |it: &Loss| {
+            it.cause == loss.cause && it.group == loss.group && it.endpoint == loss.endpoint
+        };
+        let place = self.all.iter().position(|it| is_same(it) && it.is_present(now));
+        let examples = std::mem::take(&mut loss.examples);
+        if let Some(before) = place.and_then(|place| self.all.remove(place)) {
+            (loss.from, loss.to) = (loss.from.min(before.from), loss.to.max(before.to));
+            loss.samples = loss.samples.saturating_add(before.samples);
+            loss.requests = loss.requests.saturating_add(before.requests);
+            loss.examples.clone_from(&before.examples);
+        }
+        loss.add_examples(&examples);
+        self.all.truncate(LOSSES_MAX - 1);
+        self.all.push_front(Arc::new(loss));
+        self.changes += 1;
     }
 }
 

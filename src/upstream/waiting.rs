@@ -1,12 +1,12 @@
 //! Requests that an endpoint has not taken and that are tried again, for the status.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crate::base::limits::{TROUBLE_SHOWN, WAITING_REQUESTS_MAX};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
+use crate::runtime::copy_on_write::CopyOnWrite;
 
 /// Requests of one source that wait in one place.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,11 +47,7 @@ pub fn by_source(all: impl Iterator<Item = Waiting>) -> Vec<Waiting> {
 
 /// Requests that wait for an endpoint without a queue. A retry is recognised by its body's digest.
 #[derive(Debug, Default)]
-pub struct WaitingRequests {
-    /// Spares a healthy endpoint's requests the lock and the digest.
-    has_any: AtomicBool,
-    all: Mutex<Vec<FailedRequest>>,
-}
+pub struct WaitingRequests(CopyOnWrite<Vec<Arc<FailedRequest>>>);
 
 #[derive(Debug)]
 struct FailedRequest {
@@ -63,42 +59,36 @@ struct FailedRequest {
 
 impl WaitingRequests {
     /// A try has failed. The next one has ended by `next_answer`, but for its backoff.
-    pub fn on_failed(&self, digest: u128, mut waiting: Waiting, next_answer: Millis, now: Millis) {
-        let mut all = self.lock(now);
-        if let Some(place) = all.iter().position(|it| it.digest == digest) {
-            waiting.since = all.swap_remove(place).waiting.since;
-        }
-        if all.len() < WAITING_REQUESTS_MAX {
-            all.push(FailedRequest {
-                digest,
-                waiting,
-                forgotten_at: next_answer.after(TROUBLE_SHOWN),
-            });
-        }
-        // Relaxed: the lock guards the list, and a late reader only leaves a line in the status.
-        self.has_any.store(true, Ordering::Relaxed);
+    pub fn on_failed(&self, digest: u128, waiting: Waiting, next_answer: Millis, now: Millis) {
+        let forgotten_at = next_answer.after(TROUBLE_SHOWN);
+        self.0.update(|all| {
+            all.retain(|it| now < it.forgotten_at);
+            let place = all.iter().position(|it| it.digest == digest);
+            let since = place.map_or(waiting.since, |place| all.swap_remove(place).waiting.since);
+            if all.len() < WAITING_REQUESTS_MAX {
+                let waiting = Waiting { since, ..waiting.clone() };
+                all.push(Arc::new(FailedRequest { digest, waiting, forgotten_at }));
+            }
+        });
     }
 
-    /// The endpoint has answered a request for good.
+    /// The endpoint has answered a request for good. A healthy endpoint's requests need no digest.
     #[inline]
     pub fn on_ended(&self, digest: impl FnOnce() -> u128, now: impl FnOnce() -> Millis) {
-        // Relaxed: see `on_failed`.
-        if self.has_any.load(Ordering::Relaxed) {
-            let (digest, mut all) = (digest(), self.lock(now()));
-            all.retain(|it| it.digest != digest);
-            self.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        let all = self.0.load();
+        if all.is_empty() {
+            return;
+        }
+        let (digest, now) = (digest(), now());
+        let stays = |it: &Arc<FailedRequest>| it.digest != digest && now < it.forgotten_at;
+        if !all.iter().all(stays) {
+            self.0.update(|all| all.retain(stays));
         }
     }
 
     pub fn by_source(&self, now: Millis) -> Vec<Waiting> {
-        by_source(self.lock(now).iter().map(|it| it.waiting.clone()))
-    }
-
-    fn lock(&self, now: Millis) -> MutexGuard<'_, Vec<FailedRequest>> {
-        // No code that holds the lock can panic.
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|it| now < it.forgotten_at);
-        all
+        let all = self.0.load();
+        by_source(all.iter().filter(|it| now < it.forgotten_at).map(|it| it.waiting.clone()))
     }
 }
 

@@ -2,8 +2,7 @@
 //!
 //! A credential is renewed at half of its life, so an issuer may be down for the other half.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 use arc_swap::ArcSwapOption;
@@ -17,6 +16,7 @@ use crate::credentials::denials::{Denial, Denials, Place};
 use crate::credentials::issued::Issued;
 use crate::credentials::setting::Issuer;
 use crate::runtime::clock::Clock;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
 use crate::tls::TlsForHost;
 use crate::wire::http::forward_proxy::ProxyRules;
@@ -42,9 +42,7 @@ struct Shared {
     current: ArcSwapOption<Lease>,
     /// The reason for which the last fetch has failed.
     fault: ArcSwapOption<String>,
-    denials: Mutex<Denials>,
-    /// Spares the requests of a healthy endpoint that lock.
-    has_denials: AtomicBool,
+    denials: CopyOnWrite<Denials>,
 }
 
 #[derive(Debug)]
@@ -112,7 +110,8 @@ impl CredentialKeeper {
         if now >= used.used_until {
             return false;
         }
-        let denial = self.change_denials(|it| it.on_denied(Place::of(head), used.asked, now));
+        let place = Place::of(head);
+        let denial = self.shared.denials.update(|it| it.on_denied(place, used.asked, now));
         if denial == Denial::First {
             // A full channel means that the thread will renew anyway.
             let _ = self.renewals.try_send(());
@@ -121,19 +120,11 @@ impl CredentialKeeper {
     }
 
     pub fn on_taken(&self, head: &[u8]) {
-        // Relaxed: a hint, and the lock guards the data.
-        if self.shared.has_denials.load(Ordering::Relaxed) {
-            self.change_denials(|it| it.on_taken(Place::of(head)));
+        let denials = self.shared.denials.load();
+        let place = (!denials.is_empty()).then(|| Place::of(head));
+        if let Some(place) = place.filter(|it| denials.contains(*it)) {
+            self.shared.denials.update(|it| it.on_taken(place));
         }
-    }
-
-    fn change_denials<T>(&self, change: impl FnOnce(&mut Denials) -> T) -> T {
-        // A thread that panics ends the process, so the lock is never found poisoned.
-        let mut denials = self.shared.denials.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = change(&mut denials);
-        // Relaxed: see `on_taken`.
-        self.shared.has_denials.store(!denials.is_empty(), Ordering::Relaxed);
-        result
     }
 }
 

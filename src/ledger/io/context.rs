@@ -63,3 +63,27 @@ impl Moment {
         self.unix_now.before(self.now.since(then))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::remote_write::protocol::Protocol;
+    use crate::wire::remote_write::replica_labels::ReplicaLabels;
+    use crate::wire::remote_write::snappy;
+    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    #[test]
+    fn a_series_that_one_reader_has_parsed_is_known_to_all_others() {
+        let context = LedgerContext::for_test(GroupRegistry::new(1, 1));
+        let mut request = WriteRequestBuilder::default();
+        request.push(&[("__name__", "up")], &[Sample { value: 1.0, timestamp_ms: 1 }]);
+        let body = snappy::encode(&request.finish()).expect("it is small");
+        let empty = context.label_table.bytes();
+        let [first, second] = [(); 2].map(|()| {
+            let (body, labels) = ((Protocol::V1, &body[..]), ReplicaLabels::default());
+            context.body_reader(1 << 20).open(body, &labels, &[]).expect("it is well-formed");
+            context.label_table.bytes()
+        });
+        assert!(empty < first && first == second, "{empty}, {first}, {second}");
+    }
+}

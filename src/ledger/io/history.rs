@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crate::base::limits::HANDOVERS_REMEMBERED_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_view::Cause;
 use crate::election::source::GroupName;
+use crate::runtime::copy_on_write::CopyOnWrite;
 
 /// One hand-over, after its end.
 #[derive(Clone, Debug)]
@@ -90,25 +91,22 @@ impl fmt::Display for HandoverCost {
 
 /// The last [`HANDOVERS_REMEMBERED_MAX`].
 #[derive(Debug, Default)]
-pub struct HandoverHistory(Mutex<VecDeque<HandoverRecord>>);
+pub struct HandoverHistory(CopyOnWrite<VecDeque<Arc<HandoverRecord>>>);
 
 impl HandoverHistory {
     /// The oldest record makes room.
     pub fn add(&self, record: HandoverRecord) {
-        let mut records = self.lock();
-        if records.len() == HANDOVERS_REMEMBERED_MAX {
-            records.pop_front();
-        }
-        records.push_back(record);
+        let record = Arc::new(record);
+        self.0.update(|records| {
+            if records.len() == HANDOVERS_REMEMBERED_MAX {
+                records.pop_front();
+            }
+            records.push_back(record.clone());
+        });
     }
 
     /// The oldest first.
     pub fn all(&self) -> Vec<HandoverRecord> {
-        self.lock().iter().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<HandoverRecord>> {
-        // A thread that panics ends the process, so the lock is never found poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.load().iter().map(|it| HandoverRecord::clone(it)).collect()
     }
 }

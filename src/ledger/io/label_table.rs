@@ -106,7 +106,7 @@ impl LabelTable {
     }
 
     #[cfg(test)]
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.0.load().bytes()
     }
 }

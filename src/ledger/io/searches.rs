@@ -4,7 +4,7 @@
 //! all labels would take ten times the memory. So while somebody asks, each request is decoded once more and
 //! compared, and the series is found with its next scrape.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
@@ -13,6 +13,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupName;
 use crate::election::source_state::SourceState;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::samples::LabelSet;
 use crate::wire::remote_write::selector::Selector;
@@ -56,10 +57,10 @@ pub struct Found {
 struct Search {
     question: Question,
     began: Millis,
-    progress: Mutex<Progress>,
+    progress: CopyOnWrite<Progress>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Progress {
     asked: Millis,
     found: Vec<Found>,
@@ -74,14 +75,14 @@ impl Searches {
         self.forget_abandoned(now);
         self.0.rcu(|all| {
             let is_new = all.len() < SEARCHES_MAX && all.iter().all(|it| it.question != *question);
-            let progress = Mutex::new(Progress { asked: now, found: Vec::new() });
+            let progress = CopyOnWrite::new(Progress { asked: now, found: Vec::new() });
             let new = is_new
                 .then(|| Arc::new(Search { question: question.clone(), began: now, progress }));
             all.iter().cloned().chain(new).collect::<Vec<_>>()
         });
         let search = self.0.load().iter().find(|it| it.question == *question)?.clone();
-        search.progress().asked = now;
-        let found = search.progress().found.clone();
+        search.progress.update(|it| it.asked = now);
+        let found = search.progress.load().found.clone();
         Some((found, search.goes_on(now)))
     }
 
@@ -117,7 +118,7 @@ impl Searches {
     }
 
     fn forget_abandoned(&self, now: Millis) {
-        let is_wanted = |it: &Arc<Search>| now.since(it.progress().asked) < ABANDONED_AFTER;
+        let is_wanted = |it: &Arc<Search>| now.since(it.progress.load().asked) < ABANDONED_AFTER;
         if !self.0.load().iter().all(is_wanted) {
             self.0.rcu(|all| all.iter().filter(|it| is_wanted(it)).cloned().collect::<Vec<_>>());
         }
@@ -126,7 +127,7 @@ impl Searches {
 
 impl Search {
     fn goes_on(&self, now: Millis) -> bool {
-        now.since(self.began) < SERIES_SEARCH_MAX && self.progress().found.len() < FOUND_MAX
+        now.since(self.began) < SERIES_SEARCH_MAX && self.progress.load().found.len() < FOUND_MAX
     }
 
     fn on_found(
@@ -136,25 +137,23 @@ impl Search {
         source: &SourceState,
         time: UnixMillis,
     ) {
-        let (labels, all) = (LabelSet::of(labels.iter().copied()), &mut self.progress().found);
-        let (place, has_room) = (
-            all.iter().position(|it| it.labels == labels && it.group == *group),
-            all.len() < FOUND_MAX && labels.bytes() <= FOUND_BYTES_MAX,
-        );
-        let found = Found {
-            group: group.clone(),
-            labels,
-            source: source.name_without_port.to_string(),
-            time,
-        };
-        match place {
-            Some(place) => all[place] = found,
-            None => all.extend(has_room.then_some(found)),
+        let labels = LabelSet::of(labels.iter().copied());
+        let place_in =
+            |all: &[Found]| all.iter().position(|it| it.labels == labels && it.group == *group);
+        let fits = |all: &[Found]| all.len() < FOUND_MAX && labels.bytes() <= FOUND_BYTES_MAX;
+        // A wide selector matches every series, and those beyond the bound must cost no copy.
+        let before = &self.progress.load().found;
+        if !fits(before) && place_in(before).is_none() {
+            return;
         }
-    }
-
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        // A thread that panics ends the process, so the lock is never found poisoned.
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.update(|Progress { found: all, .. }| {
+            let source = source.name_without_port.to_string();
+            let found = Found { group: group.clone(), labels: labels.clone(), source, time };
+            match place_in(all) {
+                Some(place) => all[place] = found,
+                None if fits(all) => all.push(found),
+                None => {}
+            }
+        });
     }
 }

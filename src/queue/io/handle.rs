@@ -52,6 +52,9 @@ pub struct QueueHandle {
     inbox: Arc<Inbox<QueueMessage>>,
     engine: Arc<Mutex<Option<QueueEngine<LockedDir>>>>,
     progress: SharedProgress<LockedDir>,
+    /// Held by a core that stores a request or writes the mark. The thread uses `progress` only with the engine, so a
+    /// core that has this and the engine finds `progress` free.
+    one_core: Arc<Mutex<()>>,
     depth: Arc<Depth>,
     pace: Arc<DiskPace>,
     wake_sender: WakeCallback,
@@ -108,6 +111,7 @@ impl QueueHandle {
         sends: impl FnOnce() -> bool,
     ) -> Option<AppendOutcome> {
         let QuickAppend { outcome, wakes_sender, wakes_thread } = {
+            let _one_core = self.one_core.try_lock().ok()?;
             let mut engine = self.try_lock_engine()?;
             let engine = engine.as_mut()?;
             if !self.apply_stored_everywhere(engine) {
@@ -178,14 +182,17 @@ impl QueueHandle {
     /// writes the mark and wakes the sender afterwards.
     pub fn sent(&self, sequence: Sequence) -> Sequence {
         let now = self.pace.now();
-        let progress = self.progress.try_lock().filter(|_| !self.pace.is_slow(now));
-        if progress.is_none() && self.inbox.put(QueueMessage::Sent(sequence)).is_ok() {
+        let one_core = self.one_core.try_lock().ok().filter(|_| !self.pace.is_slow(now));
+        let progress = one_core.as_ref().and_then(|_| self.progress.try_lock());
+        // The records in flight bound these messages.
+        if progress.is_none() && self.inbox.put_beyond_bound(QueueMessage::Sent(sequence)).is_ok() {
             return self.depth.sent();
         }
+        // Only a queue that is being closed is waited for.
         let mut progress = progress.unwrap_or_else(|| self.progress.lock());
         let is_room_wanted = self.pace.measure(now, || progress.on_sent(sequence));
         let sent = self.depth.publish(&progress);
-        drop(progress);
+        drop((progress, one_core));
         if is_room_wanted {
             self.inbox.nudge();
         }
@@ -251,7 +258,16 @@ impl RunningQueue {
         let engine = Arc::new(Mutex::new(Some(engine)));
         depth.set_aside(found_aside.len() as u64, found_aside.iter().map(|it| it.file_bytes).sum());
         let (wake_sender, (skip, skips)) = (WakeCallback(wake), bounded(1));
-        let queue = QueueHandle { inbox, engine, progress, depth, pace, wake_sender, skips: skip };
+        let queue = QueueHandle {
+            inbox,
+            engine,
+            progress,
+            one_core: Arc::default(),
+            depth,
+            pace,
+            wake_sender,
+            skips: skip,
+        };
         let own = QueueThread(queue.clone());
         let thread = thread::Builder::new().name("queue".into()).spawn(move || own.run())?;
         Ok(RunningQueue { queue, outputs, settings, found_aside, aside_thread, skips, thread })
@@ -557,7 +573,6 @@ impl<D: Disk + Clone> QueueEngine<D> {
                 QueueMessage::StoredEverywhere(source, hash) => {
                     queue.on_stored_everywhere(source, hash)
                 }
-                // Handled below: senders to the inbox must not wait for the disk.
                 QueueMessage::Sent(sequence) => sent.push(sequence),
             }
             batch.len() < QUEUE_GROUP_MAX && bytes < QUEUE_GROUP_BYTES_MAX

@@ -3,12 +3,14 @@
 //! [`Inbox`] is not a channel: channels spin before they sleep. For a thread that has work every few
 //! hundred microseconds, that costs more than the work.
 
-use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
+use crossbeam::queue::SegQueue;
 
 use crate::base::source_key::SourceKey;
 use crate::base::time::UnixMillis;
@@ -16,20 +18,21 @@ use crate::queue::format::{RecordMeta, Sequence};
 use crate::queue::io::disk::DiskFault;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// Takes messages from any thread without a lock. Only the holder of the queue's engine takes them out.
 #[derive(Debug)]
 pub struct Inbox<T> {
-    state: Mutex<InboxState<T>>,
-    wake: Condvar,
+    line: SegQueue<T>,
+    /// The first message, if [`Inbox::take_leading`] has looked at it and left it.
+    put_back: SegQueue<T>,
+    /// The number of messages, and [`ENDED`]. One word has both, so that no message comes after the end.
+    state: AtomicUsize,
     length_max: usize,
+    /// The thread has to look around, even without a message.
+    is_nudged: AtomicBool,
+    sleeper: OnceLock<Thread>,
 }
 
-#[derive(Debug)]
-struct InboxState<T> {
-    line: VecDeque<T>,
-    /// The thread has to look around, even without a message.
-    is_nudged: bool,
-    is_ended: bool,
-}
+const ENDED: usize = 1 << (usize::BITS - 1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutError {
@@ -38,75 +41,93 @@ pub enum PutError {
     Ended,
 }
 
+// All accesses are sequentially consistent: either the thread sees a change before it sleeps, or it is woken.
 impl<T> Inbox<T> {
     pub fn new(length_max: usize) -> Inbox<T> {
-        let state = InboxState { line: VecDeque::new(), is_nudged: false, is_ended: false };
-        Inbox { state: Mutex::new(state), wake: Condvar::new(), length_max }
+        let (line, put_back, state, is_nudged, sleeper) = Default::default();
+        Inbox { line, put_back, state, length_max, is_nudged, sleeper }
     }
 
-    fn lock(&self) -> MutexGuard<'_, InboxState<T>> {
-        // No code that holds the lock can panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds a message and wakes the thread. Never blocks.
-    pub fn put(&self, thing: T) -> Result<(), PutError> {
-        self.put_silently(thing)?;
-        self.wake.notify_one();
-        Ok(())
+    /// Adds a message and wakes the thread.
+    pub fn put(&self, message: T) -> Result<(), PutError> {
+        self.put_silently(message).map(|()| self.wake())
     }
 
     /// Adds a message without waking the thread.
-    pub fn put_silently(&self, thing: T) -> Result<(), PutError> {
-        let mut state = self.lock();
-        match state.is_ended {
-            true => return Err(PutError::Ended),
-            false if state.line.len() >= self.length_max => return Err(PutError::Full),
-            false => state.line.push_back(thing),
+    pub fn put_silently(&self, message: T) -> Result<(), PutError> {
+        self.put_below(self.length_max, message)
+    }
+
+    /// Adds a message even to a full inbox, and wakes the thread. The caller bounds the number of these.
+    pub fn put_beyond_bound(&self, message: T) -> Result<(), PutError> {
+        self.put_below(ENDED, message).map(|()| self.wake())
+    }
+
+    fn put_below(&self, length_max: usize, message: T) -> Result<(), PutError> {
+        let count = |state| (state < length_max).then_some(state + 1);
+        match self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count) {
+            Ok(_) => self.line.push(message),
+            Err(ENDED..) => return Err(PutError::Ended),
+            Err(_) => return Err(PutError::Full),
         }
         Ok(())
     }
 
     pub fn nudge(&self) {
-        self.lock().is_nudged = true;
-        self.wake.notify_one();
+        self.is_nudged.store(true, Ordering::SeqCst);
+        self.wake();
     }
 
     /// Takes messages in order as long as `takes` returns `true`. Returns whether the inbox has
     /// ended and is empty.
     pub fn take_while(&self, mut takes: impl FnMut(T) -> bool) -> bool {
-        let mut state = self.lock();
-        while let Some(thing) = state.line.pop_front() {
-            if !takes(thing) {
+        while let Some(message) = self.pop() {
+            self.state.fetch_sub(1, Ordering::SeqCst);
+            if !takes(message) {
                 break;
             }
         }
-        state.is_ended && state.line.is_empty()
+        self.state.load(Ordering::SeqCst) == ENDED
     }
 
     /// Takes messages as long as `takes` accepts them. Returns whether none is left.
     pub fn take_leading(&self, mut takes: impl FnMut(&T) -> bool) -> bool {
-        let mut state = self.lock();
-        while state.line.front().is_some_and(&mut takes) {
-            state.line.pop_front();
+        while let Some(message) = self.pop() {
+            if !takes(&message) {
+                self.put_back.push(message);
+                break;
+            }
+            self.state.fetch_sub(1, Ordering::SeqCst);
         }
-        state.line.is_empty()
+        self.state.load(Ordering::SeqCst) & !ENDED == 0
     }
 
-    /// Sleeps until there is a message or a nudge, at most for `span`.
+    fn pop(&self) -> Option<T> {
+        self.put_back.pop().or_else(|| self.line.pop())
+    }
+
+    /// Sleeps until there is a message or a nudge, at most for `span`. Only one thread may ever call this.
     pub fn wait(&self, span: Duration) {
-        let idle = |state: &mut InboxState<T>| {
-            state.line.is_empty() && !state.is_nudged && !state.is_ended
-        };
-        let waited = self.wake.wait_timeout_while(self.lock(), span, idle);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.is_nudged = false;
+        self.sleeper.get_or_init(thread::current);
+        fence(Ordering::SeqCst);
+        let began = Instant::now();
+        while !self.is_nudged.swap(false, Ordering::SeqCst)
+            && self.state.load(Ordering::SeqCst) == 0
+            && let Some(left) = span.checked_sub(began.elapsed())
+        {
+            thread::park_timeout(left);
+        }
     }
 
     /// Refuses all further messages.
     pub fn end(&self) {
-        self.lock().is_ended = true;
-        self.wake.notify_one();
+        self.state.fetch_or(ENDED, Ordering::SeqCst);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        fence(Ordering::SeqCst);
+        self.sleeper.get().into_iter().for_each(Thread::unpark);
     }
 }
 
@@ -228,8 +249,6 @@ pub fn send_outcomes(tickets: &[AppendTicket], outcomes: Vec<AppendOutcome>) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
 
     #[test]
@@ -247,11 +266,16 @@ mod tests {
             (inbox.put(4), inbox.put(5), inbox.put(6)),
             (Ok(()), Ok(()), Err(PutError::Full))
         );
+        assert_eq!(inbox.put_beyond_bound(6), Ok(()));
         assert!(!inbox.take_leading(|it| *it < 4), "there is more");
+        inbox.take_while(|it| {
+            assert_eq!(it, 4, "a message that was left keeps its place");
+            false
+        });
         assert!(inbox.take_leading(|_| true));
         assert_eq!((inbox.put(4), inbox.put(5)), (Ok(()), Ok(())));
         inbox.end();
-        assert_eq!(inbox.put(7), Err(PutError::Ended));
+        assert_eq!([inbox.put(7), inbox.put_beyond_bound(7)], [Err(PutError::Ended); 2]);
         assert!(!inbox.take_while(|it| it < 3), "there is more");
         assert!(inbox.take_while(|_| true));
     }
@@ -262,9 +286,13 @@ mod tests {
         let began = Instant::now();
         std::thread::scope(|scope| {
             for wakes in [|inbox: &Inbox<u8>| inbox.put(1).expect("there is room"), Inbox::nudge] {
-                scope.spawn(|| inbox.wait(Duration::from_secs(60)));
-                std::thread::sleep(Duration::from_millis(5));
-                wakes(&inbox);
+                let inbox = &inbox;
+                scope.spawn(move || {
+                    std::thread::sleep(Duration::from_millis(5));
+                    wakes(inbox);
+                });
+                inbox.wait(Duration::from_secs(60));
+                inbox.take_while(|_| true);
             }
         });
         inbox.nudge();
