@@ -1,14 +1,13 @@
-# An image with nothing in it but the program, built from the root of the repository:
+# An image with nothing in it but the program and CA certificates, built from the root of the repository:
 #
 #     docker build -f dist/Dockerfile -t highlander:0.1.0 .
 #
 # The binary is static, so the image has no system that needs updates; mimalloc replaces the slow allocator of
-# musl. The image has no CA certificates: for an https endpoint mount them and set `ca_file`, or mount a bundle
-# at /etc/ssl/certs/ca-certificates.crt. It has no time zone either: the log is in UTC.
+# musl. The certificates are Debian's at the time of the build. The image has no time zone: the log is in UTC.
 FROM rust:1-bookworm AS build
 # The allocator, zstd and parts of TLS are C.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends musl-tools \
+    && apt-get install -y --no-install-recommends musl-tools ca-certificates \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
@@ -23,6 +22,7 @@ RUN target=$(uname -m)-unknown-linux-musl \
 
 FROM scratch
 COPY --from=build /out/highlander /highlander
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build --chown=65532:65532 /out/state /var/lib/highlander
 # A number, because the image has no /etc/passwd; Kubernetes' runAsNonRoot needs one too.
 USER 65532:65532

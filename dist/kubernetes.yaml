@@ -26,10 +26,10 @@ data:
     remote_write:
       - url: http://storage:8428/api/v1/write
     listen: 0.0.0.0:9091
-    # The external label by which replicas of the prometheus-operator differ.
-    replica_labels: prometheus_replica
+    # The external labels by which replicas differ: that of the prometheus-operator, and that of Mimir's HA tracker.
+    replica_labels: prometheus_replica,__replica__
     # The kubelet's probes need the address of the pod, not loopback. This listener asks for no password, and
-    # the log warns of it: no Service leads here, and the NetworkPolicy below lets in Prometheus only.
+    # the log warns of it: no Service leads here, and the NetworkPolicy below lets in only this namespace and Prometheus'.
     admin: 0.0.0.0:9092
     # Memory for ledgers and held requests. The memory limit of the pod must hold this and the requests in flight.
     hold_memory: 512MiB
@@ -90,6 +90,7 @@ spec:
     - ports:
         - {port: admin, protocol: TCP}
       from:
+        - podSelector: {}
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: monitoring}
 ---

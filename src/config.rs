@@ -142,7 +142,7 @@ impl Config {
         let cli = &cli;
         let source_rules =
             file.as_ref().map(|file| file.source_rules(&mut faults)).unwrap_or_default();
-        let config = Config {
+        let mut config = Config {
             listen: listen(&cli.listen, &mut faults),
             web: web_config(cli, &mut faults, &mut warnings),
             admin: admin(cli, &mut faults, &mut warnings),
@@ -247,6 +247,7 @@ impl Config {
             false => "--remote".to_owned(),
         };
         refuse_clashes(&config, url_of, &mut faults);
+        config.warnings.append(&mut faults.warnings);
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
     }
 
@@ -315,7 +316,7 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
     for (index, endpoint) in config.endpoints.iter().enumerate() {
         let is_itself =
             |at: &SocketAddr| address_clash::is_itself(&endpoint.host, endpoint.port, *at);
-        if let Some(own) = config.listen.iter().find(|at| is_itself(at)) {
+        if let Some(own) = config.listen.iter().find(|at| is_itself(at) && !endpoint.is_trial) {
             let url = &endpoint.url;
             let what = format_args!("'{url}' is this program itself, which listens on {own}");
             faults.add(&url_of(index), what);
@@ -442,6 +443,9 @@ fn endpoints(
 
 fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     let text = text.unwrap_or("http://localhost:9090").trim();
+    if text.eq_ignore_ascii_case("none") {
+        return EndpointSetting::trial();
+    }
     let why = match Url::parse(text) {
         Ok(url) => {
             let prefix = url.path.trim_end_matches('/').into();

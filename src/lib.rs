@@ -117,4 +117,5 @@ pub mod runtime;
 pub mod server;
 pub mod tls;
 pub mod upstream;
+pub mod verify;
 pub mod wire;

@@ -7,7 +7,7 @@ use highlander::base::limits::MESSAGE_BYTES_MAX;
 use highlander::base::text::{plain, shortened};
 use highlander::cli::{Cli, Command, Exit};
 use highlander::config::Config;
-use highlander::{ctl, demo, server};
+use highlander::{ctl, demo, server, verify};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -44,6 +44,11 @@ fn main() -> ExitCode {
         Some(Command::Check(ref it)) => check(&it.file, &cli),
         Some(Command::Ctl(ref it)) => ctl::ctl(it),
         Some(Command::Status(ref it)) => ctl::status(&it.admin_target()),
+        Some(Command::Verify(ref it)) => verify::run(it),
+        Some(Command::Completions(ref it)) => match it.script() {
+            Some(script) => print(&script),
+            None => fault(&[format!("'{}' is none of bash, fish and zsh", it.shell)]),
+        },
         None => serve(&cli),
     }
 }

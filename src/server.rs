@@ -10,7 +10,7 @@ mod reload;
 mod start_error;
 mod thread_settings;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::DirBuilder;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{SocketAddr, TcpListener};
@@ -23,6 +23,7 @@ use arc_swap::ArcSwap;
 
 use crate::admin;
 use crate::admin::reloads::ReloadHistory;
+use crate::admin::reporter::{self, ReporterThread};
 use crate::admin::state::{AdminState, Upstreams};
 use crate::base::limits::{ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, PROMOTION_RESERVED};
 use crate::base::time::Millis;
@@ -66,6 +67,7 @@ pub struct RunningServer {
     acceptor: acceptor::AcceptorThread,
     ticker: ticker::TickerThread,
     gossip: Option<gossip::RunningGossip>,
+    reporter: Option<ReporterThread>,
     admin: Option<admin::RunningAdmin>,
     cluster_address: Option<SocketAddr>,
     admin_state: Arc<AdminState>,
@@ -239,12 +241,16 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: ReloadHistory::since(began),
-        cluster: cluster_handle,
+        cluster: cluster_handle.clone(),
+        peers: ArcSwap::default(),
         clock,
         began_at: began,
         log: log.clone(),
         is_ending: AtomicBool::new(false),
     });
+    let configured = config.cluster.as_ref().map_or(0, |it| BTreeSet::from_iter(&it.peers).len());
+    let reporter = cluster_handle.map(|it| reporter::start(admin_state.clone(), it, configured));
+    let reporter = reporter.transpose().map_err(StartError::Thread)?;
     let resources = queues::SenderResources::of(&admin_state, &config);
     let queues = queues::start_senders(opened, &registry, &resources)?;
     let state = ReloadState::new(config, registry, settings, queues);
@@ -259,6 +265,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         acceptor,
         ticker,
         gossip,
+        reporter,
         admin,
         cluster_address,
         admin_state,
@@ -329,6 +336,7 @@ impl RunningServer {
     /// threads have ended.
     pub fn stop(self) {
         self.admin_state.set_ending();
+        self.reporter.iter().for_each(ReporterThread::report_now);
         self.reloader.end();
         if let Some(gossip) = &self.gossip {
             gossip.leave();
@@ -348,6 +356,7 @@ impl RunningServer {
         }
         // The thread has no panics of its own.
         self.password_thread.into_iter().for_each(|password_thread| _ = password_thread.join());
+        self.reporter.into_iter().for_each(ReporterThread::stop);
         if let Some(gossip) = self.gossip {
             gossip.stop();
         }

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: highlander
-description: Highly available reverse proxy for Prometheus remote_write. Of several replicas exactly one reaches the storage.
+description: Highly available reverse proxy for Prometheus remote_write. The storage gets each scrape that any replica had, once.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -7,23 +7,34 @@ replicas: 2
 image:
   repository: highlander
   tag: ""
+  # Such as sha256:…, which then decides.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Where the data goes: a list, as under `remote_write` in docs/configuration.md.
+# Name of all objects, in place of the release's.
+fullnameOverride: ""
+
+# true: nothing is stored, and the status page shows what would be (docs/trial.md).
+trial: false
+
+# Where the data goes: a list, as under `remote_write` in docs/configuration.md or as under `remoteWrite` of the
+# prometheus-operator. Secrets that it refers to have to be in this namespace.
 remoteWrite:
   - url: http://storage:8428/api/v1/write
 
-# External labels by which replicas differ. The prometheus-operator sets this one.
+# External labels by which replicas differ. The prometheus-operator sets the first, and pairs that write to Mimir,
+# Cortex or Amazon have the second.
 replicaLabels:
   - prometheus_replica
+  - __replica__
 
 # A standby's samples fill each missed scrape (series), only gaps in which the promoted source was away (source),
 # or none (off).
 merge: series
 
 # Memory for ledgers and held requests: some 80 bytes a series, and some seconds of each standby's requests
-# (docs/failover.md). The memory limit below must hold this and the requests in flight.
+# (docs/failover.md). The memory limit below must hold this and the requests in flight: plan twice as much.
 holdMemory: 512MiB
 
 # Event loops: as many as the CPU limit below allows.
@@ -54,7 +65,11 @@ persistence:
 podDisruptionBudget:
   enabled: true
 
-# Lets in data from anywhere, and requests to the admin listener only from this namespace.
+# The Service that takes the data.
+service:
+  type: ClusterIP
+
+# Lets in data from anywhere. The admin listener is reached only from the release's namespace, and from this further one.
 networkPolicy:
   enabled: true
   monitoringNamespace: monitoring
@@ -78,6 +93,11 @@ tolerations: []
 
 # Each pod needs a machine of its own (hard), should have one (soft), or goes anywhere (none).
 podAntiAffinity: hard
+# Further rules. A podAntiAffinity in here replaces the one above.
+affinity: {}
+# A constraint without a labelSelector gets that of these pods.
+topologySpreadConstraints: []
+priorityClassName: ""
 
 # The pods' account. The chart makes it if `create` is true or there are annotations, as for a role in AWS or Azure.
 # Else `name` is that of an account of yours.

@@ -3,7 +3,7 @@
 //! Claims, for any bytes, for requests that were made up, and for those with bytes changed:
 //! * Nothing panics, whatever the body refers to.
 //! * In 1.0 a request has the points that it had: the same labels, kind and time, as the slow reference
-//!   reads them. Its two halves together have them too.
+//!   reads them. Only a histogram of 2.0 may have become the samples of classic series. Its two halves together have them too.
 //! * A repaired request has the samples that it had, but for those that are counted as taken out. It has
 //!   nothing more to repair.
 
@@ -49,7 +49,12 @@ fn check(protocol: Protocol, message: &[u8]) {
     let Ok(in_version_1) = request.in_version_1(DECODED_BYTES_MAX) else { return };
     let Some(all) = points(&request) else { return };
     assert_eq!(in_version_1.protocol(), Protocol::V1);
-    assert_eq!(points(&in_version_1).as_ref(), Some(&all));
+    let converted = points(&in_version_1).expect("it is well-formed");
+    let histograms = |all: &[Dated]| all.iter().filter(|it| it.1 == Point::Histogram as u8).count();
+    match histograms(&all) - histograms(&converted) {
+        0 => assert_eq!(converted, all),
+        classic => assert!(protocol == Protocol::V2 && converted.len() >= all.len() + 2 * classic),
+    }
     if let Some(halves) = halves.expect("it was converted, so it can be read") {
         let mut both = halves.map(|half| points(&half).expect("it is well-formed")).concat();
         both.sort();

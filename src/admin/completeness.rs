@@ -12,7 +12,7 @@ use crate::runtime::log::local_time;
 use crate::upstream::loss_list::{Loss, LossCause};
 
 /// Stands for a target whose `up` has not come since it became odd.
-const UNNAMED: &str = "a target that is named with its next scrape";
+pub const UNNAMED: &str = "a target that is named with its next scrape";
 
 /// The targets of one source that a replica has, and it lacks or has only now and then.
 struct Finding<'s> {

@@ -6,24 +6,26 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::admin::state::{AdminState, EndpointQueue, beat_age, describe_group};
+use crate::admin::state::{AdminState, EndpointQueue, beat_age, describe_group, group_labels};
 use crate::admin::{completeness, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND};
 use crate::base::text::plain;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
-use crate::election::source::{GroupId, GroupName};
+use crate::election::source::GroupName;
 use crate::ledger::io::history::HandoverRecord;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LatestTrouble};
+use crate::upstream::loss_list::GroupLabels;
+use crate::wire::http::target::EndpointPath;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
     pub text: String,
     /// The group in whose row the fault is marked.
-    pub group: Option<GroupId>,
+    pub group: Option<GroupLabels>,
 }
 
 /// Kinds of faults, by which an alert tells them apart.
@@ -66,6 +68,10 @@ pub enum FaultKind {
     SamplesLost,
     /// A replica lacks targets that another has.
     LackingTargets,
+    /// Sources of one group write to different paths or parameters, which may be two databases.
+    OtherDestination,
+    /// A node of the cluster is dead, or has never come.
+    NodeGone,
 }
 
 impl FaultKind {
@@ -91,6 +97,8 @@ impl FaultKind {
         FaultKind::ClockOff,
         FaultKind::SamplesLost,
         FaultKind::LackingTargets,
+        FaultKind::OtherDestination,
+        FaultKind::NodeGone,
     ];
 
     /// Label of the metric.
@@ -117,6 +125,8 @@ impl FaultKind {
             FaultKind::ClockOff => "clock_off",
             FaultKind::SamplesLost => "samples_lost",
             FaultKind::LackingTargets => "lacking_targets",
+            FaultKind::OtherDestination => "other_destination",
+            FaultKind::NodeGone => "node_gone",
         }
     }
 
@@ -125,7 +135,7 @@ impl FaultKind {
     }
 
     fn fault_in(self, group: &GroupState, text: String) -> Fault {
-        Fault { group: Some(group.id), ..self.fault(text) }
+        Fault { group: Some(group_labels(&group.name)), ..self.fault(text) }
     }
 }
 
@@ -188,7 +198,8 @@ impl AdminState {
     pub fn faults(&self) -> Vec<Fault> {
         let mut faults = self.unready_reasons();
         let (losses, at) = (self.ledgers.context.losses.all(), self.clock.unix_now());
-        let lost = losses.iter().filter_map(|loss| losses::fault(loss, at));
+        let own = losses.iter().filter(|it| it.node.is_none());
+        let lost = own.filter_map(|loss| losses::fault(loss, at));
         faults.extend(lost.map(|text| FaultKind::SamplesLost.fault(text)));
         let upstreams = self.upstreams.load();
         let queued = upstreams.endpoints.iter().filter_map(|it| missing_address(it));
@@ -201,6 +212,8 @@ impl AdminState {
         };
         faults.extend(of_cores(|it| &it.hold_dir_trouble).map(|it| FaultKind::HoldDir.fault(it)));
         faults.extend(of_cores(|it| &it.copies_trouble).map(|it| FaultKind::NoCopies.fault(it)));
+        let gone = self.peers.load().faults(self.clock.now());
+        faults.extend(gone.into_iter().map(|text| FaultKind::NodeGone.fault(text)));
         faults.extend(self.reloads.last().fault().map(|text| FaultKind::ConfigRefused.fault(text)));
         if !faults.iter().any(|fault| fault.kind == FaultKind::SlowHandover) {
             faults.extend(self.slow_handovers());
@@ -255,6 +268,13 @@ impl AdminState {
         faults.extend(each(&groups, OtherCredentials, |it| {
             group_faults::other_credentials(it, is_passed_on, now)
         }));
+        let mut paths = upstreams.endpoints.iter().map(|it| &it.route.target.path);
+        let is_path_passed_on = paths.any(|it| matches!(it, EndpointPath::Prefix(_)));
+        faults.extend(each(&groups, OtherDestination, |it| {
+            let is_merged =
+                self.ledgers.status(it).reads_since.is_some() || it.sources().all.len() > 1;
+            is_merged.then(|| group_faults::other_destinations(it, is_path_passed_on, now))?
+        }));
         faults.extend(each(&groups, ClockOff, |it| group_faults::clocks_off(it)));
         faults
     }
@@ -271,17 +291,22 @@ fn each<T: IntoIterator<Item = String>>(
     })
 }
 
-/// Texts for people: of each kind the first ones, and the number of the others.
-pub fn texts(faults: &[Fault]) -> Vec<String> {
-    let mut texts = Vec::new();
+/// Faults for people: of each kind the first ones, and the number of the others.
+pub fn shown(faults: &[Fault]) -> Vec<Fault> {
+    let mut all = Vec::new();
     for of_kind in faults.chunk_by(|one, next| one.kind == next.kind) {
         let (shown, others) = of_kind.split_at(of_kind.len().min(FAULTS_SHOWN_MAX));
-        texts.extend(shown.iter().map(|fault| plain(&fault.text).into_owned()));
-        if !others.is_empty() {
-            texts.push(format!("faults like the one before in other places: {}", others.len()));
-        }
+        all.extend(
+            shown.iter().map(|it| Fault { text: plain(&it.text).into_owned(), ..it.clone() }),
+        );
+        let text = || format!("faults like the one before in other places: {}", others.len());
+        all.extend(others.first().map(|it| it.kind.fault(text())));
     }
-    texts
+    all
+}
+
+pub fn texts(faults: &[Fault]) -> Vec<String> {
+    shown(faults).into_iter().map(|fault| fault.text).collect()
 }
 
 fn sorted(groups: &BTreeMap<GroupName, Arc<GroupState>>) -> Vec<&Arc<GroupState>> {

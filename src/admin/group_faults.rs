@@ -8,6 +8,7 @@ use crate::base::limits::HANDOVER_SLOW;
 use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
 use crate::base::time::Millis;
 use crate::election::clock_offset::clock_fault;
+use crate::election::destination_log::Difference;
 use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source_state::SourceState;
@@ -188,6 +189,49 @@ pub fn other_credentials(
             describe_sources(names),
             describe_sources(vec![source_name(&promoted.name)]),
             Vec::from_iter(headers).join(",")
+        )
+    })
+}
+
+/// Names sources whose URLs differ in something that reaches an endpoint. In a group with a name only the path and the
+/// parameters of known databases count: the name says that its sources are replicas.
+pub fn other_destinations(
+    group: &GroupState,
+    is_path_passed_on: bool,
+    now: Millis,
+) -> Option<String> {
+    let is_named = !group.seat_of.as_ref().unwrap_or(&group.name).group.is_empty();
+    let sources = group.sources();
+    let live =
+        sources.all.iter().filter(|it| group.view().role == NodeRole::Leader && !it.is_lost(now));
+    // A source that awaits its place may still get a seat of its own.
+    let placed = live.filter(|it| {
+        it.is_placed() || it.newest_sample().is_none() || group.view().is_promoted(it.id)
+    });
+    let all: Vec<_> = placed
+        .flat_map(|it| it.destinations.recent(now).into_iter().map(move |to| (it, to)))
+        .collect();
+    let first = all.iter().find(|(it, _)| group.view().is_promoted(it.id))?;
+    let (mut names, mut parts) = (vec![source_name(&first.0.name)], BTreeSet::new());
+    for (source, destination) in &all {
+        for difference in first.1.differences(destination) {
+            parts.insert(match difference {
+                Difference::Path if is_path_passed_on => "the path".to_owned(),
+                Difference::Database(name) => format!("'{name}'"),
+                Difference::Parameter(name) if !is_named => format!("'{}'", name.escape_debug()),
+                Difference::Path | Difference::Parameter(_) => continue,
+            });
+            names.push(source_name(&source.name));
+        }
+    }
+    (!parts.is_empty()).then(|| {
+        format!(
+            "in {} the URLs of {} differ in {}, and a series that they have in common is stored for only one of \
+             them (if these choose a database or a workspace, give each a highlander_group of its own; if they are \
+             replicas, give them the same URL, or the same highlander_group where a parameter only names the sender)",
+            describe_group(&group.name),
+            describe_sources(names),
+            Vec::from_iter(parts).join(" and ")
         )
     })
 }

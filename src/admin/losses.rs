@@ -57,5 +57,6 @@ pub fn json(loss: &Loss, now: UnixMillis) -> Value {
         "requests": loss.requests,
         "words": words,
         "examples": loss.examples,
+        "node": loss.node,
     })
 }

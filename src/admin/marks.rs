@@ -4,6 +4,7 @@
 //! here, and so have the same words.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
@@ -22,6 +23,20 @@ pub enum Severity {
     Wrong,
     /// Samples do not reach the storage.
     Missing,
+}
+
+impl Severity {
+    pub const ALL: [Severity; 4] =
+        [Severity::Well, Severity::Note, Severity::Wrong, Severity::Missing];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Well => "well",
+            Severity::Note => "note",
+            Severity::Wrong => "wrong",
+            Severity::Missing => "missing",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,10 +60,13 @@ impl Mark {
             NoCommonSeries => "the sources are no replicas",
             OddReplica => "the replicas differ",
             OtherCredentials => "credentials differ",
+            OtherDestination => "URLs differ",
             ClockOff => "a clock is off",
             LackingTargets => "a replica lacks targets",
             CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir
-            | NoCopies | ConfigRefused | NoLeader | NothingPromoted | SamplesLost => return None,
+            | NoCopies | NodeGone | ConfigRefused | NoLeader | NothingPromoted | SamplesLost => {
+                return None;
+            }
         };
         Some(Mark(Severity::Wrong, text))
     }
@@ -84,8 +102,12 @@ pub fn of_group(group: &GroupState, mut marks: Vec<Mark>, now: Millis) -> Vec<Ma
         NodeRole::Leader if !has_standby && !is_told => Some(Mark(Severity::Note, "no standby")),
         NodeRole::Leader | NodeRole::Relay(_) | NodeRole::Mirror => None,
     });
-    let is_refused = promoted.iter().any(|it| it.presence().refused);
-    marks.extend(is_refused.then_some(Mark(Severity::Wrong, "the promoted source gets 5xx")));
+    marks.extend(promoted.iter().find(|it| it.presence().refused).map(
+        |it| match it.is_throttled() {
+            true => Mark(Severity::Wrong, "the promoted source gets 429"),
+            false => Mark(Severity::Wrong, "the promoted source gets 5xx"),
+        },
+    ));
     marks.extend(group.operator_request().map(|_| Mark(Severity::Note, "a change is wanted")));
     marks.sort_by_key(|mark| Reverse(*mark));
     marks.dedup();
@@ -94,7 +116,7 @@ pub fn of_group(group: &GroupState, mut marks: Vec<Mark>, now: Millis) -> Vec<Ma
 
 /// `of_losses` also has the marks of losses whose group has no row.
 pub fn verdict(
-    rows: &[(&GroupState, Vec<Mark>)],
+    rows: &[(Arc<GroupState>, Vec<Mark>)],
     of_losses: Option<Mark>,
     has_faults: bool,
 ) -> Value {
@@ -112,12 +134,6 @@ pub fn verdict(
     }
 }
 
-fn worded(severity: Severity, text: &str) -> Value {
-    let severity = match severity {
-        Severity::Well => "well",
-        Severity::Note => "note",
-        Severity::Wrong => "wrong",
-        Severity::Missing => "missing",
-    };
-    json!({ "severity": severity, "text": text })
+pub fn worded(severity: Severity, text: &str) -> Value {
+    json!({ "severity": severity.name(), "text": text })
 }

@@ -309,11 +309,11 @@ fn samples(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     }
 }
 
-/// A loss of no known group has empty labels.
+/// A loss of no known group has empty labels. Other nodes have the metrics of theirs.
 fn losses(state: &AdminState, out: &mut Exposition) {
     let (losses, now) = (state.ledgers.context.losses.all(), state.clock.unix_now());
     let mut sums: BTreeMap<_, (u64, UnixMillis)> = BTreeMap::new();
-    for loss in losses {
+    for loss in losses.into_iter().filter(|it| it.node.is_none()) {
         let key = (loss.group.unwrap_or_default(), loss.cause);
         let (samples, last) = sums.entry(key).or_insert((0, UnixMillis::MIN));
         *samples = samples.saturating_add(loss.samples);

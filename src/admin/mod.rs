@@ -11,11 +11,15 @@ pub mod group_faults;
 mod losses;
 mod marks;
 pub mod metrics;
+mod overview;
+pub mod peers;
 pub mod reloads;
+pub mod reporter;
 pub mod state;
 pub mod status;
 pub mod status_page;
 pub mod stream;
+mod summary;
 mod waiting;
 
 use std::io::{self, Read as _, Write as _};

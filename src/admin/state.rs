@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use serde_json::Value;
 
+use crate::admin::peers::Peers;
 use crate::admin::reloads::ReloadHistory;
 use crate::base::text::is_hidden;
 use crate::base::time::{Millis, UnixMillis};
@@ -46,6 +47,7 @@ pub struct AdminState {
     pub reloads: ReloadHistory,
     /// `None` without a cluster.
     pub cluster: Option<Arc<ClusterHandle>>,
+    pub peers: ArcSwap<Peers>,
     pub clock: Clock,
     /// Start of the process.
     pub began_at: UnixMillis,
@@ -129,10 +131,20 @@ pub fn source_name(source: &SourceName) -> String {
     source.without_port()
 }
 
+const DEFAULT_GROUP: &str = "the default group";
+
+/// Takes the default group out of a sentence, for a page that has no other group.
+pub fn without_default_group(text: &str) -> String {
+    let phrases =
+        [" in {}", " of {}", "in {}, ", "in {} "].map(|it| it.replace("{}", DEFAULT_GROUP));
+    phrases.iter().fold(text.to_owned(), |text, phrase| text.replace(phrase, ""))
+}
+
 /// Names a group within a sentence.
 pub fn describe_group(group: &GroupName) -> String {
     match (&*group.tenant, &*group.group) {
-        ([], []) => "the group without a name".into(),
+        ([], []) => DEFAULT_GROUP.into(),
+        (tenant, []) => format!("tenant '{}'", lossy_text(tenant).escape_debug()),
         ([], group) => format!("group '{}'", lossy_text(group).escape_debug()),
         (tenant, group) => format!(
             "group '{}' of tenant '{}'",

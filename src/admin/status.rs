@@ -2,20 +2,23 @@
 //!
 //! Spans are milliseconds, and moments are milliseconds since 1970.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use crate::admin::marks::{self, Mark};
-use crate::admin::state::{AdminState, beat_age, group_labels, json_text, lossy_text, source_name};
+use crate::admin::marks::Mark;
+use crate::admin::overview::Overview;
+use crate::admin::state::{
+    AdminState, beat_age, group_labels, json_text, lossy_text, source_name, without_default_group,
+};
+use crate::admin::summary::Summary;
 use crate::admin::{completeness, faults, losses, waiting};
 use crate::base::time::Millis;
 use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
-use crate::election::source::{GroupId, Weight};
+use crate::election::source::{GroupName, Weight};
 use crate::election::source_state::SourceState;
 use crate::ledger::counts::SampleCounts;
 use crate::ledger::io::history::HandoverRecord;
@@ -24,32 +27,22 @@ use crate::runtime::metrics::AnswerClass;
 use crate::upstream::loss_list::Loss;
 
 pub fn document(state: &AdminState) -> String {
-    let all = state.groups.all();
-    let mut groups: Vec<&Arc<GroupState>> = all.values().collect();
-    groups.sort_by(|a, b| a.name.cmp(&b.name));
-    let (faults, losses, now) =
-        (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
-    let losses_of = losses::by_group(&losses);
-    let mut faults_of: BTreeMap<GroupId, Vec<Mark>> = BTreeMap::new();
-    for (group, mark) in faults.iter().filter_map(|it| it.group.zip(Mark::of_fault(it.kind))) {
-        faults_of.entry(group).or_default().push(mark);
-    }
-    let mark_of = |loss: &Loss| Mark::of_loss(loss).filter(|_| loss.is_present(now));
-    let mut rows = Vec::new();
-    let row = |group| {
-        let group: &Arc<GroupState> = group;
+    let (peers, now) = (state.peers.load(), state.clock.unix_now());
+    let others = peers.reports(state.clock.now());
+    let overview = Overview::of(state, &others);
+    let Overview { faults, losses, rows, .. } = &overview;
+    let losses_of = losses::by_group(losses);
+    let group = |(group, marks): &(Arc<GroupState>, Vec<Mark>)| {
         let losses = losses_of.get(&group_labels(&group.name)).map_or(&[][..], Vec::as_slice);
-        let mut marks = faults_of.remove(&group.id).unwrap_or_default();
-        marks.extend(losses.iter().filter_map(|it| mark_of(it)));
-        marks.extend(state.handover_under_way(group).map(|_| Mark::HANDOVER));
-        let marks = marks::of_group(group, marks, state.clock.now());
-        let json = group_json(state, group, &marks, losses);
-        rows.push((&**group, marks));
-        json
+        group_json(state, group, marks, losses)
     };
-    let groups: Value = groups.into_iter().map(row).collect();
-    let verdict =
-        marks::verdict(&rows, losses.iter().filter_map(mark_of).max(), !faults.is_empty());
+    let summary = Summary { own: &overview.report(state), others: &others };
+    let (mut verdict, mut wrong) = (summary.verdict(), summary.faults(faults::texts(faults)));
+    if rows.iter().all(|(group, _)| group.name == GroupName::default()) {
+        verdict["text"] =
+            without_default_group(verdict["text"].as_str().unwrap_or_default()).into();
+        wrong.iter_mut().for_each(|text| *text = without_default_group(text));
+    }
     let cores = state.cores.iter().map(|core| {
         json!({
             "core": core.index,
@@ -61,7 +54,8 @@ pub fn document(state: &AdminState) -> String {
     let cluster = state.cluster.as_ref().map(|cluster| {
         let others: Vec<String> = cluster.other_nodes().iter().map(ToString::to_string).collect();
         let pages = cluster.addresses().iter().map(|it| it.admin.to_string()).collect::<Value>();
-        json!({ "settled": cluster.is_settled(), "others": others, "pages": pages })
+        let unreported: Value = peers.unreported(state.clock.now()).map(|it| it.to_string()).collect();
+        json!({ "settled": cluster.is_settled(), "others": others, "pages": pages, "unreported": unreported })
     });
     let last = state.reloads.last();
     let mut document = json!({
@@ -70,7 +64,11 @@ pub fn document(state: &AdminState) -> String {
         "up": state.clock.now().0,
         "ready": state.unready_reasons().is_empty(),
         "verdict": verdict,
-        "wrong": faults::texts(&faults),
+        "wrong": wrong,
+        "missing": summary.missing(losses, now),
+        "samples": summary.samples(),
+        "filled": summary.filled(),
+        "trial": summary.is_trial(),
         "handovers": state.history.all().iter().rev().map(handover_json).collect::<Vec<_>>(),
         "endpoints": endpoints_json(state),
         "hold": { "bytes": state.memory.taken(), "limit": state.memory.budget() },
@@ -79,7 +77,7 @@ pub fn document(state: &AdminState) -> String {
         "cores": cores.collect::<Vec<_>>(),
     });
     // The macro would copy these.
-    document["groups"] = groups;
+    document["groups"] = rows.iter().map(group).collect();
     document["losses"] = losses.iter().map(|it| losses::json(it, now)).collect();
     json_text(&document)
 }
@@ -165,6 +163,7 @@ fn source_json(
         "connected": presence.connected,
         "in_flight": presence.in_flight,
         "refused": presence.refused,
+        "throttled": source.is_throttled(),
         "silence": was_heard.then(|| presence.silence(now).0),
         "lost_after": source.lost_after().map(|after| after.0),
         "patience_elsewhere": source.silence_max_elsewhere().0,
@@ -216,7 +215,8 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
     let of = |name: &str| upstreams.queues.iter().find(|it| it.endpoint == *name);
     let each = upstreams.endpoints.iter().map(|endpoint| {
         let (place, queue) = (endpoint.id.0, of(&endpoint.name));
-        let known = endpoint.addresses.now();
+        let known =
+            if endpoint.is_trial { Arc::default() } else { Arc::clone(&endpoint.addresses.now()) };
         let said = |class: &AnswerClass| {
             let count: u64 =
                 state.all_counters().map(|counters| counters.endpoint_answers(place, *class)).sum();

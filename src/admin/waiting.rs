@@ -55,7 +55,7 @@ pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String
     };
     let (place, remedy) = match place {
         WaitingPlace::Source => ("at the source, which tries again", String::new()),
-        WaitingPlace::Hold => ("in a hand-over", String::new()),
+        WaitingPlace::Hold => ("among the held requests", String::new()),
         WaitingPlace::Queue => (
             "at the front of the queue",
             format!(

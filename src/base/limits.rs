@@ -134,6 +134,8 @@ pub const UPSTREAM_IDLE: Millis = Millis(30_000);
 pub const TROUBLE_SHOWN: Millis = Millis(60_000);
 /// Stretches in the list of losses: one for each group of a full node. Beyond, the oldest is forgotten.
 pub const LOSSES_MAX: usize = 1_000;
+/// Pieces of status that wait to go to other nodes, or to be read. A node sends up to 100 at once, of 1 KiB each.
+pub const REPORTS_WAITING_MAX: usize = 4096;
 /// A loss counts as present for so long after its last sample, and the next one continues its stretch.
 pub const LOSS_PRESENT: Millis = Millis(90_000);
 /// A message about a bad value is cut to this. Messages about sane values are far shorter.

@@ -23,6 +23,19 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     plain.into()
 }
 
+/// Writes a number with a comma between each three digits.
+pub fn grouped(number: u64) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
+/// Writes a number with its noun, whose plural ends in s: `1 sample`, `1,200 samples`.
+pub fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
+}
+
 /// Leaves out the middle of a longer text. A message names its place at the front, and its reason at the end.
 pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use crossbeam::queue::ArrayQueue;
 
-use crate::base::limits::LEAD_TRANSFERS_MAX;
+use crate::base::limits::{LEAD_TRANSFERS_MAX, REPORTS_WAITING_MAX};
 use crate::cluster::node::NodeAddresses;
 use crate::election::source::GroupName;
 
@@ -19,6 +19,10 @@ pub struct ClusterHandle {
     addresses: ArcSwap<Vec<NodeAddresses>>,
     /// Groups that operators want other nodes to lead.
     lead_transfers: ArrayQueue<GroupName>,
+    /// Pieces of this node's status for the others. At the bound they are dropped: they come again.
+    pub own_reports: ArrayQueue<Vec<u8>>,
+    /// Pieces of the other nodes' status, by the address of their datagrams.
+    pub peer_reports: ArrayQueue<(SocketAddr, Vec<u8>)>,
 }
 
 impl Default for ClusterHandle {
@@ -29,6 +33,8 @@ impl Default for ClusterHandle {
             addresses,
             other_nodes: others,
             lead_transfers: ArrayQueue::new(LEAD_TRANSFERS_MAX),
+            own_reports: ArrayQueue::new(REPORTS_WAITING_MAX),
+            peer_reports: ArrayQueue::new(REPORTS_WAITING_MAX),
         }
     }
 }

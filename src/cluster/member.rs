@@ -83,6 +83,7 @@ pub struct ClusterMember {
     /// Reports of other nodes that nobody has taken yet.
     heard_sources: Vec<(Node, Vec<(SourceKey, Millis)>)>,
     addresses: BTreeMap<Node, NodeAddresses>,
+    reports: Vec<(Node, Vec<u8>)>,
     earlier_nodes: EarlierNodes,
     /// The last node that was asked for a leader.
     last_asked: Node,
@@ -125,6 +126,7 @@ impl ClusterMember {
             transfers_at: BTreeMap::new(),
             heard_sources: Vec::new(),
             addresses: BTreeMap::new(),
+            reports: Vec::new(),
             earlier_nodes: EarlierNodes::default(),
             last_asked: me,
             peers: Vec::new(),
@@ -215,6 +217,7 @@ impl ClusterMember {
                 self.transfers_at.entry(from).or_insert(peer);
             }
             ClusterMessage::HeardSources(from, sources) => self.heard_sources.push((from, sources)),
+            ClusterMessage::Report(from, bytes) => self.reports.push((from, bytes)),
             ClusterMessage::Settled(from) => self.leadership.on_settled(from, now),
             ClusterMessage::Addresses(from, addresses) => {
                 self.addresses.insert(from, addresses);
@@ -417,6 +420,15 @@ impl ClusterMember {
     pub fn announce_admin(&mut self, admin: SocketAddr) {
         let addresses = NodeAddresses { listen: self.settings.listen, admin };
         self.broadcast(&ClusterMessage::Addresses(self.me, addresses));
+    }
+
+    /// Sends a piece of this node's status to all others.
+    pub fn report(&mut self, bytes: Vec<u8>) {
+        self.broadcast(&ClusterMessage::Report(self.me, bytes));
+    }
+
+    pub fn take_reports(&mut self) -> Vec<(Node, Vec<u8>)> {
+        std::mem::take(&mut self.reports)
     }
 
     /// The addresses of the living nodes that have announced an admin listener.

@@ -62,6 +62,8 @@ pub enum ClusterMessage {
     HeardSources(Node, Vec<(SourceKey, Millis)>),
     /// The sender has just settled, and is about to claim the groups for which it comes first.
     Settled(Node),
+    /// A piece of the sender's status for the pages of the others. The cluster does not read it.
+    Report(Node, Vec<u8>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +78,8 @@ pub const MESSAGE_TAG_BYTES: usize = 1;
 pub const KEYS_PER_MESSAGE_MAX: usize = 64;
 /// Keys with their progress that fit into one message beside a node.
 pub const PROGRESS_PER_MESSAGE_MAX: usize = 32;
+/// Bytes of a report that fit into one message beside a node.
+pub const REPORT_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - LIST_HEAD_BYTES;
 /// Counters from this on are refused, see [`read_counter`].
 const COUNTER_LIMIT: u64 = 1 << 62;
 /// Most bytes beside a list of statuses.
@@ -198,6 +202,12 @@ impl ClusterMessage {
                 buf.put_u8(18);
                 put_node(from, &mut buf);
             }
+            ClusterMessage::Report(from, bytes) => {
+                buf.put_u8(19);
+                put_node(from, &mut buf);
+                buf.put_u16(list_length(bytes.len()));
+                buf.put_slice(bytes);
+            }
         }
         buf
     }
@@ -279,6 +289,10 @@ impl ClusterMessage {
                 ClusterMessage::HeardSources(read_node(&mut buf)?, read_list(&mut buf, source)?)
             }
             18 => ClusterMessage::Settled(read_node(&mut buf)?),
+            19 => {
+                let from = read_node(&mut buf)?;
+                ClusterMessage::Report(from, read_list(&mut buf, |buf| read_u8(buf))?)
+            }
             _ => return Err(CodecError::Unknown),
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }

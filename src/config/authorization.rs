@@ -15,6 +15,8 @@ const REFUSED_BASIC: &[RefusedKey] = &[
 const REFUSED_OTHER: &[RefusedKey] =
     &[("credentials_ref", "is not supported: use credentials_file")];
 
+const BEARER_KEYS: [&str; 2] = ["bearer_token", "bearer_token_file"];
+
 pub fn of_flags(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<Secret> {
     let password = match (&cli.remote_password, &cli.remote_password_file) {
         (Some(_), Some(_)) => {
@@ -74,7 +76,25 @@ pub fn of_section(
     if basic.is_some() && other.is_some() {
         section.fault("authorization", "excludes basic_auth: give one of them", faults);
     }
-    basic.or(other).flatten()
+    // Prometheus takes an empty token for none.
+    let key = BEARER_KEYS.into_iter().find(|key| section.has(key));
+    if let Some(key) = key.filter(|_| basic.is_some() || other.is_some()) {
+        section.fault(key, "excludes basic_auth and authorization: give one of them", faults);
+    }
+    basic.or(other).unwrap_or_else(|| of_bearer_token(section, key?, named, faults))
+}
+
+fn of_bearer_token(
+    section: &Section<'_>,
+    key: &str,
+    named: &NamedFiles,
+    faults: &mut Faults,
+) -> Option<Secret> {
+    let token = named.secret(section, BEARER_KEYS, faults)?;
+    if !super::headers::is_value(&token.0) {
+        section.fault(key, "holds what a header can't carry", faults);
+    }
+    Some(Secret(format!("Bearer {}", token.0)))
 }
 
 fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Option<Secret> {

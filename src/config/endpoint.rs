@@ -16,6 +16,8 @@ pub struct EndpointSetting {
     pub name: String,
     /// URL without its secrets, for logs.
     pub url: String,
+    /// `--remote none`.
+    pub is_trial: bool,
     /// Without the port.
     pub host: String,
     pub port: u16,
@@ -51,11 +53,26 @@ impl EndpointSetting {
         .located(url, place)
     }
 
+    /// Makes the endpoint of a trial. Its address is never used, and needs no look-up.
+    pub fn trial() -> EndpointSetting {
+        let (name, url, host) =
+            ("none".into(), "none (a trial: nothing is stored)".into(), "0.0.0.0".into());
+        EndpointSetting {
+            name,
+            url,
+            is_trial: true,
+            host,
+            authority: "none".into(),
+            ..EndpointSetting::nowhere()
+        }
+    }
+
     /// Stands in for an endpoint that could not be read.
     pub fn nowhere() -> EndpointSetting {
         EndpointSetting {
             name: String::new(),
             url: String::new(),
+            is_trial: false,
             host: String::new(),
             port: 0,
             authority: String::new(),

@@ -19,6 +19,8 @@ const BARE_BYTES_MIN: usize = 1024;
 pub struct Faults {
     /// Each with its line, 0 for flags.
     all: Vec<(usize, String)>,
+    /// Settings that are taken, and may not do what their writer expects.
+    pub warnings: Vec<String>,
     /// Some faults were left out.
     is_cut: bool,
     file: String,
@@ -71,6 +73,14 @@ impl Faults {
             Some(line) => (line, format!("{file}:{line}: {what}")),
             None => (0, format!("{file}: {what}")),
         });
+    }
+
+    /// Adds a warning about a line of the file.
+    pub fn warn(&mut self, line: usize, what: impl fmt::Display) {
+        if self.warnings.len() < CONFIG_FAULTS_MAX {
+            self.warnings
+                .push(format!("{}:{line}: {what}", self.file).replace(char::is_control, "?"));
+        }
     }
 
     /// Adds a fault of a flag, or of a path in the file.

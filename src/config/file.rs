@@ -10,7 +10,7 @@ use super::named_files::{NamedFiles, ReadText, read_text};
 use super::remote_write;
 use super::section::Section;
 use super::sources;
-use super::yaml::{self, YamlNode};
+use super::yaml::{self, YamlNode, YamlValue};
 use crate::base::limits::CONFIG_BYTES_MAX;
 use crate::base::time::Millis;
 use crate::cli::Cli;
@@ -56,6 +56,7 @@ impl ConfigFile {
         if let Some(root) = Section::open(&self.root, String::new(), faults) {
             keys::fill(cli, &root, &self.named, faults);
         }
+        warn_of_variables(&self.root, faults);
     }
 
     /// Returns the content, and the resolver for the files that it names.
@@ -79,8 +80,28 @@ impl ConfigFile {
     }
 
     fn node(&self, key: &str) -> Option<&YamlNode> {
-        let yaml::YamlValue::Map(pairs) = &self.root.value else { return None };
+        let YamlValue::Map(pairs) = &self.root.value else { return None };
         pairs.iter().find(|(name, _)| plain_key(&name.text) == key).map(|(_, node)| node)
+    }
+}
+
+/// Warns of each value with `${NAME}` or `$(NAME)`. Expanding it would change a password that holds these signs.
+fn warn_of_variables(node: &YamlNode, faults: &mut Faults) {
+    let is_variable = |rest: &str| {
+        let is_name = |sign: char| sign.is_ascii_alphanumeric() || sign == '_';
+        let name = rest.strip_prefix(['{', '(']).filter(|it| it.starts_with(is_name));
+        name.is_some_and(|it| it.trim_start_matches(is_name).starts_with(['}', ')', ':']))
+    };
+    match &node.value {
+        // The value may be a secret, so the warning does not show it.
+        YamlValue::Text(text) if text.split('$').skip(1).any(is_variable) => faults.warn(
+            node.line,
+            "a value looks like a variable, and is taken as it stands: nothing is expanded here. Put a secret into \
+             a file, and name that, as with password_file",
+        ),
+        YamlValue::Text(_) | YamlValue::Null => {}
+        YamlValue::List(items) => items.iter().for_each(|it| warn_of_variables(it, faults)),
+        YamlValue::Map(pairs) => pairs.iter().for_each(|(_, it)| warn_of_variables(it, faults)),
     }
 }
 

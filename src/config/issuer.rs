@@ -52,8 +52,10 @@ pub fn of_section(
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> Option<IssuerSetting> {
-    let mut given =
-        ["basic_auth", "authorization"].iter().chain(KEYS).filter(|key| endpoint.has(key));
+    let mut given = ["basic_auth", "authorization", "bearer_token", "bearer_token_file"]
+        .iter()
+        .chain(KEYS)
+        .filter(|key| endpoint.has(key));
     let first = given.next()?;
     for other in given.filter(|key| KEYS.contains(key)) {
         endpoint.fault(other, format_args!("excludes {first}: give one of them"), faults);

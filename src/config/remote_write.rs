@@ -1,7 +1,7 @@
 //! The `remote_write` section of the configuration file, written as in Prometheus.
 //!
-//! Prometheus settings that this program can't honour are refused with a reason, so that a copied
-//! section never does less than it says.
+//! A stanza can be moved here as it is. Keys that are the sender's business are taken with a warning. Those that
+//! would change the data are refused with a reason, so that a copied section never stores more than it says.
 
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;
@@ -23,6 +23,8 @@ const KEYS: &[&str] = &[
     "headers",
     "basic_auth",
     "authorization",
+    "bearer_token",
+    "bearer_token_file",
     "tls_config",
     "follow_redirects",
     "remote_timeout",
@@ -34,36 +36,31 @@ const KEYS: &[&str] = &[
 const AS_SENT: &str = "can't be honoured: requests go on as they were sent. Set it in the \
                        Prometheus that sends";
 
+/// Settings of how a Prometheus reads its WAL and what it puts into requests.
+const OF_SENDER: &[&str] = &[
+    "queue_config",
+    "metadata_config",
+    "protobuf_message",
+    "send_exemplars",
+    "send_native_histograms",
+    "failed_request_logging",
+    "round_robin_dns",
+];
+
 /// Settings that say what happens anyway.
 const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
     ("write_relabel_configs", &[]),
-    ("send_exemplars", &["true"]),
-    ("send_native_histograms", &["true"]),
-    ("failed_request_logging", &["false"]),
     ("convert_nhcb_to_classic", &["false"]),
     // Servers that speak HTTP/2 speak HTTP/1.1 too.
     ("enable_http2", &["true", "false"]),
-    ("round_robin_dns", &["false"]),
 ];
 
 const REFUSED: &[RefusedKey] = &[
     ("write_relabel_configs", AS_SENT),
-    ("metadata_config", AS_SENT),
-    ("protobuf_message", AS_SENT),
-    ("send_exemplars", AS_SENT),
-    ("send_native_histograms", AS_SENT),
     ("convert_nhcb_to_classic", AS_SENT),
-    (
-        "failed_request_logging",
-        "is about the log of Prometheus: the log here names what an endpoint refuses",
-    ),
-    ("queue_config", "is about the queue in Prometheus: use delivery: queued and queue"),
     ("google_iam", "is not supported: Google Cloud takes no remote write"),
-    ("bearer_token", "is not supported: use authorization with credentials"),
-    ("bearer_token_file", "is not supported: use authorization with a credentials_file"),
     ("http_headers", "is not supported: use headers"),
     ("enable_http2", "is neither true nor false"),
-    ("round_robin_dns", "can't be set: all addresses of a name are tried in turn"),
 ];
 
 /// `timeout` is for endpoints without one.
@@ -107,12 +104,22 @@ fn endpoint(
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> EndpointSetting {
-    let known =
-        [KEYS, issuer::KEYS, forward_proxy::KEYS, &section.keys_without_effect(WITHOUT_EFFECT)]
-            .concat();
+    let known = [
+        KEYS,
+        OF_SENDER,
+        issuer::KEYS,
+        forward_proxy::KEYS,
+        &section.keys_without_effect(WITHOUT_EFFECT),
+    ]
+    .concat();
     section.refuse_others(&known, REFUSED, faults);
+    warn_of_senders_keys(section, faults);
     let at = located(section, faults);
     let (delivery, out_of_order) = delivery(section, named, faults);
+    if let Some((key, _)) = section.pair("azuread").filter(|_| delivery != Delivery::Direct) {
+        let what = "Azure Monitor drops samples older than 20 minutes, so a longer backlog in this queue is lost there";
+        faults.warn(key.line, format_args!("{}: {what}", section.path("azuread")));
+    }
     let authorization = authorization::of_section(section, named, faults);
     let headers = headers(section, authorization.as_ref(), faults);
     let wait = section.text("remote_timeout", faults);
@@ -140,6 +147,15 @@ fn endpoint(
         out_of_order,
         ..at
     }
+}
+
+fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
+    let given: Vec<_> =
+        OF_SENDER.iter().filter_map(|key| Some((*key, section.pair(key)?.0.line))).collect();
+    let Some((first, line)) = given.iter().min_by_key(|(_, line)| line) else { return };
+    let others = given.iter().filter(|(key, _)| key != first).map(|(key, _)| format!(", {key}"));
+    let keys = section.path(first) + &others.collect::<String>();
+    faults.warn(*line, format_args!("{keys}: no effect here; the place for that is the remote_write entry of the Prometheus that sends"));
 }
 
 /// As in Prometheus, requests go to the path of the URL. Without a path, they keep their own.

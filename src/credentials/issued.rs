@@ -17,11 +17,22 @@ pub struct Issued<T> {
     pub value: T,
     /// `None`: it has no end.
     pub lifetime: Option<Millis>,
+    /// It is still used after its end, while there is no newer one. AWS goes on taking an instance's keys when its
+    /// metadata service fails.
+    pub outlives_its_end: bool,
 }
 
 impl<T> Issued<T> {
+    pub fn new(value: T, lifetime: Option<Millis>) -> Issued<T> {
+        Issued { value, lifetime, outlives_its_end: false }
+    }
+
     pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Issued<U> {
-        Issued { value: change(self.value), lifetime: self.lifetime }
+        Issued {
+            value: change(self.value),
+            lifetime: self.lifetime,
+            outlives_its_end: self.outlives_its_end,
+        }
     }
 }
 
@@ -41,7 +52,7 @@ pub fn token(body: &str, now: UnixMillis) -> Result<Issued<Secret>, &'static str
     let left = seconds("expires_in").filter(|it| *it != 0.0);
     let left = left.or_else(|| Some(seconds("expires_on")? - now.0 as f64 / 1000.0));
     let value = Secret(format!("{} {}", for_header(kind)?, for_header(token)?));
-    Ok(Issued { value, lifetime: left.map(|it| Millis((it * 1000.0) as u64)) })
+    Ok(Issued::new(value, left.map(|it| Millis((it * 1000.0) as u64))))
 }
 
 /// Reads the token endpoint from an OpenID configuration of Azure. Secrets go there, so it needs TLS.
@@ -67,7 +78,7 @@ pub fn aws_keys(body: &str, now: UnixMillis) -> Result<Issued<AwsKeys>, &'static
         .map(|it| parse_rfc3339(it).ok_or("answers with an Expiration that is no time"))
         .transpose()?;
     let left = |end: UnixMillis| Millis((end.0 - now.0).try_into().unwrap_or(0));
-    Ok(Issued { value, lifetime: end.map(left) })
+    Ok(Issued::new(value, end.map(left)))
 }
 
 pub fn keys(
@@ -137,7 +148,7 @@ mod tests {
                    <SessionToken>\n t </SessionToken><Expiration>1970-01-01T00:01:00.5Z</Expiration></C>";
         let json = r#"{"AccessKeyId":"a","SecretAccessKey":"s","Token":"t","Expiration":"1970-01-01T00:01:00.5Z"}"#;
         let expected =
-            keys("a", "s", Some("t")).map(|value| Issued { value, lifetime: Some(Millis(59_500)) });
+            keys("a", "s", Some("t")).map(|value| Issued::new(value, Some(Millis(59_500))));
         assert_eq!(
             [xml, json].map(|it| aws_keys(it, UnixMillis(500))),
             [expected.clone(), expected]

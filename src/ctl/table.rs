@@ -16,7 +16,8 @@ const LETTERS: &str = " .=+?x";
 pub fn status_text(document: &Value) -> String {
     let (mut out, now) = (String::new(), &document["now"]);
     let up = seconds(&document["up"]);
-    let _ = writeln!(out, "highlander {}, up for {up}", text(&document["version"]));
+    // A node of an earlier release has no such answer.
+    document["missing"]["text"].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
     match (&document["verdict"]["text"], list(&document["wrong"])) {
         // A node of an earlier release has no verdict.
         (Value::Null, []) => out.push_str("all is well\n"),
@@ -24,6 +25,15 @@ pub fn status_text(document: &Value) -> String {
         (verdict, _) => _ = writeln!(out, "{}", text(verdict)),
     }
     list(&document["wrong"]).iter().for_each(|it| _ = writeln!(out, "wrong: {}", text(it)));
+    for node in list(&document["cluster"]["unreported"]) {
+        let _ = writeln!(
+            out,
+            "node {} sends no report, so this does not cover the groups that it leads",
+            text(node)
+        );
+    }
+    let _ = writeln!(out, "\nhighlander {}, up for {up}", text(&document["version"]));
+    samples(document, &mut out);
     losses(list(&document["losses"]), now, &mut out);
     endpoints(list(&document["endpoints"]), &mut out);
     let mut groups: Vec<&Value> = list(&document["groups"]).iter().collect();
@@ -41,12 +51,28 @@ pub fn status_text(document: &Value) -> String {
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
         let _ = writeln!(out, "\nother nodes: {others}");
         for page in list(&document["cluster"]["pages"]) {
-            let _ = writeln!(out, "  its groups: highlander status --admin {}", text(page));
+            let _ = writeln!(out, "  its sources: highlander status --admin {}", text(page));
         }
     }
     let hold = &document["hold"];
     let _ = writeln!(out, "\nheld: {} of {}", bytes(&hold["bytes"]), bytes(&hold["limit"]));
     out
+}
+
+fn samples(document: &Value, out: &mut String) {
+    if document["trial"] == true {
+        out.push_str("This is a trial: nothing is stored.\n");
+    }
+    for part in ["samples", "filled"] {
+        document[part]["text"].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
+    }
+    let rows = list(&document["filled"]["most"]).iter().map(|it| {
+        let last = since(&document["now"], &it["last"]) + " ago";
+        [text(&it["name"]), called(it), text(&it["scrapes"]), last]
+    });
+    if rows.len() > 0 {
+        table(["target", "group", "scrapes", "last"], rows, out);
+    }
 }
 
 fn group(group: &Value, now: &Value, out: &mut String) {
@@ -131,6 +157,7 @@ fn losses(losses: &[Value], now: &Value, out: &mut String) {
         for unit in ["samples", "requests"].into_iter().filter(|unit| it[unit] != 0) {
             let _ = write!(out, ", {} {unit}", it[unit]);
         }
+        it["node"].as_str().iter().for_each(|node| _ = write!(out, ", on node {}", plain(node)));
         let _ = writeln!(out, "\n    {}", text(&it["words"]));
         list(&it["examples"]).iter().for_each(|it| _ = writeln!(out, "    such as {}", text(it)));
     }
@@ -190,7 +217,8 @@ fn handovers(handovers: &[Value], now: &Value, out: &mut String) {
 
 pub fn called(of: &Value) -> String {
     match (text(&of["tenant"]).as_str(), text(&of["group"]).as_str()) {
-        ("", "") => "group without a name".to_owned(),
+        ("", "") => "the default group".to_owned(),
+        (tenant, "") => format!("tenant '{tenant}'"),
         ("", group) => format!("group '{group}'"),
         (tenant, group) => format!("group '{group}' of tenant '{tenant}'"),
     }
@@ -257,7 +285,10 @@ mod tests {
     fn a_status_is_told_in_columns_and_nothing_in_it_moves_the_terminal() {
         let document = json!({
             "version": "1", "now": 100_000, "up": 3_600_000, "ready": true, "wrong": [],
-            "verdict": { "severity": "well", "text": "all is well" },
+            "verdict": { "severity": "well", "text": "all is well" }, "trial": true,
+            "missing": { "text": "Nothing is missing" }, "samples": { "text": "8 samples received." },
+            "filled": { "text": "Only a standby had 2 scrapes.",
+                "most": [{ "tenant": "", "group": "", "name": "node / h:9100", "scrapes": 2, "last": 95_000 }] },
             "losses": [{ "tenant": "", "group": "g", "cause": "rejected", "from": 10_000, "to": 20_000,
                 "samples": 5, "requests": 0, "words": "endpoint 'e' answers 400: \u{202e}", "examples": ["{a=\"b\"}"] }],
             "groups": [{
@@ -281,8 +312,15 @@ mod tests {
             "cluster": { "settled": true, "others": [] },
         });
         let expected = "\
-highlander 1, up for 1h0m0s
+Nothing is missing
 all is well
+
+highlander 1, up for 1h0m0s
+This is a trial: nothing is stored.
+8 samples received.
+Only a standby had 2 scrapes.
+  target         group              scrapes  last
+  node / h:9100  the default group  2        5.0s ago
 
 losses, 1 of 1
   group 'g': rejected, from 1m30s ago to 1m20s ago, 5 samples

@@ -11,12 +11,14 @@
 //! * [`seats`]: the places of sources that are no replicas of each other; [`replica_notes`]: what is odd
 //!   about the others.
 //! * [`credential_log`]: sources whose credentials differ, which may be two tenants.
+//! * [`destination_log`]: sources whose URLs differ, which may name two databases.
 //! * [`refusals`]: requests that were answered 503.
 //! * [`seat_history`], [`lost_standby`]: faults of a group that only its past tells.
 
 pub mod clock_offset;
 pub mod credential_log;
 pub mod delivery_marks;
+pub mod destination_log;
 pub mod expiry;
 pub mod group_state;
 pub mod group_view;

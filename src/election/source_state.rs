@@ -13,6 +13,7 @@ use crossbeam::utils::CachePadded;
 use crate::base::limits::PROMOTION_RESERVED;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::credential_log::CredentialLog;
+use crate::election::destination_log::DestinationLog;
 use crate::election::expiry::Presence;
 use crate::election::group_view::HeardSource;
 use crate::election::inherited::InheritedSource;
@@ -39,6 +40,7 @@ pub struct SourceState {
     /// The source's requests that were answered 503.
     pub refusals: RefusalLog,
     pub credentials: CredentialLog,
+    pub destinations: DestinationLog,
     pub mirror: MirrorState,
     /// Number of its connections, over all cores; or [`FORGOTTEN`].
     attached: AtomicU32,
@@ -77,7 +79,7 @@ struct CoreTraces {
     last_heard: AtomicU64,
     requests: AtomicU64,
     in_flight: AtomicU32,
-    /// Time of the last answer, times two, plus one if the source has to try again.
+    /// Time of the last answer times four, plus its [`AnswerEffect`].
     last_answer_stamp: AtomicU64,
     /// The newest sample that was read; 0 if none was.
     newest_sample: AtomicI64,
@@ -106,12 +108,15 @@ pub enum AnswerEffect {
     Done,
     /// The source waits, and sends the request again.
     Retry,
+    /// The endpoint has answered 429. Some sources retry.
+    Throttled,
 }
 
 impl AnswerEffect {
     pub fn of_status(status: u16) -> AnswerEffect {
         match status {
-            429 | 500.. => AnswerEffect::Retry,
+            429 => AnswerEffect::Throttled,
+            500.. => AnswerEffect::Retry,
             _ => AnswerEffect::Done,
         }
     }
@@ -130,6 +135,7 @@ impl SourceState {
             name,
             refusals: RefusalLog::default(),
             credentials: CredentialLog::default(),
+            destinations: DestinationLog::default(),
             mirror: MirrorState::default(),
             attached: AtomicU32::new(0),
             is_behind_balancer: AtomicBool::new(false),
@@ -232,9 +238,16 @@ impl SourceState {
     }
 
     pub fn on_answered(&self, core: usize, now: Millis, answered: AnswerEffect) {
-        let stamp = now.0 * 2 + u64::from(answered == AnswerEffect::Retry);
+        let stamp = now.0 * 4 + answered as u64;
         // Relaxed: time and kind are one number, so they can't be seen apart.
         self.cores[core].last_answer_stamp.store(stamp, Ordering::Relaxed);
+    }
+
+    /// True if its last answer was a 429.
+    pub fn is_throttled(&self) -> bool {
+        // Relaxed: see `on_answered`.
+        let last = self.cores.iter().map(|core| core.last_answer_stamp.load(Ordering::Relaxed));
+        last.max().is_some_and(|stamp| stamp % 4 == AnswerEffect::Throttled as u64)
     }
 
     /// True if it is known which seat it belongs to.
@@ -462,14 +475,14 @@ impl SourceState {
         Presence {
             last_heard: last_heard.max(expected),
             granted_silence: granted,
-            last_answered: Millis(last_answer / 2),
+            last_answered: Millis(last_answer / 4),
             connected: !matches!(self.attached.load(Ordering::Relaxed), 0 | FORGOTTEN)
                 || self.is_behind_balancer.load(Ordering::Relaxed)
                 || self.has_ended_connection.load(Ordering::Relaxed),
             ends_connections: false,
             may_reconnect: false,
             in_flight: self.cores.iter().any(|core| core.in_flight.load(Ordering::Relaxed) > 0),
-            refused: last_answer % 2 == 1,
+            refused: last_answer % 4 != AnswerEffect::Done as u64,
         }
     }
 }

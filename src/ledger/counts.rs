@@ -31,3 +31,24 @@ impl SampleCounts {
         ]
     }
 }
+
+/// The samples of all sources of a group, also of forgotten ones, while this node has led it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupCounts {
+    /// Samples that still wait count when they end.
+    pub received: u64,
+    pub stored: u64,
+    pub covered: u64,
+}
+
+impl GroupCounts {
+    /// Adds the growth of one source's counts.
+    pub fn add(&mut self, before: &SampleCounts, now: &SampleCounts) {
+        let ended = |it: &SampleCounts| {
+            it.stored + it.covered + it.missed().iter().map(|(_, count)| count).sum::<u64>()
+        };
+        self.received += ended(now).saturating_sub(ended(before));
+        self.stored += now.stored.saturating_sub(before.stored);
+        self.covered += now.covered.saturating_sub(before.covered);
+    }
+}

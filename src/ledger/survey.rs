@@ -16,6 +16,8 @@ use crate::wire::remote_write::samples::Kind;
 
 /// The odd targets of a source that are named.
 const WORST_MAX: usize = 5;
+/// The targets with filled scrapes that are named.
+pub const FILLED_NAMED_MAX: usize = 10;
 /// A large table is counted in so many steps, and a small one at so many entries a step.
 const COUNT_STEPS: usize = 30;
 const COUNTED_AT_ONCE_MIN: usize = 256;
@@ -69,9 +71,28 @@ pub struct OddTarget {
     pub had_by: SourceId,
 }
 
+/// The good scrapes that only a standby had.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FilledScrapes {
+    pub count: u64,
+    /// The number of their targets that have not ended.
+    pub targets: usize,
+    /// The targets with the most of them, in that order.
+    pub most: Vec<FilledTarget>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilledTarget {
+    /// `None` until the target's next `up` has come.
+    pub name: Option<Arc<str>>,
+    pub scrapes: u32,
+    pub last: i64,
+}
+
 #[derive(Debug, Default)]
 pub struct Survey {
     pub sources: BTreeMap<SourceId, SourceSurvey>,
+    pub filled: FilledScrapes,
     /// The entries of the table that the count under way has seen, and its sums by slot.
     counted: usize,
     counts: Vec<SeriesCount>,
@@ -99,6 +120,7 @@ impl Survey {
         self.rested += 1;
         if self.rested * TARGETS_PER_STEP >= targets.iter_mut().len() {
             self.rested = 0;
+            self.filled = count_filled(targets);
             for slot in live {
                 let count = count_targets(targets, sources, slot);
                 self.sources.entry(sources[slot].id).or_default().targets = count;
@@ -122,6 +144,20 @@ impl Survey {
 /// Returns whether a live source may still bring the round after a sample of this time.
 fn is_current(sources: &Sources, source: Slot, time: i64, step: i64) -> bool {
     sources[source].is_live && !sources[source].has_passed(horizon(time + 2 * step, step))
+}
+
+fn count_filled(targets: &mut Targets) -> FilledScrapes {
+    let mut filled = FilledScrapes { count: targets.filled_scrapes, ..FilledScrapes::default() };
+    for target in targets.iter_mut() {
+        let Some((scrapes, last)) = target.filled_scrapes else { continue };
+        filled.targets += 1;
+        let place = filled.most.partition_point(|it| it.scrapes >= scrapes);
+        if place < FILLED_NAMED_MAX {
+            filled.most.truncate(FILLED_NAMED_MAX - 1);
+            filled.most.insert(place, FilledTarget { name: target.name.clone(), scrapes, last });
+        }
+    }
+    filled
 }
 
 fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> TargetCount {

@@ -57,6 +57,8 @@ pub struct Target {
     /// One for each `up`, or a single one of all series if the target has none.
     pub scrapes: Vec<Scrapes>,
     pub fills: Option<Fills>,
+    /// The number of good scrapes that a standby has filled in, and the time of the last.
+    pub filled_scrapes: Option<(u32, i64)>,
     pub name: Option<Arc<str>>,
     /// An operator may ask for it, so it needs a name.
     pub is_odd: bool,
@@ -79,6 +81,8 @@ pub struct Targets {
     /// A standby's good scrapes of targets that the promoted source did not reach.
     stand_ins: VecDeque<Stamp>,
     names: usize,
+    /// The good scrapes that standbys have filled in, also of targets that have ended.
+    pub filled_scrapes: u64,
     /// Logs beyond those that [`TARGET_BYTES`] includes, at the last sweep.
     more_logs: usize,
     /// The samples of a target come in a row, and mostly have the same times.
@@ -335,8 +339,18 @@ impl Targets {
     }
 
     /// A standby's sample of this time was stored in place of the promoted source's.
-    pub fn on_filled(&mut self, scope: Scope, lacked_by: Slot, time: i64) {
+    pub fn on_filled(
+        &mut self,
+        scope: Scope,
+        (series, kind, time): (SeriesIndex, Kind, i64),
+        lacked_by: Slot,
+    ) {
         let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
+        if kind == Kind::Value && target.scrapes.iter().any(|it| it.up == series) {
+            let before = target.filled_scrapes.map_or(0, |(count, _)| count);
+            (target.filled_scrapes, target.is_odd) = (Some((before.saturating_add(1), time)), true);
+            self.filled_scrapes += 1;
+        }
         let before = target.fills.filter(|it| it.lacked_by == lacked_by);
         let fills = before.unwrap_or(Fills { lacked_by, minutes: 0, since: time });
         target.fills = Some(Fills { minutes: fills.minutes | 1, ..fills });

@@ -343,7 +343,7 @@ impl EndpointResult {
     fn grade(&self) -> Grade {
         match &self.answer {
             Ok(None) => Grade::Stored,
-            Ok(Some((_, answer))) => Grade::Answered(WriteStatus::of(answer.status)),
+            Ok(Some((conn, answer))) => Grade::Answered(exchange::write_status(conn, answer)),
             // In doubt, the ledger would try these for ever.
             Err(Refusal::QueueTooSmall | Refusal::Head(_) | Refusal::EndpointTakesVersion1) => {
                 Grade::Answered(WriteStatus::Rejected)

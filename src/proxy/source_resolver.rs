@@ -528,6 +528,7 @@ impl SourceResolver {
         }
         if payload == Payload::RemoteWrite {
             source.on_remote_write();
+            source.destinations.on_request(&self.target, now);
             source.credentials.on_request(self.credentials.fingerprints(), now);
         }
         self.decide(payload)

@@ -161,6 +161,7 @@ impl EndpointRegistry {
             id: self.id_of(&setting.name)?,
             edition: Edition(self.editions),
             name: setting.name.clone(),
+            is_trial: setting.is_trial,
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
             way_out,

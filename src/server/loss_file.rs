@@ -14,9 +14,8 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use serde_json::{Value, json};
 
 use crate::base::limits::STATE_WRITE_DEADLINE;
-use crate::base::time::UnixMillis;
 use crate::runtime::log::Log;
-use crate::upstream::loss_list::{Loss, LossCause, LossList};
+use crate::upstream::loss_list::{Loss, LossList};
 
 const NAME: &str = "losses.json";
 const VERSION: u64 = 1;
@@ -79,36 +78,14 @@ fn write(path: &Path, losses: &[Loss]) -> io::Result<()> {
 }
 
 fn encode(losses: &[Loss]) -> String {
-    let one = |it: &Loss| {
-        json!({
-            "group": it.group, "cause": it.cause.name(), "endpoint": it.endpoint, "from": it.from.0,
-            "to": it.to.0, "samples": it.samples, "requests": it.requests, "words": it.words,
-            "examples": it.examples, "noted": it.noted.map(|noted| noted.0),
-        })
-    };
-    json!({ "version": VERSION, "losses": losses.iter().map(one).collect::<Value>() }).to_string()
+    json!({ "version": VERSION, "losses": losses.iter().map(Loss::to_json).collect::<Value>() })
+        .to_string()
 }
 
 fn parse(bytes: &[u8]) -> Option<Vec<Loss>> {
     let file: Value =
         serde_json::from_slice(bytes).ok().filter(|it: &Value| it["version"] == VERSION)?;
-    let text = |value: &Value| value.as_str().map(str::to_owned);
-    let time = |value: &Value| value.as_i64().map(UnixMillis);
-    let one = |it: &Value| {
-        Some(Loss {
-            group: text(&it["group"][0]).zip(text(&it["group"][1])),
-            cause: LossCause::ALL.into_iter().find(|cause| it["cause"] == cause.name())?,
-            endpoint: text(&it["endpoint"]),
-            from: time(&it["from"])?,
-            to: time(&it["to"])?,
-            samples: it["samples"].as_u64()?,
-            requests: it["requests"].as_u64()?,
-            words: text(&it["words"])?,
-            examples: it["examples"].as_array()?.iter().filter_map(text).collect(),
-            noted: time(&it["noted"]),
-        })
-    };
-    file["losses"].as_array()?.iter().map(one).collect()
+    file["losses"].as_array()?.iter().map(Loss::from_json).collect()
 }
 
 #[cfg(test)]

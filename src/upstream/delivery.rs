@@ -10,12 +10,13 @@
 use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::time::Millis;
 use crate::upstream::conn::UpstreamConn;
-use crate::upstream::exchange::{self, SendResult, answer_text, answer_words};
-use crate::upstream::formats::{RequestFormats, WriteResult};
+use crate::upstream::exchange::{self, SendResult, answer_text, answer_words, write_status};
+use crate::upstream::formats::{RequestFormats, WriteResult, refuses_version};
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
 use crate::wire::http::answer::{self, AnswerHead, WriteStatus};
 use crate::wire::remote_write::invalid_series::{self, Repaired};
+use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The end of one try.
@@ -32,8 +33,8 @@ impl Delivery {
 
     /// Returns whether a request that its caller has sent as it is needs [`Delivery::resume`].
     #[inline]
-    pub fn is_unfinished(answer: &AnswerHead) -> bool {
-        answer.status >= 400
+    pub fn is_unfinished(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+        write_status(conn, answer) != WriteStatus::Taken || refuses_version(protocol, conn, answer)
     }
 
     /// Goes on with a request in snappy that its caller has sent as it is.
@@ -46,13 +47,19 @@ impl Delivery {
     }
 
     async fn after(request: &WriteRequest, to: Recipient<'_>, result: WriteResult) -> Delivery {
-        match result {
+        let delivery = match result {
             // Boxed: the usual way must not get longer for it.
             Ok(Some((conn, answer))) if answer.status >= 500 => {
                 Box::pin(Delivery::without_invalid_series(request, to, conn, answer)).await
             }
             result => Delivery { result, invalid_samples: 0 },
+        };
+        match &delivery.result {
+            Ok(Some((conn, answer))) => exchange::log_answer(to.context, to.id, conn, answer),
+            Ok(None) => exchange::log_taken(to.context, to.id),
+            Err(_) => {}
         }
+        delivery
     }
 
     async fn without_invalid_series(
@@ -95,7 +102,7 @@ impl Delivery {
     /// `None`: there is no answer.
     pub fn status(&self) -> Option<WriteStatus> {
         let answer = self.result.as_ref().ok()?.as_ref();
-        Some(answer.map_or(WriteStatus::Taken, |(_, answer)| WriteStatus::of(answer.status)))
+        Some(answer.map_or(WriteStatus::Taken, |(conn, answer)| write_status(conn, answer)))
     }
 
     /// Returns the endpoint's behaviour, as in "answers 503: no ingester" or "can't be reached".

@@ -18,6 +18,7 @@ use crate::upstream::conn::{ConnPool, Destination, Edition, EndpointId};
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::LossList;
 use crate::upstream::redirect_servers::Redirects;
+use crate::upstream::refusal_streak::RefusalStreak;
 use crate::upstream::waiting::WaitingRequests;
 use crate::upstream::way_out::WayOut;
 use crate::wire::http::rewrite::Route;
@@ -29,6 +30,8 @@ pub struct Endpoint {
     pub edition: Edition,
     /// Name in the log and in metrics.
     pub name: String,
+    /// `--remote none`: it takes everything, and nothing is sent.
+    pub is_trial: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
     pub credentials: Option<CredentialKeeper>,
@@ -73,6 +76,7 @@ pub struct AnswerHistory {
     pub waiting: WaitingRequests,
     pub invalid_series_lines: LinePause,
     pub rejection_lines: LinePause,
+    pub refusals: RefusalStreak,
 }
 
 /// Limits log lines about a loss that each scrape may bring again. Holds the time of the next one.
@@ -225,6 +229,7 @@ mod tests {
         let log = Log::start(Level::Error, Format::Text).expect("a thread");
         let endpoint = |number, edition, seconds: u64| {
             Arc::new(Endpoint {
+                is_trial: false,
                 id: EndpointId(number),
                 edition: Edition(edition),
                 name: number.to_string(),

@@ -25,7 +25,9 @@ use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn, dial};
 use crate::upstream::endpoint::{Endpoint, SendContext};
 use crate::upstream::way_out::WayOut;
-use crate::wire::http::answer::{self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod};
+use crate::wire::http::answer::{
+    self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus,
+};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::rewrite::Route;
@@ -633,7 +635,57 @@ async fn read_body(
 
 /// Returns the status and the beginning of the body in one line, as in "answers 400: out of order".
 pub fn answer_words(conn: &UpstreamConn, answer: &AnswerHead) -> String {
-    format!("answers {}: {}", answer.status, answer_text(conn, answer))
+    let remedy = if is_dropped_by_ha_tracker(conn, answer) { HA_TRACKER_REMEDY } else { "" };
+    format!("answers {}: {}{remedy}", answer.status, answer_text(conn, answer))
+}
+
+/// The status with which a storage may have dropped the request.
+pub const ACCEPTED: u16 = 202;
+
+const HA_TRACKER_REMEDY: &str = " (the storage elects a replica itself, and has stored nothing of this one: name \
+                                 its replica label, such as __replica__, in --replica-labels)";
+
+/// Returns the meaning of an answer to remote write, after [`await_words`].
+#[inline]
+pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
+    match is_dropped_by_ha_tracker(conn, answer) {
+        true => WriteStatus::Rejected,
+        false => WriteStatus::of(answer.status),
+    }
+}
+
+/// Mimir, Cortex and Amazon answer 202 to a replica that they have not elected. Other storages answer it to all.
+#[inline]
+fn is_dropped_by_ha_tracker(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+    // Earlier releases of Cortex write "mach".
+    answer.status == ACCEPTED && answer_text(conn, answer).contains("replicas did not ma")
+}
+
+/// Logs when an endpoint begins to refuse remote write with a status, and when it stops.
+#[inline]
+pub fn log_answer(
+    context: &SendContext<'_>,
+    id: EndpointId,
+    conn: &UpstreamConn,
+    answer: &AnswerHead,
+) {
+    let Endpoint { name, history, .. } = context.endpoints.of(id);
+    if write_status(conn, answer) == WriteStatus::Taken {
+        log_taken(context, id);
+    } else if history.refusals.on_refused(answer.status, context.now()) {
+        let words = answer_words(conn, answer);
+        context.log.warn(&format!("endpoint '{name}' refuses requests: it {words}"));
+    }
+}
+
+#[inline]
+pub fn log_taken(context: &SendContext<'_>, id: EndpointId) {
+    let Endpoint { name, history, .. } = context.endpoints.of(id);
+    if let Some((count, span)) = history.refusals.on_taken(|| context.now()) {
+        let line =
+            format!("endpoint '{name}' takes requests again: it has refused {count} within {span}");
+        context.log.info(&line);
+    }
 }
 
 /// Returns the beginning of an answer's body in one line.

@@ -1,7 +1,7 @@
 //! Remote write in zstd or in version 2.0, on its way to endpoints that may take neither.
 //!
 //! An endpoint refuses zstd with 415, or with 400 where it never looks at the encoding. It refuses 2.0
-//! with 415, or with a 2xx that counts nothing: such a storage reads the request as an empty one of 1.0.
+//! with 415, or with a 400 or a 2xx that counts nothing: such a storage reads the request as an empty one of 1.0.
 //! The request then goes to it again in snappy or in 1.0, and so do later ones without being asked.
 //!
 //! The source does not see the refusal. Most senders would drop the data, a queue has answered its source
@@ -9,16 +9,17 @@
 
 use std::cell::OnceCell;
 
-use crate::runtime::metrics::Counter;
+use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::exchange::{self, SendError, SendResult};
+use crate::upstream::exchange::{self, SendError, SendResult, write_status};
 use crate::upstream::recipient::Recipient;
 use crate::wire::http::answer::{AnswerHead, WriteStatus, has_written_counts};
 use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+const BAD_REQUEST: u16 = 400;
 const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
 
 /// An endpoint's answer for the source. `None`: the endpoint has taken the request in a form whose
@@ -41,6 +42,10 @@ impl<'r> RequestFormats<'r> {
 
     /// Sends the request in a format that the endpoint takes.
     pub async fn send(&self, to: Recipient<'_>) -> WriteResult {
+        if to.endpoint().is_trial {
+            to.context.counters.add_endpoint_answer(to.id.0, AnswerClass::of_status(204), None);
+            return Ok(None);
+        }
         let refusal = &to.endpoint().history.version_2_refusal;
         if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
             match self.send_version_1(to).await? {
@@ -66,24 +71,34 @@ impl<'r> RequestFormats<'r> {
         conn: UpstreamConn,
         answer: AnswerHead,
     ) -> WriteResult {
-        if !refuses_version(self.request.protocol(), &conn, &answer) {
+        // A 400 may also be about the samples. Then 1.0 changes nothing.
+        let is_certain = answer.status != BAD_REQUEST;
+        if !refuses_version(self.request.protocol(), &conn, &answer)
+            || !is_certain && self.version_1(to).is_none()
+        {
             return Ok(Some((conn, answer)));
         }
         exchange::discard(to.context, conn, &answer);
+        let sent = self.send_version_1(to).await;
         let Endpoint { name, history, .. } = to.endpoint();
-        if history.version_2_refusal.begin(to.context.now()) {
+        if (is_certain || matches!(sent, Ok(None)))
+            && history.version_2_refusal.begin(to.context.now())
+        {
             let line = format!("endpoint '{name}' does not take remote write 2.0, and gets 1.0");
             to.context.log.info(&line);
         }
-        self.send_version_1(to).await
+        sent
+    }
+
+    fn version_1(&self, to: Recipient<'_>) -> Option<&WriteRequest> {
+        let write = || self.request.in_version_1(to.context.decoded_bytes_max).ok();
+        self.in_version_1.get_or_init(write).as_ref()
     }
 
     async fn send_version_1(&self, to: Recipient<'_>) -> WriteResult {
-        let write = || self.request.in_version_1(to.context.decoded_bytes_max).ok();
-        let request = self.in_version_1.get_or_init(write).as_ref();
-        let request = request.ok_or(SendError::NotConvertible)?;
+        let request = self.version_1(to).ok_or(SendError::NotConvertible)?;
         let (conn, answer) = to.send_again(request, Counter::Downgraded).await?;
-        if WriteStatus::of(answer.status) != WriteStatus::Taken {
+        if write_status(&conn, &answer) != WriteStatus::Taken {
             return Ok(Some((conn, answer)));
         }
         // Without counts in its answer, a sender of 2.0 takes everything for failed.
@@ -101,7 +116,7 @@ impl<'r> RequestFormats<'r> {
             return to.send_again(in_snappy, Counter::Reencoded).await;
         }
         let (conn, answer) = to.send(self.request).await?;
-        if !matches!(answer.status, 400 | UNSUPPORTED_MEDIA_TYPE) {
+        if !matches!(answer.status, BAD_REQUEST | UNSUPPORTED_MEDIA_TYPE) {
             return Ok((conn, answer));
         }
         let Some(in_snappy) = in_snappy() else { return Ok((conn, answer)) };
@@ -118,12 +133,12 @@ impl<'r> RequestFormats<'r> {
     }
 }
 
-/// Returns whether an answer means that the endpoint does not know the request's version.
+/// Returns whether an answer may mean that the endpoint does not know the request's version.
 #[inline]
 pub fn refuses_version(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
     protocol == Protocol::V2
-        && match answer.status {
-            200..=299 => !has_written_counts(conn.head_of(answer)),
-            status => status == UNSUPPORTED_MEDIA_TYPE,
+        && match (answer.status, write_status(conn, answer)) {
+            (BAD_REQUEST, _) | (_, WriteStatus::Taken) => !has_written_counts(conn.head_of(answer)),
+            (status, _) => status == UNSUPPORTED_MEDIA_TYPE,
         }
 }

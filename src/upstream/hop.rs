@@ -97,6 +97,7 @@ impl Hop<'_> {
                 && !keeper.is_denial_final(outgoing.head(), &lease, context.now())
             {
                 trouble.note(context.now(), || exchange::answer_words(&conn, &answer));
+                exchange::log_answer(context, self.endpoint, &conn, &answer);
                 exchange::discard(context, conn, &answer);
                 return Err(SendError::NoCredentials);
             }

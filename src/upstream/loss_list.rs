@@ -5,6 +5,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use serde_json::{Value, json};
+
 use crate::base::limits::{LOSS_PRESENT, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
@@ -76,13 +78,69 @@ pub struct Loss {
     pub examples: Vec<String>,
     /// The last time at which the stretch grew. `None`: a silence that lasts.
     pub noted: Option<UnixMillis>,
+    /// The time at which the stretch was listed. With group, cause and endpoint it names the stretch on all nodes.
+    pub listed: UnixMillis,
+    /// The node that has told of it. `None`: it is this node's own.
+    pub node: Option<String>,
 }
 
 impl Loss {
     pub fn new(cause: LossCause, words: String, now: UnixMillis) -> Loss {
-        let (group, endpoint, examples, samples, requests) = Default::default();
-        let (from, to, noted) = (now, now, Some(now));
-        Loss { group, cause, endpoint, from, to, samples, requests, words, examples, noted }
+        let (group, endpoint, examples, samples, requests, node) = Default::default();
+        let (from, to, noted, listed) = (now, now, Some(now), now);
+        Loss {
+            group,
+            cause,
+            endpoint,
+            from,
+            to,
+            samples,
+            requests,
+            words,
+            examples,
+            noted,
+            listed,
+            node,
+        }
+    }
+
+    /// Returns the form in which the file of losses and other nodes get it.
+    pub fn to_json(&self) -> Value {
+        let mut json = json!({
+            "group": self.group, "cause": self.cause.name(), "endpoint": self.endpoint, "from": self.from.0,
+            "to": self.to.0, "samples": self.samples, "requests": self.requests, "words": self.words,
+            "examples": self.examples, "noted": self.noted.map(|noted| noted.0),
+        });
+        if self.listed != self.from {
+            json["listed"] = self.listed.0.into();
+        }
+        if let Some(node) = &self.node {
+            json["node"] = node.as_str().into();
+        }
+        json
+    }
+
+    pub fn from_json(json: &Value) -> Option<Loss> {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let time = |value: &Value| value.as_i64().map(UnixMillis);
+        Some(Loss {
+            group: text(&json["group"][0]).zip(text(&json["group"][1])),
+            cause: LossCause::ALL.into_iter().find(|cause| json["cause"] == cause.name())?,
+            endpoint: text(&json["endpoint"]),
+            from: time(&json["from"])?,
+            to: time(&json["to"])?,
+            samples: json["samples"].as_u64()?,
+            requests: json["requests"].as_u64()?,
+            words: text(&json["words"])?,
+            examples: json["examples"].as_array()?.iter().filter_map(text).collect(),
+            noted: time(&json["noted"]),
+            listed: time(&json["listed"]).or(time(&json["from"]))?,
+            node: text(&json["node"]),
+        })
+    }
+
+    fn is_of_same_kind(&self, other: &Loss) -> bool {
+        self.cause == other.cause && self.group == other.group && self.endpoint == other.endpoint
     }
 
     /// Sets the times of the samples. A wrong clock must not put a loss into the future.
@@ -185,6 +243,21 @@ impl LossList {
         });
     }
 
+    /// Takes a stretch that another node knows, unless this list has it as far.
+    pub fn on_reported(&self, loss: Loss) {
+        if self.stretches.load().place_for(&loss).is_none() {
+            return;
+        }
+        self.stretches.update(|list| {
+            let Some((known, place)) = list.place_for(&loss) else { return };
+            let known = known.and_then(|at| list.all.remove(at));
+            let node = known.map_or_else(|| loss.node.clone(), |it| it.node.clone());
+            list.all.insert(place.min(list.all.len()), Arc::new(Loss { node, ..loss.clone() }));
+            list.all.truncate(LOSSES_MAX);
+            list.changes += 1;
+        });
+    }
+
     /// Takes the stretches of an earlier process, in the order of [`LossList::all`].
     pub fn restore(&self, earlier: Vec<Loss>) {
         self.stretches.update(|list| {
@@ -205,18 +278,27 @@ impl LossList {
 }
 
 impl Stretches {
+    /// Returns the place of a reported stretch's earlier state, and its new place. `None`: it is no news.
+    fn place_for(&self, loss: &Loss) -> Option<(Option<usize>, usize)> {
+        let known =
+            self.all.iter().position(|it| it.listed == loss.listed && it.is_of_same_kind(loss));
+        let extent = |it: &Loss| (it.noted, it.samples, it.requests);
+        let is_older = |it: &Arc<Loss>| it.noted.is_some() && it.noted < loss.noted;
+        let place = self.all.iter().position(is_older).unwrap_or(self.all.len());
+        let is_news = known.map_or(place < LOSSES_MAX, |at| extent(&self.all[at]) < extent(loss));
+        is_news.then_some((known, place))
+    }
+
     fn add(&mut self, mut loss: Loss) {
         let now = loss.noted.unwrap_or(loss.to);
-        let is_same = |it: &Loss| {
-            it.cause == loss.cause && it.group == loss.group && it.endpoint == loss.endpoint
-        };
+        let is_same = |it: &Loss| it.node.is_none() && it.is_of_same_kind(&loss);
         let place = self.all.iter().position(|it| is_same(it) && it.is_present(now));
         let examples = std::mem::take(&mut loss.examples);
         if let Some(before) = place.and_then(|place| self.all.remove(place)) {
             (loss.from, loss.to) = (loss.from.min(before.from), loss.to.max(before.to));
             loss.samples = loss.samples.saturating_add(before.samples);
             loss.requests = loss.requests.saturating_add(before.requests);
-            loss.examples.clone_from(&before.examples);
+            (loss.examples, loss.listed) = (before.examples.clone(), before.listed);
         }
         loss.add_examples(&examples);
         self.all.truncate(LOSSES_MAX - 1);
@@ -248,6 +330,28 @@ mod tests {
             (&all[1].words[..], &all[1].examples.join(" ")[..]),
             ("answers 400: 4", "up1 up2 up3")
         );
+    }
+
+    #[test]
+    fn a_stretch_of_another_node_is_listed_once_as_far_as_it_has_grown() {
+        let (leader, other) = (LossList::default(), LossList::default());
+        let mut reports = Vec::new();
+        for at in [1, 2, 3] {
+            leader.add(rejected("a", at));
+            reports.extend(Loss::from_json(&leader.all()[0].to_json()));
+        }
+        let mut tell = |list: &LossList, at: usize| {
+            reports[at].node = Some("peer".into());
+            list.on_reported(reports[at].clone());
+        };
+        [0, 2, 1, 2].into_iter().for_each(|at| tell(&other, at));
+        tell(&leader, 2);
+        other.add(rejected("a", 4));
+        let listed = |list: &LossList| -> Vec<_> {
+            list.all().iter().map(|it| (it.samples, it.node.is_some())).collect()
+        };
+        assert_eq!(listed(&leader), [(30, false)]);
+        assert_eq!((listed(&other), other.changes()), (vec![(10, false), (30, true)], 3));
     }
 
     #[test]

@@ -23,5 +23,6 @@ pub mod recipient;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;
+pub mod refusal_streak;
 pub mod waiting;
 pub mod way_out;

@@ -15,7 +15,7 @@ use crate::upstream::exchange::{
 };
 use crate::upstream::hop::{Hop, send};
 use crate::upstream::redirect_servers::RedirectServer;
-use crate::wire::http::answer::AnswerHead;
+use crate::wire::http::answer::{AnswerHead, WriteStatus};
 use crate::wire::http::redirect::{
     Credentials, HOPS_MAX, location, may_know_credentials, next_url, redirected_head,
 };
@@ -36,8 +36,10 @@ pub async fn send_write(
         let followed = follow(context, slot, endpoint, may_send, &outgoing, (conn, answer));
         (conn, answer) = Box::pin(followed).await?;
     }
-    if answer.status >= 400 {
+    if answer.status >= 400 || answer.status == exchange::ACCEPTED {
         Box::pin(await_words(context, slot, &mut conn, &answer)).await;
+    }
+    if exchange::write_status(&conn, &answer) != WriteStatus::Taken {
         let trouble = &context.endpoints.of(endpoint).trouble;
         trouble.note(context.now(), || answer_words(&conn, &answer));
     }

@@ -24,7 +24,7 @@ pub struct Waiting {
 pub enum WaitingPlace {
     /// The source has got a 5xx, and keeps the request.
     Source,
-    /// The request was held, and a hand-over replays it.
+    /// The request was held, and the ledger sends it.
     Hold,
     /// The request is at the front of a queue.
     Queue,

@@ -11,7 +11,7 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 22] = [
+const ORDER: [&str; 23] = [
     "base",
     "wire",
     "runtime",
@@ -32,6 +32,7 @@ const ORDER: [&str; 22] = [
     "server",
     "ctl",
     "demo",
+    "verify",
     "lib",
     "main",
 ];

@@ -66,6 +66,28 @@ fn every_bad_file_has_all_its_faults_reported_with_their_lines() {
 }
 
 #[test]
+fn a_stanza_moves_as_it_is_with_a_line_for_the_senders_keys_and_one_for_a_variable() {
+    let folder = crate::support::Folder::new();
+    let stanza = "remote_write:\n- url: http://a/w\n  bearer_token: geheim-${TOKEN}\n  send_exemplars: false\n  \
+                  queue_config: {max_shards: 9}\n  metadata_config: {send: false}\n  headers: {A: '$5 {b}'}\n";
+    fs::write(folder.0.join("h.yml"), stanza).expect("a new file");
+    let output = run(&folder.0, &["check", "h.yml"]);
+    let warned = stderr(&output);
+    let lines: Vec<&str> = warned.lines().collect();
+    assert!(output.status.success() && lines.len() == 2 && !warned.contains("geheim"), "{warned}");
+    assert!(lines[0].starts_with("h.yml:3: a value looks like a variable"), "{warned}");
+    assert!(lines[1].starts_with(
+        "h.yml:4: remote_write[0].send_exemplars, queue_config, metadata_config: no effect"
+    ));
+    let endpoints = highlander::config::file::parse(stanza.as_bytes(), |_| Ok(String::new()))
+        .expect("it is good");
+    assert_eq!(
+        endpoints[0].authorization.as_ref().map(|it| &*it.0),
+        Some("Bearer geheim-${TOKEN}")
+    );
+}
+
+#[test]
 fn cut_or_changed_anywhere_a_file_is_read_or_refused_in_single_lines() {
     let mut count = 0;
     let mut parse = |bytes: &[u8]| {

@@ -22,3 +22,4 @@ mod proxy;
 mod released;
 mod sample_log;
 mod support;
+mod verify;

@@ -224,7 +224,14 @@ fn install(system: &System) {
         let link = format!("/usr/share/doc/highlander/{file} -> dist/{file}\n");
         assert!(held.contains(&link), "{held}");
     }
-    assert!(held.contains("/usr/share/man/man1/highlander.1.gz\n"), "{held}");
+    for file in [
+        "man1/highlander.1.gz",
+        "completions/highlander",
+        "completions/_highlander",
+        "/highlander.fish",
+    ] {
+        assert!(held.contains(&format!("{file}\n")), "{held}");
+    }
     assert!(held.lines().all(|line| line.contains(" root/root ")), "{held}");
     system.run(&["systemctl", "--quiet", "enable", "highlander"]);
 }

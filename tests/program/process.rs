@@ -26,7 +26,8 @@ impl Program {
     /// Like [`Program::start`], with a command that becomes the program.
     pub fn start_by(mut command: Command, remote: &str, args: &[&str]) -> (Program, SocketAddr) {
         let mut child = command
-            .args(["-l", "127.0.0.1:0", "-r", remote])
+            .args(["-l", "127.0.0.1:0"])
+            .args(["-r", remote].iter().filter(|_| !remote.is_empty()))
             .args(args)
             .stderr(Stdio::piped())
             .spawn()

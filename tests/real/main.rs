@@ -55,6 +55,8 @@ mod storage;
 mod storage_down;
 mod tap;
 mod target;
+mod trial;
 mod twin;
 mod verdict;
+mod verify;
 mod versions;

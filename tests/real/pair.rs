@@ -1,11 +1,15 @@
 //! Two replicas of a group before one storage, their failures, and the checks of the storage that
 //! must hold after each.
 
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
+
 use crate::prometheus::{Batches, Edition, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, arrived};
+use crate::storage::Storage;
 use crate::target::now_ms;
 use crate::verdict::{ADDED, Expected, Replicas, Verdict};
 
@@ -163,6 +167,32 @@ impl Pair {
                 assert_eq!(foreign, 0, "samples that replica {} has not", setup.replica);
             }
         }
+    }
+
+    /// Runs `highlander verify` on a storage, for the time from the first election until `to_ms`. Both replicas have to run.
+    pub fn verify(&self, storage: &Storage, selector: &str, to_ms: i64) -> (Option<i32>, Value) {
+        let url = |port| format!("http://127.0.0.1:{port}");
+        let [from, to] = [self.promoted_ms, to_ms].map(|ms| (ms / 1000).to_string());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
+        command.args(["verify", "--json", "--match", selector, "--from", &from, "--to", &to]);
+        command.args(["--storage", &url(storage.port())]);
+        [HEAVY, LIGHT]
+            .into_iter()
+            .for_each(|it| _ = command.args(["--replica", &url(self.replica(it).port())]));
+        let output = command.output().expect("it was built");
+        (
+            output.status.code(),
+            serde_json::from_slice(&output.stdout).expect(&String::from_utf8_lossy(&output.stderr)),
+        )
+    }
+
+    /// Asserts that `highlander verify` finds nothing until `to_ms`, which [`Pair::assert_whole`] has waited for.
+    pub fn assert_verified(&self, to_ms: i64) {
+        let (code, result) = self.verify(&self.stage.storage, "{job=\"load\"}", to_ms);
+        assert!(
+            code == Some(0) && result["stored_samples"].as_u64() > Some(SERIES as u64),
+            "{result:#}"
+        );
     }
 
     /// Asserts that the log has exactly these lines of the election, given by a part of each.

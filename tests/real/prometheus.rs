@@ -251,6 +251,10 @@ impl Prometheus {
         series
     }
 
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
     /// The sum of one of its own metrics over all labels.
     pub fn metric(&self, name: &str) -> f64 {
         let page = http::get(self.port, "/metrics").expect("its own metrics");

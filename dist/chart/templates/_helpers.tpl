@@ -1,6 +1,8 @@
 {{/* Name of all objects: the release's, unless that says nothing of this chart. */}}
 {{- define "highlander.name" -}}
-{{- if contains .Chart.Name .Release.Name -}}
+{{- if .Values.fullnameOverride -}}
+{{- .Values.fullnameOverride | trunc 50 | trimSuffix "-" -}}
+{{- else if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 50 | trimSuffix "-" -}}
 {{- else -}}
 {{- printf "%s-%s" .Release.Name .Chart.Name | trunc 50 | trimSuffix "-" -}}
@@ -35,12 +37,18 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $name := include "highlander.name" . -}}
 {{- $any := ternary "[::]" "0.0.0.0" (eq (toString .Values.ipFamily) "IPv6") -}}
 {{- $config := dict
-  "remote_write" .Values.remoteWrite
   "listen" (print $any ":9091")
   "admin" (print $any ":9092")
   "hold_memory" .Values.holdMemory
   "hold_dir" "/var/lib/highlander/hold"
   "shutdown_timeout" "30s" -}}
+{{- $endpoints := dict -}}
+{{- include "highlander.endpoints" (list . $endpoints) -}}
+{{- if .Values.trial -}}
+{{- $_ := set $config "remote" "none" -}}
+{{- else -}}
+{{- $_ := set $config "remote_write" $endpoints.list -}}
+{{- end -}}
 {{- /* Helm reads a bare `off` as false. The default is left out, for images that lack the key. */ -}}
 {{- if eq (toString .Values.merge) "false" -}}
 {{- $_ := set $config "merge" "off" -}}
@@ -63,5 +71,23 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if gt $replicas 2 -}}
 {{- $_ := set $config "cluster_size" $replicas -}}
 {{- end -}}
-{{- mergeOverwrite $config (deepCopy .Values.config) | toYaml -}}
+{{- $config = mergeOverwrite $config (deepCopy .Values.config) -}}
+{{- with dig "limits" "memory" "" (.Values.resources | default dict) -}}
+{{- $hold := include "highlander.bytes" (list $config.hold_memory 1024) | float64 -}}
+{{- if gt $hold (include "highlander.bytes" (list . 1000) | float64) -}}
+{{- fail (printf "holdMemory %v is above resources.limits.memory %v: the pod would be killed when an outage fills it" $config.hold_memory .) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $config -}}
+{{- end -}}
+
+{{/* Takes a size, and the step of its unit if that has no `i`: 1000 for Kubernetes, 1024 for the program. */}}
+{{- define "highlander.bytes" -}}
+{{- $text := index . 0 | toString | lower -}}
+{{- $step := ternary 1024 (index . 1) (contains "i" $text) -}}
+{{- $bytes := regexFind "^[0-9.]+(e[+]?[0-9]+)?" $text | float64 -}}
+{{- range until (get (dict "k" 1 "m" 2 "g" 3 "t" 4) (regexFind "[kmgt]" $text) | int) -}}
+{{- $bytes = mulf $bytes $step -}}
+{{- end -}}
+{{- $bytes -}}
 {{- end -}}

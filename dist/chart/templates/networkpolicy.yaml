@@ -19,6 +19,9 @@ spec:
     - ports:
         - {port: admin, protocol: TCP}
       from:
+        - podSelector: {}
+        {{- with .Values.networkPolicy.monitoringNamespace }}
         - namespaceSelector:
-            matchLabels: {kubernetes.io/metadata.name: {{ .Values.networkPolicy.monitoringNamespace }}}
+            matchLabels: {kubernetes.io/metadata.name: {{ quote . }}}
+        {{- end }}
 {{- end }}

@@ -21,6 +21,10 @@ metadata:
   name: {{ include "highlander.name" . }}
   labels: {{- include "highlander.labels" . | nindent 4 }}
 spec:
+  {{- $type := dig "type" "ClusterIP" (.Values.service | default dict) }}
+  {{- if ne $type "ClusterIP" }}
+  type: {{ $type }}
+  {{- end }}
   selector: {{- include "highlander.selector" . | nindent 4 }}
   ports:
     - {name: data, port: 9091, targetPort: data}

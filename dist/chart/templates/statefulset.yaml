@@ -4,6 +4,9 @@
 {{- if eq (toString .Values.openShift) "auto" }}
 {{- $is_open_shift = .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
 {{- end }}
+{{- $endpoints := dict }}
+{{- include "highlander.endpoints" (list . $endpoints) }}
+{{- $secrets := .Values.trial | default false | ternary list $endpoints.sources }}
 {{- $resources := deepCopy (.Values.resources | default dict) }}
 {{- if and (not .Values.persistence.size) .Values.persistence.ephemeralSize (not (dig "limits" "ephemeral-storage" "" $resources)) }}
 {{- $resources = merge $resources (dict "requests" (dict "ephemeral-storage" .Values.persistence.ephemeralSize)) }}
@@ -63,18 +66,30 @@ spec:
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "highlander.selector" . | fromYaml)) }}
-      {{- if ne (toString .Values.podAntiAffinity) "none" }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq (toString .Values.podAntiAffinity) "soft" }}
-          preferredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list (dict "weight" 100 "podAffinityTerm" $apart)) | nindent 12 }}
-          {{- else }}
-          requiredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list $apart) | nindent 12 }}
-          {{- end }}
+      {{- $affinity := dict }}
+      {{- if eq (toString .Values.podAntiAffinity) "soft" }}
+      {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $apart))) }}
+      {{- else if ne (toString .Values.podAntiAffinity) "none" }}
+      {{- $_ := set $affinity "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $apart)) }}
+      {{- end }}
+      {{- range $kind, $rules := .Values.affinity }}
+      {{- $_ := set $affinity $kind $rules }}
+      {{- end }}
+      {{- with $affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{- toYaml (hasKey . "labelSelector" | ternary . (merge (dict "labelSelector" $apart.labelSelector) .)) | nindent 10 }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . }}
       {{- end }}
       containers:
         - name: highlander
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
           {{- if ne .Values.image.pullPolicy "IfNotPresent" }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- end }}
@@ -98,7 +113,7 @@ spec:
             - {name: data, containerPort: 9091}
             - {name: admin, containerPort: 9092}
             - {name: gossip, containerPort: 6746, protocol: UDP}
-          # The admin listener answers only when the held requests have been read. This allows ten minutes.
+          # An earlier image answers only when it has read the held requests. This allows ten minutes.
           startupProbe:
             httpGet: {path: /-/healthy, port: admin}
             periodSeconds: 2
@@ -121,6 +136,9 @@ spec:
             {{- if $is_cluster }}
             - {name: keys, mountPath: /etc/highlander-keys, readOnly: true}
             {{- end }}
+            {{- if $secrets }}
+            - {name: secrets, mountPath: /etc/highlander-secrets, readOnly: true}
+            {{- end }}
             {{- if .Values.persistence.size }}
             - {name: data, mountPath: /var/lib/highlander}
             {{- else }}
@@ -142,6 +160,12 @@ spec:
         {{- if $is_cluster }}
         - name: keys
           secret: {secretName: {{ include "highlander.secret" . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with $secrets }}
+        - name: secrets
+          projected:
+            defaultMode: 0440
+            sources: {{- toYaml . | nindent 14 }}
         {{- end }}
         {{- if not .Values.persistence.size }}
         - name: hold

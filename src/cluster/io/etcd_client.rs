@@ -238,7 +238,7 @@ impl From<EtcdAnswerError> for HostError {
     }
 }
 
-fn tls_config(tls: &EtcdTls) -> io::Result<TlsConfig> {
+pub fn tls_config(tls: &EtcdTls) -> io::Result<TlsConfig> {
     let roots = match &tls.ca_file {
         Some(file) => certificates(file)?,
         None => system_certificates()?,

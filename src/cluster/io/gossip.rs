@@ -157,6 +157,7 @@ impl GossipThread {
             {
                 log.error("there are more nodes than --cluster-size says: nobody gets a lease");
             }
+            exchange_reports(&mut member, &handle);
             let changes = member.take_changes();
             if !changes.is_empty() {
                 sync.on_members(now);
@@ -177,11 +178,19 @@ impl GossipThread {
                 let _ = say_left.try_send(());
             }
         }
+        exchange_reports(&mut member, &handle);
         member.announce_leave(clock.now());
         socket.send(member.take_datagrams());
         if let Some(lease_sync) = lease_sync {
             lease_sync.stop();
         }
+    }
+}
+
+fn exchange_reports(member: &mut ClusterMember, handle: &ClusterHandle) {
+    std::iter::from_fn(|| handle.own_reports.pop()).for_each(|bytes| member.report(bytes));
+    for (node, bytes) in member.take_reports() {
+        let _ = handle.peer_reports.push((node.address, bytes));
     }
 }
 

@@ -223,8 +223,8 @@ impl Chain<'_> {
         let role = role.map_err(|fault| {
             format!("no keys are set up, and the instance's service {}{before}", fault.words)
         })?;
-        self.client
-            .ask(&Question { url: &format!("{url}{role}"), headers, ..local() }, issued::aws_keys)
+        let question = Question { url: &format!("{url}{role}"), headers, ..local() };
+        Ok(Issued { outlives_its_end: true, ..self.client.ask(&question, issued::aws_keys)? })
     }
 
     fn of_web_identity(&self, file: &str, role: &Role<'_>) -> Found {
@@ -296,7 +296,7 @@ fn regional_sts(region: &str, uses_fips: bool) -> String {
 fn lasting(access_key: &str, secret_key: &str, token: Option<&str>) -> Found {
     let keys =
         issued::keys(access_key, secret_key, token).map_err(|why| format!("the set-up {why}"))?;
-    Ok(Issued { value: keys, lifetime: None })
+    Ok(Issued::new(keys, None))
 }
 
 fn value<'p>(profile: &'p Profile, key: &str) -> Option<&'p str> {

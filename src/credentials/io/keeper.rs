@@ -50,6 +50,7 @@ pub struct Lease {
     pub credential: Credential,
     asked: Millis,
     used_until: Millis,
+    outlives_its_end: bool,
 }
 
 struct Fetcher {
@@ -86,7 +87,7 @@ impl CredentialKeeper {
     }
 
     pub fn lease(&self, now: Millis) -> Option<Arc<Lease>> {
-        self.shared.current.load_full().filter(|it| now < it.used_until)
+        self.shared.current.load_full().filter(|it| now < it.used_until || it.outlives_its_end)
     }
 
     /// Returns whether the issuer has yet to answer for the first time.
@@ -156,13 +157,13 @@ impl Fetcher {
     fn renew(&mut self) -> Option<Millis> {
         let asked = self.clock.now();
         let fetched = self.fetch().and_then(|it| match it.lifetime {
-            Some(Millis(0)) => {
+            Some(Millis(0)) if !it.outlives_its_end => {
                 Err("the issuer's credential has ended already: is the clock right?".into())
             }
             Some(_) | None => Ok(it),
         });
         let name = &self.endpoint;
-        let Issued { value: credential, lifetime } = match fetched {
+        let Issued { value: credential, lifetime, outlives_its_end } = match fetched {
             Ok(issued) => issued,
             Err(IssuerFault { words, .. }) => {
                 // The words differ each time, by the ids of requests.
@@ -174,11 +175,17 @@ impl Fetcher {
         };
         let life = lifetime.unwrap_or(Millis(u64::MAX));
         let used_until = asked.after(life.since(Millis(life.0 / 5).min(MARGIN_MAX)));
-        self.shared.current.store(Some(Arc::new(Lease { credential, asked, used_until })));
+        self.shared.current.store(Some(Arc::new(Lease {
+            credential,
+            asked,
+            used_until,
+            outlives_its_end,
+        })));
         if self.shared.fault.swap(None).is_some() {
             self.log.info(&format!("endpoint '{name}' has credentials again"));
         }
-        Some(asked.after(Millis(life.0 / 2).min(RENEWED_AT_LEAST_EVERY)).since(self.clock.now()))
+        let pause = if life == Millis(0) { PAUSE_MAX } else { Millis(life.0 / 2) };
+        Some(asked.after(pause.min(RENEWED_AT_LEAST_EVERY)).since(self.clock.now()))
     }
 
     fn fetch(&mut self) -> Result<Issued<Credential>, IssuerFault> {

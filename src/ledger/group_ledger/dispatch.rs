@@ -316,7 +316,8 @@ impl Ledger {
         let is_filled = !self.sources.is_promoted(sample.source());
         if is_filled && answer == Answer::Stored {
             let promoted = self.sources[sample.source()].replicas[0];
-            self.targets.on_filled(self.held[link].scope, promoted, time);
+            let HeldSample { scope, kind, .. } = self.held[link];
+            self.targets.on_filled(scope, (index, kind, time), promoted);
         }
         if let Answer::Throttled { .. } = answer {
             self.missed.throttled.add(time, (self.held[link.request].id, link.place));

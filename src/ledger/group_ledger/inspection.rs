@@ -8,7 +8,7 @@ use crate::election::source::SourceId;
 use crate::ledger::missed::ListedMisses;
 use crate::ledger::rule::{Duty, Next};
 use crate::ledger::series::{Flight, Stamp};
-use crate::ledger::survey::SourceSurvey;
+use crate::ledger::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::targets::Scope;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -47,6 +47,11 @@ impl Ledger {
     pub fn survey(&mut self) -> &BTreeMap<SourceId, SourceSurvey> {
         self.survey.step(&self.table, &mut self.targets, &self.sources);
         &self.survey.sources
+    }
+
+    /// Returns the state of the last [survey](Ledger::survey).
+    pub fn filled_scrapes(&self) -> &FilledScrapes {
+        &self.survey.filled
     }
 
     /// Returns the places of the last request's samples whose targets need a name.

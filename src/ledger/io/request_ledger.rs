@@ -24,7 +24,7 @@ use crate::election::mirror_state::Reach;
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::clocks::Clocks;
-use crate::ledger::counts::SampleCounts;
+use crate::ledger::counts::{GroupCounts, SampleCounts};
 use crate::ledger::group_ledger::transfer::TableExport;
 use crate::ledger::group_ledger::{
     Admission, Answer, Batch, Ledger, LedgerSettings, Patience, Room,
@@ -43,7 +43,7 @@ use crate::ledger::io::shard_series::ShardSeries;
 use crate::ledger::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::rule::{Duty, Floor};
 use crate::ledger::sources::Slot;
-use crate::ledger::survey::SourceSurvey;
+use crate::ledger::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::timeline::Timeline;
 use crate::queue::settings::OutOfOrder;
 use crate::upstream::loss_list::Loss;
@@ -77,6 +77,8 @@ pub struct LedgerStatus {
     pub counts: BTreeMap<SourceId, SampleCounts>,
     /// The live sources, while this node leads the group and reads its requests.
     pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
+    pub totals: GroupCounts,
+    pub filled: Arc<FilledScrapes>,
     pub timeline: Arc<Timeline>,
     pub handovers: Vec<HandoverUnderWay>,
     /// The endpoints' last answer was a refusal.
@@ -199,6 +201,8 @@ struct Transfer {
 #[derive(Debug, Default)]
 struct Reports {
     survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
+    totals: GroupCounts,
+    filled: Arc<FilledScrapes>,
     timeline: Arc<Timeline>,
     /// The requests and counts of each source at the last report.
     last: BTreeMap<SourceId, (u64, SampleCounts)>,

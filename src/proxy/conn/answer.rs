@@ -42,7 +42,7 @@ impl SourceConn {
         self.resolver.on_answered(effect);
         self.count(requests, bytes, body_bytes);
         // The leader counts refusals of what was relayed to it.
-        if requests == Counter::Forwarded && effect == AnswerEffect::Retry {
+        if requests == Counter::Forwarded && effect != AnswerEffect::Done {
             self.core.handle.counters.add(Counter::EndpointRefused, 1);
         }
         let framing = framing_for(&answer, request.version);

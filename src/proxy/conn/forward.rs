@@ -15,7 +15,8 @@ use crate::runtime::buffers::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
-use crate::upstream::exchange::{OutgoingRequest, SendResult};
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::exchange::{OutgoingRequest, SendResult, log_taken};
 use crate::upstream::hop;
 use crate::upstream::redirect;
 use crate::wire::http::head::{Framing, Persistence};
@@ -48,7 +49,9 @@ impl SourceConn {
         request: &InboundRequest,
         body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
-        let Some((first, _)) = request.config.first else {
+        let first =
+            request.config.first.filter(|(id, _)| !request.config.endpoints.of(*id).is_trial);
+        let Some((first, _)) = first else {
             return Err(Refusal::RemoteWriteOnly.into());
         };
         // The other endpoints would miss its samples.
@@ -79,8 +82,10 @@ impl SourceConn {
         // A request in zstd may have to be written again in snappy, and one of 2.0 in 1.0. An operator's
         // search needs a copy too.
         let goes_as_it_is = |(id, _): &(EndpointId, _)| {
-            let refusal = &request.config.endpoints.of(*id).history.version_2_refusal;
-            Encoding::of(self.content(&body)) == Encoding::Snappy
+            let Endpoint { history, is_trial, .. } = request.config.endpoints.of(*id);
+            let refusal = &history.version_2_refusal;
+            !is_trial
+                && Encoding::of(self.content(&body)) == Encoding::Snappy
                 && (protocol == Protocol::V1 || !refusal.is_on(self.core.just_now()))
                 && !self.core.ledgers.context.searches.is_any()
         };
@@ -97,10 +102,11 @@ impl SourceConn {
         let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
         let (core, sent_bytes) = (self.core.clone(), lent.range.len());
         let sent = match sent {
-            Ok((upstream, answer)) if !Delivery::is_unfinished(&answer) => {
+            Ok((upstream, answer)) if !Delivery::is_unfinished(protocol, &upstream, &answer) => {
                 let body = &lent.bytes[lent.range.end - body_bytes..lent.range.end];
                 let history = &request.config.endpoints.of(endpoint).history;
                 history.waiting.on_ended(|| digest_of(body), || core.now());
+                log_taken(&core.send_context(&request.config), endpoint);
                 self.take_back(lent);
                 return self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
             }

@@ -8,6 +8,7 @@ pub mod announcement;
 #[cfg(any(test, feature = "reference"))]
 pub mod bodies;
 mod canonical;
+mod custom_buckets;
 pub mod edits;
 pub mod encoding;
 pub mod error;

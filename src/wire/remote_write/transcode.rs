@@ -1,7 +1,7 @@
 //! Writes a decoded request anew: in version 1.0, without some series, or only a part of it.
 //!
-//! Samples and histograms are copied as they are, because both versions encode them alike. In
-//! version 2.0 the new message gets a table of its own symbols. The old table can be most of a
+//! Both versions encode samples and histograms alike, but 1.0 has neither start timestamps nor
+//! [custom buckets](super::custom_buckets). In version 2.0 the new message gets a table of its own symbols. The old table can be most of a
 //! request, so a half that kept it would hardly be smaller.
 //!
 //! A part is a range of *items*: samples, histograms, metadata of 1.0, and series without a sample or
@@ -11,9 +11,10 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use super::canonical::{LABEL_NAME, LABEL_VALUE};
+use super::custom_buckets::CustomHistogram;
 use super::error::BodyError;
 use super::labels::{LABELS_MAX, SERIES_LABELS, Symbols, pair, take_reference};
-use super::protobuf::{FieldValue, Fields, put_bytes, put_int64, put_varint};
+use super::protobuf::{FieldValue, Fields, put_bytes, put_double, put_int64, put_varint};
 use super::protocol::{Point, Protocol};
 use super::series_labels::Label;
 
@@ -32,6 +33,13 @@ const METADATA_TYPE: u32 = 1;
 const HISTOGRAM: i64 = 3;
 const GAUGE_HISTOGRAM: i64 = 4;
 const SUMMARY: i64 = 5;
+
+// Field numbers of Sample, Exemplar and Histogram.
+const SAMPLE_VALUE: u32 = 1;
+const SAMPLE_TIMESTAMP: u32 = 2;
+const SAMPLE_START: u32 = 3;
+const EXEMPLAR_VALUE: u32 = 2;
+const HISTOGRAM_START: u32 = 17;
 
 /// Bytes of a string in version 1.0 besides its text: its tag and length, and half of its label's.
 const STRING_OVERHEAD_BYTES: usize = 3;
@@ -133,6 +141,9 @@ impl<'m> Message<'m> {
     }
 }
 
+/// The most exemplars of one series. Each is listed before it is written, and senders have one or a few.
+const EXEMPLARS_MAX: usize = 1 << 20;
+
 struct Transcoder<'m> {
     strings: Strings<'m>,
     output: Output<'m>,
@@ -152,15 +163,39 @@ impl<'m> Transcoder<'m> {
         out.clear();
         self.output.put_labels(labels, &mut out);
         let (mut fields, mut place, mut is_native) = (Fields::of(series), 0, false);
-        let mut metadata = None;
+        let (mut metadata, mut custom, mut exemplars) = (None, None, Vec::new());
+        let labels_end = out.len();
         while let Some(field) = fields.next_with_bytes() {
             let (number, value, whole) = field?;
             match (from.point(number), number, from) {
                 (Some(Point::Exemplar), ..) if !has_exemplars => {}
-                (Some(Point::Exemplar), ..) => self.put_exemplar(value.bytes()?, &mut out)?,
+                (Some(Point::Exemplar), ..) if exemplars.len() == EXEMPLARS_MAX => {
+                    return Err(BodyError::TooManySamples);
+                }
+                (Some(Point::Exemplar), ..) => exemplars.push(value.bytes()?),
                 (Some(point), ..) => {
-                    if wanted.contains(&place) {
-                        put_bytes(&mut out, to.point_field(point), value.bytes()?);
+                    let bytes = value.bytes()?;
+                    match (wanted.contains(&place), point) {
+                        (false, _) => {}
+                        (true, _) if from == to => {
+                            put_bytes(&mut out, to.point_field(point), bytes)
+                        }
+                        (true, Point::Histogram) => match CustomHistogram::read(bytes)? {
+                            Some(histogram) => {
+                                // The last one waits for the exemplars.
+                                if let Some(earlier) = custom.replace(histogram) {
+                                    self.put_classic(labels, &earlier, &[])?;
+                                }
+                            }
+                            None => put_without(
+                                HISTOGRAM_START,
+                                (to.point_field(point), bytes),
+                                &mut out,
+                            )?,
+                        },
+                        (true, _) => {
+                            put_without(SAMPLE_START, (to.point_field(point), bytes), &mut out)?
+                        }
                     }
                     place += 1;
                     is_native |= point == Point::Histogram;
@@ -173,13 +208,61 @@ impl<'m> Transcoder<'m> {
                 (None, ..) => {}
             }
         }
+        let is_replaced = custom.is_some() && out.len() == labels_end;
+        if let Some(last) = custom {
+            self.put_classic(labels, &last, &std::mem::take(&mut exemplars))?;
+        }
+        for exemplar in exemplars {
+            self.put_exemplar(exemplar, &mut out)?;
+        }
         match (metadata, to) {
             (None, _) => {}
             (Some(metadata), Protocol::V1) => self.output.put_family(labels, metadata, is_native),
             (Some(metadata), Protocol::V2) => self.output.put_metadata(metadata, &mut out),
         }
-        put_bytes(&mut self.output.message, to.series_field(), &out);
+        if !is_replaced {
+            put_bytes(&mut self.output.message, to.series_field(), &out);
+        }
         self.output.series = out;
+        Ok(())
+    }
+
+    /// Appends the series of a classic histogram in 1.0. Each exemplar goes with the bucket of its value.
+    fn put_classic(
+        &mut self,
+        labels: &[Label<'m>],
+        histogram: &CustomHistogram,
+        exemplars: &[&'m [u8]],
+    ) -> Result<(), BodyError> {
+        let mut by_bucket = Vec::new();
+        for exemplar in exemplars {
+            let mut fields = Fields::of(exemplar).flatten();
+            let value = fields.find(|(number, _)| *number == EXEMPLAR_VALUE);
+            let value = value.map_or(Ok(0.0), |(_, value)| value.double())?;
+            by_bucket.push((histogram.bucket_of(value), *exemplar));
+        }
+        by_bucket.sort_by_key(|(bucket, _)| *bucket);
+        let mut exemplars = by_bucket.into_iter().peekable();
+        let name = labels.iter().find(|(name, _)| *name == b"__name__").map_or(&[][..], |it| it.1);
+        for (place, (suffix, bound, value)) in histogram.classic_series().enumerate() {
+            let (name, mut series, mut part) = ([name, suffix].concat(), Vec::new(), Vec::new());
+            let mut own = vec![(&b"__name__"[..], &name[..])];
+            own.extend(bound.as_ref().map(|bound| (&b"le"[..], bound.as_bytes())));
+            let others = labels.iter().filter(|it| own.iter().all(|own| own.0 != it.0));
+            let mut all: Vec<_> = others.chain(&own).collect();
+            all.sort_by_key(|(name, _)| *name);
+            all.into_iter().for_each(|label| put_pair(*label, &mut part, &mut series));
+            part.clear();
+            put_double(&mut part, SAMPLE_VALUE, value);
+            put_int64(&mut part, SAMPLE_TIMESTAMP, histogram.timestamp);
+            put_bytes(&mut series, Protocol::V1.point_field(Point::Sample), &part);
+            let left = self.strings.bytes_left.checked_sub(series.len());
+            self.strings.bytes_left = left.ok_or(BodyError::LabelsTooLong)?;
+            while let Some((_, exemplar)) = exemplars.next_if(|(bucket, _)| *bucket == place) {
+                self.put_exemplar(exemplar, &mut series)?;
+            }
+            put_bytes(&mut self.output.message, Protocol::V1.series_field(), &series);
+        }
         Ok(())
     }
 
@@ -198,6 +281,28 @@ impl<'m> Transcoder<'m> {
         put_bytes(series, self.output.protocol.point_field(Point::Exemplar), &out);
         Ok(())
     }
+}
+
+/// Appends a message as a field, without one of its own fields.
+fn put_without(
+    left_out: u32,
+    (number, message): (u32, &[u8]),
+    out: &mut Vec<u8>,
+) -> Result<(), BodyError> {
+    let (mut fields, mut kept) = (Fields::of(message), Vec::with_capacity(message.len()));
+    while let Some((own, whole)) = fields.next_whole().transpose()? {
+        kept.extend_from_slice(if own == left_out { &[] } else { whole });
+    }
+    put_bytes(out, number, &kept);
+    Ok(())
+}
+
+/// Appends a label in 1.0. `part` is scratch memory.
+fn put_pair((name, value): Label<'_>, part: &mut Vec<u8>, out: &mut Vec<u8>) {
+    part.clear();
+    put_bytes(part, LABEL_NAME, name);
+    put_bytes(part, LABEL_VALUE, value);
+    put_bytes(out, SERIES_LABELS, part);
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -317,12 +422,7 @@ impl<'m> Output<'m> {
         self.part.clear();
         for (name, value) in labels {
             match self.protocol {
-                Protocol::V1 => {
-                    self.part.clear();
-                    put_bytes(&mut self.part, LABEL_NAME, name);
-                    put_bytes(&mut self.part, LABEL_VALUE, value);
-                    put_bytes(out, SERIES_LABELS, &self.part);
-                }
+                Protocol::V1 => put_pair((name, value), &mut self.part, out),
                 Protocol::V2 => {
                     for reference in [self.reference(name), self.reference(value)] {
                         put_varint(&mut self.part, reference);

@@ -130,3 +130,53 @@ fn references_that_lead_nowhere_are_errors() {
     assert_eq!(error(of(&[0])), Some(BodyError::OddReferences));
     assert_eq!(error(of(&[0; 2 * LABELS_MAX + 2])), Some(BodyError::TooManyLabels));
 }
+
+#[test]
+fn custom_buckets_become_classic_series_in_version_1_and_start_timestamps_stay_behind() {
+    let doubles = |all: &[f64]| all.iter().flat_map(|it| it.to_le_bytes()).collect::<Vec<_>>();
+    // Count 6, sum 4, schema -53, time 7, start 5; the buckets 0, 2 and 3 have 2, 3 and 1.
+    let custom = [
+        &b"\x08\x06\x19"[..],
+        &doubles(&[4.0]),
+        b"\x20\x69\x78\x07\x88\x01\x05",
+        &field(11, &[b"\x10\x01"]),
+        &field(11, &[b"\x08\x02\x10\x02"]),
+        &field(12, &[&[4, 2, 3]]),
+        &field(16, &[&doubles(&[0.1, 0.5, 5.0])]),
+    ];
+    let symbols = ["", "__name__", "t", "zone", "a", "up"].map(|it| field(4, &[it.as_bytes()]));
+    let request = [
+        symbols.concat(),
+        field(5, &[&field(1, &[&[1, 2, 3, 4]]), &field(3, &custom), &field(4, &[EXEMPLAR])]),
+        field(
+            5,
+            &[
+                &field(1, &[&[1, 5]]),
+                &field(2, &[SAMPLE, b"\x18\x05"]),
+                &field(3, &[NATIVE, b"\x88\x01\x05"]),
+            ],
+        ),
+    ];
+    let series = |name, le: Option<&str>, value: f64, more: &[u8]| {
+        let le = le.map(|it| label("le", it)).unwrap_or_default();
+        let sample = field(2, &[b"\x09", &doubles(&[value]), b"\x10\x07"]);
+        field(1, &[&label("__name__", name), &le, &label("zone", "a"), &sample, more])
+    };
+    let expected = [
+        series("t_bucket", Some("0.1"), 2.0, b""),
+        series("t_bucket", Some("0.5"), 2.0, b""),
+        series("t_bucket", Some("5.0"), 5.0, &field(3, &[EXEMPLAR])),
+        series("t_bucket", Some("+Inf"), 6.0, b""),
+        series("t_sum", None, 4.0, b""),
+        series("t_count", None, 6.0, b""),
+        field(1, &[&label("__name__", "up"), &field(2, &[SAMPLE]), &field(4, &[NATIVE])]),
+    ];
+    assert_eq!(message(Protocol::V2, &request.concat()).in_version_1(), Ok(expected.concat()));
+}
+
+#[test]
+fn a_histogram_that_would_take_many_times_its_size_is_refused() {
+    let histogram = field(3, &[b"\x20\x69", &field(12, &[&vec![0; 1 << 20]])]);
+    let bytes = [field(4, &[]), field(5, &[&histogram])].concat();
+    assert_eq!(message(Protocol::V2, &bytes).in_version_1(), Err(BodyError::TooManySamples));
+}

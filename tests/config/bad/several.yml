@@ -16,5 +16,4 @@ remote_write:
       username: a:b
       password: geheim
       password_file: nowhere
-    queue_config: {max_shards: 10}
   - name: second

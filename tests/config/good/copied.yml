@@ -12,11 +12,9 @@ remote_write:
 - url: http://storage:8428/api/v1/write
   # Settings that change nothing here.
   write_relabel_configs: []
-  send_exemplars: true
-  failed_request_logging: false
   convert_nhcb_to_classic: false
   enable_http2: true
-  round_robin_dns: false
+  bearer_token_file: ../password
   follow_redirects: true
   tls_config: {insecure_skip_verify: yes, min_version: TLS12}
 - url: https://other/api/v1/write

@@ -26,7 +26,15 @@ pub fn document(groups: usize) -> Value {
     document["wrong"] = json!([lacks]);
     document["verdict"] =
         mark("wrong", "a replica lacks targets in group 'checkout' of tenant 'shop'");
+    document["samples"] = json!({
+        "received": 1, "text": "2,913,460,112 samples received, 1,456,981,020 stored: 50% saved.",
+    });
+    let filled = json!({ "tenant": "shop", "group": "checkout", "name": "node / host9:9100", "scrapes": 36, "last": now_ms() });
+    document["filled"] =
+        json!({ "text": "Only a standby had 36 scrapes, of 1 target.", "most": [filled] });
     if groups > 1 {
+        document["missing"] =
+            mark("missing", "Up to 184,000 samples are missing, and more are being lost");
         let lost = "184000 samples of group 'batch' of tenant 'research' for endpoint 'mimir' were rejected";
         document["wrong"] = json!([lost, lacks]);
         document["verdict"] =

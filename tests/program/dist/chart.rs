@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::dist::kubernetes::{Pod, configuration_of, key, manifests, one_of};
 use crate::dist::yaml::documents;
-use crate::dist::{printed, read, root};
+use crate::dist::{printed, read, root, scratch};
 
 /// Runs Helm, which `tests/helm` has brought.
 fn helm(args: &[&str], values: &[&str]) -> (bool, String) {
@@ -213,6 +213,119 @@ fn the_operators_prometheus_finds_the_pods_and_the_alerts() {
     assert_eq!(monitor["endpoints"][0]["targetPort"], "admin");
     let rules = &one_of(&all, "PrometheusRule", "highlander")["spec"];
     assert_eq!(*rules, documents(&read("dist/alerts.yml"))[0]);
+}
+
+/// Renders the chart with the values of the manual's page.
+fn rendered_from_the_page(folder: &str, values: &[&str]) -> Vec<Value> {
+    let (page, file) = (read("docs/kubernetes.md"), scratch(folder).join("values.yaml"));
+    let written =
+        page.split("# highlander-values.yaml\n").nth(1).and_then(|it| it.split("```").next());
+    std::fs::write(&file, written.expect("the page has values")).expect("a new file");
+    let (is_good, text) = helm(&["template", "highlander", "-f", &file.to_string_lossy()], values);
+    assert!(is_good, "{text}");
+    documents(&text)
+}
+
+#[test]
+fn the_page_leads_from_the_operators_stanza_to_a_pod_that_starts_with_the_certificates_of_the_image()
+ {
+    let all = rendered_from_the_page("chart-page-values", &[]);
+    let stanza = &configuration_of(&all)["remote_write"][0];
+    assert!(stanza["url"].as_str().is_some_and(|it| it.starts_with("https://")), "{stanza}");
+    assert!(stanza["basic_auth"]["password_file"].is_string() && stanza["remote_timeout"] == "30s");
+    let pod = Pod::new(&all, "chart-page", &key());
+    let (code, output) = pod.check();
+    assert!(
+        code == Some(0) && output.contains("remote_write[0].queue_config: no effect here"),
+        "{output}"
+    );
+    pod.start();
+
+    let trial = Pod::new(
+        &rendered_from_the_page("chart-trial-values", &["trial=true"]),
+        "chart-trial",
+        &key(),
+    );
+    assert!(trial.check().1.contains("it writes to none (a trial"));
+    trial.start();
+}
+
+#[test]
+fn a_value_that_would_stop_the_pod_fails_the_installation() {
+    for (value, words) in [
+        (
+            "remoteWrite[0].writeRelabelConfigs[0].action=drop",
+            "writeRelabelConfigs would change the data",
+        ),
+        ("remoteWrite[0].basicAuht.username=a", "remoteWrite[0].basicAuht is no key"),
+        ("remoteWrite[0].tlsConfig.servrName=a", "tlsConfig.servrName is no key"),
+        (
+            "remoteWrite[0].basicAuth.password.name=login",
+            "password needs the name of a Secret, and its key",
+        ),
+        (
+            "remoteWrite[0].proxyConnectHeader.Key[0].name=a",
+            "proxyConnectHeader can't refer to a Secret",
+        ),
+        ("remoteWrite[0].sigv4.accessKey.name=aws", "accessKey can't refer to a Secret"),
+        ("holdMemory=1.5GiB", "holdMemory 1.5GiB is above resources.limits.memory 1Gi"),
+        ("resources.limits.memory=520M", "is above"),
+        ("config.hold_memory=2G", "is above"),
+    ] {
+        let (is_good, text) =
+            helm(&["template", "highlander"], &["remoteWrite[0].url=http://a/w", value]);
+        assert!(!is_good && text.contains(words), "{value}: {text}");
+    }
+    rendered(&["holdMemory=4GiB", "resources.limits.memory=8589934592"]);
+}
+
+#[test]
+fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
+    let pages = ["configuration", "endpoints", "managed-storages"]
+        .map(|it| read(&format!("docs/{it}.md")))
+        .concat();
+    let examples =
+        pages.split("```yaml highlander.yml\n").skip(1).filter_map(|it| it.split("```").next());
+    let stanzas = examples
+        .flat_map(|it| documents(it)[0]["remote_write"].as_array().cloned().unwrap_or_default());
+    let stanzas = Value::from_iter(stanzas);
+    let (is_good, text) =
+        helm(&["template", "highlander", "--set-json", &format!("remoteWrite={stanzas}")], &[]);
+    assert!(is_good && stanzas[8].is_object(), "{text}");
+    assert_eq!(configuration_of(&documents(&text))["remote_write"], stanzas);
+}
+
+#[test]
+fn pods_get_their_place_priority_name_and_image() {
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let all = rendered(&[
+        "fullnameOverride=ha,service.type=LoadBalancer,priorityClassName=high",
+        &format!("image.digest={digest}"),
+        "affinity.nodeAffinity.any=rule,topologySpreadConstraints[0].maxSkew=1",
+    ]);
+    let spec = &one_of(&all, "StatefulSet", "ha")["spec"];
+    let (pod, spread) =
+        (&spec["template"]["spec"], &spec["template"]["spec"]["topologySpreadConstraints"][0]);
+    assert!(
+        pod["affinity"]["podAntiAffinity"].is_object()
+            && pod["affinity"]["nodeAffinity"].is_object()
+    );
+    assert_eq!((&spread["labelSelector"], &spread["maxSkew"]), (&spec["selector"], &json!(1)));
+    assert!(
+        pod["containers"][0]["image"]
+            .as_str()
+            .is_some_and(|it| it.ends_with(&format!("@{digest}")))
+    );
+    assert_eq!(
+        [&pod["priorityClassName"], &one_of(&all, "Service", "ha")["spec"]["type"]],
+        ["high", "LoadBalancer"]
+    );
+    let admin = &one_of(&all, "NetworkPolicy", "ha")["spec"]["ingress"][2];
+    assert_eq!(
+        admin["from"][0],
+        json!({ "podSelector": {} }),
+        "its own namespace, whichever that is"
+    );
 }
 
 #[test]

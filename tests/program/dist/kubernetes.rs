@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::dist::yaml::documents;
-use crate::dist::{SHUTDOWN_SECONDS, end_seconds, highlander, read, scratch};
+use crate::dist::{SHUTDOWN_SECONDS, end_seconds, printed, read, scratch};
 
 pub fn manifests() -> Vec<Value> {
     documents(&read("dist/kubernetes.yaml"))
@@ -54,7 +54,15 @@ impl Pod {
         let file = folder.join("highlander.yml");
         let text = text.replace("/etc/highlander-keys/keys", &keys.to_string_lossy());
         let text = text.replace("/var/lib/highlander", &folder.to_string_lossy());
+        let text = text.replace("/etc/highlander-secrets", &folder.to_string_lossy());
         fs::write(&file, text).expect("a new file");
+        // Each key of a Secret holds its own name.
+        let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+        let volumes = list(&set["spec"]["template"]["spec"]["volumes"]);
+        for source in volumes.iter().flat_map(|it| list(&it["projected"]["sources"])) {
+            let item = |name: &str| source["secret"]["items"][0][name].as_str().expect("a text");
+            fs::write(folder.join(item("path")), item("key")).expect("a new file");
+        }
         let args = container(set)["args"].as_array().expect("a list").iter();
         let args = args.map(|arg| arg.as_str().expect("a text").replace("$(POD_IP)", "10.0.0.1"));
         let mut args: Vec<String> = args.collect();
@@ -68,7 +76,25 @@ impl Pod {
         let file = self.file.to_string_lossy();
         let mut args: Vec<&str> = self.args.iter().map(String::as_str).collect();
         args.extend(["check", &file]);
-        highlander(&args)
+        let output =
+            self.in_image(Command::new(env!("CARGO_BIN_EXE_highlander"))).args(args).output();
+        let output = output.expect("it was built");
+        (output.status.code(), printed(&output))
+    }
+
+    /// Lets a command trust only the certificates that the image copies from its Debian, and this system has too.
+    fn in_image(&self, mut command: Command) -> Command {
+        let (image, none) = (read("dist/Dockerfile"), self.file.with_file_name("no-certificates"));
+        let bundle = "/etc/ssl/certs/ca-certificates.crt";
+        let is_copied = image
+            .rsplit("\nFROM ")
+            .next()
+            .is_some_and(|it| it.contains(&format!("{bundle} {bundle}\n")));
+        fs::create_dir_all(&none).expect("a new folder");
+        command
+            .env("SSL_CERT_FILE", if is_copied { bundle } else { "/dev/null" })
+            .env("SSL_CERT_DIR", none);
+        command
     }
 
     /// Starts the program in a network of its own, where all ports are free, and asks whether it is healthy.
@@ -90,7 +116,7 @@ impl Pod {
             done
             kill $program
             wait $program"#;
-        let mut command = Command::new("unshare");
+        let mut command = self.in_image(Command::new("unshare"));
         command.args(["--map-root-user", "--net", "bash", "-c", script, address]);
         command.args([env!("CARGO_BIN_EXE_highlander"), "--config"]).arg(&self.file);
         let output = command.args(&self.args).output().expect("it is a part of util-linux");

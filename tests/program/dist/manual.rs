@@ -44,7 +44,7 @@ fn the_manual_has_each_flag_and_command_that_help_names_and_no_other() {
 
 /// Each flag of `--help` with its default, empty if none is named.
 fn defaults(help: &str) -> BTreeMap<String, String> {
-    let options = help.split("Options:").nth(1).and_then(|rest| rest.split("Commands:").next());
+    let options = help.split("Listeners:").nth(1).and_then(|rest| rest.split("Commands:").next());
     let options = options.expect("help names the options").replace("\n  -", "\n\n-");
     let of_option = |option: &str| {
         let words: Vec<&str> = option.split_whitespace().collect();
@@ -102,12 +102,46 @@ fn the_page_and_the_manual_have_the_defaults_that_help_names() {
 
 #[test]
 fn the_pages_name_each_flag_of_the_commands() {
-    let pages = read("docs/operation.md") + &read("docs/security.md");
-    for command in ["ctl", "status"] {
+    let pages = read("docs/operation.md") + &read("docs/security.md") + &read("docs/verify.md");
+    for command in ["ctl", "status", "verify"] {
         let help = highlander(&[command, "--help"]).1;
         let unnamed: Vec<&str> = flags(&help).difference(&flags(&pages)).copied().collect();
         assert_eq!(unnamed, ["--help"], "{command}");
     }
+}
+
+#[test]
+fn help_is_grouped_and_fits_a_terminal() {
+    let help = highlander(&["--help"]).1;
+    let group = help.split("\n\n").find(|it| it.starts_with("Limits:")).expect("a group");
+    assert!(group.contains("--max-body") && !group.contains("--max-lag"), "{group}");
+    for help in [help, highlander(&["ctl", "-h"]).1, highlander(&["help", "verify"]).1] {
+        assert!(
+            help.lines().count() > 20 && help.lines().all(|it| it.chars().count() <= 80),
+            "{help}"
+        );
+    }
+}
+
+#[test]
+fn bash_completes_flags_commands_and_acts() {
+    let script = highlander(&["completions", "bash"]).1;
+    for (typed, expected) in [
+        ("--hold-d", "--hold-dir --hold-dir-size"),
+        ("--cores 2 ve", "verify"),
+        ("verify --replica-u", "--replica-user"),
+        ("ctl un", "unpin"),
+        ("--config ve", ""),
+    ] {
+        let last = typed.split(' ').count();
+        let line = format!(
+            "{script}COMP_WORDS=(highlander {typed}) COMP_CWORD={last}; _highlander; echo ${{COMPREPLY[@]}}"
+        );
+        let output =
+            Command::new("bash").args(["-c", &line]).output().expect("each Debian has bash");
+        assert_eq!(printed(&output).trim(), expected, "{typed}");
+    }
+    assert_eq!(highlander(&["completions", "csh"]).0, Some(2));
 }
 
 #[test]

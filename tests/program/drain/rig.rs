@@ -242,6 +242,7 @@ fn planned(dir: &Path, plan: &Plan) -> config::endpoint::EndpointSetting {
 
 fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
     Endpoint {
+        is_trial: false,
         id: EndpointId(0),
         edition: Edition::default(),
         name: setting.name.clone(),

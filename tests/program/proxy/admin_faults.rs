@@ -71,7 +71,7 @@ fn a_hand_over_that_does_not_end_is_named_and_the_node_is_not_ready_until_it_doe
     }
     is_down.store(true, Ordering::Relaxed);
     drop(a);
-    let text_of_it = "the hand-over from 'a' to 'b' in the group without a name has not ended";
+    let text_of_it = "the hand-over from 'a' to 'b' has not ended";
     await_fault(&proxy, "slow_handover", text_of_it, pause);
     let answer = get(&mut admin(&proxy), "/-/ready");
     assert_eq!(answer.status, 503);
@@ -107,10 +107,10 @@ fn sources_that_are_told_503_are_named_with_the_limit_that_they_met() {
     push();
     assert_eq!(wrong(&proxy), Vec::<String>::new(), "one refusal is no fault");
     await_fault(&proxy, "refusals", "some senders are told 503: more groups", &mut push);
-    let place = "sources of the group without a name are told 503: more sources in the group";
+    let place = "sources are told 503: more sources in the group";
     await_fault(&proxy, "refusals", place, &mut push);
     await_fault(&proxy, "refusals", "told 503: no room to hold", &mut push);
-    assert!(wrong(&proxy).iter().any(|text| text.contains("'b' in the group without a name")));
+    assert!(wrong(&proxy).iter().any(|text| text.contains("source 'b' is told 503")));
     assert_eq!(get(&mut admin(&proxy), "/-/ready").status, 200, "others are served");
     proxy.running.stop();
 }
@@ -146,7 +146,7 @@ fn a_pair_that_has_lost_one_half_says_so_until_that_is_back() {
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(wrong(&proxy), Vec::<String>::new());
     b.stop();
-    let gone = "the group without a name has no standby any more: source 'b' has been gone for 30s";
+    let gone = "the default group has no standby any more: source 'b' has been gone for 30s";
     await_fault(&proxy, "lost_standby", gone, pause);
     let b = Source::start(&proxy, "b", 1, 2.0);
     until("it is back", || count(&proxy, "lost_standby") == 0.0);
@@ -175,7 +175,7 @@ fn sources_without_common_series_are_named_after_their_first_hand_over() {
     assert_eq!(wrong(&proxy), Vec::<String>::new(), "nothing has compared them yet");
     drop(a);
     await_hand_overs(&proxy, 1);
-    let part = "in the group without a name sources 'a' and 'b' have no series in common";
+    let part = "sources 'a' and 'b' have no series in common";
     await_fault(&proxy, "no_common_series", part, pause);
     assert_eq!(status(&proxy)["handovers"][0]["common_series"], false);
     proxy.running.stop();

@@ -73,7 +73,11 @@ fn refused_samples_are_listed_with_group_times_number_words_and_examples() {
         let words = format!("endpoint 'store' answers {code}: limit of series");
         assert_eq!(json!(told), json!(["full", cause, start, start + 2000, words]));
         assert!(loss["examples"][1].as_str().is_some_and(|it| it.contains("\"two\"")), "{loss}");
-        assert_eq!(status["verdict"]["text"], "samples are refused in group '' of tenant 'full'");
+        assert_eq!(status["verdict"]["text"], "samples are refused in tenant 'full'");
+        assert_eq!(
+            status["missing"]["text"],
+            "Up to 6 samples are missing, and more are being lost"
+        );
         let marked = [0, 1]
             .map(|group| status["groups"][group]["last_hour"]["missing"].to_string().contains('x'));
         assert_eq!(marked, [false, true]);
@@ -142,7 +146,7 @@ fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
     let (proxy, push) = (start(), || request("a", 1, "", &scrape(&["one"], now_ms())));
     assert_eq!(proxy.connect().ask(&push()).status, 204);
     let status = await_status(&proxy, |it| it["losses"][0]["cause"] == "silence");
-    assert_eq!(status["verdict"]["text"], "nothing is promoted in the group without a name");
+    assert_eq!(status["verdict"]["text"], "nothing is promoted");
     let began = status["losses"][0]["from"].clone();
     assert!(
         status["losses"][0]["to"].is_null() && status["groups"][0]["sources"][0]["lost"] == true
@@ -191,7 +195,7 @@ fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     // The ledger knows an interval to 16 ms.
     let since = status["groups"][0]["findings"][0]["targets"][0]["since"].as_i64();
     assert!(since.is_some_and(|it| it.abs_diff(start + 5000) <= 16), "{wrong}");
-    assert_eq!(status["verdict"]["text"], "a replica lacks targets in the group without a name");
+    assert_eq!(status["verdict"]["text"], "a replica lacks targets");
     let metrics = text(&get(&mut admin(&rig.proxy), "/metrics"));
     let lacking = "highlander_source_targets_lacking{tenant=\"\",group=\"\",source=\"a\"}";
     assert_eq!(value(&metrics, lacking), Some(1.0));
@@ -239,6 +243,155 @@ fn the_page_of_a_node_leads_to_the_one_that_leads() {
         .map(|own| await_status(&nodes[own], |it| it["cluster"]["pages"][0] == pages[1 - own]));
     let leader = usize::from(statuses[1]["groups"][0]["lead"] == "us");
     assert_eq!(statuses[1 - leader]["groups"][0]["leader_page"], pages[leader]);
+}
+
+#[test]
+fn each_node_tells_of_the_leaders_losses_which_outlive_it_and_of_its_end() {
+    let (storage, ports) = (Storage::start(|_| Verdict::refuse(400, "limit of series")), ports(2));
+    let mut nodes = Vec::from([0, 1].map(|place| {
+        with_admin_and(&storage.endpoint, |cli| {
+            node(&ports, place)(cli);
+            patient(cli);
+        })
+    }));
+    assert_eq!(
+        ask(&nodes[0], &request("a", 1, "", &scrape(&["one", "two"], now_ms()))).status,
+        400
+    );
+    let says = |status: &Value, what: &str| status["wrong"].to_string().contains(what);
+    for it in &nodes {
+        let status = await_status(it, |it| {
+            it["missing"]["samples"] == 2 && says(it, "400: limit of series")
+        });
+        assert_eq!(status["verdict"]["text"], "samples are refused");
+    }
+    let leader =
+        usize::from(await_status(&nodes[1], Value::is_object)["losses"][0]["node"].is_null());
+    nodes.remove(leader).running.stop();
+    let address = format!("127.0.0.1:{}", ports[leader]);
+    let status =
+        await_status(&nodes[0], |it| says(it, &format!("node {address} has been gone since")));
+    assert_eq!(
+        (&status["losses"][0]["node"], &status["missing"]["samples"]),
+        (&json!(address), &json!(2))
+    );
+    let metrics = text(&get(&mut admin(&nodes[0]), "/metrics"));
+    assert!(
+        !metrics.contains("cause=\"rejected\"} 2") && metrics.contains("kind=\"node_gone\"} 1")
+    );
+    // The node comes back without a disk, and hears of its own loss.
+    let back = with_admin_and(&storage.endpoint, node(&ports, leader));
+    await_status(&back, |it| it["missing"]["samples"] == 2);
+    await_status(&nodes[0], |it| it.is_object() && !says(it, "has been gone"));
+}
+
+#[test]
+fn a_trial_stores_nothing_and_counts_samples_and_the_scrapes_that_only_a_standby_had() {
+    let endpoint = Endpoint::storage();
+    let proxy = with_admin_and(&endpoint, |cli| {
+        patient(cli);
+        cli.remote = Some("none".into());
+    });
+    let (start, mut clients) = (now_ms() - 60_000, [proxy.connect(), proxy.connect()]);
+    let mut round = 0;
+    let status = await_status(&proxy, |it| {
+        let h9 = if round == 5 { 0.0 } else { 1.0 };
+        for (place, (name, h9)) in
+            [("a", h9), ("b", 1.0)].into_iter().enumerate().filter(|_| round < 50)
+        {
+            let body =
+                of_targets(&[("h1", 1.0), ("h9", h9)], start + 1000 * round + 300 * place as i64);
+            assert_eq!(clients[place].ask(&request(name, 5 - place as u64, "", &body)).status, 204);
+        }
+        round += 1;
+        it["filled"]["most"][0]["name"] == "node / h9" && it["samples"]["stored"] == 200
+    });
+    assert_eq!(status["filled"]["text"], "Only a standby had 1 scrape, of 1 target.");
+    let counted = status["samples"]["text"].as_str().unwrap_or_default();
+    let saved = status["samples"]["saved"].as_f64().unwrap_or_default();
+    // The standby's last scrape may still wait.
+    assert!(
+        counted.contains("samples received, 200 would be stored") && (0.49..=0.5).contains(&saved),
+        "{counted}"
+    );
+    assert_eq!(
+        (&status["trial"], &status["missing"]["text"]),
+        (&json!(true), &json!("Nothing is missing"))
+    );
+    assert_eq!(proxy.connect().ask(&push(9, b"no remote write")).status, 415);
+    assert!(endpoint.got().is_empty() && status["wrong"] == json!([]), "{status:#}");
+}
+
+#[test]
+fn a_202_of_a_storage_that_has_elected_another_replica_is_a_loss_and_any_other_is_none() {
+    for (way, merge) in [(Way::Direct, "series"), (Way::Direct, "off"), (Way::Queued, "series")] {
+        let storage = Storage::start(|got| match got.has("other") {
+            true => Verdict::refuse(
+                202,
+                "replicas did not match, rejecting sample: replica=b, elected=a",
+            ),
+            false => Verdict::refuse(202, "accepted"),
+        });
+        let rig = Rig::with(&storage, way, Folder::new(), "", |cli| {
+            patient(cli);
+            cli.merge = Some(merge.into());
+        });
+        let mut client = rig.proxy.connect();
+        for names in [&["one"][..], &["two", "other"]] {
+            assert!(client.ask(&request("b", 1, "", &scrape(names, now_ms()))).status < 300);
+        }
+        let status = await_status(&rig.proxy, |it| it["missing"]["samples"] == 2);
+        let words = status["losses"][0]["words"].to_string();
+        assert!(
+            words.contains("202: replicas did not match") && words.contains("--replica-labels"),
+            "{words}"
+        );
+    }
+}
+
+#[test]
+fn a_source_that_gets_429_is_not_said_to_get_5xx() {
+    let storage = Storage::start(|_| Verdict::refuse(429, "slow down"));
+    let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", patient);
+    assert_eq!(
+        rig.proxy.connect().ask(&request("a", 1, "", &scrape(&["one"], now_ms()))).status,
+        429
+    );
+    let group = rig.status()["groups"][0].take();
+    assert!(
+        group["marks"].to_string().contains("gets 429") && group["sources"][0]["throttled"] == true,
+        "{group:#}"
+    );
+}
+
+#[test]
+fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
+    for (urls, sources, part) in [
+        (["/write?db=a&", "/write?db=b&"], ["a", "b"], "sources 'a' and 'b' differ in 'db'"),
+        (["/ws-1/write?", "/ws-2/write?"], ["a", "b"], "differ in the path"),
+        (["/write?key=geheim&", "/write?key=other&"], ["a", "a"], "source 'a' differ in 'key'"),
+    ] {
+        let endpoint = Endpoint::storage();
+        let proxy = with_admin_and(&endpoint, patient);
+        let mut senders = sources
+            .iter()
+            .zip(urls)
+            .map(|(name, url)| (*name, url, proxy.connect()))
+            .collect::<Vec<_>>();
+        let status = await_status(&proxy, |it| {
+            for (name, url, client) in &mut senders {
+                let mut push =
+                    request(name, u64::from(*name == "a"), "", &scrape(&["one"], now_ms()));
+                push.splice("POST ".len().."POST /api/v1/write?".len(), url.bytes());
+                assert_eq!(client.ask(&push).status, 204);
+            }
+            it["wrong"].to_string().contains(part)
+        });
+        assert!(
+            !status.to_string().contains("geheim") && status["verdict"]["text"] == "URLs differ",
+            "{status:#}"
+        );
+    }
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn a_held_request_goes_with_the_newest_token_of_its_source() {
     let (storage, at) = (tokens.storage(), now_ms());
     let rig = Rig::start(&storage, Way::Direct);
     let mut new = fail_over(&rig.proxy, "Authorization: Bearer old\r\n", &[scrape(&["held"], at)]);
-    rig.await_wrong(&["401: token expired", "in a hand-over"]);
+    rig.await_wrong(&["401: token expired", "among the held requests"]);
     let live = request("new", 1, "Authorization: Bearer new\r\n", &scrape(&["held"], at + 1));
     until("it is behind them no more", || new.ask(&live).status == 204);
     await_hand_overs(&rig.proxy, 1);

@@ -21,6 +21,7 @@ mod fan;
 pub mod handover;
 pub mod hold_dir;
 mod hostile;
+mod instance_keys;
 mod merge;
 mod outages;
 mod queued;

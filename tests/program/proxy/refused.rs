@@ -247,7 +247,7 @@ fn a_replay_keeps_the_pause_that_a_429_asks_for() {
     });
     let rig = Rig::start(&storage, Way::Direct);
     let _new = fail_over(&rig.proxy, "", &[scrape(&["held"], now_ms())]);
-    rig.await_wrong(&["429: slow down", "of source 'new'", "in a hand-over"]);
+    rig.await_wrong(&["429: slow down", "of source 'new'", "among the held requests"]);
     until("it arrives", || storage.times("held").len() == 1);
     let tries = tries.lock().expect("no test panics in here").clone();
     assert!(tries.len() == 2 && tries[1] - tries[0] >= Duration::from_millis(1990), "{tries:?}");

@@ -219,7 +219,7 @@ fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica(
         rounds_named += remarks(named).len();
         std::thread::sleep(Duration::from_millis(500));
     }
-    let remark = "in the group without a name the credentials of standby source 's2' differ from \
+    let remark = "the credentials of standby source 's2' differ from \
                   those of the promoted source 's1', and only that one is stored (if they are \
                   different tenants, set --tenant-headers Authorization; if they are replicas, \
                   give them the same highlander_group)";

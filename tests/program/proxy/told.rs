@@ -129,3 +129,38 @@ fn replicas_that_differ_in_a_label_are_told_with_the_flag_that_takes_it_out() {
     let lines = node.logged("--replica-labels");
     assert!(lines.len() == 1 && lines[0].ends_with(told), "{lines:?}");
 }
+
+#[test]
+fn the_log_tells_when_an_endpoint_begins_and_stops_to_refuse() {
+    let statuses = [("bad", 400), ("denied", 401), ("down", 503)];
+    let storage =
+        storage::Storage::start(move |got| match statuses.iter().find(|it| got.has(it.0)) {
+            Some((words, status)) => storage::Verdict::refuse(*status, words),
+            None => storage::Verdict::take(),
+        });
+    let (program, address) =
+        Program::start(&format!("http://{}", storage.endpoint.address), &["--merge", "off"]);
+    let mut source = Client::connect(address);
+    for (name, status) in [statuses, statuses].concat() {
+        assert_eq!(source.ask(&request("a", 1, &[name])).status, status);
+    }
+    let mut lines = Vec::new();
+    until("the end is logged", || {
+        std::thread::sleep(Duration::from_millis(100));
+        assert_eq!(source.ask(&request("a", 1, &["good"])).status, 204);
+        lines.extend(
+            program
+                .lines
+                .try_iter()
+                .filter(|it| it.contains(&format!("endpoint '{}'", storage.endpoint.address))),
+        );
+        lines.len() > statuses.len()
+    });
+    for (line, (words, status)) in lines.iter().zip(statuses) {
+        assert!(
+            line.ends_with(&format!("refuses requests: it answers {status}: {words}")),
+            "{lines:?}"
+        );
+    }
+    assert!(lines[3].contains("takes requests again: it has refused 6 within"), "{lines:?}");
+}

@@ -19,13 +19,15 @@ fn is_version_2(got: &Received) -> bool {
     announced
 }
 
-/// One storage acknowledges 2.0 and stores nothing of it, the other answers 415.
-fn storages_of_version_1() -> [Storage; 2] {
-    let honest = |got: &Received| match is_version_2(got) {
-        true => Verdict::refuse(415, "1.0 only"),
-        false => Verdict::take(),
+/// One storage acknowledges 2.0 and stores nothing of it, the others answer 415 and 400.
+fn storages_of_version_1() -> [Storage; 3] {
+    let honest = |status| {
+        Storage::start(move |got| match is_version_2(got) {
+            true => Verdict::refuse(status, "1.0 only"),
+            false => Verdict::take(),
+        })
     };
-    [Storage::start(|_| Verdict::take()), Storage::start(honest)]
+    [Storage::start(|_| Verdict::take()), honest(415), honest(400)]
 }
 
 fn assert_counted(answer: &Answer) {
@@ -66,7 +68,7 @@ fn of_two_endpoints_the_one_of_version_2_gets_the_request_as_it_came() {
 
 #[test]
 fn held_requests_and_those_forwarded_unread_are_written_in_version_1_too() {
-    let ([storage, other], at) = (storages_of_version_1(), now_ms());
+    let ([storage, ..], at) = (storages_of_version_1(), now_ms());
     let rig = Rig::start(&storage, Way::Direct);
     let (mut old, mut new) = (rig.proxy.connect(), rig.proxy.connect());
     for at in [at - 4000, at - 2000] {
@@ -78,12 +80,32 @@ fn held_requests_and_those_forwarded_unread_are_written_in_version_1_too() {
     assert_eq!(storage.times("up")[6..], [at; 3]);
     rig.stop();
 
-    let (rig, mut source) = unread(&other);
-    [at, at + 1]
-        .iter()
-        .for_each(|at| assert_counted(&source.ask(&write("a", 1, Protocol::V2, *at, 1.0))));
-    assert_eq!(other.times("up").len(), 6);
-    rig.stop();
+    for other in storages_of_version_1() {
+        let (rig, mut source) = unread(&other);
+        // Only a known source's request leaves from where it was read.
+        assert_eq!(source.ask(&write("a", 1, Protocol::V1, at - 1, 1.0)).status, 204);
+        [at, at + 1]
+            .iter()
+            .for_each(|at| assert_counted(&source.ask(&write("a", 1, Protocol::V2, *at, 1.0))));
+        assert_eq!(other.times("up").len(), 9);
+        rig.stop();
+    }
+}
+
+#[test]
+fn a_400_about_the_samples_leaves_a_storage_its_version_2() {
+    let counts = "X-Prometheus-Remote-Write-Samples-Written: 0\r\n";
+    for (lines, requests) in [(counts, 2), ("", 4)] {
+        let storage = Storage::start(move |_| Verdict::refuse_with(400, lines, "out of order"));
+        let rig = Rig::start(&storage, Way::Direct);
+        let mut source = rig.proxy.connect();
+        assert_eq!(
+            [1, 2].map(|at| source.ask(&write("a", 1, Protocol::V2, at, 1.0)).status),
+            [400; 2]
+        );
+        assert_eq!(storage.requests(), requests);
+        rig.stop();
+    }
 }
 
 #[test]
@@ -112,7 +134,7 @@ fn a_body_that_cannot_be_written_in_version_1_is_not_acknowledged_in_silence() {
     // A series that refers to a symbol which is not there.
     let body = snappy::encode(b"\x2a\x04\x0a\x02\x07\x07").expect("it is small");
     let push = remote_write("a", 1, "io.prometheus.write.v2.Request", &body);
-    let [storage, _] = storages_of_version_1();
+    let [storage, ..] = storages_of_version_1();
     let rig = Rig::start(&storage, Way::Direct);
     assert_eq!(rig.proxy.connect().ask(&push).status, 415);
     rig.stop();

@@ -30,6 +30,9 @@ impl RequestLedger {
         if *self.reports.survey != *survey {
             self.reports.survey = Arc::new(survey.clone());
         }
+        if *self.reports.filled != *self.ledger.filled_scrapes() {
+            self.reports.filled = Arc::new(self.ledger.filled_scrapes().clone());
+        }
         self.report_activity(at.unix_now);
         self.report_silence(at);
         self.report_losses(at.unix_now);
@@ -60,13 +63,16 @@ impl RequestLedger {
     }
 
     fn report_activity(&mut self, now: UnixMillis) {
-        let Reports { timeline, last, .. } = &mut self.reports;
+        let Reports { timeline, last, totals, .. } = &mut self.reports;
         let (leads, is_unread) = (self.ledger.duty() != Duty::Follows, self.reads_since.is_none());
         last.retain(|source, _| self.ranking.find(*source).is_some());
         for (seat, source) in &self.ranking.sources {
             let (requests, counts) =
                 (source.requests(), self.ledger.counts(source.id).unwrap_or_default());
             let before = last.insert(source.id, (requests, counts)).unwrap_or_default();
+            if leads {
+                totals.add(&before.1, &counts);
+            }
             let activity = match requests > before.0 {
                 _ if !leads => Activity::Silent,
                 _ if counts.filled > before.1.filled => Activity::Filled,

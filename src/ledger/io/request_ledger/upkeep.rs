@@ -309,6 +309,8 @@ impl RequestLedger {
             reads_since: self.reads_since,
             counts: counts.collect(),
             survey: self.reports.survey.clone(),
+            totals: self.reports.totals,
+            filled: self.reports.filled.clone(),
             timeline: self.reports.timeline.clone(),
             handovers: under_way,
             is_failing: self.ledger.is_failing(),

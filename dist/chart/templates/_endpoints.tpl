@@ -1,0 +1,69 @@
+{{/*
+Turns `remoteWrite` into the program's `remote_write`. Takes a list of the root and a map, which gets the stanzas under
+`list` and the Secrets and ConfigMaps that they refer to under `sources`.
+
+Keys may be spelled as in a prometheus.yml or as for the prometheus-operator. Any that the program would refuse fails
+here, and not in the pod.
+*/}}
+{{- define "highlander.endpoints" -}}
+{{- $result := index . 1 -}}
+{{- $_ := set $result "list" list -}}
+{{- $_ := set $result "sources" list -}}
+{{- range $number, $given := (index . 0).Values.remoteWrite -}}
+{{- $stanza := dict -}}
+{{- include "highlander.section" (dict "given" $given "out" $stanza "kind" "stanza" "path" (printf "remoteWrite[%d]" $number) "result" $result) -}}
+{{- $_ := set $result "list" (append $result.list $stanza) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Copies the map `given`, a section of this `kind`, into `out`. */}}
+{{- define "highlander.section" -}}
+{{- $proxy := "proxy_url no_proxy proxy_from_environment proxy_connect_header" -}}
+{{- $of_sender := "queue_config metadata_config protobuf_message send_exemplars send_native_histograms failed_request_logging round_robin_dns" -}}
+{{- $sections := dict
+  "stanza" (print "url name headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order sigv4 oauth2 azuread " $proxy " " $of_sender)
+  "basic_auth" "username username_file password password_file"
+  "authorization" "type credentials credentials_file"
+  "tls_config" "ca_file cert_file key_file server_name insecure_skip_verify min_version max_version"
+  "queue" "dir max_size on_full sync max_in_flight min_backoff max_backoff on_removed"
+  "sigv4" "region access_key secret_key profile role_arn external_id service_name use_fips_sts_endpoint"
+  "oauth2" (print "client_id client_secret client_secret_file token_url scopes endpoint_params grant_type tls_config " $proxy)
+  "azuread" "cloud scope oauth workload_identity managed_identity"
+  "oauth" "client_id client_secret tenant_id"
+  "workload_identity" "client_id tenant_id token_file_path"
+  "managed_identity" "client_id" -}}
+{{- $known := splitList " " (get $sections .kind) -}}
+{{- $renamed := dict "azure_ad" "azuread" "message_version" "protobuf_message" "key_secret" "key" "use_fipsstsendpoint" "use_fips_sts_endpoint" -}}
+{{- range $typed, $value := .given -}}
+{{- $key := regexReplaceAll "([a-z0-9])([A-Z])" $typed "${1}_${2}" | lower | replace "-" "_" | replace "." "_" -}}
+{{- $key = get $renamed $key | default $key -}}
+{{- $path := print $.path "." $typed -}}
+{{- $is_map := kindIs "map" $value -}}
+{{- if has $key (list "write_relabel_configs" "convert_nhcb_to_classic") -}}
+{{- if $value -}}
+{{- fail (print $path " would change the data: leave it in the remoteWrite of the Prometheus that sends") -}}
+{{- end -}}
+{{- else if and $is_map (has (print $key "_file") $known) -}}
+{{- /* The operator's reference to a key of a Secret or a ConfigMap. */ -}}
+{{- $reference := $value.secret | default $value.configMap | default $value -}}
+{{- if not (and $reference.name $reference.key) -}}
+{{- fail (print $path " needs the name of a Secret, and its key") -}}
+{{- end -}}
+{{- $file := regexReplaceAll "[^a-zA-Z0-9]+" $path "-" -}}
+{{- $source := dict (ternary "configMap" "secret" (hasKey $value "configMap")) (dict "name" $reference.name "items" (list (dict "key" $reference.key "path" $file))) -}}
+{{- $_ := set $.result "sources" (append $.result.sources $source) -}}
+{{- $_ := set $.out (print $key "_file") (print "/etc/highlander-secrets/" $file) -}}
+{{- else if not (has $key $known) -}}
+{{- fail (print $path " is no key that Highlander takes. There are: " (join ", " $known)) -}}
+{{- else if and $is_map (hasKey $sections $key) -}}
+{{- $_ := set $.out $key dict -}}
+{{- include "highlander.section" (dict "given" $value "out" (get $.out $key) "kind" $key "path" $path "result" $.result) -}}
+{{- else if and $is_map (not (has $key (list "headers" "endpoint_params" "proxy_connect_header" "queue_config" "metadata_config"))) -}}
+{{- fail (print $path " can't refer to a Secret: write its value, and set configInSecret") -}}
+{{- else if and (eq $key "proxy_connect_header") (contains "[{" (toJson $value)) -}}
+{{- fail (print $path " can't refer to a Secret: write its values, and set configInSecret") -}}
+{{- else -}}
+{{- $_ := set $.out $key $value -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

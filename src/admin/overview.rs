@@ -1,0 +1,120 @@
+//! The faults, losses and marks of this node at one moment, and its report of them to the other nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::admin::completeness::UNNAMED;
+use crate::admin::faults::{self, Fault, FaultKind};
+use crate::admin::marks::{self, Mark};
+use crate::admin::peers::ITEMS_MAX;
+use crate::admin::state::{AdminState, group_labels};
+use crate::admin::{losses, waiting};
+use crate::election::group_state::GroupState;
+use crate::election::group_view::NodeRole;
+use crate::ledger::counts::GroupCounts;
+use crate::ledger::survey::FILLED_NAMED_MAX;
+use crate::upstream::loss_list::{GroupLabels, Loss};
+
+pub struct Overview {
+    pub faults: Vec<Fault>,
+    /// Those of all nodes.
+    pub losses: Vec<Loss>,
+    /// All groups by their names, each with its marks, the worst first.
+    pub rows: Vec<(Arc<GroupState>, Vec<Mark>)>,
+    verdict: Value,
+}
+
+impl Overview {
+    /// The rows also get the marks of the faults in the other nodes' `reports`.
+    pub fn of(state: &AdminState, reports: &[(SocketAddr, Value)]) -> Overview {
+        let (faults, losses, now) =
+            (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
+        let mut marks_of: BTreeMap<GroupLabels, Vec<Mark>> = BTreeMap::new();
+        let mark_of = |loss: &Loss| Mark::of_loss(loss).filter(|_| loss.is_present(now));
+        let own = faults.iter().filter_map(|it| it.group.clone().zip(Mark::of_fault(it.kind)));
+        let reported =
+            reports.iter().flat_map(|(_, it)| list(&it["faults"])).filter_map(reported_mark);
+        for (group, mark) in own.chain(reported) {
+            marks_of.entry(group).or_default().push(mark);
+        }
+        let (losses_of, groups) = (losses::by_group(&losses), state.groups.all());
+        let row = |group: &Arc<GroupState>| {
+            let labels = group_labels(&group.name);
+            let mut marks = marks_of.remove(&labels).unwrap_or_default();
+            marks.extend(losses_of.get(&labels).into_iter().flatten().filter_map(|it| mark_of(it)));
+            marks.extend(state.handover_under_way(group).map(|_| Mark::HANDOVER));
+            (group.clone(), marks::of_group(group, marks, state.clock.now()))
+        };
+        let rows: Vec<_> = groups.values().map(row).collect();
+        let verdict =
+            marks::verdict(&rows, losses.iter().filter_map(mark_of).max(), !faults.is_empty());
+        Overview { faults, losses, rows, verdict }
+    }
+
+    /// Returns all that the top of a page needs of this node.
+    pub fn report(&self, state: &AdminState) -> Value {
+        let (mut counts, mut filled, mut targets) = (GroupCounts::default(), (0, 0), Vec::new());
+        for (group, _) in self.rows.iter().filter(|(group, _)| group.seat_of.is_none()) {
+            let (ledger, (tenant, group)) =
+                (state.ledgers.status(group), group_labels(&group.name));
+            counts.received += ledger.totals.received;
+            counts.stored += ledger.totals.stored;
+            counts.covered += ledger.totals.covered;
+            filled = (filled.0 + ledger.filled.count, filled.1 + ledger.filled.targets);
+            targets.extend(ledger.filled.most.iter().map(|it| {
+                let name = it.name.as_deref().unwrap_or(UNNAMED);
+                json!({ "tenant": tenant, "group": group, "name": name, "scrapes": it.scrapes, "last": it.last })
+            }));
+        }
+        let mut faults = faults::shown(&self.faults);
+        if faults.len() > ITEMS_MAX {
+            let text = format!("further faults: {}", faults.len() - ITEMS_MAX + 1);
+            faults.truncate(ITEMS_MAX);
+            faults[ITEMS_MAX - 1] = Fault { kind: faults[ITEMS_MAX - 1].kind, text, group: None };
+        }
+        let fault =
+            |it: &Fault| json!({ "kind": it.kind.name(), "group": it.group, "text": it.text });
+        let upstreams = state.upstreams.load();
+        json!({
+            "verdict": self.verdict,
+            "faults": faults.iter().map(fault).collect::<Value>(),
+            "received": counts.received,
+            "stored": counts.stored,
+            "covered": counts.covered,
+            "filled_scrapes": filled.0,
+            "filled_targets": filled.1,
+            "targets": most_filled(targets),
+            "waiting": upstreams.endpoints.iter().any(|it| !waiting::of_endpoint(state, it).is_empty()),
+            "silent": self.losses.iter().any(|it| it.noted.is_none() && self.leads(it.group.as_ref())),
+            "trial": upstreams.endpoints.iter().any(|it| it.is_trial),
+            "ending": state.is_ending(),
+        })
+    }
+
+    /// Only a group's leader sees a silence end. After a restart, the group may be gone or led elsewhere.
+    fn leads(&self, labels: Option<&GroupLabels>) -> bool {
+        let mut led = self.rows.iter().filter(|(group, _)| group.view().role == NodeRole::Leader);
+        led.any(|(group, _)| labels == Some(&group_labels(&group.name)))
+    }
+}
+
+/// Keeps the targets with the most filled scrapes, in that order.
+pub fn most_filled(mut targets: Vec<Value>) -> Vec<Value> {
+    targets.sort_by_key(|it| Reverse(it["scrapes"].as_u64()));
+    targets.truncate(FILLED_NAMED_MAX);
+    targets
+}
+
+pub fn list(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn reported_mark(fault: &Value) -> Option<(GroupLabels, Mark)> {
+    let kind = FaultKind::ALL.iter().find(|it| fault["kind"] == it.name())?;
+    let name = |at: usize| fault["group"][at].as_str().map(str::to_owned);
+    Some(((name(0)?, name(1)?), Mark::of_fault(*kind)?))
+}

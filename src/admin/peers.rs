@@ -1,0 +1,189 @@
+//! The reports of the other nodes, so that each node's page gives the verdict for the whole cluster.
+//!
+//! A report is a JSON object. It travels in datagrams, so it is cut into a head and one piece for each item of its
+//! lists. All pieces come again every few seconds, and a lost one only leaves an item out of date until then.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::base::limits::STANDBY_REMEMBERED;
+use crate::base::time::{Millis, UnixMillis};
+use crate::runtime::log::local_time;
+
+pub const REPORT_EVERY: Millis = Millis(2_000);
+/// A node that has sent no report for so long is of an earlier release, or hangs.
+const REPORT_AWAITED: Millis = Millis(5 * REPORT_EVERY.0);
+/// The lists of a report, and the most items that each sends.
+const LISTS: [&str; 2] = ["faults", "targets"];
+pub const ITEMS_MAX: usize = 32;
+/// More nodes than a cluster has.
+const GONE_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default)]
+pub struct Peers {
+    /// The number of nodes that `--cluster-connect` names, this one perhaps among them.
+    configured: usize,
+    members: BTreeMap<SocketAddr, Member>,
+    last_join: Millis,
+    /// Nodes that have gone and whose place no other has taken, the oldest first.
+    gone: Vec<(SocketAddr, Millis, UnixMillis)>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Member {
+    /// The time of its last head, or at which it joined.
+    heard: Millis,
+    head: Value,
+    items: [BTreeMap<u64, Value>; LISTS.len()],
+}
+
+/// Cuts a report into the pieces that [`Peers::on_piece`] takes.
+pub fn pieces_of(mut report: Value) -> Vec<Value> {
+    let mut pieces = Vec::new();
+    for list in LISTS {
+        let Value::Array(items) = report[list].take() else { continue };
+        report[list] = items.len().min(ITEMS_MAX).into();
+        let items = items.into_iter().take(ITEMS_MAX).enumerate();
+        pieces.extend(items.map(|(at, item)| json!({ "list": list, "at": at, "item": item })));
+    }
+    pieces.push(json!({ "head": report }));
+    pieces
+}
+
+impl Peers {
+    pub fn new(configured: usize) -> Peers {
+        Peers { configured, ..Peers::default() }
+    }
+
+    /// Takes the living nodes but this one. Returns whether one has joined.
+    pub fn on_members(&mut self, living: &[SocketAddr], now: Millis, unix_now: UnixMillis) -> bool {
+        // A node is not missed if enough are left, and it has said goodbye or another has joined since its last report:
+        // a rollout may start the new one first.
+        let are_enough = living.len() + 1 >= self.configured.max(2);
+        for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
+            let is_replaced = member.head["ending"] == true || self.last_join > member.heard;
+            if self.gone.len() < GONE_MAX && !(are_enough && is_replaced) {
+                self.gone.push((*address, now, unix_now));
+            }
+        }
+        self.members.retain(|address, _| living.contains(address));
+        let joined = living.iter().filter(|it| !self.members.contains_key(it));
+        let mut joined: Vec<_> = joined.copied().collect();
+        joined.sort_by_key(|address| self.gone.iter().all(|it| it.0 != *address));
+        for address in &joined {
+            self.last_join = now;
+            self.members.insert(*address, Member { heard: now, ..Member::default() });
+            // A pod comes back under another address.
+            let replaced = self.gone.iter().position(|it| it.0 == *address).unwrap_or(0);
+            self.gone.drain(replaced..self.gone.len().min(replaced + 1));
+        }
+        self.gone.retain(|(_, since, _)| now.since(*since) < STANDBY_REMEMBERED);
+        !joined.is_empty()
+    }
+
+    pub fn on_piece(&mut self, from: SocketAddr, mut piece: Value, now: Millis) {
+        let Some(member) = self.members.get_mut(&from) else { return };
+        let list = LISTS.iter().position(|it| piece["list"] == *it);
+        match list.zip(piece["at"].as_u64().filter(|at| *at < ITEMS_MAX as u64)) {
+            Some((list, at)) => _ = member.items[list].insert(at, piece["item"].take()),
+            None if piece["head"].is_object() => {
+                (member.head, member.heard) = (piece["head"].take(), now)
+            }
+            None => {}
+        }
+    }
+
+    /// Returns the report of each living node that sends any.
+    pub fn reports(&self, now: Millis) -> Vec<(SocketAddr, Value)> {
+        let whole = |(address, member): (&SocketAddr, &Member)| {
+            let mut report = member.head.clone();
+            for (list, items) in LISTS.into_iter().zip(&member.items) {
+                let length = report[list].as_u64().unwrap_or_default();
+                report[list] = items.range(..length).map(|(_, item)| item.clone()).collect();
+            }
+            (*address, report)
+        };
+        let is_fresh = |it: &Member| it.head.is_object() && now.since(it.heard) < REPORT_AWAITED;
+        self.members.iter().filter(|(_, member)| is_fresh(member)).map(whole).collect()
+    }
+
+    /// Returns the living nodes whose groups the verdict can't cover.
+    pub fn unreported(&self, now: Millis) -> impl Iterator<Item = SocketAddr> {
+        let silent =
+            self.members.iter().filter(move |(_, it)| now.since(it.heard) >= REPORT_AWAITED);
+        silent.map(|(address, _)| *address)
+    }
+
+    /// Names the nodes that have gone, or says that some have never come.
+    pub fn faults(&self, now: Millis) -> Vec<String> {
+        let gone = |(address, _, since): &(SocketAddr, Millis, UnixMillis)| {
+            format!(
+                "node {address} has been gone since {} (start it again; one that is to stay away is forgotten \
+                 after a day, or when this node restarts)",
+                local_time(*since)
+            )
+        };
+        let (there, configured) = (self.members.len() + 1, self.configured);
+        match self.gone.is_empty() && there < configured && now >= REPORT_AWAITED {
+            true => vec![format!(
+                "the cluster has only {there} of the {configured} nodes that --cluster-connect names"
+            )],
+            false => self.gone.iter().map(gone).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(port: u16) -> SocketAddr {
+        ([10, 0, 0, 1], port).into()
+    }
+
+    fn with_members(peers: &mut Peers, ports: &[u16]) -> Vec<String> {
+        peers.on_members(
+            &Vec::from_iter(ports.iter().copied().map(node)),
+            REPORT_AWAITED,
+            UnixMillis(0),
+        );
+        peers.faults(REPORT_AWAITED).iter().map(|it| it.chars().take(22).collect()).collect()
+    }
+
+    #[test]
+    fn a_node_is_missed_until_it_or_another_in_its_place_is_back() {
+        let peers = &mut Peers::new(3);
+        assert_eq!(with_members(peers, &[1]), ["the cluster has only 2"]);
+        assert!(with_members(peers, &[1, 2]).is_empty());
+        assert_eq!(with_members(peers, &[]), ["node 10.0.0.1:1 has be", "node 10.0.0.1:2 has be"]);
+        assert_eq!(with_members(peers, &[2]), ["node 10.0.0.1:1 has be"]);
+        assert!(with_members(peers, &[2, 3]).is_empty());
+        with_members(peers, &[2, 3, 4]);
+        peers.on_piece(node(2), json!({ "head": { "ending": true } }), REPORT_AWAITED);
+        assert!(with_members(peers, &[3, 4]).is_empty(), "its successor came first");
+        peers.on_members(&[3, 4, 5].map(node), REPORT_AWAITED.times(2), UnixMillis(0));
+        assert!(with_members(peers, &[4, 5]).is_empty(), "an earlier release says no goodbye");
+    }
+
+    #[test]
+    fn a_report_arrives_whole_shrinks_and_expires() {
+        let mut peers = Peers::new(2);
+        peers.on_members(&[node(1)], Millis(0), UnixMillis(0));
+        for faults in [json!(["a", "b"]), json!(["c"])] {
+            let report = json!({ "stored": 5, "faults": faults, "targets": [] });
+            pieces_of(report.clone())
+                .into_iter()
+                .for_each(|it| peers.on_piece(node(1), it, Millis(0)));
+            assert_eq!(peers.reports(Millis(1)), [(node(1), report)]);
+        }
+        [json!(7), json!({ "head": 7 }), json!({ "list": "faults", "at": 99 })]
+            .into_iter()
+            .for_each(|it| peers.on_piece(node(1), it, Millis(1)));
+        assert!(
+            peers.reports(REPORT_AWAITED).is_empty()
+                && peers.unreported(REPORT_AWAITED).eq([node(1)])
+        );
+    }
+}

@@ -1,0 +1,172 @@
+//! The thread that exchanges [reports](super::peers) and losses with the other nodes.
+//!
+//! Each node passes on all losses that it knows, not only its own. So a loss is listed for as long as any node lives.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use serde_json::{Value, json};
+
+use crate::admin::overview::Overview;
+use crate::admin::peers::{ITEMS_MAX, Peers, REPORT_EVERY, pieces_of};
+use crate::admin::state::AdminState;
+use crate::base::text::shortened;
+use crate::base::time::{Millis, UnixMillis};
+use crate::cluster::cluster_handle::ClusterHandle;
+use crate::cluster::message::REPORT_BYTES_MAX;
+use crate::upstream::loss_list::Loss;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The texts of a piece are shortened to each of these lengths, until it fits into a datagram.
+const TEXT_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
+
+pub struct ReporterThread {
+    nudge: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+struct Reporter {
+    state: Arc<AdminState>,
+    cluster: Arc<ClusterHandle>,
+    peers: Peers,
+    /// The time of the last report. Own losses that have grown since go with the next.
+    reported: UnixMillis,
+    /// All losses are repeated in turn, one with each report: the place of the next.
+    next_loss: usize,
+    /// The losses before this place are repeated quickly, for a node that has joined.
+    hurry_until: usize,
+}
+
+/// `configured` is the number of nodes that `--cluster-connect` names.
+pub fn start(
+    state: Arc<AdminState>,
+    cluster: Arc<ClusterHandle>,
+    configured: usize,
+) -> io::Result<ReporterThread> {
+    let (peers, reported) = (Peers::new(configured), state.clock.unix_now());
+    let reporter = Reporter { state, cluster, peers, reported, next_loss: 0, hurry_until: 0 };
+    let (nudge, nudges) = bounded(1);
+    let thread =
+        thread::Builder::new().name("reports".into()).spawn(move || reporter.run(&nudges))?;
+    Ok(ReporterThread { nudge, thread })
+}
+
+impl ReporterThread {
+    pub fn report_now(&self) {
+        // A full channel means that a report is due anyway.
+        let _ = self.nudge.try_send(());
+    }
+
+    /// Sends a last report.
+    pub fn stop(self) {
+        drop(self.nudge);
+        // The thread has no panics of its own.
+        let _ = self.thread.join();
+    }
+}
+
+impl Reporter {
+    fn run(mut self, nudges: &Receiver<()>) {
+        let mut due = Millis(0);
+        loop {
+            let (woken, now) = (nudges.recv_timeout(LOOK_EVERY), self.state.clock.now());
+            let has_joined = self.take_in(now);
+            if now >= due || has_joined || woken != Err(RecvTimeoutError::Timeout) {
+                due = now.after(REPORT_EVERY);
+                self.report(has_joined);
+            }
+            if woken == Err(RecvTimeoutError::Disconnected) {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether a node has joined.
+    fn take_in(&mut self, now: Millis) -> bool {
+        let (living, unix_now) = (self.cluster.other_nodes(), self.state.clock.unix_now());
+        // The last report of a node that has left says that it ends.
+        let pieces = std::iter::from_fn(|| self.cluster.peer_reports.pop());
+        let pieces = pieces.filter_map(|(from, bytes)| {
+            Some((from, serde_json::from_slice::<Value>(&bytes).ok()?))
+        });
+        for (from, piece) in pieces {
+            match Loss::from_json(&piece["loss"]) {
+                Some(loss) => {
+                    let node = loss.node.clone().or_else(|| Some(from.to_string()));
+                    self.state.ledgers.context.losses.on_reported(Loss { node, ..loss });
+                }
+                None => self.peers.on_piece(from, piece, now),
+            }
+        }
+        let has_joined = self.peers.on_members(&living, now, unix_now);
+        self.state.peers.store(Arc::new(self.peers.clone()));
+        has_joined
+    }
+
+    fn report(&mut self, has_joined: bool) {
+        let since = std::mem::replace(&mut self.reported, self.state.clock.unix_now());
+        let overview = Overview::of(&self.state, &[]);
+        // A silence that lasts is a fault of the report. As a loss it would never end, should this node die.
+        let losses: Vec<&Loss> = overview.losses.iter().filter(|it| it.noted.is_some()).collect();
+        if has_joined || self.next_loss >= losses.len() {
+            (self.next_loss, self.hurry_until) = (0, if has_joined { losses.len() } else { 0 });
+        }
+        let count = if self.next_loss < self.hurry_until { ITEMS_MAX } else { 1 };
+        let repeated = losses.iter().skip(self.next_loss).take(count);
+        self.next_loss += count;
+        // Twice, so that one lost datagram leaves no stretch short.
+        let has_grown =
+            |it: &&&Loss| it.node.is_none() && it.noted >= Some(since.before(REPORT_EVERY));
+        let sent = losses.iter().filter(has_grown).take(ITEMS_MAX).chain(repeated);
+        let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
+        for piece in pieces.chain(pieces_of(overview.report(&self.state))) {
+            // At the bound a piece is left to the next report.
+            fitted(piece).into_iter().for_each(|bytes| _ = self.cluster.own_reports.push(bytes));
+        }
+    }
+}
+
+fn fitted(mut piece: Value) -> Option<Vec<u8>> {
+    TEXT_BYTES.into_iter().find_map(|bytes_max| {
+        shorten(&mut piece, bytes_max);
+        Some(piece.to_string().into_bytes()).filter(|it| it.len() <= REPORT_BYTES_MAX)
+    })
+}
+
+/// Shortens the sentences and examples of a piece. Names stay whole, because they find a group's row.
+fn shorten(value: &mut Value, bytes_max: usize) {
+    for (key, value) in value.as_object_mut().into_iter().flatten() {
+        match (key.as_str(), value) {
+            ("text" | "words", Value::String(text)) => {
+                *text = shortened(text, bytes_max).into_owned()
+            }
+            ("examples", Value::Array(all)) => all.truncate(bytes_max / TEXT_BYTES[2]),
+            (_, value) => shorten(value, bytes_max),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::upstream::loss_list::LossCause;
+
+    #[test]
+    fn the_largest_loss_fits_into_a_datagram_with_its_names_and_numbers() {
+        let loss = Loss::new(LossCause::Rejected, "\"ä".repeat(500), UnixMillis(i64::MAX));
+        let (group, examples) =
+            (Some(("t".repeat(256), "g".repeat(256))), vec!["\"".repeat(240); 3]);
+        let loss =
+            Loss { group, examples, samples: u64::MAX, endpoint: Some("e".repeat(64)), ..loss };
+        let bytes = fitted(json!({ "loss": loss.to_json() })).expect("it fits");
+        let piece: Value = serde_json::from_slice(&bytes).expect("JSON");
+        let read = Loss::from_json(&piece["loss"]).expect("a loss");
+        assert_eq!(
+            (read.group, read.endpoint, read.samples),
+            (loss.group, loss.endpoint, loss.samples)
+        );
+    }
+}

@@ -1,0 +1,208 @@
+//! The top of the status page: whether anything is missing, what is wrong, and what the proxy has saved and filled in.
+//!
+//! All of it is of the whole cluster. Page and terminal show the sentences as they come from here.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::admin::marks::{Severity, worded};
+use crate::admin::overview::{list, most_filled};
+use crate::base::text::{counted, grouped, plain};
+use crate::base::time::{Millis, UnixMillis};
+use crate::upstream::loss_list::{Loss, LossCause};
+
+/// Older losses stay in the list, and the first line no longer counts them.
+const LOSSES_COUNTED: Millis = Millis(24 * 3_600_000);
+
+pub struct Summary<'s> {
+    /// This node's [report](super::overview::Overview::report).
+    pub own: &'s Value,
+    pub others: &'s [(SocketAddr, Value)],
+}
+
+impl Summary<'_> {
+    fn reports(&self) -> impl DoubleEndedIterator<Item = &Value> {
+        std::iter::once(self.own).chain(self.others.iter().map(|(_, report)| report))
+    }
+
+    fn sum(&self, key: &str) -> u64 {
+        self.reports().filter_map(|it| it[key].as_u64()).fold(0, u64::saturating_add)
+    }
+
+    fn is_any(&self, key: &str) -> bool {
+        self.reports().any(|it| it[key] == true)
+    }
+
+    /// Returns whether any node still discards what it would store.
+    pub fn is_trial(&self) -> bool {
+        self.is_any("trial")
+    }
+
+    /// Returns the worst verdict of any node; of equal ones, this node's.
+    pub fn verdict(&self) -> Value {
+        let read = |report: &Value| {
+            let severity =
+                Severity::ALL.into_iter().find(|it| report["verdict"]["severity"] == it.name())?;
+            Some((severity, report["verdict"]["text"].as_str()?.to_owned()))
+        };
+        let worst = self.reports().rev().filter_map(read).max_by_key(|(severity, _)| *severity);
+        worst.map_or(Value::Null, |(severity, text)| worded(severity, &text))
+    }
+
+    /// Adds the other nodes' faults to this one's.
+    pub fn faults(&self, mut own: Vec<String>) -> Vec<String> {
+        let own_count = own.len();
+        for (node, report) in self.others {
+            for text in list(&report["faults"]).iter().filter_map(|it| it["text"].as_str()) {
+                if own[..own_count].iter().all(|it| it != text) {
+                    own.push(format!("on node {node}: {}", plain(text)));
+                }
+            }
+        }
+        own
+    }
+
+    /// Answers the first question.
+    pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> Value {
+        let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSSES_COUNTED);
+        let (silences, lost): (Vec<&Loss>, Vec<&Loss>) =
+            losses.iter().filter(is_recent).partition(|it| it.cause == LossCause::Silence);
+        let sum = |of: fn(&Loss) -> u64| lost.iter().map(|it| of(it)).fold(0, u64::saturating_add);
+        let (samples, requests) = (sum(|it| it.samples), sum(|it| it.requests));
+        let (severity, text) = match lost.first() {
+            Some(_) => {
+                let is_growing = lost.iter().any(|it| it.is_present(now));
+                let severity = if is_growing { Severity::Missing } else { Severity::Wrong };
+                let end = if is_growing {
+                    ", and more are being lost"
+                } else {
+                    " from the last 24 hours"
+                };
+                (severity, format!("{} missing{end}", amount(&lost, samples, requests)))
+            }
+            None if self.is_any("silent") => {
+                (Severity::Missing, "Samples may be missing: no source of a group pushes".into())
+            }
+            None if self.is_any("waiting") => {
+                (Severity::Wrong, "Nothing is lost, but samples wait for an endpoint".into())
+            }
+            None if !silences.is_empty() => (
+                Severity::Note,
+                "Nothing is missing that a source has pushed, but for a while none did".into(),
+            ),
+            None if !losses.is_empty() => {
+                (Severity::Well, "Nothing is missing from the last 24 hours".into())
+            }
+            None => (Severity::Well, "Nothing is missing".into()),
+        };
+        json!({ "severity": severity.name(), "text": text, "samples": samples, "requests": requests })
+    }
+
+    pub fn samples(&self) -> Value {
+        let [received, stored, covered] =
+            ["received", "stored", "covered"].map(|key| self.sum(key));
+        let saved = covered as f64 / received.max(1) as f64;
+        let verb = if self.is_trial() { "would be stored" } else { "stored" };
+        let text = match received {
+            0 => "No samples are counted yet: that begins when a group has two sources.".to_owned(),
+            _ => {
+                let (received, stored) = (counted(received, "sample"), grouped(stored));
+                format!("{received} received, {stored} {verb}: {:.0}% saved.", saved * 100.0)
+            }
+        };
+        json!({ "received": received, "stored": stored, "saved": saved, "text": text })
+    }
+
+    pub fn filled(&self) -> Value {
+        let [scrapes, targets] = ["filled_scrapes", "filled_targets"].map(|key| self.sum(key));
+        let most =
+            most_filled(self.reports().flat_map(|it| list(&it["targets"])).cloned().collect());
+        let text = match (scrapes, targets) {
+            (0, _) => "No standby has had to fill in a scrape.".to_owned(),
+            (_, 0) => format!(
+                "Only a standby had {}, of targets that have ended.",
+                counted(scrapes, "scrape")
+            ),
+            _ => format!(
+                "Only a standby had {}, of {}.",
+                counted(scrapes, "scrape"),
+                counted(targets, "target")
+            ),
+        };
+        json!({ "scrapes": scrapes, "targets": targets, "most": most, "text": text })
+    }
+}
+
+/// Begins a sentence, as in "Up to 12 samples are".
+fn amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
+    use LossCause::{Denied, Rejected, Throttled};
+    // The storage may have kept a part of a refused request, or a replica may have filled in.
+    let is_bound = lost.iter().any(|it| matches!(it.cause, Rejected | Denied | Throttled));
+    let parts =
+        [(samples, "sample"), (requests, "request")].into_iter().filter(|(count, _)| *count > 0);
+    let parts: Vec<String> = parts.map(|(count, unit)| counted(count, unit)).collect();
+    let verb = if samples.saturating_add(requests) == 1 { "is" } else { "are" };
+    format!("{}{} {verb}", if is_bound { "Up to " } else { "" }, parts.join(" and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_are_not_called_stored_while_another_node_is_a_trial() {
+        let others =
+            &[(([10, 0, 0, 1], 1).into(), json!({ "trial": true, "received": 2, "stored": 1 }))];
+        let samples = Summary { own: &json!({ "trial": false }), others }.samples();
+        assert_eq!(samples["text"], "2 samples received, 1 would be stored: 0% saved.");
+    }
+
+    #[test]
+    fn the_first_line_says_nothing_or_how_much() {
+        let now = UnixMillis(100 * 3_600_000);
+        let loss = |cause, samples, hours_ago: u64| Loss {
+            samples,
+            ..Loss::new(cause, String::new(), now.before(Millis(hours_ago * 3_600_000)))
+        };
+        let line = |losses: &[Loss], other: Value| {
+            let others = &[(([10, 0, 0, 1], 1).into(), other)];
+            Summary { own: &json!({}), others }.missing(losses, now)["text"].clone()
+        };
+        let cases = [
+            (vec![], json!({}), "Nothing is missing"),
+            (
+                vec![],
+                json!({ "waiting": true }),
+                "Nothing is lost, but samples wait for an endpoint",
+            ),
+            (
+                vec![],
+                json!({ "silent": true }),
+                "Samples may be missing: no source of a group pushes",
+            ),
+            (
+                vec![loss(LossCause::Late, 5, 25)],
+                json!({}),
+                "Nothing is missing from the last 24 hours",
+            ),
+            (
+                vec![loss(LossCause::Late, 1, 2)],
+                json!({}),
+                "1 sample is missing from the last 24 hours",
+            ),
+            (
+                vec![
+                    loss(LossCause::Rejected, 12_000, 0),
+                    loss(LossCause::Late, 345, 2),
+                    loss(LossCause::Late, 5, 25),
+                ],
+                json!({}),
+                "Up to 12,345 samples are missing, and more are being lost",
+            ),
+        ];
+        for (losses, other, expected) in cases {
+            assert_eq!(line(&losses, other), expected);
+        }
+    }
+}

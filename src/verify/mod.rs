@@ -1,0 +1,366 @@
+//! The command `highlander verify`: compares the raw samples of a storage with those of the replicas.
+//!
+//! It knows nothing of the ledger, and needs no running Highlander. It asks one question at a time, each for one metric
+//! and half an hour at most, and asks for less when an answer is too large. `rounds.rs` judges each series.
+
+mod api;
+mod rounds;
+mod tally;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{IsTerminal as _, Write as _};
+use std::ops::Range;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use crate::admin::state::json_text;
+use crate::base::text::{grouped, plain};
+use crate::base::time::parse_duration;
+use crate::cli::Verify;
+use crate::runtime::clock::unix_now;
+use crate::wire::http::date::parse_rfc3339;
+use api::{Labels, QueryApi, QueryError, authorization};
+use rounds::{Compared, Sample};
+use tally::Tally;
+
+const MINUTE_MS: i64 = 60_000;
+/// The time that is judged at once.
+const WINDOW_MS: i64 = 25 * MINUTE_MS;
+/// Samples are read so far beyond a window, so that each round in it has its neighbours. Prometheus shows a series
+/// with gaps if its interval is more than twice that.
+const MARGIN_MS: i64 = 5 * MINUTE_MS / 2;
+/// An answer that is too large for so short a window is split by these labels in turn.
+const WINDOW_MIN_MS: i64 = 4 * MINUTE_MS;
+const SPLIT_BY: [&str; 3] = ["instance", "namespace", "le"];
+/// The step at which a replica is asked whether it was scraping at all.
+const LIVENESS_STEP_SECONDS: u64 = 5;
+/// Exit code for a comparison that could not be made.
+const NOT_COMPARED: u8 = 2;
+
+struct Comparison<'o> {
+    options: &'o Verify,
+    storage: QueryApi,
+    replicas: Vec<QueryApi>,
+    tally: Tally,
+    /// The good scrapes of a replica around the present window, by the selector of their `up`.
+    good_scrapes: BTreeMap<(usize, Option<String>), Vec<i64>>,
+    window: Range<i64>,
+}
+
+pub fn run(options: &Verify) -> ExitCode {
+    let result =
+        span_of(options).and_then(|span| Ok((Comparison::new(options)?.run(&span)?, span)));
+    match result {
+        Ok((tally, Range { start, end })) => {
+            let text = if options.json {
+                json_text(&tally.json(start, end))
+            } else {
+                tally.text(start, end)
+            };
+            let is_printed = std::io::stdout().write_all(text.as_bytes()).is_ok();
+            if is_printed && tally.faults() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Err(message) => {
+            eprintln!("highlander: {}", plain(&message));
+            ExitCode::from(NOT_COMPARED)
+        }
+    }
+}
+
+fn span_of(options: &Verify) -> Result<Range<i64>, String> {
+    let now = unix_now();
+    let time = |flag: &str, text: &str| {
+        let since_1970 = text
+            .parse::<f64>()
+            .ok()
+            .filter(|it| (1e9..1e10).contains(it))
+            .map(|it| (it * 1000.0) as i64);
+        let ago = || parse_duration(text).ok().map(|span| now.before(span).0.max(0));
+        let time = since_1970.or_else(|| Some(parse_rfc3339(text)?.0)).or_else(ago);
+        time.ok_or_else(|| format!("{flag} '{text}' is no duration such as 2h, no time such as 2026-12-30T08:00:00Z, and no seconds since 1970"))
+    };
+    let to = time("--to", options.to.as_deref().unwrap_or("3m"))?.min(now.0);
+    let from =
+        options.from.as_ref().map_or(Ok(to - 60 * MINUTE_MS), |text| time("--from", text))?;
+    if from < to {
+        Ok(from..to)
+    } else {
+        Err("--from is not before --to, which is 3m ago by default".into())
+    }
+}
+
+impl Comparison<'_> {
+    fn new(options: &Verify) -> Result<Comparison<'_>, String> {
+        let mut headers = Vec::from_iter(authorization(
+            options.user.as_deref(),
+            options.password_file.as_deref(),
+        )?);
+        headers.extend(options.tenant.clone().map(|tenant| ("X-Scope-OrgID".to_owned(), tenant)));
+        for header in &options.header {
+            let (name, value) =
+                header.0.split_once(':').ok_or("a --header is not written as Name: value")?;
+            headers.push((name.trim().to_owned(), value.trim().to_owned()));
+        }
+        let ca_file = options.ca_file.as_deref();
+        let login = authorization(
+            options.replica_user.as_deref(),
+            options.replica_password_file.as_deref(),
+        )?;
+        let replica = |url: &String| QueryApi::new(url, Vec::from_iter(login.clone()), ca_file);
+        let replicas: Vec<QueryApi> =
+            options.replica.iter().map(replica).collect::<Result<_, _>>()?;
+        if replicas.is_empty() {
+            return Err("name each replica with --replica".into());
+        }
+        let (tally, good_scrapes, window) = Default::default();
+        let storage = QueryApi::new(&options.storage, headers, ca_file)?;
+        Ok(Comparison { options, storage, replicas, tally, good_scrapes, window })
+    }
+
+    fn run(mut self, span: &Range<i64>) -> Result<Tally, String> {
+        match self.compare_all(span) {
+            Err(QueryError::Failed(message)) => Err(message),
+            Err(QueryError::TooLarge(message)) => Err(format!("{message}: narrow --match")),
+            // Nothing that is compared must not pass for nothing that is missing.
+            Ok(()) if self.tally.replica_samples == 0 => Err(format!(
+                "the replicas have no sample of {} in that time",
+                self.options.selector
+            )),
+            Ok(()) => Ok(self.tally),
+        }
+    }
+
+    fn compare_all(&mut self, span: &Range<i64>) -> Result<(), QueryError> {
+        let selector = self.options.selector.trim();
+        let metrics = match selector.starts_with('{') {
+            true => self.split(selector, "__name__", span)?,
+            false => vec![selector.to_owned()],
+        };
+        let starts = span.clone().step_by(WINDOW_MS as usize);
+        let mut progress = Progress::of(starts.clone().count() * metrics.len());
+        for start in starts {
+            self.window = start..span.end.min(start + WINDOW_MS);
+            self.good_scrapes.clear();
+            for metric in &metrics {
+                self.compare_in_parts(metric, self.window.clone(), &SPLIT_BY)?;
+                progress.advance(&self.tally);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a selector for each value that a label has on any of the servers.
+    fn split(
+        &self,
+        selector: &str,
+        label: &str,
+        span: &Range<i64>,
+    ) -> Result<Vec<String>, QueryError> {
+        let mut values = BTreeSet::from_iter(self.storage.label_values(
+            label,
+            &self.for_storage(selector),
+            span,
+        )?);
+        for replica in &self.replicas {
+            values.extend(replica.label_values(label, selector, span)?);
+        }
+        values.extend((label != "__name__").then(String::new));
+        Ok(values.iter().map(|value| with_matchers(selector, &matcher(label, value))).collect())
+    }
+
+    fn for_storage(&self, selector: &str) -> String {
+        let more = self.options.storage_match.as_ref().map(|it| it.trim().trim_matches(['{', '}']));
+        more.map_or_else(|| selector.to_owned(), |more| with_matchers(selector, more))
+    }
+
+    fn compare_in_parts(
+        &mut self,
+        selector: &str,
+        window: Range<i64>,
+        labels: &[&str],
+    ) -> Result<(), QueryError> {
+        let span = with_margins(&window);
+        let read = self.storage.samples(&self.for_storage(selector), &span).and_then(|stored| {
+            let replicas = self.replicas.iter().map(|it| it.samples(selector, &span));
+            Ok((stored, replicas.collect::<Result<_, _>>()?))
+        });
+        match (read, labels) {
+            (Ok((stored, replicas)), _) => self.compare(stored, replicas, &window),
+            (Err(QueryError::TooLarge(_)), _) if window.end - window.start > WINDOW_MIN_MS => {
+                let middle = window.start.midpoint(window.end);
+                self.compare_in_parts(selector, window.start..middle, labels)?;
+                self.compare_in_parts(selector, middle..window.end, labels)
+            }
+            (Err(QueryError::TooLarge(_)), [label, others @ ..]) => {
+                let parts = self.split(selector, label, &span)?;
+                parts
+                    .iter()
+                    .try_for_each(|part| self.compare_in_parts(part, window.clone(), others))
+            }
+            (Err(error), _) => Err(error),
+        }
+    }
+
+    fn compare(
+        &mut self,
+        stored: Vec<(Labels, Vec<Sample>)>,
+        replicas: Vec<Vec<(Labels, Vec<Sample>)>>,
+        window: &Range<i64>,
+    ) -> Result<(), QueryError> {
+        let within = |samples: &[Sample]| {
+            samples.iter().filter(|it| window.contains(&it.time)).count() as u64
+        };
+        for (labels, (stored, replicas)) in
+            side_by_side(stored, replicas, &self.options.ignore_label)
+        {
+            self.tally.stored_samples += within(&stored);
+            self.tally.replica_samples += replicas.iter().map(|it| within(it)).sum::<u64>();
+            let compared = Compared { stored: &stored, replicas: &replicas };
+            // Beyond a pair, a replica that never has a series without a target may be of another shard.
+            let has_target = labels.contains_key("job") && labels.contains_key("instance");
+            let good_scrapes = |replica: usize| match replicas[replica][..] {
+                [] if !has_target && replicas.len() > 2 => Ok(Vec::new()),
+                _ => self.good_scrapes(replica, &labels),
+            };
+            for (finding, time) in compared.findings(window, good_scrapes)? {
+                self.tally.add(finding, &labels, time);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the times at which a replica has scraped a series' target well. For a series without a target, as the
+    /// result of a rule, any scrape counts.
+    fn good_scrapes(&mut self, replica: usize, series: &Labels) -> Result<Vec<i64>, QueryError> {
+        let of = |label| series.get(label).map(|value| matcher(label, value));
+        let up =
+            of("job").zip(of("instance")).map(|(job, instance)| format!("up{{{job},{instance}}}"));
+        let (key, span, api) = ((replica, up), with_margins(&self.window), &self.replicas[replica]);
+        if let Some(known) = self.good_scrapes.get(&key) {
+            return Ok(known.clone());
+        }
+        let times = match &key.1 {
+            None => api.scrape_times(&span, LIVENESS_STEP_SECONDS)?,
+            Some(up) => {
+                // A kubelet has an `up` for each path. The one with the most failures stands for all.
+                let good = |(_, samples): (Labels, Vec<Sample>)| {
+                    let times: Vec<i64> =
+                        samples.iter().filter(|it| it.value == 1.0).map(|it| it.time).collect();
+                    (samples.len() - times.len(), times)
+                };
+                api.samples(up, &span)?.into_iter().map(good).max().unwrap_or_default().1
+            }
+        };
+        Ok(self.good_scrapes.entry(key).or_insert(times).clone())
+    }
+}
+
+type SideBySide = BTreeMap<Labels, (Vec<Sample>, Vec<Vec<Sample>>)>;
+
+/// Finds the replicas' series for each stored one. A stored series may have further labels: a replica adds its external
+/// labels only to what it sends.
+fn side_by_side(
+    stored: Vec<(Labels, Vec<Sample>)>,
+    replicas: Vec<Vec<(Labels, Vec<Sample>)>>,
+    ignored: &[String],
+) -> SideBySide {
+    let (mut all, empty) = (SideBySide::new(), (Vec::new(), vec![Vec::new(); replicas.len()]));
+    for (replica, series) in replicas.into_iter().enumerate() {
+        for (mut labels, samples) in series {
+            labels.retain(|name, _| !ignored.contains(name));
+            all.entry(labels).or_insert_with(|| empty.clone()).1[replica] = samples;
+        }
+    }
+    let names: BTreeSet<Vec<String>> = all.keys().map(|it| it.keys().cloned().collect()).collect();
+    let mut names = Vec::from_iter(names);
+    names.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    for (labels, samples) in stored {
+        let reduced = |names: &Vec<String>| -> Option<Labels> {
+            names.iter().map(|name| Some((name.clone(), labels.get(name)?.clone()))).collect()
+        };
+        let own =
+            names.iter().filter_map(reduced).find(|it| all.contains_key(it)).unwrap_or(labels);
+        let stored = &mut all.entry(own).or_insert_with(|| empty.clone()).0;
+        stored.extend(samples);
+        stored.sort_by_key(|it| it.time);
+    }
+    all
+}
+
+fn with_margins(window: &Range<i64>) -> Range<i64> {
+    window.start - MARGIN_MS..(window.end + MARGIN_MS).min(unix_now().0)
+}
+
+/// JSON's escapes are PromQL's too.
+fn matcher(label: &str, value: &str) -> String {
+    format!("{label}={}", serde_json::Value::from(value))
+}
+
+fn with_matchers(selector: &str, more: &str) -> String {
+    match selector.strip_suffix('}').map(|it| it.trim_end().trim_end_matches(',')) {
+        Some(open) if open.ends_with('{') => format!("{open}{more}}}"),
+        Some(open) => format!("{open},{more}}}"),
+        None => format!("{selector}{{{more}}}"),
+    }
+}
+
+/// Shows on standard error how far the comparison has come: in place on a terminal, else in a line now and then.
+struct Progress {
+    parts: usize,
+    done: usize,
+    shown: Instant,
+}
+
+impl Progress {
+    fn of(parts: usize) -> Progress {
+        Progress { parts, done: 0, shown: Instant::now() }
+    }
+
+    fn advance(&mut self, tally: &Tally) {
+        self.done += 1;
+        let (is_terminal, is_last) = (std::io::stderr().is_terminal(), self.done == self.parts);
+        if is_last
+            || self.shown.elapsed() >= Duration::from_millis(if is_terminal { 100 } else { 10_000 })
+        {
+            self.shown = Instant::now();
+            let (samples, faults) = (grouped(tally.stored_samples), grouped(tally.faults()));
+            let end = if is_terminal && !is_last { '\r' } else { '\n' };
+            eprint!(
+                "{} of {} parts, {samples} samples, {faults} findings{end}",
+                self.done, self.parts
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_matcher_is_added_to_each_form_of_a_selector() {
+        let all = ["up", "up{}", r#"up{a="}", }"#, r#"{a="{"}"#]
+            .map(|it| with_matchers(it, &matcher("b", "\"")));
+        assert_eq!(
+            all,
+            [r#"up{b="\""}"#, r#"up{b="\""}"#, r#"up{a="}",b="\""}"#, r#"{a="{",b="\""}"#]
+        );
+    }
+
+    #[test]
+    fn a_stored_series_finds_its_own_under_the_external_labels() {
+        let series = |labels: &[(&str, &str)], time| {
+            let labels =
+                labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            (Labels::from_iter(labels), vec![Sample { time, value: 0.0 }])
+        };
+        let replica = vec![series(&[("job", "a")], 1), series(&[("job", "a"), ("site", "own")], 2)];
+        let stored = [("a", "eu", 1), ("a", "own", 2), ("b", "eu", 3)];
+        let stored = stored.map(|(job, site, time)| series(&[("job", job), ("site", site)], time));
+        let all = side_by_side(stored.into(), vec![replica], &[]);
+        let times = all
+            .values()
+            .map(|(stored, replicas)| (stored[0].time, replicas[0].first().map(|it| it.time)));
+        assert_eq!(Vec::from_iter(times), [(1, Some(1)), (2, Some(2)), (3, None)]);
+    }
+}

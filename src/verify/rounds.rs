@@ -1,0 +1,215 @@
+//! Compares the stored samples of one series with those of the replicas.
+//!
+//! Replicas scrape at different moments, so samples can't be matched one to one. The interval is taken from the
+//! replicas' own samples, and the storage should have one sample in each:
+//!
+//! | finding | meaning |
+//! |---|---|
+//! | missing | a replica has a sample well within more than one and a half intervals without a stored one |
+//! | doubled | a stored sample is less than half an interval behind another replica's, or between two consecutive ones |
+//! | foreign | no replica has a sample of that time and value |
+//!
+//! A gap is no finding if a replica has scraped well before and after the sample, and has the same gap. The series was
+//! absent on purpose then, as a pod's is that only the other replica has seen.
+
+use std::ops::Range;
+
+/// Scrapes are up to a twentieth of their interval off their tick.
+const JITTER_PARTS: i64 = 20;
+/// Stands in for the interval of a series with a single sample: Prometheus' default.
+const UNKNOWN_INTERVAL_MS: i64 = 60_000;
+/// VictoriaMetrics keeps about twelve digits of a value.
+const VALUE_TOLERANCE: f64 = 1e-9;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Sample {
+    pub time: i64,
+    pub value: f64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Finding {
+    Missing,
+    Doubled,
+    Foreign,
+    /// The sample is not stored, because another replica's good scrapes lack its series.
+    AbsentOnPurpose,
+}
+
+/// The samples of one series, each list in the order of time.
+pub struct Compared<'c> {
+    pub stored: &'c [Sample],
+    pub replicas: &'c [Vec<Sample>],
+}
+
+impl Compared<'_> {
+    /// Returns the findings within `window`, each with its time. The samples should reach beyond it on both sides.
+    /// `good_scrapes` is asked for the times at which a replica has scraped the series' target well.
+    pub fn findings<E>(
+        &self,
+        window: &Range<i64>,
+        mut good_scrapes: impl FnMut(usize) -> Result<Vec<i64>, E>,
+    ) -> Result<Vec<(Finding, i64)>, E> {
+        let intervals =
+            self.replicas.iter().filter_map(|it| interval_of(it.iter().map(|it| it.time)));
+        let interval = intervals.min().unwrap_or(UNKNOWN_INTERVAL_MS);
+        let mut found = self.surplus(interval);
+        for (gap, time) in
+            self.empty_rounds(interval).into_iter().filter(|(_, it)| window.contains(it))
+        {
+            let mut finding = Finding::Missing;
+            for (replica, samples) in self.replicas.iter().enumerate() {
+                let next = samples.get(samples.partition_point(|it| it.time <= gap.start));
+                if next.is_none_or(|it| it.time >= gap.end)
+                    && surround(&good_scrapes(replica)?, time)
+                {
+                    finding = Finding::AbsentOnPurpose;
+                }
+            }
+            found.push((finding, time));
+        }
+        found.retain(|(_, time)| window.contains(time));
+        Ok(found)
+    }
+
+    /// Finds the foreign and the doubled samples.
+    fn surplus(&self, interval: i64) -> Vec<(Finding, i64)> {
+        let (mut found, mut known) = (Vec::new(), Vec::<(i64, Vec<Option<usize>>)>::new());
+        for sample in self.stored {
+            let places: Vec<_> = self.replicas.iter().map(|it| place_of(sample, it)).collect();
+            match places.iter().any(Option::is_some) {
+                true => known.push((sample.time, places)),
+                false => found.push((Finding::Foreign, sample.time)),
+            }
+        }
+        let mut last = 0;
+        for at in 1..known.len() {
+            let [(before, of_before), (time, of_own)] = [&known[last], &known[at]];
+            let has_one_replica = of_before
+                .iter()
+                .zip(of_own)
+                .any(|both| matches!(both, (Some(a), Some(b)) if a < b));
+            let is_between = known.get(at + 1).is_some_and(|(after, of_after)| {
+                let follows = |both| matches!(both, (&Some(a), &Some(b)) if a + 1 == b);
+                after - before <= interval + interval / JITTER_PARTS
+                    && of_before.iter().zip(of_after).any(follows)
+            });
+            match !has_one_replica
+                && (is_between || time - before < interval / 2 - interval / JITTER_PARTS)
+            {
+                true => found.push((Finding::Doubled, *time)),
+                false => last = at,
+            }
+        }
+        found
+    }
+
+    /// Returns one replica's sample for each round that the storage lacks, with the stored samples around it.
+    fn empty_rounds(&self, interval: i64) -> Vec<(Range<i64>, i64)> {
+        let mut times: Vec<i64> = self.replicas.iter().flatten().map(|it| it.time).collect();
+        times.sort_unstable();
+        let (half, jitter) = (interval / 2, interval / JITTER_PARTS);
+        let mut found: Vec<(Range<i64>, i64)> = Vec::new();
+        for time in times {
+            let next = self.stored.partition_point(|it| it.time < time);
+            let before = next.checked_sub(1).map(|at| self.stored[at].time);
+            let after = self.stored.get(next).map(|it| it.time);
+            let is_empty = match (before, after) {
+                (Some(before), Some(after)) => {
+                    after - before > interval + half + jitter
+                        && (time - before).min(after - time) > half + jitter
+                }
+                // At its begin and its end, a series is a part of a round longer in one replica than in the other.
+                (Some(other), None) | (None, Some(other)) => {
+                    (time - other).abs() >= interval - jitter
+                }
+                (None, None) => true,
+            };
+            if is_empty && found.last().is_none_or(|(_, last)| time - last >= interval - jitter) {
+                found.push((before.unwrap_or(i64::MIN)..after.unwrap_or(i64::MAX), time));
+            }
+        }
+        found
+    }
+}
+
+fn place_of(sample: &Sample, all: &[Sample]) -> Option<usize> {
+    let at = all.binary_search_by_key(&sample.time, |it| it.time).ok()?;
+    let (own, other) = (sample.value, all[at].value);
+    (own == other || (own - other).abs() <= VALUE_TOLERANCE * own.abs().min(other.abs()))
+        .then_some(at)
+}
+
+/// Returns the median distance.
+fn interval_of(times: impl Iterator<Item = i64> + Clone) -> Option<i64> {
+    let mut distances: Vec<i64> =
+        times.clone().zip(times.skip(1)).map(|(one, next)| next - one).collect();
+    distances.sort_unstable();
+    distances.get(distances.len().checked_sub(1)? / 2).copied()
+}
+
+/// Returns whether two scrapes in a row lie around a time.
+fn surround(scrapes: &[i64], time: i64) -> bool {
+    let next = scrapes.partition_point(|it| *it < time);
+    let around =
+        next.checked_sub(1).zip(scrapes.get(next)).map(|(before, after)| after - scrapes[before]);
+    around
+        .zip(interval_of(scrapes.iter().copied()))
+        .is_some_and(|(span, interval)| span <= interval * 3 / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Finding::*;
+    use super::*;
+
+    /// Times are seconds. The replica `a` scrapes at 0, 15, 30, …, and well but at `a_fails`.
+    fn findings([a, b, stored]: [&[i64]; 3], a_fails: &[i64]) -> Vec<(Finding, i64)> {
+        let samples = |times: &[i64]| {
+            Vec::from_iter(times.iter().map(|it| Sample { time: it * 1000, value: 1.0 }))
+        };
+        let good = (0..10).map(|it| it * 15).filter(|it| !a_fails.contains(it)).map(|it| it * 1000);
+        let good_scrapes = |replica| Ok::<_, ()>(good.clone().filter(|_| replica == 0).collect());
+        let compared = Compared { stored: &samples(stored), replicas: &[samples(a), samples(b)] };
+        let found = compared.findings(&(0..100_000), good_scrapes).expect("nothing is asked");
+        found.into_iter().map(|(finding, time)| (finding, time / 1000)).collect()
+    }
+
+    const A: &[i64] = &[0, 15, 30, 45, 60];
+    const B: &[i64] = &[4, 19, 34, 49, 64];
+
+    #[test]
+    fn one_replica_a_failover_and_a_filled_scrape_are_whole() {
+        assert_eq!(findings([A, B, A], &[]), []);
+        assert_eq!(findings([&[0, 15], B, &[0, 15, 34, 49, 64]], &[30, 45, 60, 75]), []);
+        assert_eq!(findings([&[0, 15, 45, 60], B, &[0, 15, 34, 45, 60]], &[30]), []);
+    }
+
+    #[test]
+    fn each_empty_round_counts_once() {
+        assert_eq!(findings([A, B, &[0, 45, 60]], &[]), [(Missing, 15), (Missing, 30)]);
+        assert_eq!(findings([&[0, 15, 45, 60], B, &[0, 15, 45, 60]], &[30]), [(Missing, 34)]);
+        assert_eq!(findings([A, B, &[0, 15, 30]], &[]), [(Missing, 45), (Missing, 60)]);
+        assert_eq!(findings([A, B, &[]], &[]).len(), 5);
+    }
+
+    #[test]
+    fn a_series_that_good_scrapes_lack_is_not_missing() {
+        assert_eq!(findings([&[0, 15, 45, 60], B, &[0, 15, 45, 60]], &[]), [(AbsentOnPurpose, 34)]);
+        assert_eq!(findings([&[], &[34], &[]], &[]), [(AbsentOnPurpose, 34)]);
+    }
+
+    #[test]
+    fn a_second_sample_of_a_round_is_doubled_at_any_phase_and_an_unknown_one_is_foreign() {
+        assert_eq!(findings([A, B, &[0, 15, 19, 30, 45, 60]], &[]), [(Doubled, 19)]);
+        assert_eq!(findings([A, B, &[0, 15, 15, 30, 45, 60]], &[]), [(Doubled, 15)]);
+        assert_eq!(
+            findings([A, &[8, 23, 38, 53], &[0, 8, 15, 23, 30, 45, 60]], &[]),
+            [(Doubled, 8), (Doubled, 23)]
+        );
+        assert_eq!(findings([A, B, &[0, 15, 21, 30, 45, 60]], &[]), [(Foreign, 21)]);
+        let [own, rounded, other] =
+            [1.234_567_890_123_4, 1.234_567_890_123, 1.3].map(|value| Sample { time: 0, value });
+        assert_eq!([rounded, other].map(|it| place_of(&it, &[own])), [Some(0), None]);
+    }
+}

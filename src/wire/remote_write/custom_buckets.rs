@@ -1,0 +1,173 @@
+//! Native histograms with custom buckets, as the series of a classic histogram.
+//!
+//! Remote write 1.0 has no custom buckets: a storage takes them for exponential ones, with wrong bounds. Prometheus
+//! makes such histograms of classic ones, so writing those again loses nothing.
+
+use super::error::BodyError;
+use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
+use super::v1::STALE_MARKER;
+
+// Field numbers of Histogram and BucketSpan.
+const COUNT_INT: u32 = 1;
+const COUNT_FLOAT: u32 = 2;
+const SUM: u32 = 3;
+const SCHEMA: u32 = 4;
+const POSITIVE_SPANS: u32 = 11;
+const POSITIVE_DELTAS: u32 = 12;
+const POSITIVE_COUNTS: u32 = 13;
+const TIMESTAMP: u32 = 15;
+const CUSTOM_VALUES: u32 = 16;
+const SPAN_OFFSET: u32 = 1;
+const SPAN_LENGTH: u32 = 2;
+
+const CUSTOM_SCHEMA: i64 = -53;
+/// Room for some 50 000 buckets. Reading a histogram takes up to eight times its size.
+const HISTOGRAM_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug, Default)]
+pub struct CustomHistogram {
+    pub timestamp: i64,
+    count: f64,
+    sum: f64,
+    /// The upper bounds of all buckets but the last.
+    bounds: Vec<f64>,
+    /// The observations in each bucket alone.
+    buckets: Vec<f64>,
+}
+
+impl CustomHistogram {
+    /// Returns `None` for a histogram with exponential buckets.
+    pub fn read(message: &[u8]) -> Result<Option<CustomHistogram>, BodyError> {
+        let schema = Fields::of(message).flatten().filter(|(number, _)| *number == SCHEMA).last();
+        if !matches!(schema, Some((_, FieldValue::Varint(it))) if unzigzag(it) == CUSTOM_SCHEMA) {
+            return Ok(None);
+        } else if message.len() > HISTOGRAM_BYTES_MAX {
+            return Err(BodyError::TooManySamples);
+        }
+        let (mut read, mut spans, mut counts) =
+            (CustomHistogram::default(), Vec::new(), Vec::new());
+        for field in Fields::of(message) {
+            match field? {
+                (COUNT_INT, value) => read.count = value.int64()?.cast_unsigned() as f64,
+                (COUNT_FLOAT, value) => read.count = value.double()?,
+                (SUM, value) => read.sum = value.double()?,
+                (TIMESTAMP, value) => read.timestamp = value.int64()?,
+                (CUSTOM_VALUES, value) => read_doubles(value, &mut read.bounds)?,
+                (POSITIVE_COUNTS, value) => read_doubles(value, &mut counts)?,
+                (POSITIVE_DELTAS, value) => read_deltas(value, &mut counts)?,
+                (POSITIVE_SPANS, span) => spans.push(read_span(span.bytes()?)?),
+                _ => {}
+            }
+        }
+        read.buckets = vec![0.0; read.bounds.len() + 1];
+        let (mut next, mut counts) = (0_i64, counts.into_iter());
+        for (offset, length) in spans {
+            next = next.saturating_add(offset);
+            for count in counts.by_ref().take(length) {
+                let bucket = usize::try_from(next).ok().and_then(|it| read.buckets.get_mut(it));
+                bucket.into_iter().for_each(|bucket| *bucket = count);
+                next = next.saturating_add(1);
+            }
+        }
+        Ok(Some(read))
+    }
+
+    /// Returns the suffix of the name, the label `le` and the value of each series: the buckets in their order, the
+    /// sum and the count.
+    pub fn classic_series(&self) -> impl Iterator<Item = (&'static [u8], Option<String>, f64)> {
+        let below = self.bounds.iter().zip(&self.buckets).scan(0.0, |sum, (bound, count)| {
+            *sum += count;
+            Some((&b"_bucket"[..], Some(bound_text(*bound)), *sum))
+        });
+        let rest = [
+            (&b"_bucket"[..], Some("+Inf".to_owned()), self.count),
+            (b"_sum", None, self.sum),
+            (b"_count", None, self.count),
+        ];
+        let has_ended = self.sum.to_bits() == STALE_MARKER;
+        let all = below.chain(rest);
+        all.map(move |(suffix, bound, value)| {
+            (suffix, bound, if has_ended { self.sum } else { value })
+        })
+    }
+
+    /// Returns the place of a value's bucket in [`CustomHistogram::classic_series`].
+    pub fn bucket_of(&self, value: f64) -> usize {
+        self.bounds.partition_point(|bound| *bound < value)
+    }
+}
+
+/// Writes a bound as Prometheus 3 does: `0.1`, `5.0`, `1e+06`, `1e-05`.
+fn bound_text(bound: f64) -> String {
+    let scientific = format!("{bound:e}");
+    let parts =
+        scientific.split_once('e').and_then(|(digits, it)| Some((digits, it.parse().ok()?)));
+    match parts {
+        Some((digits, exponent @ (..-4_i32 | 6..))) => format!("{digits}e{exponent:+03}"),
+        Some(_) if bound.fract() == 0.0 => format!("{bound:.1}"),
+        Some(_) => bound.to_string(),
+        None => bound.to_string().replace("inf", "Inf"),
+    }
+}
+
+fn unzigzag(bits: u64) -> i64 {
+    (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()
+}
+
+/// Returns the number of empty buckets before a span, and the number of its own.
+fn read_span(span: &[u8]) -> Result<(i64, usize), ProtobufError> {
+    let (mut offset, mut length) = (0, 0);
+    for field in Fields::of(span) {
+        match field? {
+            (SPAN_OFFSET, value) => offset = unzigzag(value.int64()?.cast_unsigned()),
+            (SPAN_LENGTH, value) => length = value.int64()? as u32,
+            _ => {}
+        }
+    }
+    Ok((offset, length as usize))
+}
+
+/// Protobuf allows a list one by one, or in several pieces.
+fn read_doubles(value: FieldValue<'_>, all: &mut Vec<f64>) -> Result<(), ProtobufError> {
+    let FieldValue::Bytes(packed) = value else { return value.double().map(|it| all.push(it)) };
+    let (doubles, rest) = packed.as_chunks();
+    all.extend(doubles.iter().map(|bytes| f64::from_le_bytes(*bytes)));
+    if rest.is_empty() { Ok(()) } else { Err(ProtobufError::Truncated) }
+}
+
+/// Each delta is the difference to the bucket before.
+fn read_deltas(value: FieldValue<'_>, counts: &mut Vec<f64>) -> Result<(), ProtobufError> {
+    let mut add = |delta| counts.push(counts.last().unwrap_or(&0.0) + unzigzag(delta) as f64);
+    let FieldValue::Bytes(mut packed) = value else {
+        return value.int64().map(|delta| add(delta.cast_unsigned()));
+    };
+    while !packed.is_empty() {
+        add(take_varint(&mut packed)?);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bound_is_written_as_prometheus_writes_it() {
+        let bounds = [
+            0.0,
+            -1.0,
+            0.005,
+            0.0001,
+            0.00001,
+            2.5,
+            100_000.0,
+            1e6,
+            1_048_576.0,
+            f64::NEG_INFINITY,
+        ];
+        assert_eq!(
+            bounds.map(bound_text).join(" "),
+            "0.0 -1.0 0.005 0.0001 1e-05 2.5 100000.0 1e+06 1.048576e+06 -Inf"
+        );
+    }
+}
