@@ -10,14 +10,14 @@ use std::sync::Arc;
 use bodies::fleet::{Fleet, INTERVAL_MS, KUBERNETES, PERIOD_ROUNDS, Replica, Shape};
 use bodies::{DECODED_BYTES_MAX, PROTOCOLS, Request, TIME_MS, per_sample, round};
 use criterion::{Criterion, criterion_group, criterion_main};
-use highlander::base::limits::BEAT;
+use highlander::base::limits::TICK_100MS;
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
-use highlander::ledger::group_ledger::{Admission, Answer, Ledger, LedgerSettings};
+use highlander::ledger::group_ledger::{Admission, Answer, GroupLedger, LedgerSettings};
 use highlander::ledger::io::body_reader::BodyReader;
 use highlander::ledger::io::label_table::LabelTable;
-use highlander::ledger::sources::RankedSource;
-use highlander::queue::settings::OutOfOrder;
+use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
 use highlander::wire::remote_write::series::SeriesHasher;
@@ -101,16 +101,16 @@ struct Pair {
     next_tick: Millis,
     labels: Arc<LabelTable>,
     reader: BodyReader,
-    ledger: Ledger,
+    ledger: GroupLedger,
 }
 
 impl Pair {
     fn new() -> Pair {
         let settings =
             LedgerSettings { hold_window: Millis(60_000), out_of_order: OutOfOrder::Refused };
-        let (mut ledger, labels) = (Ledger::new(settings), Arc::<LabelTable>::default());
+        let (mut ledger, labels) = (GroupLedger::new(settings), Arc::<LabelTable>::default());
         let ranked =
-            |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_word_final: false };
+            |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_authoritative: false };
         ledger.on_election(&[0, 1].map(ranked));
         let reader =
             BodyReader::new(SeriesHasher::new(42), DECODED_BYTES_MAX).with_cache(labels.clone());
@@ -144,7 +144,7 @@ impl Pair {
         };
         batch.into_iter().for_each(|batch| ledger.on_answer(batch, Answer::Stored, now));
         if now >= self.next_tick {
-            self.next_tick = now.after(BEAT);
+            self.next_tick = now.after(TICK_100MS);
             ledger.on_tick(now);
             self.labels.on_tick(usize::MAX, now);
         }

@@ -78,8 +78,8 @@
 //!
 //! **A request** stays on one core. [`proxy`] lists its steps. It ends at the endpoint
 //! ([`upstream::delivery`]), in queues ([`queue::io::handle`]), or among the held ones
-//! ([`ledger::io::request_ledger`]). It borrows its own group's ledger
-//! ([`ledger::io::shared_ledger`]) for the list of its samples.
+//! ([`ledger::io::driver`]). It borrows its own group's ledger
+//! ([`ledger::io::registry`]) for the list of its samples.
 //!
 //! **A tick**, every `--health-tick`: [`proxy::ticker`] checks the silence of all sources and has
 //! [`election::promotion`] decide. Its event goes to
@@ -119,3 +119,10 @@ pub mod tls;
 pub mod upstream;
 pub mod verify;
 pub mod wire;
+
+// The support module is shared with the fuzz targets, where this crate is called `highlander`.
+#[cfg(test)]
+extern crate self as highlander;
+#[cfg(test)]
+#[path = "../tests/support/mod.rs"]
+pub mod support;

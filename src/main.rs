@@ -58,7 +58,7 @@ fn serve(cli: &Cli) -> ExitCode {
     let mut signals = match Signals::new([SIGTERM, SIGINT, SIGHUP]) {
         Ok(signals) => signals,
         Err(error) => {
-            tell(&format!("highlander: can't wait for signals: {error}"));
+            print_error(&format!("highlander: can't wait for signals: {error}"));
             return ExitCode::FAILURE;
         }
     };
@@ -71,7 +71,7 @@ fn serve(cli: &Cli) -> ExitCode {
     let running = match server::start_with(config, Box::new(read)) {
         Ok(running) => running,
         Err(error) => {
-            tell(&format!("highlander: {error}"));
+            print_error(&format!("highlander: {error}"));
             return ExitCode::FAILURE;
         }
     };
@@ -100,14 +100,14 @@ fn check(file: &str, cli: &Cli) -> ExitCode {
     match Config::from_cli(&Cli { config: Some(file.to_owned()), ..cli.clone() }) {
         Ok(config) => {
             for warning in &config.warnings {
-                tell(warning);
+                print_error(warning);
             }
             let remotes: Vec<String> = config.remotes().collect();
             print(&format!("{file} is good: it writes to {}", remotes.join(", ")))
         }
         Err(faults) => {
             for fault in faults {
-                tell(&fault);
+                print_error(&fault);
             }
             ExitCode::from(USAGE)
         }
@@ -116,7 +116,7 @@ fn check(file: &str, cli: &Cli) -> ExitCode {
 
 fn fault(faults: &[String]) -> ExitCode {
     for fault in faults {
-        tell(&format!("highlander: {fault}"));
+        print_error(&format!("highlander: {fault}"));
     }
     ExitCode::from(USAGE)
 }
@@ -130,7 +130,7 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Prints an error. If that fails, only the exit code tells.
-fn tell(text: &str) {
+fn print_error(text: &str) {
     for line in text.lines() {
         let _ = writeln!(std::io::stderr(), "{}", plain(&shortened(line, 2 * MESSAGE_BYTES_MAX)));
     }
@@ -142,7 +142,7 @@ fn abort_on_panic() {
         let thread = std::thread::current();
         let text = format!("highlander: thread '{}': {panic}", thread.name().unwrap_or("?"));
         // A pipe that nobody reads may block the message, but must not keep the process alive.
-        let writer = std::thread::Builder::new().spawn(move || tell(&text));
+        let writer = std::thread::Builder::new().spawn(move || print_error(&text));
         if let Ok(writer) = writer {
             let start = std::time::Instant::now();
             while !writer.is_finished() && start.elapsed() < PANIC_MESSAGE_MAX {

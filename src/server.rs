@@ -41,8 +41,8 @@ use crate::journal::io::writer::WriterThread;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::io::memory::HoldMemory;
+use crate::ledger::io::registry::LedgerRegistry;
 use crate::ledger::io::searches::Searches;
-use crate::ledger::io::shared_ledger::Ledgers;
 use crate::proxy::acceptor::{self, Acceptor};
 use crate::proxy::inheriting;
 use crate::proxy::ticker::{self, Ticker};
@@ -123,7 +123,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let hold_dir = open_hold_dir(&config, &groups, clock, &log)?;
     let (hold_dirs, inherited, hold_dir_space) =
         hold_dir.map(|it| (it.dirs, it.records, Some(it.space))).unwrap_or_default();
-    let ledgers = Arc::new(Ledgers::new(LedgerContext {
+    let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
         groups: groups.clone(),
         settings: thread_settings.clone(),
         memory: Arc::new(HoldMemory::new(config.hold_bytes_max)),
@@ -434,9 +434,10 @@ fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedGroups {
 /// How far the data of each group had come before the start, as the state file says. It is updated at
 /// each tick.
 fn progress_before(state: &Option<StateFile>, tick: Millis) -> HashMap<GroupName, GroupProgress> {
-    let told = |it: GroupProgress| GroupProgress { step_max: it.step_max.after(tick), ..it };
+    let told =
+        |it: GroupProgress| GroupProgress { interval_max: it.interval_max.after(tick), ..it };
     let all = state.iter().flat_map(StateFile::progress);
-    all.map(|(group, progress)| (group.clone(), told(progress.told_late()))).collect()
+    all.map(|(group, progress)| (group.clone(), told(progress.announced_late()))).collect()
 }
 
 /// One secret seed for the process, or for its cluster: nobody outside can choose labels whose identities collide.

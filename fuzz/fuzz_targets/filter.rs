@@ -10,9 +10,9 @@
 #![no_main]
 
 use highlander::base::time::UnixMillis;
-use highlander::wire::remote_write::bodies::{MadeSeries, Random};
+use highlander_fuzz::support::bodies::{MadeSeries, Random};
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::reference;
+use highlander_fuzz::support::reference;
 use highlander::wire::remote_write::samples::{Alias, Kind, RoughValue, Sample, SampleReader};
 use highlander::wire::remote_write::selection::stale_markers;
 use highlander::wire::remote_write::series::SeriesHasher;

@@ -9,10 +9,10 @@
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{
-    Admission, Answer, Batch, Ledger, LedgerSettings, Quota, Room,
+    Admission, Answer, Batch, GroupLedger, LedgerSettings, Quota, Room,
 };
-use highlander::ledger::sources::RankedSource;
-use highlander::queue::settings::OutOfOrder;
+use highlander::ledger::state::sources::RankedSource;
+use highlander::base::out_of_order::{OutOfOrder};
 use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 use highlander_fuzz::choices::Choices;
@@ -26,16 +26,16 @@ const BYTES_MAX: usize = 4000;
 
 fuzz_target!(|bytes: &[u8]| {
     let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
-    assert_eq!(run(Ledger::new, bytes), run(Ledger::without_shortcuts, bytes));
+    assert_eq!(run(GroupLedger::new, bytes), run(GroupLedger::without_shortcuts, bytes));
 });
 
 /// Returns all that the ledger has done. Most choices are those of healthy replicas.
-fn run(new_ledger: fn(LedgerSettings) -> Ledger, bytes: &[u8]) -> Vec<String> {
+fn run(new_ledger: fn(LedgerSettings) -> GroupLedger, bytes: &[u8]) -> Vec<String> {
     let choices = &mut Choices::of(bytes);
     let out_of_order = choices.one_of(&[OutOfOrder::Refused, OutOfOrder::Allowed]);
     let mut ledger = new_ledger(LedgerSettings { hold_window: Millis(60_000), out_of_order });
     let source =
-        |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_word_final: false };
+        |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_authoritative: false };
     let mut ranked = [0, 1, 2].map(source);
     let mut times: [i64; SOURCES] = std::array::from_fn(|_| 1000 * choices.below(16) as i64);
     let (mut now, mut in_flight, mut done) = (Millis(0), Vec::<Batch>::new(), Vec::new());

@@ -13,12 +13,12 @@
 
 #![no_main]
 
-use highlander::wire::remote_write::bodies::Random;
+use highlander_fuzz::support::bodies::Random;
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::reference::{self, Labels};
+use highlander_fuzz::support::reference::{self, Labels};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
 use highlander::wire::remote_write::samples::{Reading, SYMBOL_BYTES, Sample, SampleReader};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};

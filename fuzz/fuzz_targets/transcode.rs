@@ -11,7 +11,7 @@
 
 use highlander::wire::remote_write::invalid_series::repair;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::reference::{self, Labels};
+use highlander_fuzz::support::reference::{self, Labels};
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::write_request::WriteRequest;

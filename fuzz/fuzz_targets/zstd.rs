@@ -13,6 +13,7 @@ use highlander::wire::remote_write::encoding::{Decoder, Encoding};
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::Protocol;
+use highlander_fuzz::support::bodies::in_zstd;
 use highlander::wire::remote_write::{snappy, zstd};
 use highlander_fuzz::memory::MEMORY;
 use libfuzzer_sys::fuzz_target;
@@ -25,7 +26,7 @@ fuzz_target!(|bytes: &[u8]| {
         return;
     }
     let parameters = [ContentSizeFlag(how / 2 % 2 == 0), ChecksumFlag(how / 4 % 2 == 0)];
-    let frame = zstd::encode(rest, &parameters);
+    let frame = in_zstd(rest, &parameters);
     assert_eq!(zstd::decode(&frame, rest.len()).as_deref(), Ok(rest));
     check_frame(&frame);
     // Two damaged copies: one is cut short, the other has one byte changed.

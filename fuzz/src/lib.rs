@@ -13,3 +13,5 @@ pub mod memory;
 pub mod records;
 pub mod schema;
 pub mod second;
+#[path = "../../tests/support/mod.rs"]
+pub mod support;

@@ -4,9 +4,9 @@
 //! and in unusual order, is left to the writer of the proxy's own tests; the bytes choose one of
 //! its many variants.
 
-use highlander::wire::remote_write::bodies::{MadeSeries, Random, Style, write};
+use crate::support::bodies::{MadeSeries, Random, Style, write};
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::reference::{self, Labels};
+use crate::support::reference::{self, Labels};
 use highlander::wire::remote_write::v1::STALE_MARKER;
 
 use crate::choices::Choices;

@@ -6,7 +6,7 @@
 //! the schema, or one beyond 32 bits would come back as a small one.
 
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::reference::Labels;
+use crate::support::reference::Labels;
 use prost::Message;
 
 #[derive(Debug)]

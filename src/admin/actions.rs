@@ -235,7 +235,7 @@ impl ActionGroup {
     }
 
     /// The heaviest living source that `may_be` allows.
-    fn heaviest(&self, may_be: impl Fn(&SourceState) -> bool) -> Option<Arc<SourceState>> {
+    fn highest_weight(&self, may_be: impl Fn(&SourceState) -> bool) -> Option<Arc<SourceState>> {
         let sources = self.group.sources();
         let others = sources.all.iter().filter(|it| may_be(it) && self.is_there(it));
         others.max_by_key(|it| (it.heard().weight, it.presence().last_heard)).cloned()
@@ -282,7 +282,7 @@ fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Ac
         return refuse(PageStatus::Conflict, format!("source '{called}' is not there"));
     }
     let weight = source.heard().weight;
-    let heavier = led.heaviest(|it| it.id != source.id && it.heard().weight > weight);
+    let heavier = led.highest_weight(|it| it.id != source.id && it.heard().weight > weight);
     if let Some(heavier) = heavier {
         let heavier = source_name(&heavier.name);
         let why = format!(
@@ -373,7 +373,7 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
             continue;
         }
         let called = describe_group(&led.group.name);
-        let Some(successor) = led.heaviest(|it| !is_drained(it)) else {
+        let Some(successor) = led.highest_weight(|it| !is_drained(it)) else {
             faults.push(format!("in {called} nobody else is there"));
             continue;
         };

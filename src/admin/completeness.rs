@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use crate::admin::state::{describe_group, source_name};
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupState;
-use crate::ledger::io::request_ledger::LedgerStatus;
-use crate::ledger::survey::{Lack, OddTarget, TargetCount};
-use crate::ledger::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
+use crate::ledger::io::driver::LedgerStatus;
+use crate::ledger::reports::survey::{Lack, OddTarget, TargetCount};
+use crate::ledger::reports::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
 use crate::runtime::log::local_time;
 use crate::upstream::loss_list::{Loss, LossCause};
 

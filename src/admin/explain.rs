@@ -16,8 +16,8 @@ use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::inspection::{Awaited, SampleFacts, SeriesFacts};
+use crate::ledger::io::registry::LedgerHandle;
 use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
-use crate::ledger::io::shared_ledger::SharedLedger;
 use crate::wire::http::page::{Page, PageStatus};
 use crate::wire::http::target;
 use crate::wire::remote_write::protocol::Protocol;
@@ -61,14 +61,14 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     let (now, context) = (state.clock.now(), &state.ledgers.context);
     let (found, goes_on) = context.searches.ask(question, now)?;
     let (mut reader, mut pauses) = (SampleReader::new(context.hasher.clone()), 0);
-    let mut series_of = |ledger: &SharedLedger, labels: &LabelSet| {
+    let mut series_of = |ledger: &LedgerHandle, labels: &LabelSet| {
         // Read as a request is, so that the aliases count.
         let message = stale_markers([(labels, UnixMillis(0))].into_iter());
         let bytes_max = context.settings.load().decoded_bytes_max;
         let reading = reader.read(Protocol::V1, &message, &ledger.aliases(), bytes_max).ok()?;
         Some(reading.samples.first()?.series)
     };
-    let mut facts_of = |shared: &SharedLedger, labels: &LabelSet| loop {
+    let mut facts_of = |shared: &LedgerHandle, labels: &LabelSet| loop {
         let series = series_of(shared, labels)?;
         match shared.ledger.try_lock() {
             Some(ledger) => break ledger.explain(series, now),
@@ -137,7 +137,7 @@ impl Explained<'_> {
             "tenant": lossy_text(&self.group.name.tenant),
             "group": lossy_text(&self.group.name.group),
             "labels": labels.describe(),
-            "interval": facts.and_then(|it| Some(it.step?.0)),
+            "interval": facts.and_then(|it| Some(it.interval_ms?.0)),
             "sent": facts.map(|it| it.sent.iter().map(sample).collect::<Value>()),
             "stored": facts.and_then(|it| it.stored.as_ref().map(sample)),
             "waiting": facts.map(|it| it.waiting.len()),
@@ -147,16 +147,18 @@ impl Explained<'_> {
 
     fn lines(
         &self,
-        SeriesFacts { step, sent, stored, waiting, awaited }: &SeriesFacts,
+        SeriesFacts { interval_ms, sent, stored, waiting, awaited }: &SeriesFacts,
     ) -> Vec<String> {
         let sends = |it: &SampleFacts| match it.is_marker {
             true => format!("'{}' has ended it {}", self.name(it.source), self.ago(it.time)),
             false => format!("'{}' sends it, last {}", self.name(it.source), self.ago(it.time)),
         };
         let mut lines: Vec<String> = sent.iter().map(sends).collect();
-        lines.push(match step {
+        lines.push(match interval_ms {
             // The ledger knows a step to some milliseconds.
-            Some(step) => format!("its interval is {}", Millis((step.0 + 50) / 100 * 100)),
+            Some(interval_ms) => {
+                format!("its interval is {}", Millis((interval_ms.0 + 50) / 100 * 100))
+            }
             None => "its interval is not known yet".into(),
         });
         lines.push(stored.map_or("nothing of it is stored yet".into(), |it| {

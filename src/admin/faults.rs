@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::admin::state::{AdminState, EndpointQueue, beat_age, describe_group, group_labels};
+use crate::admin::state::{AdminState, EndpointQueue, core_tick_age, describe_group, group_labels};
 use crate::admin::{completeness, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND};
 use crate::base::text::plain;
@@ -16,7 +16,7 @@ use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
 use crate::ledger::io::history::HandoverRecord;
 use crate::proxy::core::CoreHandle;
-use crate::upstream::endpoint::{Endpoint, LatestTrouble};
+use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::target::EndpointPath;
 
@@ -207,11 +207,11 @@ impl AdminState {
         faults.extend(further);
         faults.extend(upstreams.endpoints.iter().flat_map(|it| self.endpoint_faults(it)));
         faults.extend(upstreams.queues.iter().filter_map(|queue| queue_behind(queue, at)));
-        let of_cores = |trouble: fn(&CoreHandle) -> &LatestTrouble| {
-            self.cores.iter().find_map(|core| trouble(core).recent(self.clock.now()))
+        let of_cores = |last_error: fn(&CoreHandle) -> &LastError| {
+            self.cores.iter().find_map(|core| last_error(core).recent(self.clock.now()))
         };
-        faults.extend(of_cores(|it| &it.hold_dir_trouble).map(|it| FaultKind::HoldDir.fault(it)));
-        faults.extend(of_cores(|it| &it.copies_trouble).map(|it| FaultKind::NoCopies.fault(it)));
+        faults.extend(of_cores(|it| &it.hold_dir_error).map(|it| FaultKind::HoldDir.fault(it)));
+        faults.extend(of_cores(|it| &it.copies_error).map(|it| FaultKind::NoCopies.fault(it)));
         let gone = self.peers.load().faults(self.clock.now());
         faults.extend(gone.into_iter().map(|text| FaultKind::NodeGone.fault(text)));
         faults.extend(self.reloads.last().fault().map(|text| FaultKind::ConfigRefused.fault(text)));
@@ -230,11 +230,14 @@ impl AdminState {
     /// Names the requests that wait for an endpoint, and its latest trouble if that is another.
     fn endpoint_faults(&self, endpoint: &Endpoint) -> Vec<Fault> {
         let (name, all) = (&endpoint.name, waiting::of_endpoint(self, endpoint));
-        let trouble = endpoint.trouble.recent(self.clock.now());
-        let trouble = trouble.filter(|words| all.iter().all(|it| it.words != *words));
-        let of_issuer = endpoint.credentials.as_ref().and_then(|it| it.trouble(self.clock.now()));
-        let texts =
-            of_issuer.into_iter().chain(trouble).map(|words| format!("endpoint '{name}' {words}"));
+        let last_error = endpoint.last_error.recent(self.clock.now());
+        let last_error = last_error.filter(|message| all.iter().all(|it| it.message != *message));
+        let of_issuer =
+            endpoint.credentials.as_ref().and_then(|it| it.last_error(self.clock.now()));
+        let texts = of_issuer
+            .into_iter()
+            .chain(last_error)
+            .map(|message| format!("endpoint '{name}' {message}"));
         let texts = texts.chain(all.iter().map(|it| waiting::sentence(self, name, it)));
         texts.map(|text| FaultKind::Endpoint.fault(text)).collect()
     }
@@ -347,7 +350,7 @@ fn leaderless(groups: &[&Arc<GroupState>]) -> Option<Fault> {
 
 fn stuck_cores(cores: &[Arc<CoreHandle>], now: Millis) -> Vec<Fault> {
     let stuck = cores.iter().filter_map(|core| {
-        let age = beat_age(core, now);
+        let age = core_tick_age(core, now);
         let text = || format!("core {} has not moved for {age}", core.index);
         (age >= CORE_STUCK).then(|| FaultKind::CoreStuck.fault(text()))
     });
@@ -363,9 +366,9 @@ mod tests {
 
     #[test]
     fn a_core_that_does_not_beat_is_no_healthy_one() {
-        let core = |index, beat| {
+        let core = |index, last_tick| {
             let handle = CoreHandle::new(index, UnixStream::pair().expect("two descriptors").0);
-            handle.load.beat.store(beat, Ordering::Relaxed);
+            handle.load.last_tick.store(last_tick, Ordering::Relaxed);
             Arc::new(handle)
         };
         let cores = [core(0, 10_000), core(1, 6_000)];

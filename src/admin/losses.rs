@@ -41,9 +41,9 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
 
 pub fn json(loss: &Loss, now: UnixMillis) -> Value {
     let (tenant, group) = loss.group.clone().unzip();
-    let words = match &loss.endpoint {
-        Some(name) => format!("endpoint '{name}' {}", loss.words),
-        None => loss.words.clone(),
+    let message = match &loss.endpoint {
+        Some(name) => format!("endpoint '{name}' {}", loss.message),
+        None => loss.message.clone(),
     };
     json!({
         "tenant": tenant,
@@ -55,7 +55,7 @@ pub fn json(loss: &Loss, now: UnixMillis) -> Value {
         "present": loss.is_present(now),
         "samples": loss.samples,
         "requests": loss.requests,
-        "words": words,
+        "words": message,
         "examples": loss.examples,
         "node": loss.node,
     })

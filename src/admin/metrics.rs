@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::admin::faults::FaultKind;
-use crate::admin::state::{AdminState, EndpointQueue, beat_age, lossy_text, source_name};
+use crate::admin::state::{AdminState, EndpointQueue, core_tick_age, lossy_text, source_name};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
-use crate::ledger::counts::SampleCounts;
-use crate::ledger::io::request_ledger::LedgerStatus;
-use crate::ledger::survey::SourceSurvey;
+use crate::ledger::io::driver::LedgerStatus;
+use crate::ledger::reports::counts::SampleCounts;
+use crate::ledger::reports::survey::SourceSurvey;
 use crate::runtime::metrics::{
     AnswerClass, BUCKET_ENDS_SECONDS, Counter, Histogram, HistogramSum, RequestOutcome,
 };
@@ -167,7 +167,7 @@ fn cores(state: &AdminState, out: &mut Exposition) {
     let help = "How long ago a core last showed that it lives.";
     let mut family = out.family("highlander_core_beat_age_seconds", MetricKind::Gauge, help);
     for handle in &state.cores {
-        family.sample(&core(handle.index), seconds(beat_age(handle, state.clock.now())));
+        family.sample(&core(handle.index), seconds(core_tick_age(handle, state.clock.now())));
     }
     let help = "The longest time in the last one to two minutes for which a core's work kept new requests waiting.";
     let mut family = out.family("highlander_core_longest_turn_seconds", MetricKind::Gauge, help);

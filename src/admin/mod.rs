@@ -4,12 +4,12 @@
 //! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
 
 pub mod actions;
+mod badges;
 mod completeness;
 mod explain;
 pub mod faults;
 pub mod group_faults;
 mod losses;
-mod marks;
 pub mod metrics;
 mod overview;
 pub mod peers;
@@ -210,8 +210,8 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
                 Err(error) => break Err(Refusal::Head(error).status().1),
             }
             let is_idle = bytes.is_empty();
-            let patience = || if is_idle { server.idle_max(idle_max) } else { ADMIN_TURN_MAX };
-            if !read_more(&mut stream, &mut bytes, begun, patience, is_stopping)? {
+            let timeout = || if is_idle { server.idle_max(idle_max) } else { ADMIN_TURN_MAX };
+            if !read_more(&mut stream, &mut bytes, begun, timeout, is_stopping)? {
                 return Ok(());
             }
             if is_idle {
@@ -267,12 +267,12 @@ fn read_more(
     stream: &mut AdminStream,
     bytes: &mut Vec<u8>,
     begun: Instant,
-    patience: impl Fn() -> Millis,
+    timeout: impl Fn() -> Millis,
     is_stopping: &AtomicBool,
 ) -> io::Result<bool> {
     let mut some = [0; 4096];
     loop {
-        if is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= patience() {
+        if is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= timeout() {
             return Ok(false);
         }
         match stream.read(&mut some) {

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::admin::badges::{self, Badge};
 use crate::admin::completeness::UNNAMED;
 use crate::admin::faults::{self, Fault, FaultKind};
-use crate::admin::marks::{self, Mark};
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::state::{AdminState, group_labels};
 use crate::admin::{losses, waiting};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
-use crate::ledger::counts::GroupCounts;
-use crate::ledger::survey::FILLED_NAMED_MAX;
+use crate::ledger::reports::counts::GroupCounts;
+use crate::ledger::reports::survey::FILLED_NAMED_MAX;
 use crate::upstream::loss_list::{GroupLabels, Loss};
 
 pub struct Overview {
@@ -24,7 +24,7 @@ pub struct Overview {
     /// Those of all nodes.
     pub losses: Vec<Loss>,
     /// All groups by their names, each with its marks, the worst first.
-    pub rows: Vec<(Arc<GroupState>, Vec<Mark>)>,
+    pub rows: Vec<(Arc<GroupState>, Vec<Badge>)>,
     verdict: Value,
 }
 
@@ -33,25 +33,26 @@ impl Overview {
     pub fn of(state: &AdminState, reports: &[(SocketAddr, Value)]) -> Overview {
         let (faults, losses, now) =
             (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
-        let mut marks_of: BTreeMap<GroupLabels, Vec<Mark>> = BTreeMap::new();
-        let mark_of = |loss: &Loss| Mark::of_loss(loss).filter(|_| loss.is_present(now));
-        let own = faults.iter().filter_map(|it| it.group.clone().zip(Mark::of_fault(it.kind)));
+        let mut badges_of: BTreeMap<GroupLabels, Vec<Badge>> = BTreeMap::new();
+        let badge_of = |loss: &Loss| Badge::of_loss(loss).filter(|_| loss.is_present(now));
+        let own = faults.iter().filter_map(|it| it.group.clone().zip(Badge::of_fault(it.kind)));
         let reported =
-            reports.iter().flat_map(|(_, it)| list(&it["faults"])).filter_map(reported_mark);
-        for (group, mark) in own.chain(reported) {
-            marks_of.entry(group).or_default().push(mark);
+            reports.iter().flat_map(|(_, it)| list(&it["faults"])).filter_map(reported_badge);
+        for (group, badge) in own.chain(reported) {
+            badges_of.entry(group).or_default().push(badge);
         }
         let (losses_of, groups) = (losses::by_group(&losses), state.groups.all());
         let row = |group: &Arc<GroupState>| {
             let labels = group_labels(&group.name);
-            let mut marks = marks_of.remove(&labels).unwrap_or_default();
-            marks.extend(losses_of.get(&labels).into_iter().flatten().filter_map(|it| mark_of(it)));
-            marks.extend(state.handover_under_way(group).map(|_| Mark::HANDOVER));
-            (group.clone(), marks::of_group(group, marks, state.clock.now()))
+            let mut badges = badges_of.remove(&labels).unwrap_or_default();
+            badges
+                .extend(losses_of.get(&labels).into_iter().flatten().filter_map(|it| badge_of(it)));
+            badges.extend(state.handover_under_way(group).map(|_| Badge::HANDOVER));
+            (group.clone(), badges::of_group(group, badges, state.clock.now()))
         };
         let rows: Vec<_> = groups.values().map(row).collect();
         let verdict =
-            marks::verdict(&rows, losses.iter().filter_map(mark_of).max(), !faults.is_empty());
+            badges::verdict(&rows, losses.iter().filter_map(badge_of).max(), !faults.is_empty());
         Overview { faults, losses, rows, verdict }
     }
 
@@ -113,8 +114,8 @@ pub fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-fn reported_mark(fault: &Value) -> Option<(GroupLabels, Mark)> {
+fn reported_badge(fault: &Value) -> Option<(GroupLabels, Badge)> {
     let kind = FaultKind::ALL.iter().find(|it| fault["kind"] == it.name())?;
     let name = |at: usize| fault["group"][at].as_str().map(str::to_owned);
-    Some(((name(0)?, name(1)?), Mark::of_fault(*kind)?))
+    Some(((name(0)?, name(1)?), Badge::of_fault(*kind)?))
 }

@@ -21,7 +21,7 @@ use crate::journal::io::hold_dir::HoldDirSpace;
 use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::history::HandoverHistory;
 use crate::ledger::io::memory::HoldMemory;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
@@ -39,7 +39,7 @@ pub struct AdminState {
     pub counters: Vec<Arc<Counters>>,
     /// Counters of the queues' senders by endpoint number; they outlive the queues.
     pub sender_counters: Box<[OnceLock<Arc<Counters>>]>,
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerRegistry>,
     pub memory: Arc<HoldMemory>,
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     pub history: Arc<HandoverHistory>,
@@ -101,9 +101,9 @@ impl AdminState {
 }
 
 /// Time since a core last showed that it lives.
-pub fn beat_age(core: &CoreHandle, now: Millis) -> Millis {
+pub fn core_tick_age(core: &CoreHandle, now: Millis) -> Millis {
     // Relaxed: a lone timestamp.
-    now.since(Millis(core.load.beat.load(Ordering::Relaxed)))
+    now.since(Millis(core.load.last_tick.load(Ordering::Relaxed)))
 }
 
 pub fn lossy_text(name: &[u8]) -> Cow<'_, str> {

@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use crate::admin::marks::Mark;
+use crate::admin::badges::Badge;
 use crate::admin::overview::Overview;
 use crate::admin::state::{
-    AdminState, beat_age, group_labels, json_text, lossy_text, source_name, without_default_group,
+    AdminState, core_tick_age, group_labels, json_text, lossy_text, source_name,
+    without_default_group,
 };
 use crate::admin::summary::Summary;
 use crate::admin::{completeness, faults, losses, waiting};
@@ -20,9 +21,9 @@ use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::source::{GroupName, Weight};
 use crate::election::source_state::SourceState;
-use crate::ledger::counts::SampleCounts;
+use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::history::HandoverRecord;
-use crate::ledger::io::request_ledger::LedgerStatus;
+use crate::ledger::reports::counts::SampleCounts;
 use crate::runtime::metrics::AnswerClass;
 use crate::upstream::loss_list::Loss;
 
@@ -32,9 +33,9 @@ pub fn document(state: &AdminState) -> String {
     let overview = Overview::of(state, &others);
     let Overview { faults, losses, rows, .. } = &overview;
     let losses_of = losses::by_group(losses);
-    let group = |(group, marks): &(Arc<GroupState>, Vec<Mark>)| {
+    let group = |(group, badges): &(Arc<GroupState>, Vec<Badge>)| {
         let losses = losses_of.get(&group_labels(&group.name)).map_or(&[][..], Vec::as_slice);
-        group_json(state, group, marks, losses)
+        group_json(state, group, badges, losses)
     };
     let summary = Summary { own: &overview.report(state), others: &others };
     let (mut verdict, mut wrong) = (summary.verdict(), summary.faults(faults::texts(faults)));
@@ -48,7 +49,7 @@ pub fn document(state: &AdminState) -> String {
             "core": core.index,
             // Relaxed: a lone number.
             "connections": core.load.connections.load(Ordering::Relaxed),
-            "beat_age": beat_age(core, state.clock.now()).0,
+            "beat_age": core_tick_age(core, state.clock.now()).0,
         })
     });
     let cluster = state.cluster.as_ref().map(|cluster| {
@@ -85,7 +86,7 @@ pub fn document(state: &AdminState) -> String {
 fn group_json(
     state: &AdminState,
     group: &Arc<GroupState>,
-    marks: &[Mark],
+    badges: &[Badge],
     losses: &[&Loss],
 ) -> Value {
     // Before the view: a request that has ended must be seen with the view that has ended it.
@@ -126,10 +127,10 @@ fn group_json(
         "promoted": promoted.map(|promoted| source_name(&promoted)),
         "pinned": view.promoted.is_some() && view.pin == PinState::Pinned,
         "wish": request.map(|request| request_json(group, &request)),
-        "low_mark": group.marks.low_mark.known().map(|low| low.0),
+        "low_mark": group.badges.low_mark.known().map(|low| low.0),
         "series": group.seat_of.is_none().then_some(ledger.series),
         "leader_page": page,
-        "marks": marks.iter().map(Mark::json).collect::<Value>(),
+        "marks": badges.iter().map(Badge::json).collect::<Value>(),
         "findings": completeness::findings_json(group, &ledger),
         "last_hour": group.seat_of.is_none().then(last_hour),
     });
@@ -333,7 +334,7 @@ mod tests {
         assert!(why("heavy", 50, false, &pinned).contains("pinned"));
         let set_lacking = |source: &SourceState, is_lacking| {
             // The second census confirms the first.
-            (0..2).for_each(|_| source.on_census(is_lacking));
+            (0..2).for_each(|_| source.on_overlap_count(is_lacking));
         };
         let heavy = attach("heavy", 50).1;
         set_lacking(&heavy, true);

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::admin::marks::{Severity, worded};
+use crate::admin::badges::{Severity, worded};
 use crate::admin::overview::{list, most_filled};
 use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};

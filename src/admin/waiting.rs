@@ -34,13 +34,13 @@ pub fn json(state: &AdminState, waiting: &Waiting) -> Value {
         "key": waiting.source.to_string(),
         "requests": waiting.requests,
         "since": waiting.since.0,
-        "words": waiting.words,
+        "words": waiting.message,
     })
 }
 
 /// Says in one sentence what waits, since when, why, and what an operator can do.
 pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String {
-    let Waiting { place, source, requests, since, words } = waiting;
+    let Waiting { place, source, requests, since, message } = waiting;
     let sender = match state.known_sources.find(*source) {
         Some(known) => {
             let (tenant, group) = (known.names.tenant.clone(), known.names.group.clone());
@@ -72,6 +72,6 @@ pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String
     };
     let since = local_time(*since);
     format!(
-        "endpoint '{endpoint}' {words}; since {since} {what} of {sender} {waits} {place}{remedy}"
+        "endpoint '{endpoint}' {message}; since {since} {what} of {sender} {waits} {place}{remedy}"
     )
 }

@@ -131,7 +131,7 @@ pub const LINGER_DEADLINE: Millis = Millis(2_000);
 pub const UPSTREAM_IDLE: Millis = Millis(30_000);
 /// The status names an endpoint's trouble for so long after its last sign: longer than the pause
 /// between two requests of most sources.
-pub const TROUBLE_SHOWN: Millis = Millis(60_000);
+pub const ERROR_SHOWN_FOR: Millis = Millis(60_000);
 /// Stretches in the list of losses: one for each group of a full node. Beyond, the oldest is forgotten.
 pub const LOSSES_MAX: usize = 1_000;
 /// Pieces of status that wait to go to other nodes, or to be read. A node sends up to 100 at once, of 1 KiB each.
@@ -149,18 +149,18 @@ pub const SERIES_SEARCH_MAX: Millis = Millis(130_000);
 pub const REDIRECT_SERVERS_MAX: usize = 16;
 /// An endpoint that has refused zstd or remote write 2.0 gets snappy or 1.0 for so long: its server may
 /// be upgraded, and then gets each request as its source has written it.
-pub const FORMAT_REFUSAL_REMEMBERED: Millis = Millis(3_600_000);
+pub const UNSUPPORTED_FORMAT_REMEMBERED: Millis = Millis(3_600_000);
 /// Another node that has refused zstd gets snappy for so long. It is of an earlier release, and is
 /// about to be upgraded.
-pub const NODE_ZSTD_REFUSAL_REMEMBERED: Millis = Millis(60_000);
+pub const NODE_WITHOUT_ZSTD_REMEMBERED: Millis = Millis(60_000);
 /// Interval of DNS look-ups for an endpoint's name.
 pub const RESOLVE_EVERY: Millis = Millis(30_000);
 /// Time that a shutdown waits until the promoted sources are written to disk.
 pub const STATE_WRITE_DEADLINE: Millis = Millis(2_000);
 /// Interval at which every core checks its deadlines and reports that it is alive.
-pub const BEAT: Millis = Millis(100);
+pub const TICK_100MS: Millis = Millis(100);
 /// A core without a beat for this long is reported.
-pub const BEAT_MISSED: Millis = Millis(5_000);
+pub const CORE_STALLED_AFTER: Millis = Millis(5_000);
 /// A beat this late shows that the process was stopped or a core hung. No source is declared lost
 /// for a silence that nobody could have heard.
 pub const STANDSTILL: Millis = Millis(700);
@@ -328,7 +328,7 @@ pub const MARKS_EVERY: Millis = Millis(1_000);
 /// in a row may be lost before that.
 pub const ANNOUNCEMENT_AWAITED: Millis = Millis(5 * MARKS_EVERY.0);
 /// A further seat of a group that its leader has not told for this long is closed.
-pub const SEAT_TOLD_MAX: Millis = Millis(4 * MARKS_EVERY.0);
+pub const SEAT_UNANNOUNCED_MAX: Millis = Millis(4 * MARKS_EVERY.0);
 /// Age of a group's progress when the process that has told it ends: it is told once a second, by
 /// datagrams that may get lost.
 pub const PROGRESS_LATE: Millis = Millis(2 * MARKS_EVERY.0);
@@ -344,7 +344,7 @@ pub const SETTLE_REST: Millis = Millis(1_000);
 pub const SETTLE_MAX: Millis = Millis(5_000);
 /// A group without a leader is claimed by the first node in its order. Each further node waits this
 /// much longer, in case the ones before it cannot.
-pub const CLAIM_PATIENCE: Millis = Millis(2_000);
+pub const CLAIM_TIMEOUT: Millis = Millis(2_000);
 /// A node that has not run for this long may have been declared dead, and asks before it leads
 /// again. Less than [`SUSPECT_MAX`], because a suspected node may stop before it has objected.
 pub const LEAD_UNSURE: Millis = Millis(600);
@@ -432,7 +432,7 @@ pub const ENDPOINTS_EVER_MAX: usize = 256;
 /// is kept, in some hundred bytes, because held requests may have been written under it.
 pub const ROUTES_EVER_MAX: usize = 8192;
 /// Time that a reload waits for a core to take it over. A core that is stuck is reported.
-pub const RELOAD_PATIENCE: Millis = Millis(5_000);
+pub const RELOAD_TIMEOUT: Millis = Millis(5_000);
 /// The queue of a removed endpoint stays open this long for requests on their way into it: longer
 /// than a request may wait for its endpoints, and its source for the answer.
 pub const QUEUE_RETIRE_MAX: Millis = Millis(180_000);

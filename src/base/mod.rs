@@ -3,6 +3,7 @@
 pub mod amount;
 pub mod limits;
 pub mod net;
+pub mod out_of_order;
 pub mod secret;
 pub mod source_key;
 pub mod text;

@@ -35,7 +35,7 @@ pub struct Revision(pub i64);
 
 /// The member of etcd that answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AnswerOrigin {
+pub struct EtcdMember {
     pub member: u64,
     /// Raft term of the newest entry that it had applied.
     pub term: u64,
@@ -50,7 +50,7 @@ pub struct GrantedLease {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RenewedLease {
-    pub origin: AnswerOrigin,
+    pub origin: EtcdMember,
     /// Span from now on; zero if the lease is gone.
     pub ttl_seconds: u64,
 }
@@ -68,7 +68,7 @@ pub struct HeldKey {
 /// All held keys of a cluster at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldKeys {
-    pub origin: AnswerOrigin,
+    pub origin: EtcdMember,
     /// Every other key is free.
     pub keys: Vec<HeldKey>,
 }
@@ -329,12 +329,10 @@ fn read_error(status: u16, fault: &Value) -> EtcdAnswerError {
     EtcdAnswerError::Refused(status, text.chars().take(MESSAGE_CHARS_MAX).map(shown).collect())
 }
 
-fn read_origin(value: &Value) -> Result<AnswerOrigin, EtcdAnswerError> {
+fn read_origin(value: &Value) -> Result<EtcdMember, EtcdAnswerError> {
     let header = value.get("header").ok_or(EtcdAnswerError::Malformed("no header"))?;
-    let origin = AnswerOrigin {
-        member: read_int(header, "member_id")?,
-        term: read_int(header, "raft_term")?,
-    };
+    let origin =
+        EtcdMember { member: read_int(header, "member_id")?, term: read_int(header, "raft_term")? };
     // Two answers without a member would seem to come from the same one.
     let named = origin.member != 0 && origin.term != 0;
     named.then_some(origin).ok_or(EtcdAnswerError::Malformed("it does not say who answers"))

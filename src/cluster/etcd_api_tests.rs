@@ -1,7 +1,7 @@
 use super::*;
 
 const HEADER: &str = r#""header":{"cluster_id":"1","member_id":"16276117041951218574","revision":"7","raft_term":"3"}"#;
-const ORIGIN: AnswerOrigin = AnswerOrigin { member: 16_276_117_041_951_218_574, term: 3 };
+const ORIGIN: EtcdMember = EtcdMember { member: 16_276_117_041_951_218_574, term: 3 };
 
 fn read(body: &str) -> Result<EtcdAnswer, EtcdAnswerError> {
     EtcdAnswer::read(200, body.as_bytes())

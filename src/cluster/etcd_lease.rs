@@ -20,7 +20,7 @@ use crate::base::limits::{
 };
 use crate::base::time::Millis;
 use crate::cluster::etcd_api::{
-    AnswerOrigin, GrantedLease, HeldKey, HeldKeys, LeaseId, RenewedLease, Revision,
+    EtcdMember, GrantedLease, HeldKey, HeldKeys, LeaseId, RenewedLease, Revision,
 };
 use crate::cluster::group_status::GroupKey;
 
@@ -91,7 +91,7 @@ pub struct EtcdLease {
     /// Time and answer of a renewal that no range has confirmed yet.
     renewal: Option<(Millis, RenewedLease)>,
     /// The member that answered the last range.
-    origin: Option<AnswerOrigin>,
+    origin: Option<EtcdMember>,
     read_due: bool,
     /// After a failure the keys are read before a renewal: a lease whose keys nobody can read must
     /// not live on.
@@ -317,7 +317,7 @@ impl EtcdLease {
 
     /// Lets a renewal count if the ranges before and after it come from the same member in the same
     /// term.
-    fn confirm_renewal(&mut self, now: Millis, origin: AnswerOrigin) {
+    fn confirm_renewal(&mut self, now: Millis, origin: EtcdMember) {
         let before = self.origin.replace(origin);
         let Some((sent, renewed)) = self.renewal.take() else { return };
         let Some(lease) = &mut self.lease else { return };
@@ -336,10 +336,10 @@ impl EtcdLease {
         let until = self.lease.map_or(Millis(0), |lease| lease.until);
         let lost = match (before, &mut state) {
             (
-                KeyState::Ours(revision, told_until),
-                KeyState::Ours(revision_now, told_until_now),
+                KeyState::Ours(revision, announced_until),
+                KeyState::Ours(revision_now, announced_until_now),
             ) if revision == revision_now => {
-                *told_until_now = *told_until;
+                *announced_until_now = *announced_until;
                 false
             }
             // The key was created anew: in between, another node may have had it.
@@ -356,9 +356,9 @@ impl EtcdLease {
                     self.events.push_back(LeaseEvent::HeldByOther { key, holder });
                 }
             }
-            KeyState::Ours(_, told_until) => {
-                if until > now && until > *told_until {
-                    *told_until = until;
+            KeyState::Ours(_, announced_until) => {
+                if until > now && until > *announced_until {
+                    *announced_until = until;
                     self.events.push_back(LeaseEvent::Granted { key, until });
                 }
             }

@@ -3,7 +3,7 @@ use super::*;
 const A: GroupKey = GroupKey(1);
 const B: GroupKey = GroupKey(2);
 const LEASE: LeaseId = LeaseId(7);
-const MEMBER: AnswerOrigin = AnswerOrigin { member: 1, term: 5 };
+const MEMBER: EtcdMember = EtcdMember { member: 1, term: 5 };
 
 /// A lease that was granted at 1000 for 3 s, and wants `keys`.
 fn leased(keys: &[GroupKey]) -> EtcdLease {
@@ -38,12 +38,12 @@ fn look(lease: &mut EtcdLease, now: u64, entries: Vec<HeldKey>) {
     look_at(lease, now, MEMBER, entries);
 }
 
-fn look_at(lease: &mut EtcdLease, now: u64, origin: AnswerOrigin, entries: Vec<HeldKey>) {
+fn look_at(lease: &mut EtcdLease, now: u64, origin: EtcdMember, entries: Vec<HeldKey>) {
     assert_eq!(lease.poll(Millis(now)), LeaseStep::ReadKeys);
     lease.on_held_keys(Millis(now), HeldKeys { origin, keys: entries });
 }
 
-fn renew_at(lease: &mut EtcdLease, sent: u64, origin: AnswerOrigin) {
+fn renew_at(lease: &mut EtcdLease, sent: u64, origin: EtcdMember) {
     assert_eq!(lease.poll(Millis(sent)), LeaseStep::Renew(LEASE));
     lease.on_renewed(Millis(sent + 5), Millis(sent), RenewedLease { origin, ttl_seconds: 3 });
 }
@@ -116,7 +116,7 @@ fn a_renewal_counts_from_before_it_was_sent_and_less_the_drift() {
 
 #[test]
 fn a_renewal_between_looks_of_two_terms_or_members_prolongs_nothing() {
-    let (other, later) = (AnswerOrigin { member: 2, ..MEMBER }, AnswerOrigin { term: 6, ..MEMBER });
+    let (other, later) = (EtcdMember { member: 2, ..MEMBER }, EtcdMember { term: 6, ..MEMBER });
     for (renewed, seen) in [(MEMBER, later), (later, later), (other, other), (other, MEMBER)] {
         let mut lease = holding(&[A]);
         renew_at(&mut lease, 2_000, renewed);
@@ -165,7 +165,7 @@ fn nothing_is_granted_after_its_own_end() {
     assert_eq!(lease.poll(Millis(1_010)), LeaseStep::TakeKeys(LEASE, vec![A]));
     lease.on_failure(Millis(3_940), "timed out".into());
     look(&mut lease, 4_190, vec![ours(A)]);
-    renew_at(&mut lease, 4_190, AnswerOrigin { member: 2, ..MEMBER });
+    renew_at(&mut lease, 4_190, EtcdMember { member: 2, ..MEMBER });
     look(&mut lease, 4_200, vec![ours(A)]);
     assert_eq!(events(&mut lease), [LeaseEvent::Unreachable("timed out".into())]);
 }

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use crate::base::limits::{
-    ASK_EVERY, CLAIM_PATIENCE, GOSSIP_WHOLE, GROUP_STATUS_EXPIRY, GROUP_STATUSES_MAX, GROUPS_MAX,
-    LEASE, SEAT_TOLD_MAX,
+    ASK_EVERY, CLAIM_TIMEOUT, GOSSIP_WHOLE, GROUP_STATUS_EXPIRY, GROUP_STATUSES_MAX, GROUPS_MAX,
+    LEASE, SEAT_UNANNOUNCED_MAX,
 };
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{
@@ -221,7 +221,7 @@ impl Leadership {
         };
         group.heard_at = now;
         // A seat that is closed is told no more, and marks go on.
-        group.seats.retain(|_, (_, told)| told.after(SEAT_TOLD_MAX) >= now);
+        group.seats.retain(|_, (_, told)| told.after(SEAT_UNANNOUNCED_MAX) >= now);
         if let Some(status) = &mut group.status {
             status.low_mark = status.low_mark.max(Some(low));
         }
@@ -293,7 +293,7 @@ impl Leadership {
             && group.status.as_ref().is_some_and(|known| (known.term, known.leader) == of)
             && of.1 != self.me
         {
-            group.takeover_until = now.after(CLAIM_PATIENCE);
+            group.takeover_until = now.after(CLAIM_TIMEOUT);
             self.decide(key, now);
         }
     }
@@ -547,15 +547,15 @@ impl Leadership {
         let order = self.candidates(key);
         let place = order.iter().position(|node| *node == self.me).unwrap_or_default();
         let vacant_for = group.vacant_since.map_or(Millis(0), |since| now.since(since));
-        let mut patience = CLAIM_PATIENCE.times(place as u64);
+        let mut timeout = CLAIM_TIMEOUT.times(place as u64);
         // The first candidate has the copies, and gets no lease before that of the last leader has run out.
         if place > 0
             && self.lease_requirement == LeaseRequirement::Required
             && group.status.is_some()
         {
-            patience = patience.max(LEASE.after(ASK_EVERY.times(2)));
+            timeout = timeout.max(LEASE.after(ASK_EVERY.times(2)));
         }
-        now < group.takeover_until || vacant_for >= patience && now >= group.yields_until
+        now < group.takeover_until || vacant_for >= timeout && now >= group.yields_until
     }
 
     /// Living nodes, the best leader for this group first. A leader whose process began anew comes

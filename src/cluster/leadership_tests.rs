@@ -130,7 +130,7 @@ fn the_progress_that_a_dead_leader_has_told_is_known_to_the_next_but_not_that_of
     let name = group_of(1);
     let key = GroupKey::of(&name);
     let mut next = one(1, 3, LeaseRequirement::NotRequired);
-    let progress = GroupProgress { newest: UnixMillis(5), step_max: Millis(2000), sources: 2 };
+    let progress = GroupProgress { newest: UnixMillis(5), interval_max: Millis(2000), sources: 2 };
     next.on_status(status(&name, 1, 2), NOW);
     next.on_progress(node(3), key, Some(progress));
     assert_eq!(next.progress(&name), None, "it does not lead");
@@ -202,9 +202,9 @@ fn if_the_first_cannot_the_next_one_does_after_a_while() {
     let name = group_of(2);
     let mut one = one(1, 2, LeaseRequirement::NotRequired);
     one.on_status(status(&name, 3, 3), NOW);
-    one.on_time(NOW.after(Millis(CLAIM_PATIENCE.0 - 1)));
+    one.on_time(NOW.after(Millis(CLAIM_TIMEOUT.0 - 1)));
     assert_eq!(leads(&mut one), []);
-    one.on_time(NOW.after(CLAIM_PATIENCE));
+    one.on_time(NOW.after(CLAIM_TIMEOUT));
     assert_eq!(leads(&mut one), [(GroupLeader::ThisNode, Some(term(3)))]);
 }
 
@@ -216,7 +216,7 @@ fn the_next_one_waits_anew_when_the_first_has_just_settled() {
     let mut second = one(2, 2, LeaseRequirement::NotRequired);
     [&mut first, &mut second].into_iter().for_each(|it| it.on_status(status(&name, 3, 3), NOW));
     // The first one's own wait ends with the second one's timeout.
-    let due = NOW.after(CLAIM_PATIENCE);
+    let due = NOW.after(CLAIM_TIMEOUT);
     let settled = due.since(ASK_EVERY.times(2));
     first.settle(settled);
     let told = LeadershipEffect::Send(node(2).address, ClusterMessage::Settled(node(1)));
@@ -226,7 +226,7 @@ fn the_next_one_waits_anew_when_the_first_has_just_settled() {
     [&mut first, &mut second].into_iter().for_each(|it| it.on_time(due));
     assert_eq!(first.leader(&name), GroupLeader::ThisNode);
     assert_eq!(second.leader(&name), GroupLeader::Nobody);
-    second.on_time(settled.after(CLAIM_PATIENCE));
+    second.on_time(settled.after(CLAIM_TIMEOUT));
     assert_eq!(second.leader(&name), GroupLeader::ThisNode, "it has heard of no claim");
 }
 
@@ -285,9 +285,9 @@ fn unleased() -> (Leadership, GroupName, Millis) {
 fn a_leader_that_can_get_no_lease_gives_the_group_to_one_that_perhaps_can() {
     let (mut one, name, lost) = unleased();
     let key = GroupKey::of(&name);
-    one.on_time(lost.after(Millis(CLAIM_PATIENCE.0 - 1)));
+    one.on_time(lost.after(Millis(CLAIM_TIMEOUT.0 - 1)));
     one.take_effects();
-    let later = lost.after(CLAIM_PATIENCE);
+    let later = lost.after(CLAIM_TIMEOUT);
     one.on_time(later);
     let is_give = |effect: &LeadershipEffect| {
         matches!(effect, LeadershipEffect::Send(_, ClusterMessage::LeadOffer(..)))
@@ -302,7 +302,7 @@ fn a_leader_that_can_get_no_lease_gives_the_group_to_one_that_perhaps_can() {
 fn a_lease_that_was_under_way_when_the_group_was_given_away_revives_nothing() {
     let (mut one, name, lost) = unleased();
     let key = GroupKey::of(&name);
-    let given = lost.after(CLAIM_PATIENCE);
+    let given = lost.after(CLAIM_TIMEOUT);
     one.on_time(given);
     one.on_lease(key, given.after(Millis(3000)), given);
     assert_eq!(one.leader(&name), GroupLeader::Nobody);
@@ -312,12 +312,12 @@ fn a_lease_that_was_under_way_when_the_group_was_given_away_revives_nothing() {
 fn a_group_that_was_given_to_one_that_does_not_lead_it_is_taken_back_after_a_while() {
     let (mut one, name, lost) = unleased();
     let key = GroupKey::of(&name);
-    one.on_time(lost.after(CLAIM_PATIENCE));
-    assert_eq!(one.leases_wanted(lost.after(CLAIM_PATIENCE)), []);
+    one.on_time(lost.after(CLAIM_TIMEOUT));
+    assert_eq!(one.leases_wanted(lost.after(CLAIM_TIMEOUT)), []);
     let mut other = self::one(2, 3, LeaseRequirement::Required);
     other.on_lead_offer(one.status(&name).expect("it is known").clone(), lost);
     assert_eq!(other.leader(&name), GroupLeader::Nobody);
-    let later = lost.after(CLAIM_PATIENCE.times(3));
+    let later = lost.after(CLAIM_TIMEOUT.times(3));
     one.on_time(later);
     assert_eq!(one.leases_wanted(later), [(key, term(1))]);
     one.on_lease(key, later.after(Millis(3000)), later);

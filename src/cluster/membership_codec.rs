@@ -1,34 +1,13 @@
 //! Bytes of a membership message: fixed tags, numbers in network order, no optional fields.
 
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
 
 use crate::cluster::node::Node;
+use crate::election::codec::{CodecError, put_address, read_address, read_u8};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MembershipCodec;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CodecError {
-    /// The bytes end too early, or the buffer has no room.
-    Short,
-    /// A tag has no meaning, or a value is out of its bounds.
-    Unknown,
-}
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            CodecError::Short => "there is not enough room, or not enough bytes",
-            CodecError::Unknown => "a tag without a meaning",
-        })
-    }
-}
-
-impl std::error::Error for CodecError {}
 
 /// Longest node: family, IPv6 address, port, generation.
 pub const NODE_BYTES_MAX: usize = 1 + 16 + 2 + 8;
@@ -37,45 +16,10 @@ const MEMBER_BYTES_MAX: usize = NODE_BYTES_MAX + 2 + 1;
 /// Longest header: two nodes, an incarnation, and a message about a third node.
 const HEADER_BYTES_MAX: usize = 3 * NODE_BYTES_MAX + 2 + 1 + 1;
 
-/// Appends family, IP address and port.
-pub fn put_address(address: SocketAddr, buf: &mut impl BufMut) {
-    match address.ip() {
-        IpAddr::V4(ip) => {
-            buf.put_u8(4);
-            buf.put_slice(&ip.octets());
-        }
-        IpAddr::V6(ip) => {
-            buf.put_u8(6);
-            buf.put_slice(&ip.octets());
-        }
-    }
-    buf.put_u16(address.port());
-}
-
 /// Appends address and generation.
 pub fn put_node(node: &Node, buf: &mut impl BufMut) {
     put_address(node.address, buf);
     buf.put_u64(node.generation);
-}
-
-pub fn read_u8(buf: &mut impl Buf) -> Result<u8, CodecError> {
-    buf.try_get_u8().map_err(|_| CodecError::Short)
-}
-
-fn read_octets<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], CodecError> {
-    let mut octets = [0; N];
-    buf.try_copy_to_slice(&mut octets).map_err(|_| CodecError::Short)?;
-    Ok(octets)
-}
-
-pub fn read_address(buf: &mut impl Buf) -> Result<SocketAddr, CodecError> {
-    let ip = match read_u8(buf)? {
-        4 => IpAddr::V4(Ipv4Addr::from(read_octets::<4>(buf)?)),
-        6 => IpAddr::V6(Ipv6Addr::from(read_octets::<16>(buf)?)),
-        _ => return Err(CodecError::Unknown),
-    };
-    let port = buf.try_get_u16().map_err(|_| CodecError::Short)?;
-    Ok(SocketAddr::new(ip, port))
 }
 
 pub fn read_node(buf: &mut impl Buf) -> Result<Node, CodecError> {

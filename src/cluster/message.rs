@@ -7,18 +7,19 @@ use std::net::SocketAddr;
 
 use bytes::{Buf, BufMut};
 
-use crate::base::limits::NAME_BYTES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupKey, GroupStatus, SeatStatus, SourceStatus, Term};
 use crate::cluster::lease::LeaseRequestId;
-use crate::cluster::membership_codec::{
-    CodecError, put_address, put_node, read_address, read_node, read_u8,
-};
+use crate::cluster::membership_codec::{put_node, read_node};
 use crate::cluster::node::{Node, NodeAddresses};
+use crate::election::codec::{
+    CodecError, put_address, put_group, put_optional, put_source, read_address, read_counter,
+    read_group, read_optional, read_source, read_u8, read_u64,
+};
 use crate::election::group_view::Epoch;
 use crate::election::progress::GroupProgress;
-use crate::election::source::{GroupName, Payload, SourceName, Weight};
+use crate::election::source::{GroupName, Payload, Weight};
 use crate::wire::seal::PAYLOAD_BYTES_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,8 +81,6 @@ pub const KEYS_PER_MESSAGE_MAX: usize = 64;
 pub const PROGRESS_PER_MESSAGE_MAX: usize = 32;
 /// Bytes of a report that fit into one message beside a node.
 pub const REPORT_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - LIST_HEAD_BYTES;
-/// Counters from this on are refused, see [`read_counter`].
-const COUNTER_LIMIT: u64 = 1 << 62;
 /// Most bytes beside a list of statuses.
 const LIST_HEAD_BYTES: usize = 64;
 
@@ -156,7 +155,7 @@ impl ClusterMessage {
                 for (key, progress) in groups {
                     buf.put_u64(key.0);
                     buf.put_i64(progress.newest.0);
-                    buf.put_u64(progress.step_max.0);
+                    buf.put_u64(progress.interval_max.0);
                     buf.put_u16(list_length(progress.sources));
                 }
             }
@@ -257,9 +256,9 @@ impl ClusterMessage {
                 let groups = read_list(&mut buf, |buf| {
                     let key = GroupKey(read_u64(buf)?);
                     let newest = UnixMillis(read_u64(buf)? as i64);
-                    let step_max = Millis(read_u64(buf)?);
+                    let interval_max = Millis(read_u64(buf)?);
                     let sources = buf.try_get_u16().map_err(|_| CodecError::Short)?.into();
-                    Ok((key, GroupProgress { newest, step_max, sources }))
+                    Ok((key, GroupProgress { newest, interval_max, sources }))
                 })?;
                 ClusterMessage::Progress(from, groups)
             }
@@ -297,13 +296,6 @@ impl ClusterMessage {
         };
         if buf.is_empty() { Ok(message) } else { Err(CodecError::Unknown) }
     }
-}
-
-/// Returns a number for a source that each process finds alike.
-pub fn source_key(group: &GroupName, source: &SourceName) -> SourceKey {
-    let mut name = Vec::with_capacity(64);
-    put_source(source, &mut name);
-    SourceKey::of(&[&group.tenant, &group.group, &name])
 }
 
 /// Takes as many statuses from the front as fit into one message, but at least one.
@@ -437,91 +429,12 @@ fn read_source_status(buf: &mut &[u8]) -> Result<SourceStatus, CodecError> {
     })
 }
 
-pub fn put_group(group: &GroupName, buf: &mut Vec<u8>) {
-    put_name(&group.tenant, buf);
-    put_name(&group.group, buf);
-}
-
-pub fn read_group(buf: &mut &[u8]) -> Result<GroupName, CodecError> {
-    Ok(GroupName { tenant: read_name(buf)?, group: read_name(buf)? })
-}
-
-pub fn put_source(source: &SourceName, buf: &mut Vec<u8>) {
-    match source {
-        SourceName::Named(name) => {
-            buf.put_u8(0);
-            put_name(name, buf);
-        }
-        SourceName::Address(ip, weight) => {
-            buf.put_u8(1);
-            put_address(SocketAddr::new(*ip, 0), buf);
-            buf.put_u64(weight.0);
-        }
-        SourceName::Connection(address, number) => {
-            buf.put_u8(2);
-            put_address(*address, buf);
-            buf.put_u64(*number);
-        }
-    }
-}
-
-pub fn read_source(buf: &mut &[u8]) -> Result<SourceName, CodecError> {
-    Ok(match read_u8(buf)? {
-        0 => SourceName::Named(read_name(buf)?),
-        1 => match read_address(buf)? {
-            address if address.port() == 0 => {
-                SourceName::Address(address.ip(), Weight(read_u64(buf)?))
-            }
-            _ => return Err(CodecError::Unknown),
-        },
-        2 => SourceName::Connection(read_address(buf)?, read_u64(buf)?),
-        _ => return Err(CodecError::Unknown),
-    })
-}
-
-/// Names are bounded on arrival, by [`NAME_BYTES_MAX`].
-fn put_name(name: &[u8], buf: &mut Vec<u8>) {
-    buf.put_u16(list_length(name.len()));
-    buf.put_slice(name);
-}
-
-fn read_name(buf: &mut &[u8]) -> Result<Box<[u8]>, CodecError> {
-    let length = usize::from(buf.try_get_u16().map_err(|_| CodecError::Short)?);
-    if length > NAME_BYTES_MAX {
-        return Err(CodecError::Unknown);
-    }
-    let (name, rest) = buf.split_at_checked(length).ok_or(CodecError::Short)?;
-    *buf = rest;
-    Ok(name.into())
-}
-
-pub fn put_optional(number: Option<u64>, buf: &mut Vec<u8>) {
-    buf.put_u8(u8::from(number.is_some()));
-    number.into_iter().for_each(|number| buf.put_u64(number));
-}
-
-pub fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
-    match read_u8(buf)? {
-        0 => Ok(None),
-        1 => read_u64(buf).map(Some),
-        _ => Err(CodecError::Unknown),
-    }
-}
-
-/// Reads a number that only counts up from zero. Values near the end are refused, so that a node
-/// can always count on.
-pub fn read_counter(buf: &mut &[u8]) -> Result<u64, CodecError> {
-    read_u64(buf)
-        .and_then(|count| if count < COUNTER_LIMIT { Ok(count) } else { Err(CodecError::Unknown) })
-}
-
-pub fn read_u64(buf: &mut &[u8]) -> Result<u64, CodecError> {
-    buf.try_get_u64().map_err(|_| CodecError::Short)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::limits::NAME_BYTES_MAX;
+    use crate::election::codec::COUNTER_LIMIT;
+    use crate::election::source::SourceName;
 
     fn named(byte: u8, length: usize) -> GroupName {
         GroupName { tenant: vec![byte; length].into(), group: vec![!byte; length].into() }
@@ -547,7 +460,7 @@ mod tests {
     }
 
     const PROGRESS: GroupProgress =
-        GroupProgress { newest: UnixMillis(-7), step_max: Millis(u64::MAX), sources: 3 };
+        GroupProgress { newest: UnixMillis(-7), interval_max: Millis(u64::MAX), sources: 3 };
 
     fn messages() -> Vec<ClusterMessage> {
         let node = Node { address: SocketAddr::from(([10, 0, 0, 1], 6746)), generation: 1 << 40 };

@@ -12,8 +12,9 @@ use bytes::{Buf as _, BufMut as _};
 
 use crate::base::limits::{RELAY_TOKEN_AGE_MAX, RELAY_TOKEN_RENEW_EVERY};
 use crate::base::time::UnixMillis;
-use crate::cluster::membership_codec::{CodecError, put_address, read_address};
-use crate::cluster::message::{put_group, put_source, read_group, read_source, read_u64};
+use crate::election::codec::{
+    CodecError, put_address, put_group, put_source, read_address, read_group, read_source, read_u64,
+};
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::wire::seal::{Nonce, Seal, Stamp};
 

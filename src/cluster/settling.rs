@@ -122,16 +122,16 @@ mod tests {
         SocketAddr::from(([10, 0, 0, last], 6746))
     }
 
-    const PATIENCE: Millis = Millis(5000);
+    const TIMEOUT: Millis = Millis(5000);
 
     #[test]
     fn with_nobody_to_ask_there_is_nothing_to_wait_for() {
-        assert!(Settling::new(Millis(1), PATIENCE).is_over(|_| true, Millis(1)));
+        assert!(Settling::new(Millis(1), TIMEOUT).is_over(|_| true, Millis(1)));
     }
 
     #[test]
     fn each_is_asked_page_by_page_until_it_has_told_all() {
-        let mut settle = Settling::new(Millis(1), PATIENCE);
+        let mut settle = Settling::new(Millis(1), TIMEOUT);
         settle.add_peer(node(1));
         settle.add_peer(node(2));
         assert_eq!(settle.poll_requests(Millis(1)), [(node(1), None), (node(2), None)]);
@@ -153,10 +153,10 @@ mod tests {
 
     #[test]
     fn one_of_whom_nobody_knows_where_it_is_may_lead_and_is_waited_for() {
-        let mut settle = Settling::new(Millis(1), PATIENCE);
+        let mut settle = Settling::new(Millis(1), TIMEOUT);
         settle.set_unresolved_peers(1);
-        assert!(!settle.is_over(|_| true, Millis(PATIENCE.0)));
-        assert!(settle.is_over(|_| true, Millis(1).after(PATIENCE)), "it has no name for ever");
+        assert!(!settle.is_over(|_| true, Millis(TIMEOUT.0)));
+        assert!(settle.is_over(|_| true, Millis(1).after(TIMEOUT)), "it has no name for ever");
         settle.add_peer(node(1));
         settle.set_unresolved_peers(0);
         assert!(!settle.is_over(|_| true, Millis(100)));
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn what_may_come_until_some_time_is_waited_for_whatever_is_told() {
-        let mut settle = Settling::new(Millis(1), PATIENCE).wait_until(Millis(901));
+        let mut settle = Settling::new(Millis(1), TIMEOUT).wait_until(Millis(901));
         settle.add_peer(node(1));
         settle.on_status_reply(node(1), None, None, MoreFollows::No, Millis(10));
         assert!(!settle.is_over(|_| true, Millis(900)));
@@ -175,11 +175,11 @@ mod tests {
 
     #[test]
     fn one_that_is_down_is_waited_for_a_little_and_if_all_are_for_as_long_as_configured() {
-        let mut settle = Settling::new(Millis(1), PATIENCE);
+        let mut settle = Settling::new(Millis(1), TIMEOUT);
         settle.add_peer(node(1));
         settle.add_peer(node(2));
-        assert!(!settle.is_over(|_| true, Millis(PATIENCE.0)));
-        assert!(settle.is_over(|_| true, Millis(1).after(PATIENCE)));
+        assert!(!settle.is_over(|_| true, Millis(TIMEOUT.0)));
+        assert!(settle.is_over(|_| true, Millis(1).after(TIMEOUT)));
         settle.on_status_reply(node(1), None, None, MoreFollows::No, Millis(100));
         assert!(!settle.is_over(|_| true, Millis(99).after(SETTLE_REST)));
         assert!(settle.is_over(|_| true, Millis(100).after(SETTLE_REST)));

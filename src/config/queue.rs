@@ -9,11 +9,12 @@ use crate::base::limits::{
     QUEUE_BACKOFF, QUEUE_BYTES_MAX, QUEUE_HEAD_BYTES_MAX, QUEUE_IN_FLIGHT_MAX, QUEUE_READ_AHEAD,
     QUEUE_SENDS_MAX, QUEUE_SYNC_EVERY,
 };
+pub use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
 use crate::base::word::plain_word;
 use crate::queue::dispatch::SendSettings;
 use crate::queue::settings::StoreSettings;
-pub use crate::queue::settings::{OnFull, OutOfOrder, Sync};
+pub use crate::queue::settings::{OnFull, Sync};
 
 /// When a request is acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -42,8 +42,8 @@ impl Signer {
         now: UnixMillis,
     ) -> Vec<u8> {
         let first = String::from_utf8_lossy(lines.next().unwrap_or_default());
-        let mut words = first.split(' ');
-        let [method, target] = [(); 2].map(|()| words.next().unwrap_or_default());
+        let mut message = first.split(' ');
+        let [method, target] = [(); 2].map(|()| message.next().unwrap_or_default());
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let (path, query) = (normal_path(path), normal_query(query));
         let mark = if query.is_empty() { "" } else { "?" };

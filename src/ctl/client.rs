@@ -43,7 +43,7 @@ impl AdminTarget<'_> {
             None => (false, with_port(self.admin.trim_start_matches("http://"))),
         };
         let host_port = host_port.as_str();
-        let (method, patience) = match method {
+        let (method, timeout) = match method {
             AdminMethod::Get => ("GET", TIMEOUT),
             AdminMethod::Post => ("POST", ACTION_TIMEOUT),
         };
@@ -53,7 +53,7 @@ impl AdminTarget<'_> {
              {authorization}Content-Length: 0\r\nConnection: close\r\n\r\n"
         );
         let stream = connect(host_port)?;
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         let answer = match is_tls {
             true => exchange(self.sealed(stream, host_port)?, &request)?,

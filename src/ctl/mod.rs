@@ -102,7 +102,7 @@ fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
             }
             (200, None) if answer["searching"] != true || options.no_wait => return fail(message),
             (200, None) if has_waited => {}
-            (200, None) => tell(message),
+            (200, None) => print_error(message),
             _ => return fail(&format!("{} answers {status}: {}", options.admin, body.trim())),
         }
         has_waited = true;
@@ -161,7 +161,7 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
         let open = groups.iter().find(|it| action_progress(it, options) == ActionProgress::Open);
         let awaited = open.filter(|_| waited > QUIET_WAIT).map(|group| awaited(group, options));
         if let Some(awaited) = awaited.filter(|it| *it != told) {
-            tell(&format!("waiting for {awaited}"));
+            print_error(&format!("waiting for {awaited}"));
             told = awaited;
         }
     }
@@ -246,16 +246,16 @@ fn unreachable(admin: &str, error: &std::io::Error) -> String {
 }
 
 fn fail(why: &str) -> ExitCode {
-    tell(why);
+    print_error(why);
     ExitCode::FAILURE
 }
 
 fn misused(why: &str) -> ExitCode {
-    tell(why);
+    print_error(why);
     ExitCode::from(USAGE)
 }
 
-fn tell(text: &str) {
+fn print_error(text: &str) {
     eprintln!("highlander: {}", plain(&shortened(text, MESSAGE_BYTES_MAX)));
 }
 

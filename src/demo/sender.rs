@@ -141,10 +141,10 @@ impl SenderControl {
         self.state.lock().expect(NOT_POISONED).command
     }
 
-    /// Waits for another command, at most for `patience`.
-    fn wait(&self, command: SenderCommand, patience: Duration) {
+    /// Waits for another command, at most for `timeout`.
+    fn wait(&self, command: SenderCommand, timeout: Duration) {
         let state = self.state.lock().expect(NOT_POISONED);
-        let waited = self.changed.wait_timeout_while(state, patience, |it| it.command == command);
+        let waited = self.changed.wait_timeout_while(state, timeout, |it| it.command == command);
         drop(waited.expect(NOT_POISONED));
     }
 

@@ -11,33 +11,33 @@ use crate::base::time::UnixMillis;
 #[derive(Debug, Default)]
 pub struct DeliveryMarks {
     /// All older samples are delivered by this node.
-    pub low_mark: Mark,
+    pub low_mark: AtomicTime,
     /// All older samples are delivered by another node, or by an earlier process.
-    pub inherited_floor: Mark,
+    pub inherited_tracked_since: AtomicTime,
     /// No request that arrived before is held any more.
-    pub held_since: Mark,
+    pub held_since: AtomicTime,
     /// Records of requests that arrived before are not needed to tell what is stored either.
-    pub recorded_since: Mark,
+    pub recorded_since: AtomicTime,
 }
 
 impl DeliveryMarks {
     /// Older samples are of no use to another process. A slow scrape bears the time of its begin.
     pub fn delivered_before(&self) -> UnixMillis {
-        self.low_mark.time().before(LOW_MARK_SLACK).max(self.inherited_floor.time())
+        self.low_mark.time().before(LOW_MARK_SLACK).max(self.inherited_tracked_since.time())
     }
 }
 
 /// A time that is [`UnixMillis::MIN`] while it is unknown.
 #[derive(Debug)]
-pub struct Mark(AtomicI64);
+pub struct AtomicTime(AtomicI64);
 
-impl Default for Mark {
-    fn default() -> Mark {
-        Mark(AtomicI64::new(i64::MIN))
+impl Default for AtomicTime {
+    fn default() -> AtomicTime {
+        AtomicTime(AtomicI64::new(i64::MIN))
     }
 }
 
-impl Mark {
+impl AtomicTime {
     pub fn time(&self) -> UnixMillis {
         UnixMillis(self.0.load(Ordering::Relaxed))
     }

@@ -11,8 +11,8 @@
 //! seconds. Then its lack says nothing: `ConnectionHabit` knows these sources.
 
 use crate::base::limits::{
-    BEAT, PAUSE_ONCE_MAX, RHYTHM_SPAN, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN,
-    UNUSUAL_PAUSE_MIN,
+    PAUSE_ONCE_MAX, RHYTHM_SPAN, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN,
+    TICK_100MS, UNUSUAL_PAUSE_MIN,
 };
 use crate::base::time::Millis;
 use crate::election::rhythm::Rhythm;
@@ -107,7 +107,7 @@ impl ConnectionHabit {
                 Some(end) if end >= SENDER_IDLE_MIN => self.kept_for = end,
                 Some(end) => (self.usual_end, self.back_since) = (Some(end), self.last_heard),
                 None if self.last_heard.since(self.back_since) >= UNUSUAL_PAUSE_MIN => {
-                    self.on_kept(pause.after(BEAT.times(4)));
+                    self.on_kept(pause.after(TICK_100MS.times(4)));
                 }
                 // Requests of one scrape may share a connection that ends with it.
                 None => {}
@@ -126,7 +126,7 @@ impl ConnectionHabit {
     /// A connection has outlasted this silence. If it is longer than that at which another one
     /// ended, the end was no habit but a restart.
     fn on_kept(&mut self, silence: Millis) {
-        self.usual_end = self.usual_end.filter(|end| silence <= end.after(BEAT.times(2)));
+        self.usual_end = self.usual_end.filter(|end| silence <= end.after(TICK_100MS.times(2)));
     }
 
     /// True if the connection was closed because it was idle for long, and others were not kept for

@@ -15,7 +15,7 @@ pub struct SourceSummary {
     /// End of its last hole. Only earlier releases read it.
     pub whole_since: UnixMillis,
     /// All older samples of its seat are delivered.
-    pub floor: UnixMillis,
+    pub tracked_since: UnixMillis,
     /// Only a leader knows it.
     pub seat: Option<SeatSummary>,
 }
@@ -46,7 +46,8 @@ impl InheritedSource {
     #[must_use]
     pub fn after(mut self, before: &InheritedSource) -> InheritedSource {
         if self.summary.seat.is_none() {
-            self.summary.floor = self.summary.floor.max(before.summary.floor);
+            self.summary.tracked_since =
+                self.summary.tracked_since.max(before.summary.tracked_since);
             (self.summary.seat, self.time) = (before.summary.seat.clone(), before.time);
         }
         self

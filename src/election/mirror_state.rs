@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use crate::base::limits::{BEAT, SENDER_BATCH_WAIT_MAX};
+use crate::base::limits::{SENDER_BATCH_WAIT_MAX, TICK_100MS};
 use crate::base::time::Millis;
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub enum Reach {
 impl MirrorState {
     pub fn on_direct_request(&self, now: Millis) {
         // Read first: the line is shared by all cores.
-        if self.heard_directly().is_none_or(|last| now.since(last) >= BEAT) {
+        if self.heard_directly().is_none_or(|last| now.since(last) >= TICK_100MS) {
             self.heard_directly.store(now.0, Ordering::Relaxed);
         }
     }

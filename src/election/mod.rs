@@ -16,6 +16,7 @@
 //! * [`seat_history`], [`lost_standby`]: faults of a group that only its past tells.
 
 pub mod clock_offset;
+pub mod codec;
 pub mod credential_log;
 pub mod delivery_marks;
 pub mod destination_log;

@@ -13,7 +13,7 @@ pub struct GroupProgress {
     /// The newest sample that went out.
     pub newest: UnixMillis,
     /// The largest jump of the timestamps that is no hole. `u64::MAX`: not known yet.
-    pub step_max: Millis,
+    pub interval_max: Millis,
     /// Number of live sources, the promoted one included. Some may have fallen silent together with
     /// it.
     pub sources: usize,
@@ -22,7 +22,7 @@ pub struct GroupProgress {
 impl GroupProgress {
     /// The progress as another process has told it some time before its end: its source may have
     /// delivered a little more.
-    pub fn told_late(self) -> GroupProgress {
-        GroupProgress { step_max: self.step_max.after(PROGRESS_LATE), ..self }
+    pub fn announced_late(self) -> GroupProgress {
+        GroupProgress { interval_max: self.interval_max.after(PROGRESS_LATE), ..self }
     }
 }

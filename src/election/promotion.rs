@@ -110,10 +110,10 @@ impl GroupSnapshot<'_> {
             return None;
         }
         let is_complete = !by.lacks_series && !by.may_lack_series;
-        let is_heavier = by.heard.weight > promoted.heard.weight;
+        let has_higher_weight = by.heard.weight > promoted.heard.weight;
         match self.view.pin {
             PinState::Unpinned if promoted.lacks_series && is_complete => Some(Cause::Coverage),
-            PinState::Unpinned if is_heavier && (is_complete || promoted.lacks_series) => {
+            PinState::Unpinned if has_higher_weight && (is_complete || promoted.lacks_series) => {
                 Some(Cause::Weight)
             }
             PinState::Unpinned | PinState::Pinned => lags(promoted).then_some(Cause::Lag),

@@ -20,10 +20,10 @@ const NOTED_EVERY: Millis = Millis(1_000);
 
 /// The latest refusals, by reason. Any thread may write and read.
 #[derive(Debug, Default)]
-pub struct RefusalLog(ArcSwap<Vec<RefusalSpell>>);
+pub struct RefusalLog(ArcSwap<Vec<RefusalPeriod>>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct RefusalSpell {
+struct RefusalPeriod {
     reason: Refusal,
     since: Millis,
     last: Millis,
@@ -32,7 +32,7 @@ struct RefusalSpell {
 impl RefusalLog {
     /// A request was answered 503.
     pub fn on_refused(&self, reason: Refusal, now: Millis) {
-        let is_noted = |it: &RefusalSpell| it.reason == reason && now.since(it.last) < NOTED_EVERY;
+        let is_noted = |it: &RefusalPeriod| it.reason == reason && now.since(it.last) < NOTED_EVERY;
         if !self.0.load().iter().any(is_noted) {
             self.0.rcu(|spells| Arc::new(with_refusal(spells, reason, now)));
         }
@@ -45,7 +45,7 @@ impl RefusalLog {
     }
 }
 
-impl RefusalSpell {
+impl RefusalPeriod {
     fn is_over(&self, now: Millis) -> bool {
         now.since(self.last) >= REFUSALS_APART_MAX
     }
@@ -56,13 +56,13 @@ impl RefusalSpell {
 }
 
 /// The present spells with one more refusal. There are never more of them than reasons.
-fn with_refusal(spells: &[RefusalSpell], reason: Refusal, now: Millis) -> Vec<RefusalSpell> {
-    let mut present: Vec<RefusalSpell> =
+fn with_refusal(spells: &[RefusalPeriod], reason: Refusal, now: Millis) -> Vec<RefusalPeriod> {
+    let mut present: Vec<RefusalPeriod> =
         spells.iter().filter(|spell| !spell.is_over(now)).copied().collect();
     match present.iter_mut().find(|spell| spell.reason == reason) {
         // The clocks of two cores may be read in either order.
         Some(spell) => spell.last = spell.last.max(now),
-        None => present.push(RefusalSpell { reason, since: now, last: now }),
+        None => present.push(RefusalPeriod { reason, since: now, last: now }),
     }
     present
 }

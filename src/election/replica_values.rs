@@ -33,7 +33,7 @@ const SWEEP_INTERVAL: Millis = Millis(60_000);
 const CONCURRENT_SPAN: Millis = Millis(5 * 60_000);
 
 /// Origins that are remembered of a value, enough for replicas that take turns.
-const ORIGINS_MAX: usize = 4;
+const CLIENTS_MAX: usize = 4;
 
 /// Memory of all values, some 30 000 of them. At the bound, values without `up` are forgotten
 /// first.
@@ -53,7 +53,7 @@ pub struct SenderContext<'c> {
     pub labels: &'c ReplicaLabels,
     pub group: &'c GroupName,
     /// The name that the request's head gives: an address, or `highlander_source`.
-    pub origin: &'c SourceName,
+    pub client: &'c SourceName,
     /// The origin is more than an address, so the request has one sender.
     pub is_named: bool,
     /// The sender of the connection's last request.
@@ -83,7 +83,7 @@ impl ReplicaValues {
     /// Learns from the values in a request, and finds its senders.
     pub fn on_request(&mut self, tallies: &[Tally], context: &SenderContext<'_>) -> Attribution {
         let tallies: Vec<&Tally> = tallies.iter().filter(|it| !it.value.is_empty()).collect();
-        let origin = Origin::of(context.origin);
+        let client = ClientId::of(context.client);
         self.sweep(context.now);
         let ReplicaValues { groups, bytes, .. } = self;
         if !tallies.is_empty() && !groups.contains_key(context.group) {
@@ -95,7 +95,7 @@ impl ReplicaValues {
             return Attribution { senders: vec![sender], was_misnamed: false };
         };
         *bytes -= group.bytes;
-        let attribution = group.on_request(&tallies, origin, context);
+        let attribution = group.on_request(&tallies, client, context);
         *bytes += group.bytes;
         attribution
     }
@@ -166,10 +166,10 @@ impl GroupValues {
     fn on_request(
         &mut self,
         tallies: &[&Tally],
-        origin: Origin,
+        client: ClientId,
         context: &SenderContext<'_>,
     ) -> Attribution {
-        tallies.iter().for_each(|tally| self.learn(tally, origin, context.now));
+        tallies.iter().for_each(|tally| self.learn(tally, client, context.now));
         for tally in tallies.iter().filter(|tally| tally.has_up) {
             self.heal(&tally.value, context);
         }
@@ -177,7 +177,7 @@ impl GroupValues {
         let main = self.choose(tallies, connection).cloned();
         let mut senders = vec![match &main {
             Some(value) => Sender::Labelled(value.clone()),
-            None if self.has_sender_from(origin) => Sender::ByConnection,
+            None if self.has_sender_from(client) => Sender::ByConnection,
             None => Sender::ByHead,
         }];
         let main = main.unwrap_or_default();
@@ -191,14 +191,14 @@ impl GroupValues {
         Attribution { senders, was_misnamed }
     }
 
-    fn learn(&mut self, tally: &Tally, origin: Origin, now: Millis) {
+    fn learn(&mut self, tally: &Tally, client: ClientId, now: Millis) {
         let known = self.values.entry(tally.value.clone()).or_default();
-        known.is_new = known.origins.is_empty();
+        known.is_new = known.clients.is_empty();
         if known.is_new {
             self.bytes += known.bytes(&tally.value);
         }
         known.has_up |= tally.has_up;
-        known.on_origin(origin, now);
+        known.on_client(client, now);
     }
 
     /// Makes a value with an `up` series a sender again, unless its former sender still has the
@@ -270,9 +270,9 @@ impl GroupValues {
         self.values.get(value).is_some_and(KnownValue::is_own)
     }
 
-    fn has_sender_from(&self, origin: Origin) -> bool {
+    fn has_sender_from(&self, client: ClientId) -> bool {
         let mut senders = self.values.values().filter(|known| !known.is_own());
-        senders.any(|known| known.origins.iter().any(|(it, _)| *it == origin))
+        senders.any(|known| known.clients.iter().any(|(it, _)| *it == client))
     }
 }
 
@@ -287,21 +287,21 @@ struct KnownValue {
     /// The value is a series' own. It was found so in a request of this sender.
     own_beside: Option<ReplicaValue>,
     /// The latest origins and when each was heard, the last one at the end.
-    origins: Vec<(Origin, Millis)>,
+    clients: Vec<(ClientId, Millis)>,
     heard_at: Millis,
 }
 
 impl KnownValue {
     /// A replica that moves goes from one origin to the next. Only a return shows two at the same
     /// time.
-    fn on_origin(&mut self, origin: Origin, now: Millis) {
-        if let Some(place) = self.origins.iter().position(|(it, _)| *it == origin) {
-            let (_, heard_at) = self.origins.remove(place);
-            self.is_several |= place < self.origins.len() && now.since(heard_at) <= CONCURRENT_SPAN;
-        } else if self.origins.len() == ORIGINS_MAX {
-            self.origins.remove(0);
+    fn on_client(&mut self, client: ClientId, now: Millis) {
+        if let Some(place) = self.clients.iter().position(|(it, _)| *it == client) {
+            let (_, heard_at) = self.clients.remove(place);
+            self.is_several |= place < self.clients.len() && now.since(heard_at) <= CONCURRENT_SPAN;
+        } else if self.clients.len() == CLIENTS_MAX {
+            self.clients.remove(0);
         }
-        self.origins.push((origin, now));
+        self.clients.push((client, now));
         self.heard_at = now;
     }
 
@@ -312,23 +312,23 @@ impl KnownValue {
     fn bytes(&self, value: &ReplicaValue) -> usize {
         // A hash table may be half empty.
         let fixed = 2 * size_of::<(ReplicaValue, KnownValue)>()
-            + ORIGINS_MAX * size_of::<(Origin, Millis)>();
+            + CLIENTS_MAX * size_of::<(ClientId, Millis)>();
         fixed + value.bytes() + self.own_beside.as_ref().map_or(0, ReplicaValue::bytes)
     }
 }
 
 /// Hash of the name that a head gives. The connections of one client are one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Origin(u64);
+struct ClientId(u64);
 
-impl Origin {
-    fn of(name: &SourceName) -> Origin {
+impl ClientId {
+    fn of(name: &SourceName) -> ClientId {
         let mut hasher = DefaultHasher::new();
         match name {
             SourceName::Connection(address, _) => address.ip().hash(&mut hasher),
             SourceName::Named(_) | SourceName::Address(..) => name.hash(&mut hasher),
         }
-        Origin(hasher.finish())
+        ClientId(hasher.finish())
     }
 }
 
@@ -351,16 +351,16 @@ mod tests {
     /// A connection from one origin.
     struct Client<'v> {
         values: &'v RefCell<ReplicaValues>,
-        origin: SourceName,
+        client: SourceName,
         is_named: bool,
         last: Option<ReplicaValue>,
         now: Millis,
     }
 
     impl<'v> Client<'v> {
-        fn new(values: &'v RefCell<ReplicaValues>, origin: &str) -> Client<'v> {
-            let origin = SourceName::Named(origin.as_bytes().into());
-            Client { values, origin, is_named: false, last: None, now: Millis(0) }
+        fn new(values: &'v RefCell<ReplicaValues>, client: &str) -> Client<'v> {
+            let client = SourceName::Named(client.as_bytes().into());
+            Client { values, client, is_named: false, last: None, now: Millis(0) }
         }
 
         /// Each word is a value, with slashes between its labels. `-` has none, a final `+` has
@@ -374,7 +374,7 @@ mod tests {
             let context = SenderContext {
                 labels: &ReplicaLabels::new(&["replica".to_owned(), "other".to_owned()]),
                 group: &GroupName::default(),
-                origin: &self.origin,
+                client: &self.client,
                 is_named: self.is_named,
                 connection: self.last.as_ref(),
                 now: self.now,

@@ -291,7 +291,7 @@ impl SourceState {
         self.lacked_series.load(Ordering::Relaxed) == 1
     }
 
-    pub fn on_census(&self, lacks_series: bool) {
+    pub fn on_overlap_count(&self, lacks_series: bool) {
         // Relaxed: a lone number with one writer.
         let before = self.lacked_series.load(Ordering::Relaxed);
         let now = if lacks_series { (before + 1).min(2) } else { 0 };

@@ -17,10 +17,9 @@ use bytes::{Buf as _, BufMut as _};
 
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
-use crate::cluster::membership_codec::{CodecError, put_address, read_address, read_u8};
-use crate::cluster::message::{
-    put_group, put_optional, put_source, read_counter, read_group, read_optional, read_source,
-    read_u64, source_key,
+use crate::election::codec::{
+    CodecError, put_address, put_group, put_optional, put_source, read_address, read_counter,
+    read_group, read_optional, read_source, read_u8, read_u64, source_key,
 };
 use crate::election::group_view::Epoch;
 use crate::election::inherited::{SeatSummary, SourceSummary};
@@ -165,8 +164,14 @@ impl RecordSource {
     }
 
     fn put(&self, out: &mut Vec<u8>) {
-        let SourceSummary { silence_max, clock_offset_ms, newest_sample, whole_since, floor, seat } =
-            &self.summary;
+        let SourceSummary {
+            silence_max,
+            clock_offset_ms,
+            newest_sample,
+            whole_since,
+            tracked_since,
+            seat,
+        } = &self.summary;
         put_group(&self.group, out);
         put_source(&self.name, out);
         out.put_u64(self.weight.0);
@@ -175,7 +180,7 @@ impl RecordSource {
         put_optional(clock_offset_ms.map(i64::cast_unsigned), out);
         put_some(*newest_sample, out, |newest, out| out.put_i64(newest.0));
         out.put_i64(whole_since.0);
-        out.put_i64(floor.0);
+        out.put_i64(tracked_since.0);
         put_some(seat.as_ref(), out, |seat, out| {
             out.put_u16(seat.number);
             out.put_u8(u8::from(seat.is_placed));
@@ -183,7 +188,7 @@ impl RecordSource {
             put_some(seat.promoted.as_ref(), out, put_source);
             put_some(seat.progress, out, |progress, out| {
                 out.put_i64(progress.newest.0);
-                out.put_u64(progress.step_max.0);
+                out.put_u64(progress.interval_max.0);
                 out.put_u64(progress.sources as u64);
             });
         });
@@ -200,7 +205,7 @@ impl RecordSource {
                 clock_offset_ms: read_optional(buf)?.map(u64::cast_signed),
                 newest_sample: read_some(buf, read_time)?,
                 whole_since: read_time(buf)?,
-                floor: read_time(buf)?,
+                tracked_since: read_time(buf)?,
                 seat: read_some(buf, read_seat)?,
             },
         })
@@ -274,8 +279,8 @@ fn read_seat(buf: &mut &[u8]) -> Result<SeatSummary, CodecError> {
         epoch: Epoch(read_counter(buf)?),
         promoted: read_some(buf, read_source)?,
         progress: read_some(buf, |buf| {
-            let (newest, step_max) = (read_time(buf)?, Millis(read_u64(buf)?));
-            Ok(GroupProgress { newest, step_max, sources: read_u64(buf)? as usize })
+            let (newest, interval_max) = (read_time(buf)?, Millis(read_u64(buf)?));
+            Ok(GroupProgress { newest, interval_max, sources: read_u64(buf)? as usize })
         })?,
     })
 }
@@ -303,7 +308,8 @@ pub(super) mod tests {
     use super::*;
 
     pub fn record(request: &WriteRequest) -> Record<'_> {
-        let progress = GroupProgress { newest: UnixMillis(90), step_max: Millis(7), sources: 2 };
+        let progress =
+            GroupProgress { newest: UnixMillis(90), interval_max: Millis(7), sources: 2 };
         let promoted = Some(SourceName::Named((*b"a").into()));
         let seat = SeatSummary {
             number: 2,
@@ -322,7 +328,7 @@ pub(super) mod tests {
                 clock_offset_ms: Some(-8),
                 newest_sample: Some(UnixMillis(95)),
                 whole_since: UnixMillis(11),
-                floor: UnixMillis::MIN,
+                tracked_since: UnixMillis::MIN,
                 seat: Some(seat),
             },
         };

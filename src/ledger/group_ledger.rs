@@ -9,34 +9,34 @@
 
 mod admission;
 mod dispatch;
+mod fast_path;
 mod following;
 pub mod inspection;
 mod intake;
 mod invariants;
 mod losses;
-mod steady;
 pub mod transfer;
 
 use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::backoff::Backoff;
-use crate::ledger::census::Census;
-use crate::ledger::counters::Counters;
-use crate::ledger::counts::SampleCounts;
-use crate::ledger::front::Tail;
-use crate::ledger::gaps::Gaps;
-use crate::ledger::held::{HeldRequests, HeldSample, RequestId, State};
-use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
-use crate::ledger::missed::ListedMisses;
-use crate::ledger::retries::Fingerprint;
-use crate::ledger::rule::{Duty, Floor, Rule};
-use crate::ledger::series::{Series, Stamp, Stored};
-use crate::ledger::sources::{RankedSource, Slot, Sources, horizon};
-use crate::ledger::survey::Survey;
-use crate::ledger::table::{PARTS, SeriesTable};
-use crate::ledger::targets::{Scope, Targets};
-use crate::queue::settings::OutOfOrder;
+use crate::ledger::reports::counts::SampleCounts;
+use crate::ledger::reports::missed::ListedMisses;
+use crate::ledger::reports::survey::Survey;
+use crate::ledger::rule::{LedgerRole, Rule, TrackedSince};
+use crate::ledger::state::backoff::Backoff;
+use crate::ledger::state::counters::Counters;
+use crate::ledger::state::gaps::Gaps;
+use crate::ledger::state::held::{HeldRequests, HeldSample, RequestId, State};
+use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::overlap::OverlapCount;
+use crate::ledger::state::retries::Fingerprint;
+use crate::ledger::state::series::{Series, Stamp, Stored};
+use crate::ledger::state::sources::{RankedSource, Slot, Sources, required_watermark};
+use crate::ledger::state::table::{PARTS, SeriesTable};
+use crate::ledger::state::targets::{Scope, Targets};
+use crate::ledger::state::watermark::Tail;
 use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
@@ -74,7 +74,7 @@ pub enum Room {
 #[derive(Debug)]
 pub enum Admission {
     /// The source gets the answer to `batch`, or 204 if there is none. The caller keeps the body until
-    /// [`Ledger::poll_released`] names the request.
+    /// [`GroupLedger::poll_released`] names the request.
     Taken {
         request: RequestId,
         batch: Option<Batch>,
@@ -89,7 +89,7 @@ pub enum Admission {
     Full,
 }
 
-/// Samples of one request that go to the endpoints now. It must come back to [`Ledger::on_answer`].
+/// Samples of one request that go to the endpoints now. It must come back to [`GroupLedger::on_answer`].
 #[derive(Debug)]
 #[must_use]
 pub struct Batch {
@@ -105,7 +105,7 @@ pub struct Batch {
 #[derive(Clone, Copy, Debug)]
 struct Push {
     fingerprint: Fingerprint,
-    /// See [`backlog`](crate::ledger::backlog).
+    /// See [`backlog`](crate::ledger::state::backlog).
     position: i64,
     tail: Option<Tail>,
 }
@@ -147,7 +147,7 @@ impl Quota {
 
 /// The time for which held samples are tried again while the endpoints deny them. Their series wait meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum DenialTimeout {
     /// A standby must not hold up a source whose credentials are good.
     None,
     /// A replica can fill in, but the promoted source's next request may bring a new token.
@@ -202,10 +202,10 @@ pub enum AlertState {
 }
 
 #[derive(Debug)]
-pub struct Ledger {
+pub struct GroupLedger {
     pub settings: LedgerSettings,
-    duty: Duty,
-    floor: Floor,
+    role: LedgerRole,
+    tracked_since: TrackedSince,
     room: Room,
     /// There is room to remember ended series for a source that is behind or away.
     keeps_ended: bool,
@@ -238,18 +238,18 @@ pub struct Ledger {
     replays: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
-    /// See [`steady`].
+    /// See [`qualifies`].
     takes_shortcuts: bool,
 }
 
-impl Ledger {
+impl GroupLedger {
     /// Makes the ledger of a leader, before which nothing was stored.
-    pub fn new(settings: LedgerSettings) -> Ledger {
+    pub fn new(settings: LedgerSettings) -> GroupLedger {
         let (table, targets, sources, held, gaps, backoff) = Default::default();
-        Ledger {
+        GroupLedger {
             settings,
-            duty: Duty::Leads,
-            floor: Floor::NONE,
+            role: LedgerRole::Leads,
+            tracked_since: TrackedSince::NONE,
             room: Room::Enough,
             keeps_ended: true,
             is_closing: false,
@@ -278,8 +278,8 @@ impl Ledger {
     }
 
     /// Makes a ledger that applies the whole rule to each sample, as the oracle of the other.
-    pub fn without_shortcuts(settings: LedgerSettings) -> Ledger {
-        Ledger { takes_shortcuts: false, ..Ledger::new(settings) }
+    pub fn without_shortcuts(settings: LedgerSettings) -> GroupLedger {
+        GroupLedger { takes_shortcuts: false, ..GroupLedger::new(settings) }
     }
 
     /// Takes all sources that the election knows, the best first. To be called at each change, and before a
@@ -289,12 +289,14 @@ impl Ledger {
         self.held.set_ready_where(|_| true);
     }
 
-    pub fn duty(&self) -> Duty {
-        self.duty
+    pub fn role(&self) -> LedgerRole {
+        self.role
     }
 
-    pub fn set_duty(&mut self, duty: Duty, now: Millis) {
-        if std::mem::replace(&mut self.duty, duty) == Duty::Follows && duty == Duty::Leads {
+    pub fn set_role(&mut self, role: LedgerRole, now: Millis) {
+        if std::mem::replace(&mut self.role, role) == LedgerRole::Follows
+            && role == LedgerRole::Leads
+        {
             (self.leads_since, self.inherited_until) = (now, self.present);
             // A follower ranks the sources as their records come, which says nothing about whose scrapes were stored.
             self.sources.iter_mut().for_each(|source| source.predecessor = None);
@@ -319,8 +321,8 @@ impl Ledger {
     }
 
     /// Others have stored samples up to the floor, or this process has without reading them.
-    pub fn set_floor(&mut self, floor: Floor) {
-        self.floor = floor;
+    pub fn set_tracked_since(&mut self, tracked_since: TrackedSince) {
+        self.tracked_since = tracked_since;
         self.sources.iter_mut().for_each(|source| source.first = None);
     }
 
@@ -341,7 +343,7 @@ impl Ledger {
 
     #[inline(always)]
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
-        let Ledger { table, held, sources, gaps, targets, .. } = self;
+        let GroupLedger { table, held, sources, gaps, targets, .. } = self;
         let LedgerSettings { hold_window, out_of_order } = self.settings;
         Rule {
             series: &table[index],
@@ -351,8 +353,8 @@ impl Ledger {
             sources,
             gaps,
             targets,
-            floor: self.floor,
-            duty: self.duty,
+            tracked_since: self.tracked_since,
+            role: self.role,
             is_closing: self.is_closing,
             hold_window,
             leads_since: self.leads_since,
@@ -372,7 +374,7 @@ impl Ledger {
                 State::Waiting => true,
                 // The leader has chosen it, perhaps by an interval that a follower does not know yet.
                 State::Refused(_) => {
-                    self.duty == Duty::Follows
+                    self.role == LedgerRole::Follows
                         && self.table[index].stored().is_past(self.held.stamp(link))
                 }
                 State::InFlight | State::Settled => false,
@@ -396,7 +398,7 @@ impl Ledger {
         if entry.held == Link::NONE {
             entry.flight.clear_refused();
         }
-        if self.duty != Duty::Follows || state == State::InFlight {
+        if self.role != LedgerRole::Follows || state == State::InFlight {
             count(&mut self.sources[self.held[link.request].source].counts);
         }
         self.held.settle(link);
@@ -411,7 +413,7 @@ impl Ledger {
             let waits = |it: &HeldSample| {
                 matches!(it.state, State::Waiting | State::Refused(_)) && it.time < time
             };
-            self.held.count_steps(held.samples.len());
+            self.held.count_work(held.samples.len());
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
             waiting.extend(places.map(|(place, _)| Link { request, place }));
         }
@@ -422,15 +424,18 @@ impl Ledger {
 
     /// To be called several times a second.
     pub fn on_tick(&mut self, now: Millis) {
-        let has_passed =
-            |(source, horizon): &(Slot, i64)| self.sources[*source].has_passed(*horizon);
+        let has_passed = |(source, required_watermark): &(Slot, i64)| {
+            self.sources[*source].has_passed(*required_watermark)
+        };
         self.held.set_ready_where(|request| {
             now >= request.due || request.awaited.iter().any(has_passed)
         });
         self.sources.iter_mut().for_each(|source| source.awaited_up_to = None);
-        for (source, horizon) in self.held.iter().flat_map(|(_, request)| &request.awaited) {
+        for (source, required_watermark) in
+            self.held.iter().flat_map(|(_, request)| &request.awaited)
+        {
             let awaited = &mut self.sources[*source].awaited_up_to;
-            *awaited = Some(*horizon).max(*awaited);
+            *awaited = Some(*required_watermark).max(*awaited);
         }
         let due = now.0 / SWEEP_EVERY.0;
         let parts = self.swept.max(due.saturating_sub(PARTS as u64))..due;
@@ -489,7 +494,7 @@ impl Ledger {
     }
 
     /// Returns a request of which few samples are left. The caller may write a body of these alone, and then
-    /// calls [`Ledger::on_shrunk`].
+    /// calls [`GroupLedger::on_shrunk`].
     pub fn sparse_request(&self, now: Millis) -> Option<(RequestId, Vec<u32>)> {
         let mut old = self.held.iter().filter(|(_, it)| now.since(it.arrived) >= SPARSE_AFTER);
         let (_, request) = old.find(|(index, _)| self.held.is_sparse(*index, SPARSE_PARTS))?;
@@ -513,25 +518,28 @@ impl Ledger {
     }
 
     /// Returns the census of a source that has just ended.
-    pub fn poll_census(&mut self, now: Millis) -> Option<(SourceId, Census<SourceId>)> {
-        let (source, census) = self.sources.iter_mut().find_map(|source| {
-            let census = source.census.take_if(|census| census.is_over(now))?;
-            source.shares_with.extend(census.sharing());
+    pub fn poll_overlap_count(
+        &mut self,
+        now: Millis,
+    ) -> Option<(SourceId, OverlapCount<SourceId>)> {
+        let (source, overlap) = self.sources.iter_mut().find_map(|source| {
+            let overlap = source.overlap.take_if(|overlap| overlap.is_over(now))?;
+            source.shares_with.extend(overlap.sharing());
             source.shares_with.sort_unstable();
             source.shares_with.dedup();
-            Some((source.id, census))
+            Some((source.id, overlap))
         })?;
-        Some((source, census.renamed(|other| self.sources[other].id)))
+        Some((source, overlap.renamed(|other| self.sources[other].id)))
     }
 
     /// Returns the census of a source that is under way.
-    pub fn census(&self, source: SourceId) -> Option<Census<SourceId>> {
-        let census = self.sources[self.sources.slot_of(source)?].census.as_ref()?;
-        Some(census.renamed(|other| self.sources[other].id))
+    pub fn overlap(&self, source: SourceId) -> Option<OverlapCount<SourceId>> {
+        let overlap = self.sources[self.sources.slot_of(source)?].overlap.as_ref()?;
+        Some(overlap.renamed(|other| self.sources[other].id))
     }
 
     /// Returns the series that need a stale marker of ours, by request and place. To be called before requests are
-    /// released. The caller writes the markers, and passes each list to [`Ledger::on_orphans`].
+    /// released. The caller writes the markers, and passes each list to [`GroupLedger::on_orphans`].
     pub fn take_orphans(&mut self) -> Vec<Vec<Orphan>> {
         let mut orphans = std::mem::take(&mut self.orphans);
         for index in orphans.iter().map(|it| it.sample.series) {
@@ -570,8 +578,8 @@ impl Ledger {
         let series = self.table.find(sample.series).map(|index| &self.table[index]);
         let time = time_of(sample);
         series.into_iter().flat_map(move |series| {
-            let pace = series.steps.pace().unpack();
-            let reach = pace.map_or(MINUTE.0 as i64, |it| horizon(it.gap, it.step));
+            let interval = series.estimator.interval().unpack();
+            let reach = interval.map_or(MINUTE.0 as i64, |it| required_watermark(it.gap, it.ms));
             let values =
                 series.newest().filter(move |it| !it.is_marker() && it.time() + reach >= time);
             let others = values.map(|it| &self.sources[it.source()]);
@@ -623,11 +631,15 @@ impl Ledger {
             return if series.held == Link::NONE { AlertState::Ended } else { AlertState::Open };
         };
         // Rules are evaluated once a minute by default.
-        let step = series.steps.pace().unpack().map_or(MINUTE.0 as i64, |pace| pace.step);
+        let interval_ms =
+            series.estimator.interval().unpack().map_or(MINUTE.0 as i64, |interval| interval.ms);
         let Some(promoted) = self.sources.promoted_beside(stored.source()) else {
             return AlertState::Open;
         };
-        let (time, end) = (stored.time() + step / 2, horizon(stored.time() + 2 * step, step));
+        let (time, end) = (
+            stored.time() + interval_ms / 2,
+            required_watermark(stored.time() + 2 * interval_ms, interval_ms),
+        );
         // A server that has sent the alert and has not restarted since ends it itself, however slow its rule is.
         let (sent, since) = (series.newest_of(promoted), self.sources[promoted].scrapes_since);
         let knows =
@@ -644,8 +656,9 @@ impl Ledger {
 
     /// Returns the time before which nothing is held, and no promoted source has anything to bring.
     pub fn low_mark(&self) -> Option<UnixMillis> {
-        let fronts = self.sources.promoted().filter_map(|it| self.sources[it].front()).min()?;
-        Some(UnixMillis(self.held.iter().fold(fronts, |low, (_, it)| low.min(it.oldest))))
+        let watermarks =
+            self.sources.promoted().filter_map(|it| self.sources[it].watermark()).min()?;
+        Some(UnixMillis(self.held.iter().fold(watermarks, |low, (_, it)| low.min(it.oldest))))
     }
 
     /// Returns whether all samples that have not ended are in flight for their sources.
@@ -673,14 +686,14 @@ impl Ledger {
     }
 
     /// Returns how long this batch is tried again if the endpoints answer 401, 403 or 404.
-    pub fn patience(&self, batch: &Batch) -> Patience {
+    pub fn denial_timeout(&self, batch: &Batch) -> DenialTimeout {
         let source = self.held[batch.index].source;
         if !self.sources.has_undenied_replica(source) {
-            Patience::Full
+            DenialTimeout::Full
         } else if self.sources.promoted_beside(source) == Some(source) {
-            Patience::UntilNextPush
+            DenialTimeout::UntilNextPush
         } else {
-            Patience::None
+            DenialTimeout::None
         }
     }
 
@@ -689,9 +702,9 @@ impl Ledger {
         self.sources.slot_of(source).map(|slot| self.sources[slot].counts)
     }
 
-    /// See [`HeldRequests::steps`].
-    pub fn steps(&self) -> u64 {
-        self.held.steps()
+    /// See [`HeldRequests::estimator`].
+    pub fn work_done(&self) -> u64 {
+        self.held.work_done()
     }
 
     pub fn series(&self) -> usize {

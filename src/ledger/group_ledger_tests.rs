@@ -1,15 +1,15 @@
 //! Scenes of one series that `a` and `b` scrape every 16 s. `a` is promoted.
 
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::counts::SampleCounts;
 use crate::ledger::group_ledger::{
-    Admission, AlertState, Answer, Batch, Ledger, LedgerSettings, Patience, Quota, Room,
+    Admission, AlertState, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, Quota, Room,
 };
-use crate::ledger::rule::{Duty, Floor};
-use crate::ledger::sources::RankedSource;
-use crate::ledger::survey::{Lack, TargetCount};
-use crate::queue::settings::OutOfOrder;
+use crate::ledger::reports::counts::SampleCounts;
+use crate::ledger::reports::survey::{Lack, TargetCount};
+use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
@@ -34,7 +34,7 @@ fn up(second: i64) -> Sample {
 }
 
 struct Scene {
-    ledger: Ledger,
+    ledger: GroupLedger,
     now: Millis,
 }
 
@@ -57,7 +57,7 @@ impl Scene {
 
     fn empty_with(out_of_order: OutOfOrder) -> Scene {
         let settings = LedgerSettings { hold_window: WINDOW, out_of_order };
-        let mut scene = Scene { ledger: Ledger::new(settings), now: Millis(0) };
+        let mut scene = Scene { ledger: GroupLedger::new(settings), now: Millis(0) };
         scene.elect([true, true]);
         scene
     }
@@ -101,7 +101,7 @@ impl Scene {
     }
 
     fn elect(&mut self, [a, b]: [bool; 2]) {
-        let source = |id, is_live| RankedSource { id, seat: 0, is_live, is_word_final: false };
+        let source = |id, is_live| RankedSource { id, seat: 0, is_live, is_authoritative: false };
         self.ledger.on_election(&[source(A, a), source(B, b)]);
     }
 
@@ -268,25 +268,25 @@ fn a_failed_scrape_gives_way_only_to_its_own_round_when_a_late_one_has_made_up_u
 fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
     let mut scene = Scene::empty();
     let batch = scene.push(A, 0).expect("it goes");
-    assert_eq!(scene.ledger.patience(&batch), Patience::Full);
+    assert_eq!(scene.ledger.denial_timeout(&batch), DenialTimeout::Full);
     assert!(scene.push(B, 4).is_none());
-    assert_eq!(scene.ledger.patience(&batch), Patience::UntilNextPush);
+    assert_eq!(scene.ledger.denial_timeout(&batch), DenialTimeout::UntilNextPush);
     scene.elect([true, false]);
-    assert_eq!(scene.ledger.patience(&batch), Patience::Full);
+    assert_eq!(scene.ledger.denial_timeout(&batch), DenialTimeout::Full);
     scene.ledger.on_election(&[RankedSource {
         id: B,
         seat: 0,
         is_live: true,
-        is_word_final: false,
+        is_authoritative: false,
     }]);
-    assert_eq!(scene.ledger.patience(&batch), Patience::None);
+    assert_eq!(scene.ledger.denial_timeout(&batch), DenialTimeout::None);
 }
 
 #[test]
 fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
     for last_scrape in 33..48 {
         let mut scene = Scene::empty();
-        let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
         scene.ledger.on_election(&[B, A].map(source));
         for sample in [alert(0), alert(16), alert(32), sample(8, last_scrape)] {
             scene.deliver(B, &[sample]);
@@ -539,7 +539,7 @@ fn a_series_that_has_ended_while_the_standby_was_away_is_not_stored_again_from_i
         id: A,
         seat: 0,
         is_live: true,
-        is_word_final: false,
+        is_authoritative: false,
     }]);
     for second in (48..7_200).step_by(16) {
         scene.deliver(A, &[sample(if second < 100 { 7 } else { 8 }, second)]);
@@ -551,24 +551,24 @@ fn a_series_that_has_ended_while_the_standby_was_away_is_not_stored_again_from_i
 }
 
 /// Returns the steps for each sample that it takes to inherit so many rounds of one request each, and send them.
-fn steps_of_backlog(rounds: i64) -> u64 {
+fn work_of_backlog(rounds: i64) -> u64 {
     let (mut scene, now) = (Scene::empty(), Millis(0));
     let scrape = |second| Vec::from_iter((0..10).map(|it| sample(it, second)));
-    scene.ledger.set_duty(Duty::Follows, now);
+    scene.ledger.set_role(LedgerRole::Follows, now);
     scene.ledger.on_sent_elsewhere(A, &scrape(0), now);
     for round in 0..rounds {
         scene.ledger.on_acknowledged(B, &scrape(16 * round + 4), now);
     }
-    scene.ledger.set_duty(Duty::Leads, now);
+    scene.ledger.set_role(LedgerRole::Leads, now);
     scene.elect([false, true]);
     (0..rounds as u64).for_each(|_| scene.drain_at(1));
     assert_eq!(scene.counts(B).stored, 10 * (rounds as u64 - 1));
-    scene.ledger.steps() / scene.counts(B).stored
+    scene.ledger.work_done() / scene.counts(B).stored
 }
 
 #[test]
 fn a_backlog_of_many_small_requests_is_inherited_and_sent_in_linear_time() {
-    let [short, long] = [100, 2_000].map(steps_of_backlog);
+    let [short, long] = [100, 2_000].map(work_of_backlog);
     assert!(long <= short + 1 && long < 40, "{short}, {long}");
 }
 
@@ -580,9 +580,9 @@ fn a_survivor_that_holds_a_backlog_does_not_look_at_its_samples_while_it_waits()
     }
     scene.elect([false, true]);
     scene.refuse(None, FAILED, 100);
-    let before = scene.ledger.steps();
+    let before = scene.ledger.work_done();
     scene.refuse(None, FAILED, 200);
-    assert!(!scene.ledger.holds_nothing() && scene.ledger.steps() - before < 300);
+    assert!(!scene.ledger.holds_nothing() && scene.ledger.work_done() - before < 300);
 }
 
 #[test]
@@ -637,7 +637,7 @@ fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled()
     for (back, filled) in [(176, 0), (272, 7)] {
         let mut scene = Scene::empty();
         scene.now = Millis(1000 * back as u64);
-        scene.ledger.set_floor(Floor { time: 160_000, whole_until: 200_000 });
+        scene.ledger.set_tracked_since(TrackedSince { time: 160_000, whole_until: 200_000 });
         let of_b = |second| [sample(7, second)];
         for second in (4..back).step_by(16) {
             // By then `b` is a window ahead of its oldest sample.
@@ -670,10 +670,10 @@ fn after_a_failover_a_sources_own_older_samples_go_unless_the_other_has_filled_t
 #[test]
 fn a_new_leader_sends_no_older_sample_of_a_time_that_the_last_one_may_have_filled() {
     let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.ledger.set_duty(Duty::Follows, scene.now);
+    scene.ledger.set_role(LedgerRole::Follows, scene.now);
     scene.ledger.on_stored_elsewhere(B, &[sample(7, 52)], scene.now);
     scene.ledger.set_present(UnixMillis(60_000));
-    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.ledger.set_present(UnixMillis(200_000));
     let went = [64, 48, 96, 80].map(|second| scene.deliver(A, &[sample(7, second)]));
     assert_eq!(went[1], 0, "the round has the standby's sample");
@@ -809,7 +809,7 @@ fn a_time_in_the_future_does_not_cover_the_present() {
 #[test]
 fn the_next_leader_sends_what_was_held_or_in_doubt_and_nothing_that_was_stored() {
     let (mut scene, now) = (Scene::empty(), Millis(0));
-    scene.ledger.set_duty(Duty::Follows, now);
+    scene.ledger.set_role(LedgerRole::Follows, now);
     for second in [0, 16, 32] {
         scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
         if second < 32 {
@@ -819,7 +819,7 @@ fn the_next_leader_sends_what_was_held_or_in_doubt_and_nothing_that_was_stored()
     [4, 20, 36, 52]
         .into_iter()
         .for_each(|second| assert_eq!(scene.deliver(B, &[sample(7, second)]), 0));
-    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.elect([false, true]);
     while let Some(batch) = scene.poll_at(60) {
         scene.answer(batch, Answer::Stored);
@@ -935,7 +935,7 @@ fn a_shard_that_catches_up_last_is_awaited_though_it_has_only_times_of_their_own
 fn a_standbys_scrape_that_is_not_stored_does_not_cover_a_third_replicas() {
     const C: SourceId = SourceId(3);
     let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
     let scrape = |second| [up(second), scraped(7, second)];
     scene.ledger.on_election(&[A, B, C].map(source));
     for round in 0..5 {
@@ -1054,7 +1054,7 @@ fn a_refusal_now_and_then_does_not_begin_the_window_anew() {
 #[test]
 fn the_leaders_mark_does_not_end_old_samples_that_have_come_since() {
     let mut scene = Scene::empty();
-    scene.ledger.set_duty(Duty::Follows, scene.now);
+    scene.ledger.set_role(LedgerRole::Follows, scene.now);
     assert!(scene.push(B, 4).is_none());
     let had = scene.ledger.last_request();
     assert!(scene.push(B, 20).is_none());
@@ -1215,11 +1215,11 @@ fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_
 #[test]
 fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_source() {
     let mut scene = Scene::empty();
-    scene.ledger.set_duty(Duty::Follows, scene.now);
+    scene.ledger.set_role(LedgerRole::Follows, scene.now);
     scene.play(&[(A, 0), (A, 16), (B, 36)]);
     scene.ledger.on_settled_elsewhere(UnixMillis(25_000), |_| true);
-    scene.ledger.set_floor(Floor { time: 60_000, whole_until: i64::MAX });
-    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.ledger.set_tracked_since(TrackedSince { time: 60_000, whole_until: i64::MAX });
+    scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.drain_at(36);
     scene.elect([false, true]);
     scene.drain_at(40);
@@ -1229,11 +1229,11 @@ fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_s
 #[test]
 fn a_sample_in_doubt_that_the_leaders_mark_ends_still_covers_its_round() {
     let (mut scene, now) = (Scene::empty(), Millis(0));
-    scene.ledger.set_duty(Duty::Follows, now);
+    scene.ledger.set_role(LedgerRole::Follows, now);
     let had = scene.ledger.on_sent_elsewhere(A, &[sample(7, 0), sample(7, 16)], now);
     assert!([20, 36].iter().all(|second| scene.push(B, *second).is_none()));
     scene.ledger.on_settled_elsewhere(UnixMillis(18_000), |request| request <= had);
-    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.elect([false, true]);
     scene.drain_at(60);
     assert_eq!((scene.counts(B).covered, scene.counts(B).stored), (1, 1));
@@ -1242,14 +1242,14 @@ fn a_sample_in_doubt_that_the_leaders_mark_ends_still_covers_its_round() {
 #[test]
 fn a_sample_in_doubt_keeps_its_round_though_a_follower_has_learned_too_long_an_interval() {
     let (mut scene, now) = (Scene::empty(), Millis(0));
-    scene.ledger.set_duty(Duty::Follows, now);
+    scene.ledger.set_role(LedgerRole::Follows, now);
     for second in [0, 32] {
         scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
         scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
     }
     scene.ledger.on_sent_elsewhere(B, &[sample(7, 44)], now);
     assert!(scene.push(A, 48).is_none());
-    scene.ledger.set_duty(Duty::Leads, scene.now);
+    scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.drain_at(50);
     assert_eq!((scene.counts(B).stored, scene.counts(A).stored), (1, 0));
 }
@@ -1263,21 +1263,21 @@ fn a_source_that_is_only_refused_shows_whose_replica_it_is() {
     scene.answer(batch, FAILED);
     scene.elect([true, true]);
     assert!(matches!(scene.request(A, 48), Admission::Behind));
-    assert_eq!(scene.ledger.census(A).map(|it| it.percent_with(B)), Some(100));
+    assert_eq!(scene.ledger.overlap(A).map(|it| it.percent_with(B)), Some(100));
 }
 
 #[test]
 fn held_and_sent_records_that_lie_far_apart_are_inherited_in_linear_time() {
     let steps_per_round = |lead: i64| {
         let (mut scene, now) = (Scene::empty(), Millis(0));
-        scene.ledger.set_duty(Duty::Follows, now);
+        scene.ledger.set_role(LedgerRole::Follows, now);
         for round in 0..2 * lead {
             scene.ledger.on_acknowledged(A, &[sample(7, 16 * round)], now);
             if round >= lead {
                 scene.ledger.on_sent_elsewhere(A, &[sample(7, 16 * (round - lead))], now);
             }
         }
-        scene.ledger.steps() / lead as u64
+        scene.ledger.work_done() / lead as u64
     };
     let [short, long] = [100, 2_000].map(steps_per_round);
     assert!(long <= short + 1, "{short}, {long}");
@@ -1287,15 +1287,15 @@ fn held_and_sent_records_that_lie_far_apart_are_inherited_in_linear_time() {
 fn a_sample_in_flight_at_the_end_of_a_long_chain_is_not_looked_for_by_each_request() {
     let steps_per_round = |rounds: i64| {
         let (mut scene, now) = (Scene::empty(), Millis(0));
-        scene.ledger.set_duty(Duty::Follows, now);
+        scene.ledger.set_role(LedgerRole::Follows, now);
         scene.ledger.on_sent_elsewhere(A, &[sample(7, 16 * rounds)], now);
         for round in 0..rounds {
             scene.ledger.on_acknowledged(B, &[sample(7, 16 * round + 4)], now);
         }
-        scene.ledger.set_duty(Duty::Leads, now);
+        scene.ledger.set_role(LedgerRole::Leads, now);
         let _in_flight = scene.poll_at(1).expect("the sample in doubt goes again");
         (0..rounds).for_each(|_| assert!(scene.ledger.poll_batch(scene.now).is_none()));
-        scene.ledger.steps() / rounds as u64
+        scene.ledger.work_done() / rounds as u64
     };
     let [short, long] = [100, 2_000].map(steps_per_round);
     assert!(long <= short + 1, "{short}, {long}");
@@ -1309,7 +1309,7 @@ fn a_request_with_many_rounds_of_many_series_looks_at_each_series_once() {
         scene.ledger.on_sent_elsewhere(A, &Vec::from_iter(scrape(16 * rounds)), now);
         let backlog = Vec::from_iter((0..rounds).flat_map(|round| scrape(16 * round + 4)));
         scene.ledger.on_acknowledged(B, &backlog, now);
-        scene.ledger.steps() / backlog.len() as u64
+        scene.ledger.work_done() / backlog.len() as u64
     };
     let [short, long] = [50, 400].map(steps_per_sample);
     assert!(long <= short + 1, "{short}, {long}");
@@ -1360,7 +1360,7 @@ fn a_source_that_hangs_after_a_refusal_is_awaited_until_it_is_lost() {
 
 #[test]
 fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_behind() {
-    let front = |refused_series: u128, refusals: &[u64]| {
+    let watermark = |refused_series: u128, refusals: &[u64]| {
         let mut scene = Scene::empty();
         scene.elect([true, false]);
         scene.ledger.set_present(UnixMillis(1_000_000));
@@ -1378,9 +1378,9 @@ fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_be
         scene.play(&[16, 32, 48, 64].map(|it| (A, it)));
         scene.ledger.low_mark().map(|it| it.0 / 1000)
     };
-    assert_eq!(front(7, &[990, 995, 999]), Some(48));
-    assert_eq!(front(8, &[990, 995, 999]), Some(0));
-    assert_eq!(front(7, &[990]), Some(0));
+    assert_eq!(watermark(7, &[990, 995, 999]), Some(48));
+    assert_eq!(watermark(8, &[990, 995, 999]), Some(0));
+    assert_eq!(watermark(7, &[990]), Some(0));
 }
 
 #[test]
@@ -1490,7 +1490,7 @@ fn a_rule_with_an_offset_waits_behind_its_gap_long_after_its_sources_last_scrape
 #[test]
 fn a_series_follows_its_up_to_a_third_replica_at_the_very_end_of_the_round() {
     let (mut scene, c) = (Scene::empty(), SourceId(3));
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
     scene.ledger.on_election(&[A, B, c].map(source));
     for (source, second) in
         [0, 16, 32].into_iter().flat_map(|it| [(A, it), (c, it + 7), (B, it + 8)])
@@ -1565,7 +1565,7 @@ fn alert(second: i64) -> Sample {
 /// Ten rounds, in the first three of which `b` is promoted. `a` sends only its `up`.
 fn scene_of_b_promoted_first(request_of_b: impl Fn(i64) -> Vec<Sample>) -> Scene {
     let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
     scene.ledger.on_election(&[B, A].map(source));
     for second in (0..160).step_by(16) {
         scene.deliver(A, &[up(second)]);
@@ -1609,7 +1609,7 @@ fn a_returning_standbys_last_sample_of_a_target_that_is_gone_waits_for_its_up() 
     for second in [0, 16, 32, 48] {
         scene.deliver(A, &[up(second), scraped(7, second), sample(8, second)]);
         scene.deliver(B, &[sample(8, second + 4)]);
-        while scene.ledger.poll_census(scene.now).is_some() {}
+        while scene.ledger.poll_overlap_count(scene.now).is_some() {}
     }
     scene.deliver(A, &[ended(up(64))]);
     scene.deliver(B, &[scraped(9, 60)]);
@@ -1622,7 +1622,7 @@ fn a_returning_standbys_last_sample_of_a_target_that_is_gone_waits_for_its_up() 
 #[test]
 fn a_round_that_the_promoted_source_owes_waits_for_the_scrape_of_the_better_standby() {
     let (mut scene, c) = (Scene::empty(), SourceId(3));
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
     scene.ledger.on_election(&[A, B, c].map(source));
     let failed = |second| [Sample { kind: Kind::Down, ..up(second) }, ended(scraped(7, second))];
     let good = |second| [up(second), scraped(7, second)];
@@ -1718,7 +1718,7 @@ fn a_scrape_that_one_shard_has_stored_before_a_promotion_is_stored_whole() {
     for second in [46, 52] {
         let mut scene = scraped_scene(OutOfOrder::Refused);
         scene.deliver(A, &[up(48)]);
-        let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
         scene.ledger.on_election(&[B, A].map(source));
         scene.deliver(B, &[up(second), scraped(7, second)]);
         scene.deliver(A, &[scraped(7, 48)]);

@@ -33,51 +33,30 @@
 //! | --- | --- |
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series goes next? | [`rule`] |
-//! | Which scrapes has a source made? | [`scrapes`], [`targets`] |
-//! | Which counters does each replica count for itself? | [`counters`] |
-//! | What is known of a series, and how is it found? | [`series`], [`past`], [`table`] |
-//! | What is the interval of a series? | [`steps`] |
-//! | How far has a source come? | [`sources`], [`front`], [`backlog`], [`clocks`] |
-//! | Where do samples wait? | [`held`], [`link`] |
-//! | What follows a 5xx or a 429? | [`backoff`], [`retries`] |
+//! | Which scrapes has a source made? | [`state::scrapes`], [`state::targets`] |
+//! | Which counters does each replica count for itself? | [`state::counters`] |
+//! | What is known of a series, and how is it found? | [`state::series`], [`state::past`], [`state::table`] |
+//! | What is the interval of a series? | [`state::intervals`] |
+//! | How far has a source come? | [`state::sources`], [`state::watermark`], [`state::backlog`], [`state::clocks`] |
+//! | Where do samples wait? | [`state::held`], [`state::link`] |
+//! | What follows a 5xx or a 429? | [`state::backoff`], [`state::retries`] |
 //! | When does a request stay with its sender? | `group_ledger/admission.rs`, [`io::memory`] |
-//! | How does another node go on? | [`group_ledger::transfer`], [`io::request_ledger::transfer`] |
-//! | What becomes of a sample that comes late? | [`gaps`] |
+//! | How does another node go on? | [`group_ledger::transfer`], [`io::driver::transfer`] |
+//! | What becomes of a sample that comes late? | [`state::gaps`] |
 //! | How are lost rounds counted? | `group_ledger/losses.rs` |
-//! | Which sources are replicas of each other? | [`census`], [`label_watch`] |
-//! | What do operators see of it? | [`survey`], [`timeline`], [`counts`], [`missed`] |
+//! | Which sources are replicas of each other? | [`state::overlap`], [`state::label_watch`] |
+//! | What do operators see of it? | [`reports::survey`], [`reports::timeline`], [`reports::counts`], [`reports::missed`] |
 //! | How do bodies, the election and the cores come in? | [`io`] |
 //!
 //! The files beside `io` are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`,
 //! and its `verdict.rs` lists the limits of the rule.
 
-pub mod backlog;
-pub mod backoff;
-pub mod census;
-pub mod clocks;
-pub mod counters;
-pub mod counts;
-pub mod front;
-pub mod gaps;
 pub mod group_ledger;
 #[cfg(test)]
 mod group_ledger_tests;
-pub mod held;
 pub mod io;
-pub mod label_watch;
-pub mod link;
-pub mod missed;
-pub mod past;
-pub mod retries;
+pub mod reports;
 pub mod rule;
 #[cfg(test)]
 mod rule_tests;
-pub mod scrapes;
-pub mod series;
-pub mod sources;
-pub mod steps;
-pub mod survey;
-pub mod table;
-pub mod targets;
-pub mod timeline;
-pub mod trail;
+pub mod state;

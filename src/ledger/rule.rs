@@ -9,13 +9,13 @@
 //! The round is measured from the stored sample, and not from each waiting one. Replicas that scrape half a
 //! step apart would otherwise both be stored whenever jitter makes their distances longer than half a step.
 //!
-//! A healthy pair needs no more than that, and `next_if_steady` answers it first: in the round after a value of the
+//! A healthy pair needs no more than that, and `next_on_fast_path` answers it first: in the round after a value of the
 //! promoted source, that source's value goes and a standby's waits.
 //!
 //! # Scrapes
 //!
 //! Rounds alone would store a standby's sample wherever the promoted source has none, also where a series is absent
-//! on purpose. So a standby's sample that the rounds have chosen asks the [scrapes](super::scrapes) of the better sources:
+//! on purpose. So a standby's sample that the rounds have chosen asks the [scrapes](crate::ledger::state::scrapes) of the better sources:
 //!
 //! | a better source | the sample | in |
 //! |---|---|---|
@@ -39,27 +39,27 @@
 //! A standby's sample also waits until the scrapes of the better sources are known.
 //!
 //! The wait ends after `--hold-window`, unless the endpoints are the reason why the source is
-//! [behind](crate::ledger::backlog). A source that lags by more than that for other reasons is not awaited at all.
+//! [behind](crate::ledger::state::backlog). A source that lags by more than that for other reasons is not awaited at all.
 //!
 //! # Beside the rule
 //!
-//! A [counter](super::counters) that each source counts for itself is not filled. It stays with its *owner*, the source
+//! A [counter](crate::ledger::state::counters) that each source counts for itself is not filled. It stays with its *owner*, the source
 //! of its newest stored sample, until that has been away for a whole window.
 //!
 //! A sample that its series has gone past is covered, unless it is *late*: the first of a round in a gap. That goes at
-//! once where the endpoints can take it, and is counted as lost elsewhere. See also [`Floor`].
+//! once where the endpoints can take it, and is counted as lost elsewhere. See also [`TrackedSince`].
 
 use crate::base::limits::SENDER_RETURN_MAX;
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
-use crate::ledger::gaps::Gaps;
-use crate::ledger::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX, State};
-use crate::ledger::link::Link;
-use crate::ledger::scrapes::{Presence, Question};
-use crate::ledger::series::{Series, Stamp, Stored};
-use crate::ledger::sources::{BATCH_WAIT_MS, Slot, Source, Sources, horizon};
-use crate::ledger::steps::{Pace, PackedPace};
-use crate::ledger::targets::{Scope, Targets};
-use crate::queue::settings::OutOfOrder;
+use crate::ledger::state::gaps::Gaps;
+use crate::ledger::state::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX, State};
+use crate::ledger::state::intervals::{Interval, PackedInterval};
+use crate::ledger::state::link::Link;
+use crate::ledger::state::scrapes::{Presence, Question};
+use crate::ledger::state::series::{Series, Stamp, Stored};
+use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot, Source, Sources, required_watermark};
+use crate::ledger::state::targets::{Scope, Targets};
 use crate::wire::remote_write::samples::Kind;
 
 /// A better source's next sample is looked for among so many held ones: a window's, mostly.
@@ -80,10 +80,10 @@ pub enum Round {
 
 impl Round {
     #[inline(always)]
-    pub fn of(time: i64, stored: i64, pace: Pace) -> Round {
+    pub fn of(time: i64, stored: i64, interval: Interval) -> Round {
         match time - stored {
-            ahead if ahead <= pace.half() => Round::Stored,
-            ahead if ahead <= pace.gap => Round::Next,
+            ahead if ahead <= interval.half() => Round::Stored,
+            ahead if ahead <= interval.gap => Round::Next,
             _ => Round::AfterGap,
         }
     }
@@ -91,7 +91,7 @@ impl Round {
 
 /// A request of the promoted source or of its replica, while this node leads and nothing is refused.
 #[derive(Clone, Copy, Debug)]
-pub struct Calm {
+pub struct FastPath {
     pub source: Slot,
     pub promoted: Slot,
     /// Rounds that begin before this time may be of the source that was promoted before.
@@ -102,14 +102,15 @@ pub struct Calm {
     pub has_backlog: bool,
 }
 
-impl Calm {
+impl FastPath {
     /// Returns the time of the newest stored sample and the pace, if the series is *steady*: that sample is a value
     /// of the promoted source, and the interval is certain.
     #[inline(always)]
-    pub fn steady(self, series: &Series) -> Option<(i64, PackedPace, Pace)> {
+    pub fn qualifies(self, series: &Series) -> Option<(i64, PackedInterval, Interval)> {
         let is_usual = |time: &i64| (self.time_min..=self.time_max).contains(time);
         let stored = series.stored_value_of(self.promoted).filter(is_usual)?;
-        let packed = Some(series.steps.pace()).filter(|_| series.steps.is_confirmed())?;
+        let packed =
+            Some(series.estimator.interval()).filter(|_| series.estimator.is_confirmed())?;
         Some((stored, packed, packed.unpack()?))
     }
 }
@@ -119,19 +120,19 @@ impl Calm {
 /// A standby's sample below it is covered once the promoted source has reached its round in that series. Else a
 /// standby's backlog would be stored a second time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Floor {
+pub struct TrackedSince {
     pub time: i64,
     /// A source whose first sample is later has a hole, which others may fill.
     pub whole_until: i64,
 }
 
-impl Floor {
-    pub const NONE: Floor = Floor { time: -Stamp::TIME_MAX, whole_until: i64::MAX };
+impl TrackedSince {
+    pub const NONE: TrackedSince = TrackedSince { time: -Stamp::TIME_MAX, whole_until: i64::MAX };
 }
 
 /// The part of this node in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
+pub enum LedgerRole {
     Leads,
     /// Another process sends, and tells this one what it has stored.
     Follows,
@@ -142,7 +143,7 @@ pub enum Duty {
 pub enum Next {
     Nothing,
     /// With the pace by which the sample was chosen.
-    Goes(Link, PackedPace),
+    Goes(Link, PackedInterval),
     /// A better source has scraped the sample's round without its series, or another source owns the series.
     Passed {
         link: Link,
@@ -168,9 +169,9 @@ pub struct Rule<'r> {
     pub sources: &'r Sources,
     pub gaps: &'r Gaps,
     pub targets: &'r Targets,
-    pub floor: Floor,
-    pub duty: Duty,
-    /// See [`Ledger::set_closing`](super::group_ledger::Ledger::set_closing).
+    pub tracked_since: TrackedSince,
+    pub role: LedgerRole,
+    /// See [`GroupLedger::set_closing`](crate::ledger::group_ledger::GroupLedger::set_closing).
     pub is_closing: bool,
     pub hold_window: Millis,
     pub leads_since: Millis,
@@ -186,7 +187,7 @@ impl Rule<'_> {
     pub fn is_covered(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         let Some(newest) = self.stored.newest else {
-            return sample.is_marker() && self.goes_on(link) || self.is_below_floor_and_sent(link);
+            return sample.is_marker() && self.goes_on(link) || self.is_untracked_and_sent(link);
         };
         if self.is_passed_by_owner(link) {
             return true;
@@ -213,41 +214,45 @@ impl Rule<'_> {
             it.source() == sample.source() && !(it.is_marker() && self.series.is_mixed())
         };
         !self.stored.newest.is_some_and(is_own)
-            && self.round_of(sample.time(), self.pace(link)) == Some(Round::Stored)
+            && self.round_of(sample.time(), self.interval(link)) == Some(Round::Stored)
     }
 
     /// The rule's first lines. They decide about a steady series whose last sample is `link`, of a calm request, with
     /// at most one of a standby before it. `None`: [`Rule::next`] decides.
     #[inline(always)]
-    pub fn next_if_steady(&self, link: Link, calm: Calm, now: Millis) -> Option<Next> {
-        let (stored, packed, pace) = calm.steady(self.series)?;
+    pub fn next_on_fast_path(&self, link: Link, fast_path: FastPath, now: Millis) -> Option<Next> {
+        let (stored, packed, interval) = fast_path.qualifies(self.series)?;
         let is_of_round = |it: &HeldSample| {
             (it.state, it.kind) == (State::Waiting, Kind::Value)
-                && (it.pace == packed || it.pace == PackedPace::default())
-                && Round::of(it.time, stored, pace) == Round::Next
+                && (it.interval == packed || it.interval == PackedInterval::default())
+                && Round::of(it.time, stored, interval) == Round::Next
         };
         let (first, sample) = (self.series.held, &self.held[link]);
-        let is_steady = self.owner.is_none()
-            && (self.series.steps.is_scraped() || !calm.has_backlog)
+        let qualifies = self.owner.is_none()
+            && (self.series.estimator.is_scraped() || !fast_path.has_backlog)
             && sample.next == Link::NONE
             && is_of_round(sample);
-        if !is_steady {
+        if !qualifies {
             return None;
-        } else if calm.source == calm.promoted {
+        } else if fast_path.source == fast_path.promoted {
             let is_standby = || {
-                self.held[first.request].source != calm.promoted
+                self.held[first.request].source != fast_path.promoted
                     && self.held[first].next == link
                     && is_of_round(&self.held[first])
             };
             return (link == first || is_standby()).then_some(Next::Goes(link, packed));
         }
-        let front = self.front(link, calm.promoted, horizon(stored + pace.gap, pace.step));
-        let due = self.due(link, Some(pace));
+        let watermark = self.watermark(
+            link,
+            fast_path.promoted,
+            required_watermark(stored + interval.gap, interval.ms),
+        );
+        let due = self.due(link, Some(interval));
         let waits = link == first
-            && self.series.newest_of(calm.promoted).is_some_and(|it| it.time() == stored)
-            && !self.sources[calm.promoted].has_passed(front)
+            && self.series.newest_of(fast_path.promoted).is_some_and(|it| it.time() == stored)
+            && !self.sources[fast_path.promoted].has_passed(watermark)
             && now < due;
-        waits.then_some(Next::Waits { link, awaited: Some((calm.promoted, front)), due })
+        waits.then_some(Next::Waits { link, awaited: Some((fast_path.promoted, watermark)), due })
     }
 
     /// Chooses among the samples from `first` on, none of which is in flight or refused.
@@ -272,7 +277,7 @@ impl Rule<'_> {
             Some(waits) if !has_promoted && kind != Kind::StaleMarker => Some(waits),
             waits => self.next_by_scrapes(link, now).filter(holds).or(waits),
         };
-        next.unwrap_or(Next::Goes(link, self.packed_pace(oldest)))
+        next.unwrap_or(Next::Goes(link, self.packed_interval(oldest)))
     }
 
     /// Returns the best sample in the round of the oldest that is needed, and its wait for other sources.
@@ -282,15 +287,15 @@ impl Rule<'_> {
         later: impl Iterator<Item = Link>,
         now: Millis,
     ) -> (Link, Option<Next>) {
-        let pace = self.pace(oldest);
+        let interval = self.interval(oldest);
         let leaves_gap =
-            || !self.is_opinion(oldest) && pace.is_some_and(|it| self.leaves_gap(oldest, it));
+            || !self.is_opinion(oldest) && interval.is_some_and(|it| self.leaves_gap(oldest, it));
         let (link, awaited) = match self.held[oldest].kind {
             _ if self.owner == Some(self.held[oldest.request].source) => (oldest, None),
             Kind::StaleMarker if self.ends_on_purpose(oldest) && !leaves_gap() => (oldest, None),
-            Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, pace, now)),
+            Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, interval, now)),
             Kind::Value | Kind::Down => {
-                let end = self.round_end(self.held[oldest].time, pace);
+                let end = self.round_end(self.held[oldest].time, interval);
                 let round =
                     later.take_while(|it| self.held[*it].time <= end && !self.ends_on_purpose(*it));
                 let values = round.filter(|it| {
@@ -301,11 +306,11 @@ impl Rule<'_> {
                     (kind == Kind::Down, self.sources.rank_at(self.held[it.request].source, time))
                 };
                 let best = values.fold(oldest, |best, it| std::cmp::min_by_key(best, it, rank));
-                (best, self.awaited_by_value(best, end, pace, now))
+                (best, self.awaited_by_value(best, end, interval, now))
             }
         };
         let waits = awaited.map(|(awaited, due)| Next::Waits { link, awaited: Some(awaited), due });
-        (link, waits.or_else(|| self.waits_for_step(link, pace, now)))
+        (link, waits.or_else(|| self.waits_for_interval(link, interval, now)))
     }
 
     /// Asks the scrapes about a chosen sample. `None`: no better source has its round, or one owes the series.
@@ -367,9 +372,9 @@ impl Rule<'_> {
     /// Returns whether a better source's stored stale marker is of a sample's round, and ends the series on purpose.
     /// A rule runs between the scrapes of the target that it names, so those may not tell yet.
     fn has_ended_in_round(&self, link: Link, better: Slot) -> bool {
-        self.stored.newest.zip(self.pace(link)).is_some_and(|(stored, pace)| {
+        self.stored.newest.zip(self.interval(link)).is_some_and(|(stored, interval)| {
             stored.source() == better
-                && Round::of(self.held[link].time, stored.time(), pace) == Round::Stored
+                && Round::of(self.held[link].time, stored.time(), interval) == Round::Stored
                 && self.is_on_purpose(link, stored)
         })
     }
@@ -400,14 +405,14 @@ impl Rule<'_> {
         }
         if !self.owes(better, link, resumed) {
             // A series that a fill has begun is ended, unless the better source takes it up with its next scrape.
-            let step = self.pace(link).map_or(0, |it| it.step);
+            let interval_ms = self.interval(link).map_or(0, |it| it.ms);
             // A fill in the round of the first good scrape has run over by one round already.
             let first = resumed.filter(|_| self.targets.has_up(self.held[link].scope));
             let has_run_over = open
                 .zip(first)
-                .is_some_and(|(it, first)| (1..=step / 2).contains(&(first - it.time())));
+                .is_some_and(|(it, first)| (1..=interval_ms / 2).contains(&(first - it.time())));
             let is_taken_up =
-                !has_run_over && next.is_some_and(|it| it.time() <= sample.time() + step);
+                !has_run_over && next.is_some_and(|it| it.time() <= sample.time() + interval_ms);
             let ends = open.and_then(|stored| self.orphan_end(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
             // When the wait ends, a good `up` still decides. Other series of the source are no such evidence.
@@ -438,7 +443,7 @@ impl Rule<'_> {
         let is_left = |it: &Stamp| {
             (scope, kind) == (Scope::ALERT, Kind::Value)
                 && it.source() != better
-                && self.round_of(time, self.pace(link)) == Some(Round::AfterGap)
+                && self.round_of(time, self.interval(link)) == Some(Round::AfterGap)
         };
         self.stored.newest.filter(|it| !it.is_marker() && !is_left(it))
     }
@@ -460,15 +465,15 @@ impl Rule<'_> {
             // A restart or a reload may have renamed the series.
             false => {
                 !newest.is_marker()
-                    && Some(newest.time()) >= resumed.filter(|_| self.series.steps.is_scraped())
+                    && Some(newest.time()) >= resumed.filter(|_| self.series.estimator.is_scraped())
             }
         }
     }
 
     /// Returns whether a better source's sample before this one may have gone to another process.
     fn is_of_inherited_round(&self, link: Link) -> bool {
-        let has_past = self.floor.whole_until != Floor::NONE.whole_until;
-        let round = self.pace(link).filter(|_| has_past).map_or(0, |it| it.gap);
+        let has_past = self.tracked_since.whole_until != TrackedSince::NONE.whole_until;
+        let round = self.interval(link).filter(|_| has_past).map_or(0, |it| it.gap);
         self.held[link].time - round <= self.inherited_until
     }
 
@@ -476,7 +481,7 @@ impl Rule<'_> {
     /// of a series with times of its own, but between two scrapes of one lies a scrape of the other.
     fn has_lapped(&self, link: Link, next: Option<Stamp>) -> bool {
         let (own, end) = (self.held[link.request].source, next.map_or(i64::MAX, Stamp::time));
-        let gap = self.targets.pace(self.held[link].scope).unpack().map_or(0, |it| it.gap);
+        let gap = self.targets.interval(self.held[link].scope).unpack().map_or(0, |it| it.gap);
         self.stored.value_time.is_none_or(|it| end > it + gap)
             && self
                 .near(link)
@@ -489,45 +494,48 @@ impl Rule<'_> {
         let is_sent = self.better_sources(link).any(|it| self.owes(it, link, resumed));
         let scrape = resumed.filter(|it| *it > stored.time()).unwrap_or(self.held[link].time);
         // The scrape's own sample may come after all, and needs its time.
-        (!is_sent && !self.is_opinion(link) && self.pace(link).is_some())
+        (!is_sent && !self.is_opinion(link) && self.interval(link).is_some())
             .then_some((scrape - 1).max(stored.time() + 1))
     }
 
     /// Returns the live sources whose scrapes go before a sample's own, the best first.
     fn better_sources(&self, link: Link) -> impl Iterator<Item = Slot> {
         let (own, time) = (self.held[link.request].source, self.held[link].time);
-        let speaker = Some(self.sources.speaker(own, time)).filter(|it| *it != own);
+        let preferred_source =
+            Some(self.sources.preferred_source(own, time)).filter(|it| *it != own);
         let is_better = move |it: &Slot| {
-            speaker.is_some_and(|speaker| speaker != *it)
+            preferred_source.is_some_and(|preferred_source| preferred_source != *it)
                 && self.sources[*it].rank < self.sources[own].rank
         };
-        speaker.into_iter().chain(self.sources[own].replicas.iter().copied().filter(is_better))
+        preferred_source
+            .into_iter()
+            .chain(self.sources[own].replicas.iter().copied().filter(is_better))
     }
 
     /// Says whether a better source has scraped the round of a sample, and has had its say at the endpoints.
     fn presence(&self, link: Link, better: Slot, next: Option<Stamp>) -> Presence {
         let (HeldSample { time, scope, .. }, source) = (self.held[link], &self.sources[better]);
-        let half = self.pace(link).map_or(0, Pace::half);
+        let half = self.interval(link).map_or(0, Interval::half);
         let is_hindered = Some(time - half) <= source.retries.lost_until.max(source.denied_until);
         let said = next.or(self.series.newest_of(better));
         let has_failed = said.is_some_and(|it| {
-            self.targets.is_of_failure(it, self.series.steps)
+            self.targets.is_of_failure(it, self.series.estimator)
                 && !self.targets.has_left_at(scope, it)
         });
         match next.filter(|it| it.is_marker() && it.time() <= self.answer_end(link)) {
             _ if source.is_denied => Presence::Missed,
             _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
             _ if is_hindered || has_failed => Presence::Missed,
-            _ if !self.speaks_for(link, better) => Presence::Missed,
+            _ if !self.is_evidence(link, better) => Presence::Missed,
             Some(marker) if !self.targets.has_left_at(scope, marker) => {
-                self.targets.presence_at(scope, marker, self.series.steps)
+                self.targets.presence_at(scope, marker, self.series.estimator)
             }
             Some(_) | None => self.targets.presence(scope, self.question(link, better, next)),
         }
     }
 
     /// Returns whether it says anything about a sample that a better source was there.
-    fn speaks_for(&self, link: Link, better: Slot) -> bool {
+    fn is_evidence(&self, link: Link, better: Slot) -> bool {
         let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
         let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
         // A sender that scrapes nothing has one offset for all its samples, so the rounds tell what it owes.
@@ -544,13 +552,14 @@ impl Rule<'_> {
     fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
         let (sample, stored) = (self.held.stamp(link), self.stored.newest);
         // A sample with a time of its own comes with a later scrape.
-        let is_early = !self.series.steps.is_scraped() && stored.is_some_and(|it| !it.is_marker());
+        let is_early =
+            !self.series.estimator.is_scraped() && stored.is_some_and(|it| !it.is_marker());
         // The last scrape before a hole covers its half round, as its `up` does. In a series that it has, the rounds
         // see to that. Another standby's scrape may not be stored at all.
         let may_be_covered = !is_early
             && !next.is_some_and(Stamp::is_marker)
-            && better == self.sources.speaker(sample.source(), sample.time());
-        Question { sample, better, next, stored, may_be_covered, pace: self.pace(link) }
+            && better == self.sources.preferred_source(sample.source(), sample.time());
+        Question { sample, better, next, stored, may_be_covered, interval: self.interval(link) }
     }
 
     /// Returns whether a stale marker gives way to another source's value. Only a better source overrules a good scrape.
@@ -566,10 +575,10 @@ impl Rule<'_> {
 
     /// Returns whether one of some other sources has a value in the round that a stale marker would end.
     fn has_value_after(&self, link: Link, is_meant: impl Fn(Slot) -> bool) -> bool {
-        let (marker, pace) = (self.held.stamp(link), self.pace(link));
+        let (marker, interval) = (self.held.stamp(link), self.interval(link));
         // A value that begins the series there says less against the marker than one that continues it.
         let end = |follows_value| {
-            pace.map_or(Stamp::TIME_MAX, |it| {
+            interval.map_or(Stamp::TIME_MAX, |it| {
                 marker.time() + if follows_value { it.gap } else { it.half() }
             })
         };
@@ -588,7 +597,7 @@ impl Rule<'_> {
     /// Returns whether each other source of the series has a stale marker in this one's round.
     fn do_all_agree(&self, marker: Link) -> bool {
         let (own, time) = (self.held[marker.request].source, self.held[marker].time);
-        let since = time - self.pace(marker).map_or(0, Pace::soonest);
+        let since = time - self.interval(marker).map_or(0, Interval::soonest);
         let agrees = |other| {
             self.series.newest_of(other).is_some_and(|it| it.is_marker() && it.time() > since)
         };
@@ -598,13 +607,15 @@ impl Rule<'_> {
     /// Says whether a stale marker in the series of `link` is of a good scrape.
     fn scrape_of(&self, link: Link, marker: Stamp) -> Presence {
         let source = &self.sources[marker.source()];
-        let step = self.pace(link).map_or(0, |it| it.step);
-        let is_over = |until| source.has_passed(horizon(until, step) - source.old_timestamps_ms());
+        let interval_ms = self.interval(link).map_or(0, |it| it.ms);
+        let is_over = |until| {
+            source.has_passed(required_watermark(until, interval_ms) - source.old_timestamps_ms())
+        };
         let may_get_up = || {
             let first = self.targets.first_without_up(self.held[link].scope, marker.source());
             first.is_some_and(|it| source.backlog.has_piled_up(it) && !is_over(it))
         };
-        match self.targets.presence_at(self.held[link].scope, marker, self.series.steps) {
+        match self.targets.presence_at(self.held[link].scope, marker, self.series.estimator) {
             _ if !source.is_live => Presence::Missed,
             _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
             Presence::Unknown(_, until) if is_over(until) => Presence::Missed,
@@ -619,7 +630,7 @@ impl Rule<'_> {
     /// Returns whether a sample in the series of `link` is the promoted source's stale marker of a good scrape.
     fn is_on_purpose(&self, link: Link, sample: Stamp) -> bool {
         sample.is_marker()
-            && self.sources.speaker(sample.source(), sample.time()) == sample.source()
+            && self.sources.preferred_source(sample.source(), sample.time()) == sample.source()
             && matches!(self.scrape_of(link, sample), Presence::Scraped { .. })
     }
 
@@ -636,12 +647,12 @@ impl Rule<'_> {
     }
 
     /// Returns whether a round before a sample is missing, and not on purpose.
-    fn leaves_gap(&self, link: Link, pace: Pace) -> bool {
+    fn leaves_gap(&self, link: Link, interval: Interval) -> bool {
         let (HeldSample { time, scope, follows_value, .. }, own) =
             (self.held[link], self.held[link.request].source);
         let Some(stored) = self.stored.newest else { return false };
         let is_whole = || {
-            self.targets.is_whole(scope, own, [stored.time(), time], pace)
+            self.targets.is_whole(scope, own, [stored.time(), time], interval)
                 && !self.was_denied_after(own, stored)
         };
         let is_meant = || match (stored.is_marker(), stored.source() == own) {
@@ -654,27 +665,27 @@ impl Rule<'_> {
             }
             (true, false) => self.sources.is_promoted(own) && is_whole(),
         };
-        self.round_of(time, Some(pace)).is_none_or(|it| it == Round::AfterGap) && !is_meant()
+        self.round_of(time, Some(interval)).is_none_or(|it| it == Round::AfterGap) && !is_meant()
     }
 
-    fn round_of(&self, time: i64, pace: Option<Pace>) -> Option<Round> {
-        Some(Round::of(time, self.stored.value_time?, pace?))
+    fn round_of(&self, time: i64, interval: Option<Interval>) -> Option<Round> {
+        Some(Round::of(time, self.stored.value_time?, interval?))
     }
 
     /// Returns the end of the round of the oldest value that is needed.
-    fn round_end(&self, oldest: i64, pace: Option<Pace>) -> i64 {
-        let Some(pace) = pace else { return Stamp::TIME_MAX };
+    fn round_end(&self, oldest: i64, interval: Option<Interval>) -> i64 {
+        let Some(interval) = interval else { return Stamp::TIME_MAX };
         let stored =
-            self.stored.value_time.filter(|it| Round::of(oldest, *it, pace) != Round::AfterGap);
-        stored.map_or(oldest + pace.half(), |time| time + pace.gap)
+            self.stored.value_time.filter(|it| Round::of(oldest, *it, interval) != Round::AfterGap);
+        stored.map_or(oldest + interval.half(), |time| time + interval.gap)
     }
 
     /// Returns the time up to which a better source's sample takes the place of this one.
     fn answer_end(&self, link: Link) -> i64 {
-        let (HeldSample { time, kind, .. }, pace) = (self.held[link], self.pace(link));
+        let (HeldSample { time, kind, .. }, interval) = (self.held[link], self.interval(link));
         match kind {
-            Kind::StaleMarker => pace.map_or(Stamp::TIME_MAX, |it| time + it.gap),
-            Kind::Value | Kind::Down => self.round_end(time, pace),
+            Kind::StaleMarker => interval.map_or(Stamp::TIME_MAX, |it| time + it.gap),
+            Kind::Value | Kind::Down => self.round_end(time, interval),
         }
     }
 
@@ -694,23 +705,24 @@ impl Rule<'_> {
     /// Returns whether a sample is of an alert, or of a group in which all series are treated like alerts.
     fn is_opinion(&self, link: Link) -> bool {
         self.held[link].scope == Scope::ALERT
-            || self.sources[self.held[link.request].source].is_word_final
+            || self.sources[self.held[link.request].source].is_authoritative
     }
 
     fn has_own_times(&self, link: Link) -> bool {
-        !self.series.steps.is_scraped() && self.targets.has_up(self.held[link].scope)
+        !self.series.estimator.is_scraped() && self.targets.has_up(self.held[link].scope)
     }
 
     /// The interval may have changed while the sample has waited. The shorter one loses no round.
-    pub fn pace(&self, link: Link) -> Option<Pace> {
-        self.packed_pace(link).unpack()
+    pub fn interval(&self, link: Link) -> Option<Interval> {
+        self.packed_interval(link).unpack()
     }
 
-    fn packed_pace(&self, link: Link) -> PackedPace {
-        let (steps, HeldSample { pace, scope, .. }) = (self.series.steps, self.held[link]);
-        Some(steps.pace().min(pace))
+    fn packed_interval(&self, link: Link) -> PackedInterval {
+        let (estimator, HeldSample { interval, scope, .. }) =
+            (self.series.estimator, self.held[link]);
+        Some(estimator.interval().min(interval))
             .filter(|it| it.unpack().is_some())
-            .unwrap_or_else(|| self.targets.pace(scope))
+            .unwrap_or_else(|| self.targets.interval(scope))
     }
 
     /// Returns the owner of the series, unless a sample is its own.
@@ -729,19 +741,22 @@ impl Rule<'_> {
     fn next_beside_owner(&self, link: Link, now: Millis) -> Option<Next> {
         // The next process will not know the owner either.
         let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
-        let (own, pace) = (self.held[link.request].source, self.pace(link));
+        let (own, interval) = (self.held[link.request].source, self.interval(link));
         // A source is refused once it is a window ahead of this sample, so the round before has to do.
-        let window = lead_max(self.series, self.hold_window) - pace.map_or(0, |it| it.gap);
+        let window = lead_max(self.series, self.hold_window) - interval.map_or(0, |it| it.gap);
         let end = self.stored.newest?.time().saturating_add(window);
         let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
         let Source { is_live, is_denied, .. } = self.sources[owner];
-        let (horizon, due) = (horizon(end, pace.map_or(0, |it| it.step)), self.due(link, pace));
+        let (required_watermark, due) =
+            (required_watermark(end, interval.map_or(0, |it| it.ms)), self.due(link, interval));
         let wait = match has_outlasted {
             true if !is_live || is_denied => None,
             true => self
-                .unless_passed(link, (owner, horizon), due, now)
+                .unless_passed(link, (owner, required_watermark), due, now)
                 .map(|(it, due)| (Some(it), due)),
-            false => self.wait_for(link, (own, horizon), due, now).map(|due| (None, due)),
+            false => {
+                self.wait_for(link, (own, required_watermark), due, now).map(|due| (None, due))
+            }
         };
         match wait {
             Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
@@ -758,50 +773,62 @@ impl Rule<'_> {
         &self,
         link: Link,
         round_end: i64,
-        pace: Option<Pace>,
+        interval: Option<Interval>,
         now: Millis,
     ) -> Option<Wait> {
         let (sample, is_down) = (self.held.stamp(link), self.held[link].kind == Kind::Down);
-        let (own, step) = (sample.source(), pace.map_or(0, |pace| pace.step));
+        let (own, interval_ms) = (sample.source(), interval.map_or(0, |interval| interval.ms));
         // A source that has taken a series over does not wait each round for one that has stopped sending it.
         let has_taken_over = self.stored.newest.is_some_and(|it| it.is_value_of(own));
         // A source that is behind has not stopped.
         let is_recent = |last: Stamp| {
             let reached =
-                self.sources[last.source()].front().unwrap_or(i64::MAX).min(sample.time());
-            pace.is_none_or(|it| horizon(last.time() + it.gap, step) > reached)
+                self.sources[last.source()].watermark().unwrap_or(i64::MAX).min(sample.time());
+            interval
+                .is_none_or(|it| required_watermark(last.time() + it.gap, interval_ms) > reached)
         };
-        let round_begin = (round_end - step).min(sample.time() - step / 2);
+        let round_begin = (round_end - interval_ms).min(sample.time() - interval_ms / 2);
         let sends = |other| {
             self.series.newest_of(other).is_some_and(|it| !it.is_marker() && is_recent(it))
                 || self.targets.has_scraped_since(self.held[link].scope, other, round_begin)
         };
         let rank = self.sources.rank_at(own, sample.time());
         let is_better = |other| is_down || self.sources.rank_at(other, round_begin) < rank;
-        let gap_end = pace.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
+        let gap_end =
+            interval.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
         // While the sources come back, one shard may have a hole that the source's first request had not.
         let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
-        let own_hole = Some(sample.time()).filter(|it| is_return && *it > self.floor.whole_until);
+        let own_hole =
+            Some(sample.time()).filter(|it| is_return && *it > self.tracked_since.whole_until);
         let hole_end = own_hole.or(self.hole_until(own)).filter(|_| self.stored.newest.is_none());
         let gap_end = gap_end.or(hole_end.map(|end| end - 1));
-        let round_end = match self.is_below_floor(link) {
-            true => round_end.max(self.floor.time + pace.map_or(0, |pace| pace.gap)),
+        let round_end = match self.is_untracked(link) {
+            true => {
+                round_end.max(self.tracked_since.time + interval.map_or(0, |interval| interval.gap))
+            }
             false => round_end,
         };
         let wait = |other: Slot, until: i64| {
-            self.unless_passed(link, (other, horizon(until, step)), self.due(link, pace), now)
+            self.unless_passed(
+                link,
+                (other, required_watermark(until, interval_ms)),
+                self.due(link, interval),
+                now,
+            )
         };
         let by_rounds = |other: Slot| {
             let is_preferred = is_better(other) && (sends(other) || !has_taken_over);
             let until = if is_preferred { round_end } else { gap_end? };
             let has_spoken = self.series.newest_of(other).is_some_and(|it| {
-                pace.map_or(it.time() >= sample.time(), |pace| it.time() + pace.soonest() > until)
+                interval.map_or(it.time() >= sample.time(), |interval| {
+                    it.time() + interval.soonest() > until
+                })
             });
             wait(other, until).filter(|_| !has_spoken)
         };
         // Without known rounds, any backlog may have the series' beginning or fill a gap.
         let has_rounds = self.stored.newest.is_some()
-            && self.series.steps.is_confirmed()
+            && self.series.estimator.is_confirmed()
             && !self.has_own_times(link);
         let by_backlog = |other: Slot| {
             let is_behind = self.series.newest_of(other).is_none_or(|it| it.time() < sample.time())
@@ -813,32 +840,46 @@ impl Rule<'_> {
     }
 
     /// Returns the latest time of a sample that would fill the gap before this one.
-    fn gap_end(&self, link: Link, pace: Pace) -> i64 {
+    fn gap_end(&self, link: Link, interval: Interval) -> i64 {
         // A failed `up` waits for the whole round after the stored one, and the series must follow the same scrape.
         let stored = self.stored.value_time.filter(|_| self.targets.has_up(self.held[link].scope));
         let time = self.held[link].time;
-        stored.map_or(i64::MIN, |it| (it + pace.gap).min(time - 1)).max(time - pace.half())
+        stored.map_or(i64::MIN, |it| (it + interval.gap).min(time - 1)).max(time - interval.half())
     }
 
-    fn awaited_by_marker(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Wait> {
-        let (marker, step) = (self.held.stamp(link), pace.map_or(0, |pace| pace.step));
-        let until = pace.map_or(Stamp::TIME_MAX, |pace| marker.time() + pace.gap);
+    fn awaited_by_marker(
+        &self,
+        link: Link,
+        interval: Option<Interval>,
+        now: Millis,
+    ) -> Option<Wait> {
+        let (marker, interval_ms) =
+            (self.held.stamp(link), interval.map_or(0, |interval| interval.ms));
+        let until = interval.map_or(Stamp::TIME_MAX, |interval| marker.time() + interval.gap);
         // A value of this round would have covered the marker.
         let agrees = |newest: Stamp| {
-            let pause = pace.filter(|_| newest.is_marker()).map_or(0, Pace::soonest);
+            let pause = interval.filter(|_| newest.is_marker()).map_or(0, Interval::soonest);
             newest.time() + pause > marker.time()
         };
         let undecided = self
             .others(marker.source())
             .filter(|other| !self.series.newest_of(*other).is_some_and(agrees));
-        let (horizon, due) = (horizon(until, step), self.due(link, pace));
-        undecided.filter_map(|other| self.unless_passed(link, (other, horizon), due, now)).next()
+        let (required_watermark, due) =
+            (required_watermark(until, interval_ms), self.due(link, interval));
+        undecided
+            .filter_map(|other| self.unless_passed(link, (other, required_watermark), due, now))
+            .next()
     }
 
     /// Without a step it is unknown whether another source's sample is of the stored one's round.
-    fn waits_for_step(&self, link: Link, pace: Option<Pace>, now: Millis) -> Option<Next> {
-        let (own, due) = (self.held[link.request].source, self.due(link, pace));
-        let stored = self.stored.newest.filter(|_| pace.is_none())?.source();
+    fn waits_for_interval(
+        &self,
+        link: Link,
+        interval: Option<Interval>,
+        now: Millis,
+    ) -> Option<Next> {
+        let (own, due) = (self.held[link.request].source, self.due(link, interval));
+        let stored = self.stored.newest.filter(|_| interval.is_none())?.source();
         let may_tell = self.sources[own].is_live || self.sources[stored].is_live;
         (stored != own && may_tell && now < due).then_some(Next::Waits { link, awaited: None, due })
     }
@@ -851,8 +892,8 @@ impl Rule<'_> {
         next: Option<Stamp>,
         now: Millis,
     ) -> Option<Next> {
-        let (pace, time) = (self.pace(link), self.held[link].time);
-        let until = time + pace.map_or(0, Pace::half);
+        let (interval, time) = (self.interval(link), self.held[link].time);
+        let until = time + interval.map_or(0, Interval::half);
         if next.is_none() {
             return self.waits_for_scrapes(link, (better, until), now);
         }
@@ -861,17 +902,17 @@ impl Rule<'_> {
             .oldest_owed()
             .filter(|it| *it <= until && !self.is_opinion(link))?;
         let (awaited, due) =
-            self.unless_passed(link, (better, oldest), self.due(link, pace), now)?;
+            self.unless_passed(link, (better, oldest), self.due(link, interval), now)?;
         Some(Next::Waits { link, awaited: Some(awaited), due })
     }
 
     /// Returns whether a source that has no later sample of the series will bring none for the round of this one.
     fn has_passed_round(&self, link: Link, source: Slot) -> bool {
-        let (half, step) = self.pace(link).map_or((0, 0), |it| (it.half(), it.step));
-        self.sources[source].has_passed(self.front(
+        let (half, interval_ms) = self.interval(link).map_or((0, 0), |it| (it.half(), it.ms));
+        self.sources[source].has_passed(self.watermark(
             link,
             source,
-            horizon(self.held[link].time + half, step),
+            required_watermark(self.held[link].time + half, interval_ms),
         ))
     }
 
@@ -883,17 +924,18 @@ impl Rule<'_> {
         is_taken_over: bool,
         now: Millis,
     ) -> Option<Next> {
-        let (time, pace) = (self.held[link].time, self.pace(link));
-        let (step, gap) = pace.map_or((0, 0), |it| (it.step, it.gap));
+        let (time, interval) = (self.held[link].time, self.interval(link));
+        let (interval_ms, gap) = interval.map_or((0, 0), |it| (it.ms, it.gap));
         if is_taken_over && self.series.newest_of(better).is_none_or(|it| time > it.time() + gap) {
             return None;
         }
-        self.waits_for_scrapes(link, (better, time + 2 * step), now).or_else(|| {
+        self.waits_for_scrapes(link, (better, time + 2 * interval_ms), now).or_else(|| {
             // The front says nothing about a rule with a `query_offset` between two of its evaluations.
-            let may_have_offset =
-                !self.series.steps.is_scraped() && !self.sources[better].backlog.has_piled_up(time);
-            let due =
-                self.held[link.request].arrived.after(Millis(horizon(step, step).unsigned_abs()));
+            let may_have_offset = !self.series.estimator.is_scraped()
+                && !self.sources[better].backlog.has_piled_up(time);
+            let due = self.held[link.request]
+                .arrived
+                .after(Millis(required_watermark(interval_ms, interval_ms).unsigned_abs()));
             (may_have_offset && now < due).then_some(Next::Waits { link, awaited: None, due })
         })
     }
@@ -918,21 +960,22 @@ impl Rule<'_> {
         (slot, until): (Slot, i64),
         now: Millis,
     ) -> Option<Next> {
-        let (source, pace) = (&self.sources[slot], self.pace(link));
-        let step = pace.map_or(0, |it| it.step);
-        let horizon = horizon(until, step);
-        let front = self.front(link, slot, horizon);
-        if source.has_passed(front) {
-            let due = source.all_shards_due(front).filter(|due| now < *due)?;
+        let (source, interval) = (&self.sources[slot], self.interval(link));
+        let interval_ms = interval.map_or(0, |it| it.ms);
+        let required_watermark = required_watermark(until, interval_ms);
+        let watermark = self.watermark(link, slot, required_watermark);
+        if source.has_passed(watermark) {
+            let due = source.all_shards_due(watermark).filter(|due| now < *due)?;
             return Some(Next::Waits { link, awaited: None, due });
         }
         // Slow scrapes take longer than a window to tell.
         let told = self.held[link.request]
             .arrived
             .max(self.leads_since)
-            .after(Millis(3 * step.unsigned_abs()));
-        let due = self.due(link, pace).max(told);
-        let end = self.wait_for(link, (slot, horizon), due, now).filter(|_| source.is_live)?;
+            .after(Millis(3 * interval_ms.unsigned_abs()));
+        let due = self.due(link, interval).max(told);
+        let end =
+            self.wait_for(link, (slot, required_watermark), due, now).filter(|_| source.is_live)?;
         // The wait for a backlog can last for hours, and ends soon after that source goes on.
         // Only the promoted source's own samples are in a hurry. Its marker behind this sample gets
         // its `up` with the next batch.
@@ -946,24 +989,24 @@ impl Rule<'_> {
         let pause = if is_promoted(link) || behind.any(|it| is_promoted(it) && is_new_marker(it)) {
             UP_ASKED_EVERY
         } else {
-            UP_ASKED_EVERY.max(Millis(step.unsigned_abs() / 4))
+            UP_ASKED_EVERY.max(Millis(interval_ms.unsigned_abs() / 4))
         };
         let due = if now < due { now.after(pause) } else { end };
-        Some(Next::Waits { link, awaited: Some((slot, front)), due })
+        Some(Next::Waits { link, awaited: Some((slot, watermark)), due })
     }
 
-    /// Returns the time that a source's front has to pass for a `horizon` of a sample. The source's old timestamps
+    /// Returns the time that a source's front has to pass for a `required_watermark` of a sample. The source's old timestamps
     /// hold up only the samples that are as old.
     #[inline(always)]
-    fn front(&self, link: Link, source: Slot, horizon: i64) -> i64 {
-        let front = horizon - self.sources[source].old_timestamps_ms();
+    fn watermark(&self, link: Link, source: Slot, required_watermark: i64) -> i64 {
+        let watermark = required_watermark - self.sources[source].old_timestamps_ms();
         match self.age_ms(link, source) {
-            0 => front,
+            0 => watermark,
             // Further on the source would be refused for this series' sake.
             age => {
-                let gap = self.series.steps.pace().unpack().map_or(0, |it| it.gap);
+                let gap = self.series.estimator.interval().unpack().map_or(0, |it| it.gap);
                 let lead = lead_max(self.series, self.hold_window) - gap;
-                self.held[link].time.saturating_add(lead).clamp(front, front + age)
+                self.held[link].time.saturating_add(lead).clamp(watermark, watermark + age)
             }
         }
     }
@@ -972,15 +1015,18 @@ impl Rule<'_> {
     #[inline(always)]
     fn age_ms(&self, link: Link, source: Slot) -> i64 {
         let has_age =
-            !self.series.steps.is_scraped() && self.sources[source].scrapes_since.is_some();
+            !self.series.estimator.is_scraped() && self.sources[source].scrapes_since.is_some();
         let time = self.held[link].time;
         if has_age { self.held[link.request].reached.max(time) - time } else { 0 }
     }
 
     /// Returns the time at which a sample has waited for a whole window.
-    fn due(&self, link: Link, pace: Option<Pace>) -> Millis {
-        let step = Millis(pace.map_or(0, |pace| pace.step.unsigned_abs()));
-        self.held[link.request].arrived.max(self.leads_since).after(step.max(self.hold_window))
+    fn due(&self, link: Link, interval: Option<Interval>) -> Millis {
+        let interval_ms = Millis(interval.map_or(0, |interval| interval.ms.unsigned_abs()));
+        self.held[link.request]
+            .arrived
+            .max(self.leads_since)
+            .after(interval_ms.max(self.hold_window))
     }
 
     /// The live sources that share this one's seat, or have sent the series. Some come twice.
@@ -993,22 +1039,22 @@ impl Rule<'_> {
     fn unless_passed(
         &self,
         link: Link,
-        (source, horizon): (Slot, i64),
+        (source, required_watermark): (Slot, i64),
         due: Millis,
         now: Millis,
     ) -> Option<Wait> {
-        let front = self.front(link, source, horizon);
-        if self.sources[source].has_passed(front) {
+        let watermark = self.watermark(link, source, required_watermark);
+        if self.sources[source].has_passed(watermark) {
             return None;
         }
-        Some(((source, front), self.wait_for(link, (source, horizon), due, now)?))
+        Some(((source, watermark), self.wait_for(link, (source, required_watermark), due, now)?))
     }
 
     /// Returns the end of the wait for a source that has not passed the horizon. `None`: it is over, or in vain.
     fn wait_for(
         &self,
         link: Link,
-        (source, horizon): (Slot, i64),
+        (source, required_watermark): (Slot, i64),
         due: Millis,
         now: Millis,
     ) -> Option<Millis> {
@@ -1027,7 +1073,7 @@ impl Rule<'_> {
         let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
         // A rule with a `query_offset` comes in requests of a later position.
         let age = self.age_ms(link, source);
-        let until = horizon.saturating_add(age).min(window_end);
+        let until = required_watermark.saturating_add(age).min(window_end);
         Some(due).filter(|due| now < *due).or_else(|| backlog.awaited_until(until, now))
     }
 }
@@ -1050,7 +1096,7 @@ impl Rule<'_> {
             is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
         (may_fill && self.late_round(link).is_some() || is_backfill)
             && !request.is_own
-            && self.duty == Duty::Leads
+            && self.role == LedgerRole::Leads
     }
 
     /// Returns the fate of a sample that is not covered, although the series has gone past it.
@@ -1060,7 +1106,7 @@ impl Rule<'_> {
                 (self.waits_for_scrapes(link, (own, until), now))
                     .unwrap_or(Next::Passed { link, ends: None })
             }
-            Some(_) | None => Next::Goes(link, self.packed_pace(link)),
+            Some(_) | None => Next::Goes(link, self.packed_interval(link)),
         }
     }
 
@@ -1071,9 +1117,9 @@ impl Rule<'_> {
 
     /// Says whether the storage has missed the round of such a value. `None`: it has not.
     fn late_round(&self, link: Link) -> Option<Presence> {
-        let (sample, pace) = (self.held[link], self.pace(link)?);
+        let (sample, interval) = (self.held[link], self.interval(link)?);
         let newest = self.stored.newest.filter(|it| sample.time < it.time())?;
-        let is_after = |time: i64| sample.time > time + pace.half();
+        let is_after = |time: i64| sample.time > time + interval.half();
         let may_be_late = sample.kind != Kind::StaleMarker
             && !sample.is_passed_over
             && !self.is_before_first(link)
@@ -1083,10 +1129,10 @@ impl Rule<'_> {
         // The gap before the marker of a failed scrape has no end yet.
         let is_in_open_gap =
             || self.stored.value_time.is_some_and(is_after) && !self.is_on_purpose(link, newest);
-        let is_last = sample.time + pace.step > newest.time();
+        let is_last = sample.time + interval.ms > newest.time();
         match () {
             () if !may_be_late => None,
-            () if self.gaps.around(sample.series, sample.time, pace).is_some() => {
+            () if self.gaps.around(sample.series, sample.time, interval).is_some() => {
                 Some(Presence::Missed)
             }
             () if !is_in_open_gap() => None,
@@ -1101,25 +1147,26 @@ impl Rule<'_> {
 
     /// Returns the wait for the `up` that tells whether the promoted source's stored marker ends the series on purpose.
     fn awaited_up(&self, link: Link, stored: Stamp) -> Option<Presence> {
-        let is_promoted = self.sources.speaker(stored.source(), stored.time()) == stored.source();
+        let is_promoted =
+            self.sources.preferred_source(stored.source(), stored.time()) == stored.source();
         let scrape = (stored.is_marker() && is_promoted).then(|| self.scrape_of(link, stored));
         scrape.filter(|it| matches!(it, Presence::Unknown(..)))
     }
 
     /// Returns whether a sample that is stored now ends a gap, or lies in one.
-    pub fn may_border_gap(&self, link: Link, pace: Pace) -> bool {
+    pub fn may_border_gap(&self, link: Link, interval: Interval) -> bool {
         let sample = self.held.stamp(link);
         match self.stored.value_time.is_some_and(|it| sample.time() <= it) {
             true => !sample.is_marker(),
             false => {
-                self.leaves_gap(link, pace)
+                self.leaves_gap(link, interval)
                     && (!sample.is_marker() || self.may_end_on_purpose(link))
             }
         }
     }
 
     /// Returns the time of the first stored sample, if the storage may lack the round of a value well before it.
-    pub fn first_stored_after(&self, link: Link, pace: Pace) -> Option<i64> {
+    pub fn first_stored_after(&self, link: Link, interval: Interval) -> Option<i64> {
         let HeldSample { time, scope, .. } = self.held[link];
         let first = self.series.known_since().unwrap_or(self.stored.newest?.time());
         let has_scraped = |it| {
@@ -1128,7 +1175,7 @@ impl Rule<'_> {
                 Presence::Scraped { .. }
             )
         };
-        let may_lack = (self.floor.time + 1..first - pace.gap).contains(&time)
+        let may_lack = (self.tracked_since.time + 1..first - interval.gap).contains(&time)
             && !self.has_own_times(link)
             && !self.is_opinion(link)
             && !self.better_sources(link).any(has_scraped);
@@ -1137,45 +1184,47 @@ impl Rule<'_> {
 
     /// Returns whether a sample is of a round before all that the ledger knows of its series.
     fn is_before_first(&self, link: Link) -> bool {
-        let half = self.pace(link).map_or(0, Pace::half);
+        let half = self.interval(link).map_or(0, Interval::half);
         let is_before = |since: i64| self.held[link].time + half < since;
         self.series.known_since().map_or(self.series.stored().newest.is_some(), is_before)
     }
 
     /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the
     /// promoted source may have delivered before the ledger began.
-    fn is_below_floor(&self, link: Link) -> bool {
+    fn is_untracked(&self, link: Link) -> bool {
         let (own, time) = (self.held[link.request].source, self.held[link].time);
         if self.stored.newest.is_some()
-            || self.duty == Duty::Follows
+            || self.role == LedgerRole::Follows
             || self.sources.is_promoted(own)
         {
             return false;
         }
         let goes_on = self.hole_until(self.sources[own].replicas[0]).is_none();
-        time <= self.floor.time + self.pace(link).filter(|_| goes_on).map_or(0, Pace::half)
+        time <= self.tracked_since.time
+            + self.interval(link).filter(|_| goes_on).map_or(0, Interval::half)
     }
 
-    fn is_below_floor_and_sent(&self, link: Link) -> bool {
-        self.is_below_floor(link) && {
+    fn is_untracked_and_sent(&self, link: Link) -> bool {
+        self.is_untracked(link) && {
             let promoted = self.sources[self.held[link.request].source].replicas[0];
             // A sample that has ended without being stored, as after a 401, covers nothing.
             let sent = self.series.newest_of(promoted).map(Stamp::time);
             // The promoted source sends in order, so it can't have delivered a round that it has not reached.
-            let round = self.held[link].time - self.pace(link).map_or(0, Pace::half);
+            let round = self.held[link].time - self.interval(link).map_or(0, Interval::half);
             sent > self.sources[promoted].denied_until && sent >= Some(round)
         }
     }
 
     /// Returns the first sample of a source that has come with a hole behind the floor.
     fn hole_until(&self, source: Slot) -> Option<i64> {
-        self.sources[source].first.filter(|first| *first > self.floor.whole_until)
+        self.sources[source].first.filter(|first| *first > self.tracked_since.whole_until)
     }
 }
 
 /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
 pub fn lead_max(series: &Series, hold_window: Millis) -> i64 {
     // The rule looks up to three rounds ahead, however short the window is.
-    let rounds = series.steps.pace().unpack().map_or(0, |it| horizon(3 * it.step, it.step));
+    let rounds =
+        series.estimator.interval().unpack().map_or(0, |it| required_watermark(3 * it.ms, it.ms));
     rounds.max(hold_window.0.try_into().unwrap_or(i64::MAX))
 }

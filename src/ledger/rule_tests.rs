@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::group_ledger::{Admission, Answer, Batch, Ledger, LedgerSettings};
-use crate::ledger::held::RequestId;
-use crate::ledger::sources::RankedSource;
-use crate::queue::settings::OutOfOrder;
+use crate::ledger::group_ledger::{Admission, Answer, Batch, GroupLedger, LedgerSettings};
+use crate::ledger::state::held::RequestId;
+use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
@@ -42,7 +42,7 @@ fn without_target(sample: Sample) -> Sample {
 }
 
 struct Pair {
-    ledger: Ledger,
+    ledger: GroupLedger,
     now: Millis,
     bodies: BTreeMap<RequestId, Vec<Sample>>,
     /// Each stored sample with the time at which it went.
@@ -58,8 +58,8 @@ impl Pair {
             LedgerSettings { hold_window: Millis(120_000), out_of_order: OutOfOrder::Refused };
         let (bodies, stored) = Default::default();
         let mut pair =
-            Pair { ledger: Ledger::new(settings), now: Millis(0), bodies, stored, split: 0 };
-        let source = |id| RankedSource { id, seat: 0, is_live: true, is_word_final: false };
+            Pair { ledger: GroupLedger::new(settings), now: Millis(0), bodies, stored, split: 0 };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
         pair.ledger.on_election(&[A, B].map(source));
         for second in 0..16 * ROUNDS {
             pair.now = Millis(1000 * second as u64);
@@ -86,7 +86,7 @@ impl Pair {
 
     fn tick(&mut self) {
         self.ledger.on_tick(self.now);
-        while self.ledger.poll_census(self.now).is_some() {}
+        while self.ledger.poll_overlap_count(self.now).is_some() {}
         for orphans in self.ledger.take_orphans() {
             let body = &self.bodies[&orphans[0].request];
             let markers = orphans.iter().map(|it| Sample {

@@ -21,7 +21,7 @@ use crossbeam::queue::{ArrayQueue, SegQueue};
 
 use crate::access::password_checker::{PasswordChecker, PendingChecks};
 use crate::base::limits::{
-    ENDPOINTS_EVER_MAX, HANDSHAKE_FAULTS_LOGGED_EVERY, INBOX_MAX, NODE_ZSTD_REFUSAL_REMEMBERED,
+    ENDPOINTS_EVER_MAX, HANDSHAKE_FAULTS_LOGGED_EVERY, INBOX_MAX, NODE_WITHOUT_ZSTD_REMEMBERED,
     RETRY_AFTER_SECONDS, ROUTES_EVER_MAX,
 };
 use crate::base::time::{Millis, Nanos, UnixMillis};
@@ -37,8 +37,8 @@ use crate::journal::io::writer::HoldDirWriter;
 use crate::journal::outbox::Outbox;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::request_ledger::RequestLedger;
-use crate::ledger::io::shared_ledger::{Ledgers, SharedLedger};
+use crate::ledger::io::driver::LedgerDriver;
+use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::{ReaderPlace, SideReader};
@@ -56,7 +56,7 @@ use crate::runtime::waker::CoreWaker;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoints, LatestTrouble, SendContext};
+use crate::upstream::endpoint::{Endpoints, LastError, SendContext};
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
@@ -79,7 +79,7 @@ pub struct Core {
     pub conn_pool: ConnPool,
     /// Name of its thread in log lines.
     pub name: String,
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerRegistry>,
     /// Number of all cores.
     pub cores: usize,
     /// Number of the cores that have stopped serving connections.
@@ -187,8 +187,8 @@ impl Core {
     /// Runs `work` with a ledger, on this core or on the thread of its side reader.
     pub async fn with_ledger<T: Send + 'static>(
         &self,
-        (place, shared): (ReaderPlace, &Arc<SharedLedger>),
-        work: impl FnOnce(&mut RequestLedger) -> T + Send + 'static,
+        (place, shared): (ReaderPlace, &Arc<LedgerHandle>),
+        work: impl FnOnce(&mut LedgerDriver) -> T + Send + 'static,
     ) -> T {
         if place == ReaderPlace::Core {
             return work(&mut *self.lock(&shared.ledger).await);
@@ -287,7 +287,7 @@ impl Core {
     /// Returns whether another node can read zstd, as far as is known.
     pub fn takes_zstd(&self, node: SocketAddr) -> bool {
         let refused = self.zstd_refused_by.borrow().get(&node).copied();
-        refused.is_none_or(|since| self.now().since(since) >= NODE_ZSTD_REFUSAL_REMEMBERED)
+        refused.is_none_or(|since| self.now().since(since) >= NODE_WITHOUT_ZSTD_REMEMBERED)
     }
 
     /// Counts a request whose head was read at `began`. To be called before the answer is written:
@@ -331,8 +331,8 @@ pub struct CoreHandle {
     pub load: CoreLoad,
     pub counters: Counters,
     pub waker: Arc<CoreWaker>,
-    pub hold_dir_trouble: LatestTrouble,
-    pub copies_trouble: LatestTrouble,
+    pub hold_dir_error: LastError,
+    pub copies_error: LastError,
     inbox: ArrayQueue<Accepted>,
     changes: SegQueue<ConfigChange>,
     stopping: AtomicBool,
@@ -347,8 +347,8 @@ impl CoreHandle {
             load: CoreLoad::default(),
             counters: Counters::of_endpoints(ENDPOINTS_EVER_MAX),
             waker: Arc::new(CoreWaker::new(waker)),
-            hold_dir_trouble: LatestTrouble::default(),
-            copies_trouble: LatestTrouble::default(),
+            hold_dir_error: LastError::default(),
+            copies_error: LastError::default(),
             inbox: ArrayQueue::new(INBOX_MAX),
             changes: SegQueue::new(),
             stopping: AtomicBool::new(false),

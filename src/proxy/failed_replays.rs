@@ -62,7 +62,7 @@ impl FailedReplay {
 }
 
 impl FailedReplays {
-    pub fn on_beat(&self, now: Millis) {
+    pub fn on_tick_100ms(&self, now: Millis) {
         self.0.borrow_mut().retain(|_, replay| now.since(replay.last_try) < FORGOTTEN_AFTER);
     }
 

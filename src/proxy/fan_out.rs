@@ -19,7 +19,7 @@ use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::{Answer, Quota};
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling::{self, DueAnswer};
-use crate::proxy::queueing::{Origin, Queueing};
+use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::clock::DeadlineSlot;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::{EndpointId, UpstreamConn};
@@ -49,7 +49,7 @@ pub type SourceAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
 
 /// The party that has a request after a 429. A Prometheus drops it then, by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keeper {
+pub enum RetryOwner {
     Source,
     Ledger,
 }
@@ -63,7 +63,7 @@ pub async fn send(
     slot: &DeadlineSlot,
     group: &Arc<GroupState>,
     recorded_for: Option<&Arc<SourceState>>,
-    (request, keeper): (&WriteRequest, Keeper),
+    (request, retry_owner): (&WriteRequest, RetryOwner),
 ) -> FanOutResult {
     let due_answer = match record_sending(core, group, recorded_for, request).await {
         Ok(due_answer) => due_answer,
@@ -80,10 +80,10 @@ pub async fn send(
                 (core.send_context(&config), || group.may_send(|| core.now()));
             let to = Recipient { context: &context, slot, id, may_send: &may_send };
             let delivery = Delivery::of(&RequestFormats::of(request), to).await;
-            EndpointResult::of(delivery, to, request, keeper).alone(core)
+            EndpointResult::of(delivery, to, request, retry_owner).alone(core)
         }
         // Boxed: the way to one endpoint must not get longer for it.
-        None => Box::pin(send_to_each(core, &config, group, request, keeper)).await,
+        None => Box::pin(send_to_each(core, &config, group, request, retry_owner)).await,
     };
     journaling::on_answered(core, due_answer, result.outcome);
     result
@@ -111,7 +111,7 @@ pub async fn record_sending(
             return Err(Refusal::NoLeader);
         }
     }
-    if !journaling::may_go_untold(core, group, has_copy) {
+    if !journaling::may_send_without_copy(core, group, has_copy) {
         return Err(Refusal::NoLeader);
     }
     Ok(Some(due_answer))
@@ -122,7 +122,7 @@ async fn send_to_each(
     config: &ConfigSnapshot,
     group: &GroupState,
     request: &WriteRequest,
-    keeper: Keeper,
+    retry_owner: RetryOwner,
 ) -> FanOutResult {
     let request = match config.with_common_head(request) {
         Ok(request) => request,
@@ -139,14 +139,14 @@ async fn send_to_each(
         // A deadline each: an endpoint that hangs costs the others nothing.
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        (id, EndpointResult::of(Delivery::of(&formats, to).await, to, &request, keeper))
+        (id, EndpointResult::of(Delivery::of(&formats, to).await, to, &request, retry_owner))
     };
     let queueing = Queueing::of(core, config, group, &request);
     let mut all: Vec<Boxed<'_, _>> = Vec::new();
     for id in &config.direct {
         all.push(Box::pin(direct(*id)));
     }
-    for (id, append) in queueing.appends(Origin::Source) {
+    for (id, append) in queueing.appends(Appender::Source) {
         all.push(Box::pin(async move { (id, EndpointResult::own(append.await)) }));
     }
     let results = join_all(all).await;
@@ -266,34 +266,34 @@ impl EndpointResult {
         delivery: Delivery,
         to: Recipient<'_>,
         request: &WriteRequest,
-        keeper: Keeper,
+        retry_owner: RetryOwner,
     ) -> EndpointResult {
         let retry_after = delivery.retry_after(to);
         let cause = match (delivery.status(), &delivery.result) {
             (None, Err(error)) => error.is_final().then_some(LossCause::Rejected),
             (Some(WriteStatus::Rejected), _) => Some(LossCause::Rejected),
             (Some(WriteStatus::Denied | WriteStatus::TooLarge), _) => Some(LossCause::Denied),
-            (Some(WriteStatus::Throttled), _) if keeper == Keeper::Source => {
+            (Some(WriteStatus::Throttled), _) if retry_owner == RetryOwner::Source => {
                 Some(LossCause::Throttled)
             }
             (Some(WriteStatus::Throttled), _) => {
-                to.on_throttling(request, delivery.words());
+                to.on_throttling(request, delivery.message());
                 None
             }
             (Some(WriteStatus::Taken | WriteStatus::Failed) | None, _) => None,
         };
         if let Some(cause) = cause {
-            to.on_lost(request, cause, delivery.words());
+            to.on_lost(request, cause, delivery.message());
         }
         match (delivery.status(), &delivery.result) {
             (None, Err(error)) if error.is_final() => to.on_ended(request),
             (Some(WriteStatus::Failed) | None, _) => {
-                to.on_failed(request, WaitingPlace::Source, delivery.words(), retry_after);
+                to.on_failed(request, WaitingPlace::Source, delivery.message(), retry_after);
             }
             (Some(_), _) => to.on_ended(request),
         }
         let quota = match delivery.status() {
-            Some(WriteStatus::Throttled) => Quota::named_in(&delivery.words()),
+            Some(WriteStatus::Throttled) => Quota::named_in(&delivery.message()),
             Some(_) | None => Quota::Rate,
         };
         let Delivery { result, invalid_samples } = delivery;

@@ -9,11 +9,11 @@ use crate::journal::io::summaries::{inherited_of, take_in};
 use crate::journal::record::{COPY_SALT, Record, RecordKind, Records};
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::ledger::io::request_ledger::RequestLedger;
-use crate::ledger::io::request_ledger::inherited::Inherited;
-use crate::ledger::io::request_ledger::transfer::Moving;
-use crate::ledger::io::shared_ledger::{Ledgers, SharedLedger};
-use crate::ledger::sources::Slot;
+use crate::ledger::io::driver::LedgerDriver;
+use crate::ledger::io::driver::inherited::Inherited;
+use crate::ledger::io::driver::transfer::Moving;
+use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
+use crate::ledger::state::sources::Slot;
 use crate::proxy::source_keys;
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
@@ -23,7 +23,7 @@ type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
 
 /// A request of another node. Each record is read, and then taken in while its ledger is borrowed.
 pub struct InheritedBatch<'b> {
-    ledgers: &'b Ledgers,
+    ledgers: &'b LedgerRegistry,
     labels: &'b Arc<ReplicaLabels>,
     records: Records<'b>,
     has_room: bool,
@@ -40,7 +40,11 @@ pub struct ReadRecord<'b> {
 }
 
 impl<'b> InheritedBatch<'b> {
-    pub fn new(ledgers: &'b Ledgers, bytes: &'b [u8], labels: &'b Arc<ReplicaLabels>) -> Self {
+    pub fn new(
+        ledgers: &'b LedgerRegistry,
+        bytes: &'b [u8],
+        labels: &'b Arc<ReplicaLabels>,
+    ) -> Self {
         let (records, has_room) =
             (Records::of(bytes, COPY_SALT), ledgers.context.memory.has_room_for_copies());
         InheritedBatch { ledgers, labels, records, has_room, is_transfer: false, slots: Vec::new() }
@@ -51,7 +55,7 @@ impl<'b> InheritedBatch<'b> {
         &mut self,
         reader: &mut BodyReader,
         at: Moment,
-    ) -> Result<Option<(Arc<SharedLedger>, ReadRecord<'b>)>, Refusal> {
+    ) -> Result<Option<(Arc<LedgerHandle>, ReadRecord<'b>)>, Refusal> {
         let LedgerContext { groups, memory, .. } = &*self.ledgers.context;
         for record in &mut self.records {
             let known = take_in(groups, &record.source, at.unix_now, at.now);
@@ -84,7 +88,7 @@ impl<'b> InheritedBatch<'b> {
     pub fn take_in(
         &self,
         ReadRecord { record, seat, source, request }: ReadRecord<'b>,
-        ledger: &mut RequestLedger,
+        ledger: &mut LedgerDriver,
         at: Moment,
     ) -> Result<Option<(Record<'b>, Arc<GroupState>)>, Refusal> {
         let Some((inherited, reading)) = request else {
@@ -105,7 +109,7 @@ impl<'b> InheritedBatch<'b> {
 
 /// Gives a record of an earlier process to its group's ledger, before the cores run.
 pub fn inherit(
-    ledgers: &Ledgers,
+    ledgers: &LedgerRegistry,
     reader: &mut BodyReader,
     seated: Seated<'_>,
     inherited: Inherited,
@@ -118,7 +122,7 @@ pub fn inherit(
 
 /// Gives a record's request its source's key, and reads its samples.
 fn read(
-    ledger: &SharedLedger,
+    ledger: &LedgerHandle,
     reader: &mut BodyReader,
     (seat, source): Seated<'_>,
     inherited: Inherited,

@@ -24,14 +24,14 @@ use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWa
 use crate::journal::outbox::{CopyBatch, Outbox};
 use crate::journal::record::{Record, RecordContent};
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::request_ledger::{Path, RequestLedger};
-use crate::ledger::io::shared_ledger::SharedLedger;
+use crate::ledger::io::driver::{LedgerDriver, Path};
+use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::Core;
 use crate::proxy::inheriting::InheritedBatch;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::runtime::metrics::Counter;
 use crate::runtime::pending_replies::PendingReply;
-use crate::upstream::endpoint::LatestTrouble;
+use crate::upstream::endpoint::LastError;
 use crate::upstream::exchange::{self, OutgoingRequest};
 use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::reply::Refusal;
@@ -126,7 +126,7 @@ pub fn on_sent<'c>(
 ///
 /// A leader that is cut off from all nodes has some seconds of its lease left. The next one would store
 /// another replica's samples beside those of that time. A renewal of the lease shows that this is no such cut.
-pub fn may_go_untold(core: &Core, group: &GroupState, has_copy: bool) -> bool {
+pub fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) -> bool {
     let unanswered = core.journal.unanswered_since.get().zip(group.lease_ends());
     let is_renewed = unanswered.is_none_or(|(since, end)| end >= since.after(LEASE));
     is_renewed && (has_copy || core.journal.copies.is_none() || group.is_lead_certain(core.now()))
@@ -156,8 +156,8 @@ pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusa
     }
 }
 
-/// Sends a group's [transfer](crate::ledger::io::request_ledger::transfer), if one is due, in a task of its own.
-pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+/// Sends a group's [transfer](crate::ledger::io::driver::transfer), if one is due, in a task of its own.
+pub fn transfer(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     let has_room = core.journal.transfers.get() < TRANSFERS_MAX;
     let Some(first) = has_room.then(|| ledger.poll_transfer(core.moment())).flatten() else {
         return;
@@ -177,7 +177,7 @@ pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut Reques
             let result = sent.unwrap_or_else(|| Err(NO_ANSWER.to_owned()));
             if let Err(why) = &result {
                 let text = format!("the node at {} has not taken held requests: {why}", batch.to);
-                tell(&core, &core.handle.copies_trouble, text);
+                report_error(&core, &core.handle.copies_error, text);
             }
             let mut ledger = core.lock(&shared.ledger).await;
             ledger.on_transferred(result, core.now());
@@ -187,7 +187,7 @@ pub fn transfer(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut Reques
     });
 }
 
-pub fn on_beat(core: &Core) {
+pub fn on_tick_100ms(core: &Core) {
     core.journal.outboxes.borrow_mut().retain(|_, outbox| !outbox.is_idle(core.now()));
     report_hold_dir(core);
 }
@@ -244,9 +244,9 @@ async fn send_copies(core: Rc<Core>, to: SocketAddr) {
                 let mut outboxes = core.journal.outboxes.borrow_mut();
                 numbers.extend(outboxes.entry(to).or_default().on_failed(core.now()));
                 core.handle.counters.add(Counter::CopiesUnsent, numbers.len() as u64);
-                tell(
+                report_error(
                     &core,
-                    &core.handle.copies_trouble,
+                    &core.handle.copies_error,
                     format!("the node at {to} gets no copies of requests: {why}"),
                 );
             }
@@ -283,8 +283,8 @@ async fn post(
     let (mut conn, answer) = sent.map_err(|_| "it can't be reached")?;
     let mut taken = Ok(());
     if answer.status != 204 {
-        exchange::await_words(&context, slot, &mut conn, &answer).await;
-        taken = Err(format!("it {}", exchange::answer_words(&conn, &answer)));
+        exchange::await_error_message(&context, slot, &mut conn, &answer).await;
+        taken = Err(format!("it {}", exchange::error_message(&conn, &answer)));
     }
     exchange::discard(&context, conn, &answer);
     taken
@@ -296,14 +296,14 @@ fn report_hold_dir(core: &Core) {
     let FaultReport { fault, unwritten } = writer.take_report();
     core.handle.counters.add(Counter::HoldDirUnwritten, unwritten);
     if let Some(fault) = fault {
-        tell(core, &core.handle.hold_dir_trouble, format!("--hold-dir {fault}"));
+        report_error(core, &core.handle.hold_dir_error, format!("--hold-dir {fault}"));
     }
 }
 
 /// Notes a fault for the status, and logs it when it begins.
-fn tell(core: &Core, trouble: &LatestTrouble, text: String) {
-    if trouble.recent(core.now()).is_none() {
+fn report_error(core: &Core, last_error: &LastError, text: String) {
+    if last_error.recent(core.now()).is_none() {
         core.log.warn(&format!("{text} ({})", core.name));
     }
-    trouble.note(core.now(), || text);
+    last_error.note(core.now(), || text);
 }

@@ -25,7 +25,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 pub type PendingAppend<'s> = Pin<Box<dyn Future<Output = Result<(), Refusal>> + 's>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum Appender {
     /// The source keeps a request that is refused.
     Source,
     /// All sources of the group wait for a replay, so a denied source's share of a queue does not bound it.
@@ -63,9 +63,12 @@ impl<'s> Queueing<'s> {
     }
 
     /// Begins to store the request in each queue.
-    pub fn appends(&self, origin: Origin) -> impl Iterator<Item = (EndpointId, PendingAppend<'s>)> {
+    pub fn appends(
+        &self,
+        appender: Appender,
+    ) -> impl Iterator<Item = (EndpointId, PendingAppend<'s>)> {
         self.config.queued.iter().map(move |(id, queue)| {
-            if origin == Origin::Source && queue.depth().refuses(self.request.source()) {
+            if appender == Appender::Source && queue.depth().refuses(self.request.source()) {
                 self.core.handle.counters.add(Counter::QueueRefused, 1);
                 return (*id, Box::pin(ready(Err(Refusal::QueueFull))) as PendingAppend<'s>);
             }

@@ -11,15 +11,15 @@ use crate::base::limits::REPLAY_DENIED_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::ledger::group_ledger::{Answer, Patience, Quota};
-use crate::ledger::io::request_ledger::{Outgoing, RequestLedger};
-use crate::ledger::io::shared_ledger::SharedLedger;
+use crate::ledger::group_ledger::{Answer, DenialTimeout, Quota};
+use crate::ledger::io::driver::{LedgerDriver, Outgoing};
+use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LedgerTask};
 use crate::proxy::fan_out::{
     Boxed, EndpointResult, UNANSWERED, join_all, record_sending, together,
 };
 use crate::proxy::journaling;
-use crate::proxy::queueing::{Origin, Queueing};
+use crate::proxy::queueing::{Appender, Queueing};
 use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::Endpoint;
@@ -29,7 +29,7 @@ use crate::upstream::waiting::WaitingPlace;
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-pub fn on_beat(core: &Rc<Core>) {
+pub fn on_tick_100ms(core: &Rc<Core>) {
     for shared in core.ledgers.all().values().filter(|it| is_home(core, it)) {
         match shared.ledger.try_lock() {
             Some(mut ledger) => tick(core, shared, &mut ledger),
@@ -41,7 +41,7 @@ pub fn on_beat(core: &Rc<Core>) {
     }
 }
 
-fn tick(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+fn tick(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     // With a journal on disk, the next process goes on waiting.
     if core.draining.get() && !journaling::is_held_on_disk(core) {
         ledger.on_stopping();
@@ -62,7 +62,7 @@ pub fn is_done(core: &Core) -> bool {
     // Acquire: until it has drained, another core may add to these ledgers.
     let are_drained = core.drained_cores.load(Ordering::Acquire) == core.cores;
     let (is_on_disk, is_alone) = (journaling::is_held_on_disk(core), core.config().relay.is_none());
-    let is_sent = |shared: &Arc<SharedLedger>| {
+    let is_sent = |shared: &Arc<LedgerHandle>| {
         let ledger = shared.ledger.try_lock().filter(|_| are_drained);
         ledger.is_some_and(|it| (is_on_disk || !it.has_unsent()) && !it.has_untransferred())
     };
@@ -72,19 +72,19 @@ pub fn is_done(core: &Core) -> bool {
         && (is_on_disk && is_alone || own.values().filter(|it| is_home(core, it)).all(is_sent))
 }
 
-fn is_home(core: &Core, ledger: &SharedLedger) -> bool {
+fn is_home(core: &Core, ledger: &LedgerHandle) -> bool {
     ledger.home_core(core.cores) == core.handle.index
 }
 
-fn is_running(core: &Core, shared: &SharedLedger, task: LedgerTask) -> bool {
+fn is_running(core: &Core, shared: &LedgerHandle, task: LedgerTask) -> bool {
     core.ledger_tasks.borrow().contains(&(shared.group.id, task))
 }
 
 fn start(
     core: &Rc<Core>,
-    shared: &Arc<SharedLedger>,
+    shared: &Arc<LedgerHandle>,
     task: LedgerTask,
-    work: impl AsyncFnOnce(&Rc<Core>, &Arc<SharedLedger>) + 'static,
+    work: impl AsyncFnOnce(&Rc<Core>, &Arc<LedgerHandle>) + 'static,
 ) {
     core.ledger_tasks.borrow_mut().insert((shared.group.id, task));
     let (turns, core, shared) = (&core.turns, core.clone(), shared.clone());
@@ -95,7 +95,7 @@ fn start(
 }
 
 /// Runs the ledger's [jobs](crate::ledger::io::jobs), one in each turn of the core.
-fn run_jobs(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+fn run_jobs(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     let is_free = !is_running(core, shared, LedgerTask::Jobs);
     let mut next @ Some(_) = is_free.then(|| ledger.poll_job(core.now())).flatten() else { return };
     start(core, shared, LedgerTask::Jobs, async move |core, shared| {
@@ -111,7 +111,7 @@ fn run_jobs(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLed
 }
 
 /// Sends what is due, one request in each turn of the core: a backlog must not hold up other groups.
-fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) {
+fn send_due(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     if is_running(core, shared, LedgerTask::Sending) || !send_next(core, shared, ledger) {
         return;
     }
@@ -124,7 +124,7 @@ fn send_due(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLed
 }
 
 /// Returns whether more may be due.
-fn send_next(core: &Rc<Core>, shared: &Arc<SharedLedger>, ledger: &mut RequestLedger) -> bool {
+fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) -> bool {
     let Some(outgoing) = ledger.poll_outgoing(core.moment()) else {
         return ledger.has_due(core.now());
     };
@@ -157,10 +157,12 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
         return UNANSWERED;
     };
     let (context, may_send) = (core.send_context(&config), || group.may_send(|| core.now()));
-    let denied_max = match outgoing.patience {
-        Patience::None => Millis(0),
-        Patience::UntilNextPush if has_pushed_since_denial(core, group.id, outgoing) => Millis(0),
-        Patience::UntilNextPush | Patience::Full => REPLAY_DENIED_MAX,
+    let denied_max = match outgoing.denial_timeout {
+        DenialTimeout::None => Millis(0),
+        DenialTimeout::UntilNextPush if has_pushed_since_denial(core, group.id, outgoing) => {
+            Millis(0)
+        }
+        DenialTimeout::UntilNextPush | DenialTimeout::Full => REPLAY_DENIED_MAX,
     };
     let direct = async |id| {
         let slot = core.deadlines.slot();
@@ -172,7 +174,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     for id in &config.direct {
         all.push(Box::pin(direct(*id)));
     }
-    for (_, append) in queueing.appends(Origin::Replay) {
+    for (_, append) in queueing.appends(Appender::Replay) {
         all.push(Box::pin(async { (EndpointResult::own(append.await).outcome(), 0) }));
     }
     let results = join_all(all).await;
@@ -214,19 +216,19 @@ async fn send_to_one(
     let losses = match tried {
         Ok(losses) => losses,
         Err(failed) if is_denied && denied_for >= denied_max => {
-            redelivery.give_up(&failed.words, to)
+            redelivery.give_up(&failed.message, to)
         }
-        Err(FailedTry { words, retry_after, status }) => {
+        Err(FailedTry { message, retry_after, status }) => {
             let is_throttled = status == Some(WriteStatus::Throttled);
-            let quota = if is_throttled { Quota::named_in(&words) } else { Quota::Rate };
+            let quota = if is_throttled { Quota::named_in(&message) } else { Quota::Rate };
             // At a limit of series the ledger may give the request up, and nobody would take it out of here.
             if quota != Quota::Series {
                 core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
             }
             if is_throttled {
-                to.on_throttling(request, words.clone());
+                to.on_throttling(request, message.clone());
             }
-            to.on_failed(request, WaitingPlace::Hold, words, retry_after);
+            to.on_failed(request, WaitingPlace::Hold, message, retry_after);
             return match status {
                 Some(WriteStatus::Throttled) => (Answer::Throttled { retry_after, quota }, 0),
                 Some(_) | None => (Answer::Failed { retry_after }, 0),

@@ -22,8 +22,8 @@ use crate::election::identity::{IdentityConfig, SourceIdentity};
 use crate::election::replica_values::{Sender, SenderContext};
 use crate::election::source::{GroupName, IdentityMode, Payload, SenderInfo, SourceName, Weight};
 use crate::election::source_state::{AnswerEffect, SourceState};
-use crate::ledger::io::request_ledger::Path;
-use crate::ledger::io::shared_ledger::SharedLedger;
+use crate::ledger::io::driver::Path;
+use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
 use crate::wire::http::credentials::CredentialReader;
@@ -138,7 +138,7 @@ struct ResolvedSource {
     source: Arc<SourceState>,
     weight: Weight,
     /// Made at the first remote write request: other payloads need none.
-    ledger: OnceCell<Arc<SharedLedger>>,
+    ledger: OnceCell<Arc<LedgerHandle>>,
 }
 
 impl Drop for SourceResolver {
@@ -338,7 +338,7 @@ impl SourceResolver {
         let context = SenderContext {
             labels: &self.identity_config.replica_labels,
             group: &by_head.group,
-            origin: &by_head.name,
+            client: &by_head.name,
             is_named: by_head.login_beside_address.is_none(),
             connection: self.sender_value.as_ref(),
             now: self.core.now(),
@@ -402,12 +402,12 @@ impl SourceResolver {
     /// Checks the age of the last relay token, once a beat: that spares each request the clock.
     fn is_token_fresh(&mut self) -> bool {
         // Relaxed: this thread writes it.
-        let beat = Millis(self.core.handle.load.beat.load(Ordering::Relaxed));
+        let last_tick = Millis(self.core.handle.load.last_tick.load(Ordering::Relaxed));
         match self.relay_token_made {
-            Some(made) if self.token_checked_at != beat => {
+            Some(made) if self.token_checked_at != last_tick => {
                 let is_fresh = relay_token::is_fresh(made, self.core.clock.unix_now());
                 if is_fresh {
-                    self.token_checked_at = beat;
+                    self.token_checked_at = last_tick;
                 }
                 is_fresh
             }
@@ -601,7 +601,7 @@ impl SourceResolver {
         group.view().is_promoted(source.id)
     }
 
-    pub fn ledger(&self) -> &Arc<SharedLedger> {
+    pub fn ledger(&self) -> &Arc<LedgerHandle> {
         let ResolvedSource { group, ledger, .. } = self.resolved();
         ledger.get_or_init(|| self.core.ledgers.of(group))
     }

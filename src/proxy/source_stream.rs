@@ -378,11 +378,11 @@ impl ReadBuffer {
         (front, length): (usize, usize),
         at_once: usize,
     ) -> Result<(), ReadError> {
-        let mut pace = BodyPace::new(&self.core, self.bytes().len(), length);
+        let mut deadline = BodyDeadline::new(&self.core, self.bytes().len(), length);
         while self.bytes().len() < length {
             self.make_room(front, length, at_once)?;
-            self.read(stream, slot, pace.due, WaitKind::Busy).await?;
-            pace.on_bytes(&self.core, self.bytes().len());
+            self.read(stream, slot, deadline.due, WaitKind::Busy).await?;
+            deadline.on_bytes(&self.core, self.bytes().len());
         }
         Ok(())
     }
@@ -401,16 +401,16 @@ impl ReadBuffer {
         let have = length.min(self.bytes().len());
         piece.extend_from_slice(&self.bytes()[..have]);
         self.consume(have);
-        let mut pace = BodyPace::new(&self.core, have, length);
+        let mut deadline = BodyDeadline::new(&self.core, have, length);
         while piece.len() < end {
             let from = piece.len();
             let read = stream.read(piece.slice_mut(from..end));
-            let read = slot.within(pace.due, WaitKind::Busy, read).await;
+            let read = slot.within(deadline.due, WaitKind::Busy, read).await;
             let (read, slice) = read.map_err(|Elapsed| ReadError::TimedOut)?;
             piece = slice.into_inner();
             match read {
                 Ok(0) | Err(_) => return Err(ReadError::Gone),
-                Ok(_) => pace.on_bytes(&self.core, piece.len() - start),
+                Ok(_) => deadline.on_bytes(&self.core, piece.len() - start),
             }
         }
         Ok((piece, share))
@@ -422,7 +422,7 @@ impl ReadBuffer {
         slot: &DeadlineSlot,
         length: usize,
     ) -> Result<(), ReadError> {
-        let mut pace = BodyPace::new(&self.core, 0, length);
+        let mut deadline = BodyDeadline::new(&self.core, 0, length);
         let mut left = length;
         loop {
             let have = self.bytes().len();
@@ -436,8 +436,8 @@ impl ReadBuffer {
             if left > self.buffer.capacity() - self.buffer.len() {
                 self.exchange_buffer(0, BUFFER_BYTES);
             }
-            self.read(stream, slot, pace.due, WaitKind::Busy).await?;
-            pace.on_bytes(&self.core, length - left + self.bytes().len());
+            self.read(stream, slot, deadline.due, WaitKind::Busy).await?;
+            deadline.on_bytes(&self.core, length - left + self.bytes().len());
         }
     }
 
@@ -453,7 +453,7 @@ impl ReadBuffer {
         let mut body =
             ChunkedBody { buffer: self.core.read_pool.make(front, 0), data_bytes: 0, share: None };
         let mut chunks = Chunks::default();
-        let mut pace = BodyPace::new(&self.core, 0, 0);
+        let mut deadline = BodyDeadline::new(&self.core, 0, 0);
         loop {
             let fed = chunks.feed(self.bytes(), |piece| {
                 body.data_bytes += piece.len();
@@ -470,8 +470,8 @@ impl ReadBuffer {
                 return Ok(body);
             }
             self.move_to_front();
-            self.read(stream, slot, pace.due, WaitKind::Busy).await?;
-            pace.on_bytes(&self.core, body.data_bytes);
+            self.read(stream, slot, deadline.due, WaitKind::Busy).await?;
+            deadline.on_bytes(&self.core, body.data_bytes);
         }
     }
 
@@ -582,22 +582,22 @@ impl Drop for ReadBuffer {
 }
 
 /// The pace of a body. It must make progress before each deadline.
-struct BodyPace {
+struct BodyDeadline {
     due: Millis,
     next_step: usize,
     step: usize,
 }
 
-impl BodyPace {
+impl BodyDeadline {
     /// `length` is 0 if it is not known.
-    fn new(core: &Core, bytes: usize, length: usize) -> BodyPace {
+    fn new(core: &Core, bytes: usize, length: usize) -> BodyDeadline {
         let step = BODY_PROGRESS_BYTES.max(length / BODY_PROGRESS_STEPS);
-        BodyPace { due: core.just_now().after(BODY_DEADLINE), next_step: bytes + step, step }
+        BodyDeadline { due: core.just_now().after(BODY_DEADLINE), next_step: bytes + step, step }
     }
 
     fn on_bytes(&mut self, core: &Core, bytes: usize) {
         if bytes >= self.next_step {
-            *self = BodyPace {
+            *self = BodyDeadline {
                 due: core.now().after(BODY_DEADLINE),
                 next_step: bytes + self.step,
                 ..*self

@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-use crate::base::limits::{BEAT, BEAT_MISSED, STANDSTILL, UNCONNECTED_REMEMBERED};
+use crate::base::limits::{CORE_STALLED_AFTER, STANDSTILL, TICK_100MS, UNCONNECTED_REMEMBERED};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Event, NodeRole};
@@ -19,7 +19,7 @@ use crate::election::promotion::{Candidate, WantedSource};
 use crate::election::source::GroupId;
 use crate::election::thread_settings::{SharedThreadSettings, ThreadSettings};
 use crate::ledger::io::context::LedgerContext;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
 use crate::runtime::clock::Clock;
@@ -35,7 +35,7 @@ pub struct Ticker {
     pub shared_settings: SharedThreadSettings,
     /// The settings at the last beat.
     pub settings: Arc<ThreadSettings>,
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerRegistry>,
     pub state_file: Option<StateFileThread>,
 }
 
@@ -65,19 +65,19 @@ impl Ticker {
         let mut monitors = HashMap::new();
         let mut missed = vec![false; self.cores.len()];
         let mut next_tick = self.clock.now().after(self.settings.tick);
-        let mut last_beat = self.clock.now();
+        let mut last_core_tick = self.clock.now();
         let mut distrust_until = Millis(0);
         while let Err(RecvTimeoutError::Timeout) =
-            stopped.recv_timeout(BEAT.min(self.settings.tick).into())
+            stopped.recv_timeout(TICK_100MS.min(self.settings.tick).into())
         {
             let now = self.clock.now();
             self.settings = self.shared_settings.load_full();
-            if self.has_stood_still(now, last_beat) {
+            if self.has_stood_still(now, last_core_tick) {
                 // Requests that came meanwhile have not been read: the silence of their sources is
                 // our own.
                 distrust_until = now.after(self.settings.tick.times(2));
             }
-            last_beat = now;
+            last_core_tick = now;
             // A reload may have made the tick shorter.
             next_tick = next_tick.min(now.after(self.settings.tick));
             let is_tick = now >= next_tick;
@@ -98,14 +98,14 @@ impl Ticker {
     }
 
     /// True if this process, or one of its cores, has not run for a while.
-    fn has_stood_still(&self, now: Millis, last_beat: Millis) -> bool {
+    fn has_stood_still(&self, now: Millis, last_core_tick: Millis) -> bool {
         let has_stood = |beat: Millis| now.since(beat) > STANDSTILL;
         // Relaxed: lone timestamps.
-        has_stood(last_beat)
+        has_stood(last_core_tick)
             || self
                 .cores
                 .iter()
-                .any(|core| has_stood(Millis(core.load.beat.load(Ordering::Relaxed))))
+                .any(|core| has_stood(Millis(core.load.last_tick.load(Ordering::Relaxed))))
     }
 
     /// Looks at all groups. At a tick, silent sources are found lost, and old ones are forgotten.
@@ -225,8 +225,8 @@ impl Ticker {
     fn check_cores(&self, missed: &mut [bool], now: Millis) {
         for (core, missed) in self.cores.iter().zip(missed) {
             // Relaxed: a lone timestamp.
-            let beat = Millis(core.load.beat.load(Ordering::Relaxed));
-            let is_missed = now.since(beat) >= BEAT_MISSED;
+            let beat = Millis(core.load.last_tick.load(Ordering::Relaxed));
+            let is_missed = now.since(beat) >= CORE_STALLED_AFTER;
             if std::mem::replace(missed, is_missed) == is_missed {
                 continue;
             }

@@ -13,12 +13,12 @@ use monoio::io::AsyncReadRent as _;
 use monoio::net::{TcpStream, UnixStream as AsyncUnixStream};
 
 use crate::access::password_checker::{PasswordChecker, PendingChecks};
-use crate::base::limits::BEAT;
+use crate::base::limits::TICK_100MS;
 use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
 use crate::journal::io::writer::HoldDirWriter;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::conn;
 use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
 use crate::proxy::failed_replays::FailedReplays;
@@ -47,7 +47,7 @@ pub struct WorkerSettings {
     pub driver: DriverChoice,
     /// Free bytes in front of every request buffer.
     pub headroom: usize,
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerRegistry>,
     /// Number of all cores.
     pub cores: usize,
     /// Number of the cores that have stopped serving connections.
@@ -76,7 +76,7 @@ impl Worker {
         let own_waker = waker.try_clone()?;
         let handle = Arc::new(CoreHandle::new(index, waker));
         // Relaxed: a lone timestamp. Without it a core would count as stuck after a long start.
-        handle.load.beat.store(start.clock.now().0, Ordering::Relaxed);
+        handle.load.last_tick.store(start.clock.now().0, Ordering::Relaxed);
         let (ready, started) = bounded(1);
         let own_handle = handle.clone();
         let thread =
@@ -172,7 +172,7 @@ fn new_core(
 /// Runs until the core is told to stop and its last connection has ended.
 async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()> {
     let mut wakes = vec![0; 64];
-    let (mut last_beat, mut is_drained) = (Millis(0), false);
+    let (mut last_core_tick, mut is_drained) = (Millis(0), false);
     loop {
         let (read, back) = wake_reader.read(wakes).await;
         wakes = back;
@@ -202,21 +202,21 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         let stops_at = core.handle.stops_at();
         core.draining.set(stops_at.is_some());
         // Where endpoints have queues the core is woken far more often than it beats.
-        let is_beat = now.since(last_beat) >= Millis(BEAT.0 / 2);
-        if is_beat || core.draining.get() {
-            replay::on_beat(&core);
+        let is_tick_100ms = now.since(last_core_tick) >= Millis(TICK_100MS.0 / 2);
+        if is_tick_100ms || core.draining.get() {
+            replay::on_tick_100ms(&core);
             core.deadlines.sweep(now, core.draining.get());
             core.conn_pool.prune(now);
         }
-        if is_beat {
-            journaling::on_beat(&core);
-            core.failed_replays.on_beat(now);
-            core.senders.on_beat();
+        if is_tick_100ms {
+            journaling::on_tick_100ms(&core);
+            core.failed_replays.on_tick_100ms(now);
+            core.senders.on_tick_100ms();
             core.date.set(HttpDate::at(core.clock.unix_now()));
-            last_beat = now;
+            last_core_tick = now;
         }
         // Relaxed: lone numbers; the beat is read by a watcher that is late anyway.
-        core.handle.load.beat.store(now.0, Ordering::Relaxed);
+        core.handle.load.last_tick.store(now.0, Ordering::Relaxed);
         core.handle.load.longest_turn.store(core.turns.longest(now).0, Ordering::Relaxed);
         let has_connections = core.handle.load.connections.load(Ordering::Relaxed) > 0;
         if core.draining.get() && !has_connections && !std::mem::replace(&mut is_drained, true) {
@@ -227,7 +227,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         if let Some(deadline) = stops_at.filter(|deadline| idle || now >= *deadline) {
             // This core stores no more requests. Those of other cores are sent after the restart.
             core.senders.stop(deadline);
-            if core.senders.are_gone() || now >= deadline.after(BEAT.times(2)) {
+            if core.senders.are_gone() || now >= deadline.after(TICK_100MS.times(2)) {
                 core.conn_pool.close_all();
                 return Ok(());
             }

@@ -14,10 +14,10 @@
 use std::collections::VecDeque;
 
 use crate::base::limits::RETRY_AFTER_MAX;
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::format::{RecordMeta, Sequence};
-use crate::queue::settings::OutOfOrder;
 use crate::wire::remote_write::series_set::SeriesSet;
 use crate::wire::remote_write::write_request::WriteRequest;
 

@@ -34,7 +34,7 @@ pub struct SourceLine {
     /// In the order of the queue, and never empty.
     pub records: VecDeque<AsideRecord>,
     /// The last denial, as in "answers 401: token expired". `None` before the first round.
-    pub words: Option<String>,
+    pub message: Option<String>,
     is_denied_in_round: bool,
 }
 
@@ -97,7 +97,7 @@ impl SetAside {
         }
         self.insert(record);
         if let Some(line) = self.lines.get_mut(&record.meta.source).filter(|_| denial.is_some()) {
-            line.words = denial;
+            line.message = denial;
         }
     }
 
@@ -165,10 +165,10 @@ impl SetAside {
     }
 
     /// The source's other records wait for the next round.
-    pub fn on_denied(&mut self, source: SourceKey, words: String, now: Millis) {
+    pub fn on_denied(&mut self, source: SourceKey, message: String, now: Millis) {
         self.stage = Stage::InRound(now);
         if let Some(line) = self.lines.get_mut(&source) {
-            (line.is_denied_in_round, line.words) = (true, Some(words));
+            (line.is_denied_in_round, line.message) = (true, Some(message));
         }
     }
 

@@ -3,6 +3,7 @@
 use crate::base::limits::{
     QUEUE_BYTES_MAX, QUEUE_IN_FLIGHT_MAX, QUEUE_SEGMENT_BYTES, QUEUE_SEGMENTS_MIN, QUEUE_SYNC_EVERY,
 };
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
 
 /// When written records are synced, and so what a power cut may take.
@@ -24,15 +25,6 @@ pub enum OnFull {
     Refuse,
     /// The oldest segment is deleted to make room, sent or not.
     DropOldest,
-}
-
-/// An endpoint's answer to samples that are older than the newest one of their series.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OutOfOrder {
-    /// Such samples are refused: requests with a common series are sent one after the other.
-    Refused,
-    /// Such samples are taken: fresh requests may overtake a backlog.
-    Allowed,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -248,7 +248,7 @@ pub struct CoreLoad {
     /// Connections that the core has, or that are on their way to it.
     pub connections: CachePadded<AtomicU64>,
     /// Time of the core's last beat, in milliseconds.
-    pub beat: CachePadded<AtomicU64>,
+    pub last_tick: CachePadded<AtomicU64>,
     /// Its longest [turn](crate::runtime::turns) of late, in nanoseconds, as of the last beat.
     pub longest_turn: AtomicU64,
 }

@@ -10,7 +10,7 @@ use crate::config::issuer::IssuerSetting;
 use crate::config::queue::Delivery;
 use crate::config::tls::TlsSetting;
 use crate::config::{Config, TlsSettingFault};
-use crate::credentials::io::keeper::CredentialKeeper;
+use crate::credentials::io::renewer::CredentialRenewer;
 use crate::proxy::core::{CoreSettings, RelaySettings, RouteTable};
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::buffers::LargeBodyBudget;
@@ -18,8 +18,8 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::TlsForHost;
-use crate::upstream::conn::{Edition, EndpointId};
-use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LatestTrouble};
+use crate::upstream::conn::{ConfigVersion, EndpointId};
+use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LastError};
 use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::way_out::WayOut;
 use crate::wire::http::rewrite::{RELAY_LINES_BYTES_MAX, Route};
@@ -31,7 +31,7 @@ pub struct EndpointRegistry {
     /// Indexed by [`EndpointId`].
     names_by_id: Vec<String>,
     /// Endpoints made so far.
-    editions: u32,
+    config_versions: u32,
     /// Routes of the first endpoint with direct delivery.
     routes: RouteTable,
     /// Present endpoints, in the order of the configuration.
@@ -149,17 +149,22 @@ impl EndpointRegistry {
             _ => ResolvedAddresses::start("endpoint", host, port, log),
         };
         let start = |IssuerSetting { issuer, tls, proxies }| {
-            CredentialKeeper::start(&setting.name, (issuer, tls_for_host(tls), proxies), clock, log)
+            CredentialRenewer::start(
+                &setting.name,
+                (issuer, tls_for_host(tls), proxies),
+                clock,
+                log,
+            )
         };
         let credentials = match before {
             // A reload must not need the issuer.
             Some((was, it)) if was.issuer == setting.issuer => it.credentials.clone(),
             _ => setting.issuer.clone().map(start).transpose().map_err(EndpointError::Thread)?,
         };
-        self.editions += 1;
+        self.config_versions += 1;
         Ok(Endpoint {
             id: self.id_of(&setting.name)?,
-            edition: Edition(self.editions),
+            config_version: ConfigVersion(self.config_versions),
             name: setting.name.clone(),
             is_trial: setting.is_trial,
             route: Arc::new(setting.route(&config.instance_id)),
@@ -170,7 +175,7 @@ impl EndpointRegistry {
             remote_timeout: setting.remote_timeout,
             history: AnswerHistory::default(),
             redirects: redirects(setting),
-            trouble: LatestTrouble::default(),
+            last_error: LastError::default(),
         })
     }
 
@@ -244,7 +249,7 @@ mod tests {
     fn a_name_keeps_its_number_and_what_has_not_changed_its_connections() {
         let log = Log::start(Level::Error, Format::Text).expect("a thread");
         let of = |registry: &EndpointRegistry| -> Vec<(usize, u32)> {
-            registry.endpoints().map(|it| (it.id.0, it.edition.0)).collect()
+            registry.endpoints().map(|it| (it.id.0, it.config_version.0)).collect()
         };
         let with = |registry: &EndpointRegistry, urls: &[(&str, &str)]| {
             registry.updated(&config(urls), Clock::start(), &log).ok().expect("there is room")

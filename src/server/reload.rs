@@ -16,7 +16,7 @@ use super::endpoint_registry::{EndpointError, EndpointRegistry, SharedCoreSettin
 use super::queues::{self, ActiveQueue, RetiringQueue, SenderResources};
 use super::{changes, thread_settings};
 use crate::admin::state::{AdminState, Upstreams};
-use crate::base::limits::RELOAD_PATIENCE;
+use crate::base::limits::RELOAD_TIMEOUT;
 use crate::base::time::Millis;
 use crate::config::Config;
 use crate::config::endpoint::EndpointSetting as Setting;
@@ -184,7 +184,7 @@ impl Reloader {
         loop {
             let state = self.lock();
             let is_closing = state.retiring.iter().any(|it| it.queue.is_none());
-            if !is_closing || begun.elapsed() >= Duration::from(RELOAD_PATIENCE) {
+            if !is_closing || begun.elapsed() >= Duration::from(RELOAD_TIMEOUT) {
                 return state;
             }
             drop(state);
@@ -363,7 +363,7 @@ fn unresolved(previous: &EndpointRegistry, now: &EndpointRegistry) -> Vec<String
     let is_there = |it: &&Arc<Endpoint>| previous.endpoints().any(|other| Arc::ptr_eq(it, other));
     let new: Vec<_> = now.endpoints().filter(|it| !is_there(it)).collect();
     let lack = || new.iter().filter(|it| it.addresses.now().is_empty());
-    let deadline = Instant::now() + Duration::from(RELOAD_PATIENCE);
+    let deadline = Instant::now() + Duration::from(RELOAD_TIMEOUT);
     while lack().next().is_some() && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(5));
     }
@@ -378,7 +378,7 @@ fn notify_cores(cores: &[Arc<CoreHandle>], settings: &Arc<CoreSettings>) -> Vec<
         (core.index, reply)
     });
     let replies: Vec<_> = replies.collect();
-    let deadline = Instant::now() + Duration::from(RELOAD_PATIENCE);
+    let deadline = Instant::now() + Duration::from(RELOAD_TIMEOUT);
     let late = replies.into_iter().filter(|(_, reply)| reply.recv_deadline(deadline).is_err());
     late.map(|(core, _)| core).collect()
 }

@@ -1,12 +1,12 @@
 //! Derives the settings of all threads other than the cores, and how many connections the open
 //! files allow.
 
+use crate::base::out_of_order::OutOfOrder;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::config::Config;
 use crate::config::queue::Delivery;
 use crate::election::source::IdentityMode;
 use crate::election::thread_settings::ThreadSettings;
-use crate::queue::settings::OutOfOrder;
 use crate::runtime::process;
 
 pub fn of(config: &Config) -> ThreadSettings {

@@ -48,13 +48,13 @@ pub struct EndpointId(pub usize);
 /// Counts the changes of endpoints by reloads. A connection to an older edition may lead elsewhere,
 /// or was opened with another certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Edition(pub u32);
+pub struct ConfigVersion(pub u32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Destination {
-    Endpoint(EndpointId, Edition),
+    Endpoint(EndpointId, ConfigVersion),
     /// The server with this number to which an endpoint has redirected.
-    Redirected(EndpointId, Edition, u32),
+    Redirected(EndpointId, ConfigVersion, u32),
     /// A node's data listener, for the requests of one source connection only: the leader sees it
     /// open and close as the source's own.
     Node(SocketAddr, u64),

@@ -10,7 +10,7 @@
 use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::time::Millis;
 use crate::upstream::conn::UpstreamConn;
-use crate::upstream::exchange::{self, SendResult, answer_text, answer_words, write_status};
+use crate::upstream::exchange::{self, SendResult, answer_text, error_message, write_status};
 use crate::upstream::formats::{RequestFormats, WriteResult, refuses_version};
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
@@ -85,8 +85,8 @@ impl Delivery {
         if matches!(delivery.status(), Some(WriteStatus::Taken | WriteStatus::Rejected)) {
             delivery.invalid_samples = repaired.samples;
             log_invalid_series(to, (answer.status, &text), &repaired);
-            let words = format!("answers {}: {text}", answer.status);
-            let loss = to.loss_in(request, LossCause::Invalid, words);
+            let message = format!("answers {}: {text}", answer.status);
+            let loss = to.loss_in(request, LossCause::Invalid, message);
             let (samples, examples) = (repaired.samples, repaired.named);
             to.context.losses.add(Loss { samples, examples, ..loss });
         }
@@ -106,9 +106,9 @@ impl Delivery {
     }
 
     /// Returns the endpoint's behaviour, as in "answers 503: no ingester" or "can't be reached".
-    pub fn words(&self) -> String {
+    pub fn message(&self) -> String {
         match &self.result {
-            Ok(Some((conn, answer))) => answer_words(conn, answer),
+            Ok(Some((conn, answer))) => error_message(conn, answer),
             Ok(None) => "has taken the request".to_owned(),
             Err(error) => error.to_string(),
         }

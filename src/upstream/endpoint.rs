@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 
-use crate::base::limits::{FORMAT_REFUSAL_REMEMBERED, TROUBLE_SHOWN};
+use crate::base::limits::{ERROR_SHOWN_FOR, UNSUPPORTED_FORMAT_REMEMBERED};
 use crate::base::time::Millis;
-use crate::credentials::io::keeper::CredentialKeeper;
+use crate::credentials::io::renewer::CredentialRenewer;
 use crate::runtime::clock::Clock;
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
-use crate::upstream::conn::{ConnPool, Destination, Edition, EndpointId};
+use crate::upstream::conn::{ConfigVersion, ConnPool, Destination, EndpointId};
+use crate::upstream::error_streak::ErrorStreak;
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::LossList;
 use crate::upstream::redirect_servers::Redirects;
-use crate::upstream::refusal_streak::RefusalStreak;
 use crate::upstream::waiting::WaitingRequests;
 use crate::upstream::way_out::WayOut;
 use crate::wire::http::rewrite::Route;
@@ -27,14 +27,14 @@ use crate::wire::http::rewrite::Route;
 #[derive(Debug)]
 pub struct Endpoint {
     pub id: EndpointId,
-    pub edition: Edition,
+    pub config_version: ConfigVersion,
     /// Name in the log and in metrics.
     pub name: String,
     /// `--remote none`: it takes everything, and nothing is sent.
     pub is_trial: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
-    pub credentials: Option<CredentialKeeper>,
+    pub credentials: Option<CredentialRenewer>,
     pub way_out: WayOut,
     /// The addresses of the proxy, if there is one.
     pub addresses: ResolvedAddresses,
@@ -43,14 +43,14 @@ pub struct Endpoint {
     pub remote_timeout: Millis,
     pub history: AnswerHistory,
     pub redirects: Redirects,
-    pub trouble: LatestTrouble,
+    pub last_error: LastError,
 }
 
 /// The latest trouble with an endpoint, in plain words, for people who look.
 #[derive(Debug, Default)]
-pub struct LatestTrouble(ArcSwapOption<(Millis, String)>);
+pub struct LastError(ArcSwapOption<(Millis, String)>);
 
-impl LatestTrouble {
+impl LastError {
     /// Notes what the endpoint does, as in "answers 400: out of order". Under load every request
     /// may fail, so there is at most one note a second.
     pub fn note(&self, now: Millis, text: impl FnOnce() -> String) {
@@ -60,10 +60,10 @@ impl LatestTrouble {
         }
     }
 
-    /// Trouble that is not older than [`TROUBLE_SHOWN`].
+    /// Trouble that is not older than [`ERROR_SHOWN_FOR`].
     pub fn recent(&self, now: Millis) -> Option<String> {
         let noted = self.0.load();
-        let recent = noted.as_ref().filter(|noted| now.since(noted.0) <= TROUBLE_SHOWN);
+        let recent = noted.as_ref().filter(|noted| now.since(noted.0) <= ERROR_SHOWN_FOR);
         recent.map(|noted| noted.1.clone())
     }
 }
@@ -71,12 +71,12 @@ impl LatestTrouble {
 /// Lessons from an endpoint's answers, for all threads that send to it.
 #[derive(Debug, Default)]
 pub struct AnswerHistory {
-    pub zstd_refusal: FormatRefusal,
-    pub version_2_refusal: FormatRefusal,
+    pub zstd_unsupported: UnsupportedFormat,
+    pub version_2_unsupported: UnsupportedFormat,
     pub waiting: WaitingRequests,
     pub invalid_series_lines: LinePause,
     pub rejection_lines: LinePause,
-    pub refusals: RefusalStreak,
+    pub refusals: ErrorStreak,
 }
 
 /// Limits log lines about a loss that each scrape may bring again. Holds the time of the next one.
@@ -86,7 +86,7 @@ pub struct LinePause(AtomicU64);
 impl LinePause {
     /// Returns true once a minute.
     pub fn allows(&self, now: Millis) -> bool {
-        let next = |due| (now.0 >= due).then_some(now.after(TROUBLE_SHOWN).0);
+        let next = |due| (now.0 >= due).then_some(now.after(ERROR_SHOWN_FOR).0);
         // Relaxed: a lone number.
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
@@ -94,12 +94,12 @@ impl LinePause {
 
 /// An endpoint's refusal to take an encoding or a version.
 #[derive(Debug, Default)]
-pub struct FormatRefusal {
+pub struct UnsupportedFormat {
     /// The end of the refusal, in milliseconds. 0: there has been none.
     until: AtomicU64,
 }
 
-impl FormatRefusal {
+impl UnsupportedFormat {
     pub fn is_on(&self, now: Millis) -> bool {
         // Relaxed, as all of these: a lone number.
         now.0 < self.until.load(Ordering::Relaxed)
@@ -107,7 +107,7 @@ impl FormatRefusal {
 
     /// Begins a refusal. Returns whether it is the first.
     pub fn begin(&self, now: Millis) -> bool {
-        self.until.swap(now.after(FORMAT_REFUSAL_REMEMBERED).0, Ordering::Relaxed) == 0
+        self.until.swap(now.after(UNSUPPORTED_FORMAT_REMEMBERED).0, Ordering::Relaxed) == 0
     }
 
     pub fn end(&self) {
@@ -170,8 +170,9 @@ impl Endpoints {
     /// Tells whether a connection leads to an endpoint as it is configured now.
     pub fn is_current(&self, to: &Destination) -> bool {
         match to {
-            Destination::Endpoint(id, edition) | Destination::Redirected(id, edition, _) => {
-                self.find(*id).is_some_and(|it| it.edition == *edition)
+            Destination::Endpoint(id, config_version)
+            | Destination::Redirected(id, config_version, _) => {
+                self.find(*id).is_some_and(|it| it.config_version == *config_version)
             }
             Destination::Node(..) => true,
         }
@@ -227,11 +228,11 @@ mod tests {
     #[test]
     fn an_endpoint_is_found_by_its_number_and_its_place_is_the_one_of_the_configuration() {
         let log = Log::start(Level::Error, Format::Text).expect("a thread");
-        let endpoint = |number, edition, seconds: u64| {
+        let endpoint = |number, config_version, seconds: u64| {
             Arc::new(Endpoint {
                 is_trial: false,
                 id: EndpointId(number),
-                edition: Edition(edition),
+                config_version: ConfigVersion(config_version),
                 name: number.to_string(),
                 route: Arc::default(),
                 addresses: ResolvedAddresses::start("endpoint", "127.0.0.1", 1, &log)
@@ -242,15 +243,18 @@ mod tests {
                 remote_timeout: Millis(seconds * 1000),
                 history: AnswerHistory::default(),
                 redirects: Redirects::default(),
-                trouble: LatestTrouble::default(),
+                last_error: LastError::default(),
             })
         };
         let endpoints = Endpoints::new(vec![endpoint(7, 3, 5), endpoint(2, 1, 9)]);
         let name = |number| endpoints.find(EndpointId(number)).map(|it| it.name.as_str());
         assert_eq!([7, 2, 3, 8].map(name), [Some("7"), Some("2"), None, None]);
         assert_eq!([7, 2, 3].map(|it| endpoints.place(EndpointId(it))), [Some(0), Some(1), None]);
-        let has = |number, edition| {
-            endpoints.is_current(&Destination::Endpoint(EndpointId(number), Edition(edition)))
+        let has = |number, config_version| {
+            endpoints.is_current(&Destination::Endpoint(
+                EndpointId(number),
+                ConfigVersion(config_version),
+            ))
         };
         assert!(has(7, 3) && !has(7, 2) && has(2, 1) && !has(3, 1));
         assert!(endpoints.is_current(&Destination::Node(([127, 0, 0, 1], 1).into(), 5)));
@@ -258,21 +262,21 @@ mod tests {
 
     #[test]
     fn trouble_is_shown_for_a_minute_and_noted_once_a_second() {
-        let trouble = LatestTrouble::default();
-        let note = |now, text: &str| trouble.note(Millis(now), || text.to_owned());
-        assert_eq!(trouble.recent(Millis(0)), None);
+        let last_error = LastError::default();
+        let note = |now, text: &str| last_error.note(Millis(now), || text.to_owned());
+        assert_eq!(last_error.recent(Millis(0)), None);
         note(5000, "a");
         note(5999, "b");
-        assert_eq!(trouble.recent(Millis(65_000)).as_deref(), Some("a"));
-        assert_eq!(trouble.recent(Millis(65_001)), None);
+        assert_eq!(last_error.recent(Millis(65_000)).as_deref(), Some("a"));
+        assert_eq!(last_error.recent(Millis(65_001)), None);
         note(6000, "c");
-        assert_eq!(trouble.recent(Millis(6000)).as_deref(), Some("c"));
+        assert_eq!(last_error.recent(Millis(6000)).as_deref(), Some("c"));
     }
 
     #[test]
     fn a_refusal_lasts_for_an_hour_after_the_last_one() {
-        let refusal = FormatRefusal::default();
-        let hour = FORMAT_REFUSAL_REMEMBERED;
+        let refusal = UnsupportedFormat::default();
+        let hour = UNSUPPORTED_FORMAT_REMEMBERED;
         assert!(!refusal.is_on(Millis(0)));
         assert!(refusal.begin(Millis(5)) && refusal.is_on(Millis(5)));
         assert!(!refusal.begin(Millis(9)), "it is no news");

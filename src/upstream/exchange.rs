@@ -177,7 +177,7 @@ const NODE_CONNECTS_MAX: Millis = Millis(2000);
 const EARLY_READS_MAX: u32 = 64;
 
 /// Time for an endpoint that has answered early to read the rest of the request.
-const EARLY_ANSWER_PATIENCE: Millis = Millis(2000);
+const EARLY_ANSWER_TIMEOUT: Millis = Millis(2000);
 
 /// Sends a request to an endpoint, or to a server to which it has redirected.
 ///
@@ -314,7 +314,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         _ => None,
     };
     if let Some(error) = error.filter(|error| **error != SendError::NotLeading) {
-        context.endpoints.of(id).trouble.note(context.now(), || error.to_string());
+        context.endpoints.of(id).last_error.note(context.now(), || error.to_string());
     }
     if !context.pool.note_result(id, error.is_some(), tls) {
         return;
@@ -375,8 +375,8 @@ async fn connect_to_any(
     // All addresses together share the time of one.
     let each = context.remote_timeout(to).0 / addresses.len().max(1) as u64;
     for address in addresses.iter() {
-        let patience = Millis(each.max(1000));
-        match connect(context, slot, to, (*address, tls, way_out), layout, patience).await {
+        let timeout = Millis(each.max(1000));
+        match connect(context, slot, to, (*address, tls, way_out), layout, timeout).await {
             Ok(conn) => {
                 context.counters.add(Counter::EndpointConnections, 1);
                 return Ok(conn);
@@ -396,9 +396,9 @@ async fn connect(
     to: Destination,
     (address, tls, way_out): (SocketAddr, Option<&ClientTls>, &WayOut),
     layout: Layout,
-    patience: Millis,
+    timeout: Millis,
 ) -> Result<UpstreamConn, SendError> {
-    let due = context.now().after(patience);
+    let due = context.now().after(timeout);
     let dialled = slot.within(due, WaitKind::Busy, dial(address, context.driver)).await;
     let (mut stream, second) = match dialled {
         Ok(Ok(both)) => both,
@@ -542,7 +542,7 @@ async fn write_and_read(
             early = Some(read);
             // The endpoint has answered or closed. It need not read the rest, so the write gets
             // little time.
-            slot.arm(context.now().after(timeout.min(EARLY_ANSWER_PATIENCE)), WaitKind::Busy);
+            slot.arm(context.now().after(timeout.min(EARLY_ANSWER_TIMEOUT)), WaitKind::Busy);
         }
         slot.poll_over(cx)
     });
@@ -578,9 +578,9 @@ fn has_answered(bytes: &mut Vec<u8>, method: RequestMethod) -> bool {
 }
 
 /// Characters of an answer in log and status.
-const WORDS_CHARS_MAX: usize = 1000;
+const MESSAGE_CHARS_MAX: usize = 1000;
 /// A character takes at most four bytes.
-const WORDS_BYTES_MAX: usize = 4 * WORDS_CHARS_MAX;
+const MESSAGE_BYTES_MAX: usize = 4 * MESSAGE_CHARS_MAX;
 
 /// Longer answers are not read to their end, which costs the connection.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -597,15 +597,15 @@ pub async fn drain(
     discard(context, conn, answer);
 }
 
-/// Waits for the beginning of an answer's body, which [`answer_words`] needs. The answer can still be
+/// Waits for the beginning of an answer's body, which [`error_message`] needs. The answer can still be
 /// passed on afterwards.
-pub async fn await_words(
+pub async fn await_error_message(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
     conn: &mut UpstreamConn,
     answer: &AnswerHead,
 ) {
-    read_body(context, slot, conn, answer, WORDS_BYTES_MAX).await;
+    read_body(context, slot, conn, answer, MESSAGE_BYTES_MAX).await;
 }
 
 /// Reads behind the head until the body is complete, has `bytes_max` bytes, or is late.
@@ -620,8 +620,8 @@ async fn read_body(
     while body_end(&conn.reader.bytes, answer).is_none()
         && conn.reader.bytes.len() < answer.bytes + bytes_max
     {
-        let patience = ERROR_BODY_DEADLINE.min(context.remote_timeout(conn.destination));
-        let due = *due.get_or_insert_with(|| context.now().after(patience));
+        let timeout = ERROR_BODY_DEADLINE.min(context.remote_timeout(conn.destination));
+        let due = *due.get_or_insert_with(|| context.now().after(timeout));
         // A read that times out keeps its buffer, so it gets an empty one.
         let mut bytes = std::mem::take(&mut conn.reader.bytes);
         let read = read_more(conn, slot, due).await;
@@ -634,7 +634,7 @@ async fn read_body(
 }
 
 /// Returns the status and the beginning of the body in one line, as in "answers 400: out of order".
-pub fn answer_words(conn: &UpstreamConn, answer: &AnswerHead) -> String {
+pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     let remedy = if is_dropped_by_ha_tracker(conn, answer) { HA_TRACKER_REMEDY } else { "" };
     format!("answers {}: {}{remedy}", answer.status, answer_text(conn, answer))
 }
@@ -645,7 +645,7 @@ pub const ACCEPTED: u16 = 202;
 const HA_TRACKER_REMEDY: &str = " (the storage elects a replica itself, and has stored nothing of this one: name \
                                  its replica label, such as __replica__, in --replica-labels)";
 
-/// Returns the meaning of an answer to remote write, after [`await_words`].
+/// Returns the meaning of an answer to remote write, after [`await_error_message`].
 #[inline]
 pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
     match is_dropped_by_ha_tracker(conn, answer) {
@@ -673,8 +673,8 @@ pub fn log_answer(
     if write_status(conn, answer) == WriteStatus::Taken {
         log_taken(context, id);
     } else if history.refusals.on_refused(answer.status, context.now()) {
-        let words = answer_words(conn, answer);
-        context.log.warn(&format!("endpoint '{name}' refuses requests: it {words}"));
+        let message = error_message(conn, answer);
+        context.log.warn(&format!("endpoint '{name}' refuses requests: it {message}"));
     }
 }
 
@@ -703,8 +703,8 @@ pub(super) fn answer_text(conn: &UpstreamConn, answer: &AnswerHead) -> String {
 }
 
 fn in_one_line(body: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&body[..body.len().min(WORDS_BYTES_MAX)]);
-    let signs = text.trim().chars().take(WORDS_CHARS_MAX);
+    let text = String::from_utf8_lossy(&body[..body.len().min(MESSAGE_BYTES_MAX)]);
+    let signs = text.trim().chars().take(MESSAGE_CHARS_MAX);
     // An endpoint's text must not look like a log line of this program.
     signs.map(|sign| if sign.is_control() { ' ' } else { sign }).collect()
 }

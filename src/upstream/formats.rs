@@ -46,7 +46,7 @@ impl<'r> RequestFormats<'r> {
             to.context.counters.add_endpoint_answer(to.id.0, AnswerClass::of_status(204), None);
             return Ok(None);
         }
-        let refusal = &to.endpoint().history.version_2_refusal;
+        let refusal = &to.endpoint().history.version_2_unsupported;
         if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
             match self.send_version_1(to).await? {
                 // Another server has the address now.
@@ -82,7 +82,7 @@ impl<'r> RequestFormats<'r> {
         let sent = self.send_version_1(to).await;
         let Endpoint { name, history, .. } = to.endpoint();
         if (is_certain || matches!(sent, Ok(None)))
-            && history.version_2_refusal.begin(to.context.now())
+            && history.version_2_unsupported.begin(to.context.now())
         {
             let line = format!("endpoint '{name}' does not take remote write 2.0, and gets 1.0");
             to.context.log.info(&line);
@@ -110,7 +110,7 @@ impl<'r> RequestFormats<'r> {
         let (context, Endpoint { name, history, .. }) = (to.context, to.endpoint());
         let write = || self.request.in_snappy(context.decoded_bytes_max).ok();
         let in_snappy = || self.in_snappy.get_or_init(write).as_ref();
-        if history.zstd_refusal.is_on(context.now())
+        if history.zstd_unsupported.is_on(context.now())
             && let Some(in_snappy) = in_snappy()
         {
             return to.send_again(in_snappy, Counter::Reencoded).await;
@@ -125,7 +125,7 @@ impl<'r> RequestFormats<'r> {
         // A 400 may also have been about the samples. Then snappy changes nothing.
         let is_taken = sent.as_ref().is_ok_and(|(_, answer)| (200..300).contains(&answer.status));
         if (is_taken || answer.status == UNSUPPORTED_MEDIA_TYPE)
-            && history.zstd_refusal.begin(context.now())
+            && history.zstd_unsupported.begin(context.now())
         {
             context.log.info(&format!("endpoint '{name}' does not take zstd, and gets snappy"));
         }

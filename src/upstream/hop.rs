@@ -7,7 +7,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use crate::base::time::Millis;
-use crate::credentials::io::keeper::{CredentialKeeper, Lease};
+use crate::credentials::io::renewer::{CredentialRenewer, Lease};
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::upstream::conn::{Destination, EndpointId};
 use crate::upstream::endpoint::SendContext;
@@ -22,7 +22,7 @@ const FIRST_CREDENTIAL_MAX: Millis = Millis(2_000);
 pub(super) struct Hop<'h> {
     pub endpoint: EndpointId,
     pub to: Destination,
-    pub credentials: Option<&'h CredentialKeeper>,
+    pub credentials: Option<&'h CredentialRenewer>,
     /// The proxy that gets the request itself. A tunnel needs no other head.
     pub proxy: Option<&'h ForwardProxy>,
 }
@@ -36,7 +36,7 @@ pub async fn send(
     outgoing: &OutgoingRequest,
 ) -> SendResult {
     let endpoint = context.endpoints.of(id);
-    let to = Destination::Endpoint(id, endpoint.edition);
+    let to = Destination::Endpoint(id, endpoint.config_version);
     let hop = Hop {
         endpoint: id,
         to,
@@ -59,8 +59,8 @@ impl Hop<'_> {
         outgoing: &OutgoingRequest,
     ) -> SendResult {
         let lease = match self.credentials {
-            Some(keeper) => {
-                Some(lease_of(keeper, context, slot).await.ok_or(SendError::NoCredentials)?)
+            Some(renewer) => {
+                Some(lease_of(renewer, context, slot).await.ok_or(SendError::NoCredentials)?)
             }
             None => None,
         };
@@ -79,24 +79,24 @@ impl Hop<'_> {
             outgoing.with_other_head(self.proxy.map(|it| it.plain_head(&head)).unwrap_or(head));
         let (mut conn, answer) =
             exchange::send_to(context, slot, (self.to, self.endpoint), may_send, &outgoing).await?;
-        let trouble = &context.endpoints.of(self.endpoint).trouble;
+        let last_error = &context.endpoints.of(self.endpoint).last_error;
         // As a 4xx of the storage it would drop the data.
         if self.proxy.is_some() && answer.status == PROXY_AUTHENTICATION_REQUIRED {
             let error = SendError::Proxy(answer.status);
-            trouble.note(context.now(), || error.to_string());
+            last_error.note(context.now(), || error.to_string());
             return Err(error);
         }
-        if let Some(keeper) = self.credentials.filter(|_| answer.status < 300) {
-            keeper.on_taken(outgoing.head());
+        if let Some(renewer) = self.credentials.filter(|_| answer.status < 300) {
+            renewer.on_taken(outgoing.head());
         }
-        if let Some((keeper, lease)) = self.credentials.zip(lease).filter(|_| answer.status >= 400)
+        if let Some((renewer, lease)) = self.credentials.zip(lease).filter(|_| answer.status >= 400)
         {
-            exchange::await_words(context, slot, &mut conn, &answer).await;
+            exchange::await_error_message(context, slot, &mut conn, &answer).await;
             lease.credential.hide_in(&mut conn.reader.bytes[answer.bytes..]);
             if matches!(answer.status, 401 | 403)
-                && !keeper.is_denial_final(outgoing.head(), &lease, context.now())
+                && !renewer.is_denial_final(outgoing.head(), &lease, context.now())
             {
-                trouble.note(context.now(), || exchange::answer_words(&conn, &answer));
+                last_error.note(context.now(), || exchange::error_message(&conn, &answer));
                 exchange::log_answer(context, self.endpoint, &conn, &answer);
                 exchange::discard(context, conn, &answer);
                 return Err(SendError::NoCredentials);
@@ -107,13 +107,13 @@ impl Hop<'_> {
 }
 
 async fn lease_of(
-    keeper: &CredentialKeeper,
+    renewer: &CredentialRenewer,
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
 ) -> Option<Arc<Lease>> {
     let due = context.now().after(FIRST_CREDENTIAL_MAX);
-    while keeper.is_starting() && context.now() < due {
+    while renewer.is_starting() && context.now() < due {
         let _ = slot.within(context.now().after(Millis(10)), WaitKind::Busy, pending::<()>()).await;
     }
-    keeper.lease(context.now())
+    renewer.lease(context.now())
 }

@@ -74,7 +74,7 @@ pub struct Loss {
     /// Requests whose samples nobody has counted.
     pub requests: u64,
     /// The latest reason. It completes a sentence that begins with the endpoint's name, if there is one.
-    pub words: String,
+    pub message: String,
     pub examples: Vec<String>,
     /// The last time at which the stretch grew. `None`: a silence that lasts.
     pub noted: Option<UnixMillis>,
@@ -85,7 +85,7 @@ pub struct Loss {
 }
 
 impl Loss {
-    pub fn new(cause: LossCause, words: String, now: UnixMillis) -> Loss {
+    pub fn new(cause: LossCause, message: String, now: UnixMillis) -> Loss {
         let (group, endpoint, examples, samples, requests, node) = Default::default();
         let (from, to, noted, listed) = (now, now, Some(now), now);
         Loss {
@@ -96,7 +96,7 @@ impl Loss {
             to,
             samples,
             requests,
-            words,
+            message,
             examples,
             noted,
             listed,
@@ -108,7 +108,7 @@ impl Loss {
     pub fn to_json(&self) -> Value {
         let mut json = json!({
             "group": self.group, "cause": self.cause.name(), "endpoint": self.endpoint, "from": self.from.0,
-            "to": self.to.0, "samples": self.samples, "requests": self.requests, "words": self.words,
+            "to": self.to.0, "samples": self.samples, "requests": self.requests, "words": self.message,
             "examples": self.examples, "noted": self.noted.map(|noted| noted.0),
         });
         if self.listed != self.from {
@@ -131,7 +131,7 @@ impl Loss {
             to: time(&json["to"])?,
             samples: json["samples"].as_u64()?,
             requests: json["requests"].as_u64()?,
-            words: text(&json["words"])?,
+            message: text(&json["words"])?,
             examples: json["examples"].as_array()?.iter().filter_map(text).collect(),
             noted: time(&json["noted"]),
             listed: time(&json["listed"]).or(time(&json["from"]))?,
@@ -327,7 +327,7 @@ mod tests {
         let told: Vec<_> = all.iter().map(|it| (it.from.0, it.to.0, it.samples)).collect();
         assert_eq!(told, [(later, later, 10), (1, 4, 40), (1, 1, 10)]);
         assert_eq!(
-            (&all[1].words[..], &all[1].examples.join(" ")[..]),
+            (&all[1].message[..], &all[1].examples.join(" ")[..]),
             ("answers 400: 4", "up1 up2 up3")
         );
     }

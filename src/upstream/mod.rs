@@ -14,6 +14,7 @@
 pub mod conn;
 pub mod delivery;
 pub mod endpoint;
+pub mod error_streak;
 pub mod exchange;
 pub mod formats;
 pub mod hop;
@@ -23,6 +24,5 @@ pub mod recipient;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;
-pub mod refusal_streak;
 pub mod waiting;
 pub mod way_out;

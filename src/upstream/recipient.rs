@@ -56,35 +56,35 @@ impl Recipient<'_> {
         self,
         request: &WriteRequest,
         place: WaitingPlace,
-        words: String,
+        message: String,
         retry_after: Option<Millis>,
     ) {
         let (now, since) = (self.context.now(), self.context.clock.unix_now());
         let Endpoint { history, remote_timeout, .. } = self.endpoint();
-        let waiting = Waiting { place, source: request.source(), requests: 1, since, words };
+        let waiting = Waiting { place, source: request.source(), requests: 1, since, message };
         let next_answer = now.after(retry_after.unwrap_or_default()).after(*remote_timeout);
         history.waiting.on_failed(request.digest(), waiting, next_answer, now);
     }
 
     /// Lists the samples of a request as lost.
     #[cold]
-    pub fn on_lost(self, request: &WriteRequest, cause: LossCause, words: String) {
-        let loss = self.loss_in(request, cause, words);
+    pub fn on_lost(self, request: &WriteRequest, cause: LossCause, message: String) {
+        let loss = self.loss_in(request, cause, message);
         self.context.losses.add(loss.of_request(request, self.context.decoded_bytes_max));
     }
 
     /// The endpoint has answered 429 to samples that go on waiting in a ledger.
     #[cold]
-    pub fn on_throttling(self, request: &WriteRequest, words: String) {
-        self.context.losses.on_throttling(self.loss_in(request, LossCause::Throttled, words));
+    pub fn on_throttling(self, request: &WriteRequest, message: String) {
+        self.context.losses.on_throttling(self.loss_in(request, LossCause::Throttled, message));
     }
 
     /// Returns an empty loss of a request's group at this endpoint.
-    pub(super) fn loss_in(self, request: &WriteRequest, cause: LossCause, words: String) -> Loss {
+    pub(super) fn loss_in(self, request: &WriteRequest, cause: LossCause, message: String) -> Loss {
         Loss {
             group: self.context.sources.group_of(request.source()),
             endpoint: Some(self.endpoint().name.clone()),
-            ..Loss::new(cause, words, self.context.clock.unix_now())
+            ..Loss::new(cause, message, self.context.clock.unix_now())
         }
     }
 

@@ -49,7 +49,7 @@ pub enum Rejection {
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Rejection::ByEndpoint(words) => f.write_str(words),
+            Rejection::ByEndpoint(message) => f.write_str(message),
             Rejection::Unsendable(error) => error.fmt(f),
         }
     }
@@ -60,8 +60,8 @@ impl fmt::Display for Rejection {
 pub struct FailedTry {
     /// `None`: there was no answer.
     pub status: Option<WriteStatus>,
-    /// See [`Delivery::words`].
-    pub words: String,
+    /// See [`Delivery::message`].
+    pub message: String,
     pub retry_after: Option<Millis>,
 }
 
@@ -87,7 +87,7 @@ impl Redelivery {
             };
             self.losses.invalid_samples += delivery.invalid_samples;
             let (mut failed, status) = (None, delivery.status());
-            let rejection = || Rejection::ByEndpoint(delivery.words());
+            let rejection = || Rejection::ByEndpoint(delivery.message());
             match (status, &delivery.result) {
                 (Some(WriteStatus::Taken), _) => self.too_large_alone = 0,
                 (Some(WriteStatus::TooLarge), _) => match self.halves(&piece, bytes_max) {
@@ -108,8 +108,8 @@ impl Redelivery {
                     Some(WriteStatus::Denied | WriteStatus::Throttled | WriteStatus::Failed) | None,
                     _,
                 ) => {
-                    let (words, retry_after) = (delivery.words(), delivery.retry_after(to));
-                    failed = Some(FailedTry { status, words, retry_after });
+                    let (message, retry_after) = (delivery.message(), delivery.retry_after(to));
+                    failed = Some(FailedTry { status, message, retry_after });
                     self.pieces.push(piece);
                 }
             }
@@ -137,14 +137,14 @@ impl Redelivery {
     ) -> Result<Losses, FailedTry> {
         loop {
             match self.try_once(to).await {
-                Err(FailedTry { status: Some(WriteStatus::Throttled), words, .. })
-                    if names_series_limit(&words) =>
+                Err(FailedTry { status: Some(WriteStatus::Throttled), message, .. })
+                    if names_series_limit(&message) =>
                 {
                     let piece = self.pieces.pop().expect("a failed try leaves its piece");
                     self.on_rejected(
                         &piece,
                         LossCause::Throttled,
-                        Rejection::ByEndpoint(words),
+                        Rejection::ByEndpoint(message),
                         to,
                     );
                 }
@@ -154,12 +154,12 @@ impl Redelivery {
     }
 
     /// Gives up what is left, as if the endpoint had rejected it with these words.
-    pub fn give_up(mut self, words: &str, to: Recipient<'_>) -> Losses {
+    pub fn give_up(mut self, message: &str, to: Recipient<'_>) -> Losses {
         while let Some(piece) = self.pieces.pop() {
             self.on_rejected(
                 &piece,
                 LossCause::Denied,
-                Rejection::ByEndpoint(words.to_owned()),
+                Rejection::ByEndpoint(message.to_owned()),
                 to,
             );
         }

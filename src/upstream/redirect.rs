@@ -11,7 +11,7 @@ use crate::runtime::clock::{DeadlineSlot, WaitKind};
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn};
 use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{
-    self, OutgoingRequest, SendError, SendResult, answer_words, await_words,
+    self, OutgoingRequest, SendError, SendResult, await_error_message, error_message,
 };
 use crate::upstream::hop::{Hop, send};
 use crate::upstream::redirect_servers::RedirectServer;
@@ -37,11 +37,11 @@ pub async fn send_write(
         (conn, answer) = Box::pin(followed).await?;
     }
     if answer.status >= 400 || answer.status == exchange::ACCEPTED {
-        Box::pin(await_words(context, slot, &mut conn, &answer)).await;
+        Box::pin(await_error_message(context, slot, &mut conn, &answer)).await;
     }
     if exchange::write_status(&conn, &answer) != WriteStatus::Taken {
-        let trouble = &context.endpoints.of(endpoint).trouble;
-        trouble.note(context.now(), || answer_words(&conn, &answer));
+        let last_error = &context.endpoints.of(endpoint).last_error;
+        last_error.note(context.now(), || error_message(&conn, &answer));
     }
     Ok((conn, answer))
 }
@@ -61,7 +61,7 @@ async fn follow(
     let give_up = |status: u16, location: Option<&str>, why: &str| {
         let to = location.map_or(String::new(), |it| format!(" to {}", redacted(it)));
         let text = format!("redirects{to} ({status}), which is not followed: {why}");
-        endpoint.trouble.note(context.now(), || text.clone());
+        endpoint.last_error.note(context.now(), || text.clone());
         if context.pool.note_result(id, true, None) {
             context.log.warn(&format!("endpoint '{name}' {text}"));
         }
@@ -108,14 +108,14 @@ async fn follow(
         if !may_send() {
             return Err(SendError::NotLeading);
         }
-        let to = Destination::Redirected(id, endpoint.edition, server.number);
+        let to = Destination::Redirected(id, endpoint.config_version, server.number);
         let outgoing = outgoing.with_other_head(redirected_head(head, &url, credentials));
         let credentials =
             endpoint.credentials.as_ref().filter(|_| credentials == Credentials::Kept);
         let hop = Hop { endpoint: id, to, credentials, proxy: server.way_out.plain_proxy() };
         (conn, answer) = hop.send(context, slot, &may_send, &outgoing).await?;
         if answer.status < 300 {
-            endpoint.trouble.note(context.now(), advice);
+            endpoint.last_error.note(context.now(), advice);
         }
         if !(300..=399).contains(&answer.status) {
             return Ok((conn, answer));

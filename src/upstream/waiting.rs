@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::limits::{TROUBLE_SHOWN, WAITING_REQUESTS_MAX};
+use crate::base::limits::{ERROR_SHOWN_FOR, WAITING_REQUESTS_MAX};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::runtime::copy_on_write::CopyOnWrite;
@@ -17,7 +17,7 @@ pub struct Waiting {
     /// The first failed try; of requests that are set aside, the arrival of the oldest.
     pub since: UnixMillis,
     /// The end of the last try, as in "answers 503: no ingester".
-    pub words: String,
+    pub message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +60,7 @@ struct FailedRequest {
 impl WaitingRequests {
     /// A try has failed. The next one has ended by `next_answer`, but for its backoff.
     pub fn on_failed(&self, digest: u128, waiting: Waiting, next_answer: Millis, now: Millis) {
-        let forgotten_at = next_answer.after(TROUBLE_SHOWN);
+        let forgotten_at = next_answer.after(ERROR_SHOWN_FOR);
         self.0.update(|all| {
             all.retain(|it| now < it.forgotten_at);
             let place = all.iter().position(|it| it.digest == digest);
@@ -102,7 +102,7 @@ mod tests {
         let fail = |digest, now: u64| {
             let (place, source, since) =
                 (WaitingPlace::Source, SourceKey(1), UnixMillis(now as i64));
-            let waiting = Waiting { place, source, requests: 1, since, words: String::new() };
+            let waiting = Waiting { place, source, requests: 1, since, message: String::new() };
             all.on_failed(digest, waiting, Millis(now), Millis(now));
         };
         let shown = |now| -> Vec<(u64, i64)> {
@@ -112,6 +112,6 @@ mod tests {
         assert_eq!(shown(300), [(2, 100)]);
         all.on_ended(|| 1, || Millis(400));
         assert_eq!(shown(400), [(1, 200)]);
-        assert_eq!(shown(200 + TROUBLE_SHOWN.0), []);
+        assert_eq!(shown(200 + ERROR_SHOWN_FOR.0), []);
     }
 }

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, LIGHT, LOST, Pair, VACANT};
-use crate::prometheus::{Batches, Edition, Setup};
+use crate::prometheus::{Batches, ConfigVersion, Setup};
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 
@@ -33,14 +33,14 @@ pub fn fail_over(mut pair: Pair, silence_max: Duration) -> Pair {
 
 #[test]
 fn after_kill_9_of_the_promoted_one_nothing_is_missing_and_no_series_overlaps() {
-    let setups = Pair::setups([Edition::Old, Edition::Old]);
+    let setups = Pair::setups([ConfigVersion::Old, ConfigVersion::Old]);
     kill_promoted("kill-9", Kind::OldVictoria, setups, &[]);
 }
 
 #[test]
 fn on_epoll_and_with_batches_as_they_come_nothing_is_missing_either() {
     // The dead replica had not sent its last seconds yet, and the other one has them.
-    let setups = Pair::setups([Edition::Old, Edition::Old])
+    let setups = Pair::setups([ConfigVersion::Old, ConfigVersion::Old])
         .map(|setup| Setup { batches: Batches::Default, ..setup });
     kill_promoted("kill-9-epoll", Kind::OldVictoria, setups, &["--driver", "epoll"]);
 }

@@ -31,8 +31,8 @@ const fn job(name: &'static str, scene: Scene, scrape_seconds: i64, targets: usi
 }
 
 const CALM: [Job; 3] = [
-    job("calm", Scene::Calm, 1, 6),
-    job("calm-slow", Scene::Calm, 5, 6),
+    job("calm", Scene::FastPath, 1, 6),
+    job("calm-slow", Scene::FastPath, 5, 6),
     job("down", Scene::DownForBoth, 2, 2),
 ];
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::prometheus::{Batches, Edition, Prometheus, Setup};
+use crate::prometheus::{Batches, ConfigVersion, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, arrived};
 use crate::storage::Storage;
 use crate::target::now_ms;
@@ -54,7 +54,7 @@ pub struct Pair {
 
 impl Pair {
     /// Settings of a pair in which both send at every scrape, and one is heavier.
-    pub fn setups(editions: [Edition; 2]) -> [Setup; 2] {
+    pub fn setups(editions: [ConfigVersion; 2]) -> [Setup; 2] {
         let setup = |replica, parameters, edition| Setup {
             edition,
             shards: 4,

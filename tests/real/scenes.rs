@@ -23,7 +23,7 @@ pub const BUCKET_BOUNDS: [&str; 3] = ["0.1", "0.5", "+Inf"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Scene {
-    Calm,
+    FastPath,
     /// One scrape in ten fails, for each replica by itself.
     Flaky,
     /// Each replica cannot reach another third of the targets for 20 s.

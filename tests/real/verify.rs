@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use crate::http;
 use crate::pair::{EXPIRY, HEARD, HEAVY, LIGHT, Pair};
 use crate::program::fresh_dir;
-use crate::prometheus::{Edition, Prometheus, Setup};
+use crate::prometheus::{ConfigVersion, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, arrived};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
 
 /// The promoted replica is killed, and comes back with its data as a standby. Returns the time until which all is stored.
-fn after_a_failover(name: &'static str, kind: Kind, editions: [Edition; 2]) -> (Pair, i64) {
+fn after_a_failover(name: &'static str, kind: Kind, editions: [ConfigVersion; 2]) -> (Pair, i64) {
     let [heavy, light] = Pair::setups(editions);
     let setups = [(heavy, "a"), (light, "b")].map(|(setup, replica_label)| Setup {
         parameters: "",
@@ -47,14 +47,21 @@ fn up_of(replica: &Prometheus) -> (Value, Vec<i64>) {
 
 #[test]
 fn it_finds_nothing_in_a_prometheus_after_a_failover() {
-    after_a_failover("verify-prometheus", Kind::Prometheus, [Edition::New, Edition::Old]);
+    after_a_failover(
+        "verify-prometheus",
+        Kind::Prometheus,
+        [ConfigVersion::New, ConfigVersion::Old],
+    );
 }
 
 #[test]
 fn it_finds_nothing_in_victoria_metrics_after_a_failover_but_a_hole_a_doubled_round_and_a_foreign_sample()
  {
-    let (pair, to_ms) =
-        after_a_failover("verify-victoria", Kind::NewVictoria, [Edition::Old, Edition::New]);
+    let (pair, to_ms) = after_a_failover(
+        "verify-victoria",
+        Kind::NewVictoria,
+        [ConfigVersion::Old, ConfigVersion::New],
+    );
     let ((metric, heavy), (_, light)) = (up_of(pair.replica(HEAVY)), up_of(pair.replica(LIGHT)));
     // The standby's times, and the other's before it began. The faults lie where both ran.
     let mut times: Vec<i64> = heavy

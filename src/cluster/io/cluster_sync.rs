@@ -22,7 +22,7 @@ use crate::election::progress::GroupProgress;
 use crate::election::source::{GroupName, Payload};
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::SharedThreadSettings;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::registry::LedgerRegistry;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -42,7 +42,7 @@ pub struct ClusterSync {
     pub groups: Arc<GroupRegistry>,
     pub mode: ClusterMode,
     pub thread_settings: SharedThreadSettings,
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerRegistry>,
     /// Cores that wake up after a change.
     pub cores: Vec<Arc<CoreWaker>>,
     pub clock: Clock,
@@ -146,7 +146,7 @@ impl ClusterSync {
                 let inheritance = self.inherit(&group, now);
                 if !was_ours && status.is_some() {
                     let told = member.leadership();
-                    group.set_progress(told.progress(name).map(GroupProgress::told_late));
+                    group.set_progress(told.progress(name).map(GroupProgress::announced_late));
                     self.restore_seats(&group, told.seats(name), &inheritance, led_last, now);
                     inheritance.restore(&group);
                 }
@@ -264,7 +264,7 @@ impl ClusterSync {
         if let Some(low) = low {
             // A slow scrape bears the time of its begin.
             let low = low.min(self.clock.unix_now());
-            group.marks.inherited_floor.raise(low.before(LOW_MARK_SLACK));
+            group.marks.inherited_tracked_since.raise(low.before(LOW_MARK_SLACK));
         }
     }
 
@@ -499,7 +499,7 @@ mod tests {
             groups: context.groups.clone(),
             mode,
             thread_settings: context.settings.clone(),
-            ledgers: Arc::new(Ledgers::new(context)),
+            ledgers: Arc::new(LedgerRegistry::new(context)),
             cores: Vec::new(),
             clock: Clock::start(),
             log: Log::start(Level::Error, Format::Text).expect("a thread"),
@@ -582,8 +582,12 @@ mod tests {
             }
         }
         assert!(moved.is_in(seat.id) && moved.is_placed());
-        let held_floor = |group: &GroupState| group.marks.inherited_floor.time();
-        assert_eq!(held_floor(&group), UnixMillis::MIN, "nobody else has delivered anything");
+        let held_tracked_since = |group: &GroupState| group.marks.inherited_tracked_since.time();
+        assert_eq!(
+            held_tracked_since(&group),
+            UnixMillis::MIN,
+            "nobody else has delivered anything"
+        );
         let relay = NodeRole::Relay(other.address);
         let led_elsewhere = GroupLeader::OtherNode(other.address);
         assert_eq!(on_led(&mut sync, led_elsewhere, other), [relay; 2]);
@@ -593,7 +597,7 @@ mod tests {
         sync.sync_groups(&mut alone(ClusterMode::Relay).0, Millis(2000));
         assert!(moved.is_in(group.id));
         on_led(&mut sync, GroupLeader::ThisNode, other);
-        assert!(held_floor(&group) > UnixMillis::MIN);
+        assert!(held_tracked_since(&group) > UnixMillis::MIN);
     }
 
     #[test]
@@ -636,7 +640,7 @@ mod tests {
         let message = ClusterMessage::GroupStatuses(vec![status]).encode();
         member.on_datagram(Stamp { process: 1, sequence: 1 }, &message, Millis(1)).expect("good");
         sync.release_covered(&member);
-        assert_eq!(group.marks.inherited_floor.time(), low.before(LOW_MARK_SLACK));
+        assert_eq!(group.marks.inherited_tracked_since.time(), low.before(LOW_MARK_SLACK));
     }
 
     #[test]

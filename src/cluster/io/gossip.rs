@@ -238,12 +238,12 @@ fn update_peers(member: &mut ClusterMember, peers: &[ResolvedAddresses]) {
 }
 
 impl GossipSocket {
-    /// Waits for a datagram, at most for `patience`.
-    fn wait(&self, patience: Millis) {
-        let patience = Duration::from(patience);
+    /// Waits for a datagram, at most for `timeout`.
+    fn wait(&self, timeout: Millis) {
+        let timeout = Duration::from(timeout);
         let timeout = Timespec {
-            tv_sec: i64::try_from(patience.as_secs()).unwrap_or(0),
-            tv_nsec: i64::from(patience.subsec_nanos()),
+            tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(0),
+            tv_nsec: i64::from(timeout.subsec_nanos()),
         };
         let mut fds = [PollFd::new(&self.socket, PollFlags::IN)];
         // A signal ends the wait early, which does no harm.

@@ -1,7 +1,7 @@
 //! Gives groups to other nodes, at a planned stop or for an operator.
 //!
 //! 1. The group stands still: its requests wait, and nothing more is sent.
-//! 2. Its home core [transfers](crate::ledger::io::request_ledger::transfer) the ledger to the next node.
+//! 2. Its home core [transfers](crate::ledger::io::driver::transfer) the ledger to the next node.
 //! 3. That node is offered the lead. If it refuses either, the node after it is tried.
 //!
 //! Going on during the transfer would spare the senders a short pause, but every later change would have to follow.
@@ -16,7 +16,7 @@ use crate::cluster::member::ClusterMember;
 use crate::cluster::node::Node;
 use crate::election::group_state::{GroupState, LeadTransfer};
 use crate::election::source::GroupName;
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::registry::LedgerRegistry;
 
 #[derive(Debug, Default)]
 pub struct LeadTransfers {
@@ -67,7 +67,7 @@ impl LeadTransfers {
         member.leadership().has_left() || now.since(since) >= LEAVE_MAX
     }
 
-    pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &Ledgers, now: Millis) {
+    pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &LedgerRegistry, now: Millis) {
         if let Some(Leaving::TransfersSince(since)) = self.leaving {
             ledgers.context.groups.set_leaving();
             member.leadership().own_groups().for_each(|group| self.request(group.clone(), since));
@@ -106,7 +106,7 @@ impl Move {
         &mut self,
         (name, group): (&GroupName, Option<&Arc<GroupState>>),
         member: &mut ClusterMember,
-        ledgers: &Ledgers,
+        ledgers: &LedgerRegistry,
         now: Millis,
     ) {
         let is_late = now.since(self.began) >= TRANSFER_MAX;
@@ -137,7 +137,7 @@ impl Move {
         &mut self,
         (name, group): (&GroupName, Option<&Arc<GroupState>>),
         member: &mut ClusterMember,
-        ledgers: &Ledgers,
+        ledgers: &LedgerRegistry,
         now: Millis,
     ) {
         let mut nodes = member.leadership().candidates(GroupKey::of(name));
@@ -169,7 +169,7 @@ impl Move {
         self.stage = Stage::OfferedUntil(to, until);
     }
 
-    fn give_up(&mut self, name: &GroupName, ledgers: &Ledgers) {
+    fn give_up(&mut self, name: &GroupName, ledgers: &LedgerRegistry) {
         self.stage = Stage::GivenUp;
         if let Some(why) = &self.failure {
             let group = String::from_utf8_lossy(&name.group);

@@ -8,12 +8,12 @@ use crate::base::limits::{GROUP_STATUS_EXPIRY, SENDER_BATCH_WAIT_MAX, UNCONFIRME
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::cluster::member::ClusterMember;
-use crate::cluster::message::source_key;
 use crate::cluster::node::Node;
+use crate::election::codec::source_key;
 use crate::election::group_view::NodeRole;
 use crate::election::mirror_state::Reach;
 use crate::election::source::{Payload, SourceId};
-use crate::ledger::io::shared_ledger::Ledgers;
+use crate::ledger::io::registry::LedgerRegistry;
 
 #[derive(Debug, Default)]
 pub struct MirrorWatch {
@@ -32,7 +32,7 @@ impl MirrorWatch {
     }
 
     /// Reports the sources of this node's groups, and judges those of the others. To be called once a second.
-    pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &Ledgers, now: Millis) {
+    pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &LedgerRegistry, now: Millis) {
         self.heard_elsewhere.retain(|_, (_, reported)| now.since(*reported) < GROUP_STATUS_EXPIRY);
         let (before, mut heard_here) = (std::mem::take(&mut self.unconfirmed), Vec::new());
         for seat in ledgers.context.groups.all().values() {

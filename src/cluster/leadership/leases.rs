@@ -1,7 +1,7 @@
 //! Leases in the choice of a leader: asking for them, making way for another node, and leading
 //! without one.
 
-use crate::base::limits::{CLAIM_PATIENCE, LEASE, LEASE_OVERDUE};
+use crate::base::limits::{CLAIM_TIMEOUT, LEASE, LEASE_OVERDUE};
 use crate::base::time::Millis;
 use crate::cluster::group_status::{GroupKey, GroupLeader, GroupStatus, Term};
 use crate::cluster::leadership::{KnownGroup, Leadership, LeadershipEffect};
@@ -44,7 +44,7 @@ impl Leadership {
             group.claiming_since = None;
             // Promises that could not be given back end by themselves. Then another node has some
             // time to ask.
-            group.yields_until = now.after(LEASE).after(CLAIM_PATIENCE);
+            group.yields_until = now.after(LEASE).after(CLAIM_TIMEOUT);
             *key
         });
         given_up.collect()
@@ -96,11 +96,11 @@ impl Leadership {
         let Some(group) = self.groups.get_mut(&key) else { return };
         let since = *group.unleased_since.get_or_insert(now);
         let unleased_for = now.since(since);
-        if unleased_for >= CLAIM_PATIENCE.times(3) {
+        if unleased_for >= CLAIM_TIMEOUT.times(3) {
             // The other node seems to get no lease either: this one tries again.
             (group.offered_to, group.unleased_since) = (None, Some(now));
         }
-        match group.unleased_since == Some(since) && unleased_for >= CLAIM_PATIENCE {
+        match group.unleased_since == Some(since) && unleased_for >= CLAIM_TIMEOUT {
             true => self.offer_lead(key, now),
             false => self.report_leader(key, GroupLeader::Nobody),
         }

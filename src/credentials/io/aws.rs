@@ -213,7 +213,7 @@ impl Chain<'_> {
                 Ok(token) => Ok(token),
                 Err(fault) if is("ec2_metadata_v1_disabled", "true") => return Err(fault),
                 // The first version of the service has no tokens, and a container may be a hop too far for one.
-                Err(fault) => Err(format!(", after {}", fault.words)),
+                Err(fault) => Err(format!(", after {}", fault.message)),
             };
         let header = token.as_deref().ok().map(|token| ("X-Aws-Ec2-Metadata-Token", token));
         let (url, headers) =
@@ -221,7 +221,7 @@ impl Chain<'_> {
         let role = self.client.ask(&Question { url, headers, ..local() }, text);
         let before = token.as_ref().err().map_or("", String::as_str);
         let role = role.map_err(|fault| {
-            format!("no keys are set up, and the instance's service {}{before}", fault.words)
+            format!("no keys are set up, and the instance's service {}{before}", fault.message)
         })?;
         let question = Question { url: &format!("{url}{role}"), headers, ..local() };
         Ok(Issued { outlives_its_end: true, ..self.client.ask(&question, issued::aws_keys)? })

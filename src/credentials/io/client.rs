@@ -28,7 +28,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// As in Go's client for OAuth 2.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Enough for the longest explanations of Azure.
-const WORDS_BYTES_MAX: usize = 600;
+const MESSAGE_BYTES_MAX: usize = 600;
 const USER_AGENT: &str = concat!("highlander/", env!("CARGO_PKG_VERSION"));
 
 pub struct IssuerClient {
@@ -60,12 +60,12 @@ struct Answer {
 pub struct IssuerFault {
     /// `None`: there was no answer.
     pub status: Option<u16>,
-    pub words: String,
+    pub message: String,
 }
 
 impl<T: Into<String>> From<T> for IssuerFault {
-    fn from(words: T) -> IssuerFault {
-        IssuerFault { status: None, words: words.into() }
+    fn from(message: T) -> IssuerFault {
+        IssuerFault { status: None, message: message.into() }
     }
 }
 
@@ -76,13 +76,13 @@ impl IssuerClient {
         question: &Question<'_>,
         read: impl FnOnce(&str, UnixMillis) -> Result<T, &'static str>,
     ) -> Result<T, IssuerFault> {
-        let fault = |status, words: &str| IssuerFault {
+        let fault = |status, message: &str| IssuerFault {
             status,
-            words: format!("{} {words}", redacted(question.url)),
+            message: format!("{} {message}", redacted(question.url)),
         };
         let url = Url::parse(question.url).map_err(|it| fault(None, &it.to_string()))?;
         let (status, mut body) =
-            self.follow(question, url).map_err(|it| fault(None, &words_of(&it)))?;
+            self.follow(question, url).map_err(|it| fault(None, &message_of(&it)))?;
         if (200..300).contains(&status) {
             return read(&String::from_utf8_lossy(&body), unix_now())
                 .map_err(|it| fault(Some(status), it));
@@ -95,7 +95,7 @@ impl IssuerClient {
         let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
         Err(fault(
             Some(status),
-            &format!("answers {status}: {}", plain(&shortened(&text, WORDS_BYTES_MAX))),
+            &format!("answers {status}: {}", plain(&shortened(&text, MESSAGE_BYTES_MAX))),
         ))
     }
 
@@ -280,7 +280,7 @@ fn whole_answer(
     Some(body.map(|body| Answer { status: head.status, location, body }))
 }
 
-fn words_of(error: &io::Error) -> String {
+fn message_of(error: &io::Error) -> String {
     match (error.get_ref().and_then(|it| it.downcast_ref()), error.kind()) {
         (Some(tls), _) => format!("fails: {}", TlsFault::of(tls, true).describe("the issuer")),
         (None, io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) => {

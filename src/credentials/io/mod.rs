@@ -3,5 +3,5 @@
 mod aws;
 mod azure;
 mod client;
-pub mod keeper;
 mod oauth2;
+pub mod renewer;

@@ -86,12 +86,13 @@ impl Inheritance {
                 && sources.all.iter().any(|it| it.id == source.id)
         });
         // An earlier release has a floor for each seat, and the ledger one for all.
-        let floor_of = |number| {
+        let tracked_since_of = |number| {
             let own = self.0.iter().filter(|(_, told)| told.seat_number() == number);
-            own.map(|(_, told)| told.summary.floor).max()
+            own.map(|(_, told)| told.summary.tracked_since).max()
         };
-        let floor = self.0.iter().filter_map(|(_, told)| floor_of(told.seat_number())).min();
-        seat.marks.inherited_floor.raise(floor.unwrap_or(UnixMillis::MIN));
+        let tracked_since =
+            self.0.iter().filter_map(|(_, told)| tracked_since_of(told.seat_number())).min();
+        seat.marks.inherited_tracked_since.raise(tracked_since.unwrap_or(UnixMillis::MIN));
         let summaries = of_seat.filter_map(|(_, it)| Some((it.time, it.summary.seat.as_ref()?)));
         let Some((_, newest)) = summaries.max_by_key(|(time, it)| (*time, it.epoch)) else {
             return PriorLead::Known(Epoch::FIRST, None);

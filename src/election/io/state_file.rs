@@ -41,7 +41,7 @@ pub struct PromotedSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataSummary {
     /// The largest jump of the timestamps that is no hole, rounded up to a power of two.
-    pub step_max: Millis,
+    pub interval_max: Millis,
     /// Number of the group's sources.
     pub sources: usize,
 }
@@ -80,8 +80,8 @@ impl StateFile {
     /// How far the data of each group had come.
     pub fn progress(&self) -> impl Iterator<Item = (&GroupName, GroupProgress)> {
         self.written.iter().filter_map(|(group, promoted)| {
-            let DataSummary { step_max, sources } = promoted.data?;
-            Some((group, GroupProgress { newest: self.newest?, step_max, sources }))
+            let DataSummary { interval_max, sources } = promoted.data?;
+            Some((group, GroupProgress { newest: self.newest?, interval_max, sources }))
         })
     }
 
@@ -192,9 +192,9 @@ impl StateFileThread {
 }
 
 fn summary_of(group: &GroupState) -> Option<DataSummary> {
-    let step_max = group.progress()?.step_max;
-    let step_max = Millis(step_max.0.checked_next_power_of_two()?);
-    Some(DataSummary { step_max, sources: group.sources().all.len() })
+    let interval_max = group.progress()?.interval_max;
+    let interval_max = Millis(interval_max.0.checked_next_power_of_two()?);
+    Some(DataSummary { interval_max, sources: group.sources().all.len() })
 }
 
 fn format_file(promoted: &PromotedSources) -> String {
@@ -209,7 +209,7 @@ fn format_file(promoted: &PromotedSources) -> String {
             SourceName::Connection(..) => continue,
         };
         // Earlier releases read no further than to the source.
-        let data = data.map(|it| format!("\t{}\t{}", it.step_max.0, it.sources));
+        let data = data.map(|it| format!("\t{}\t{}", it.interval_max.0, it.sources));
         text.push_str(&format!("{tenant}\t{group}\t{source}{}\n", data.unwrap_or_default()));
     }
     text
@@ -240,8 +240,8 @@ fn parse_line(line: &str) -> Option<(GroupName, PromotedSource)> {
         _ => return None,
     };
     let data = match (fields.next(), fields.next()) {
-        (Some(step_max), Some(sources)) => Some(DataSummary {
-            step_max: Millis(step_max.parse().ok()?),
+        (Some(interval_max), Some(sources)) => Some(DataSummary {
+            interval_max: Millis(interval_max.parse().ok()?),
             sources: sources.parse().ok()?,
         }),
         _ => None,
@@ -260,7 +260,7 @@ mod tests {
         let mut insert = |tenant: &[u8], name, data| {
             promoted.insert(group(tenant), PromotedSource { name, data });
         };
-        let data = Some(DataSummary { step_max: Millis(2048), sources: 3 });
+        let data = Some(DataSummary { interval_max: Millis(2048), sources: 3 });
         insert(b"", SourceName::Named((*b"a\tb\n\xff%").into()), data);
         let ip = IpAddr::from([10, 0, 0, 7]);
         insert(b"t\n", SourceName::Address(ip, Weight(50)), None);

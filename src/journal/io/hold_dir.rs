@@ -161,7 +161,7 @@ impl<D: Disk> HoldDir<D> {
     }
 
     /// Deletes a file that nobody needs any more: one at a time, for that may take milliseconds.
-    pub fn on_beat(&mut self) -> Result<(), HoldDirFault> {
+    pub fn on_tick_100ms(&mut self) -> Result<(), HoldDirFault> {
         self.use_disk(|dir| {
             let Some(oldest) = dir.segments.front() else { return dir.remove_spare() };
             if dir.needed_bytes(oldest) == 0 {

@@ -43,14 +43,14 @@ impl Process {
         let (seat, source) =
             self.groups.attach(&group, &name, Weight(0), address).expect("there is room");
         source.on_placed();
-        for mark in [&seat.marks.inherited_floor, &seat.marks.held_since] {
+        for mark in [&seat.marks.inherited_tracked_since, &seat.marks.held_since] {
             mark.raise(UnixMillis(delivered));
         }
         let request = WriteRequest::new(vec![7; 1000], 0, Protocol::V1);
         let mut record =
             record_of(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
         let dir = &mut self.opened.dirs[0];
-        dir.on_beat()?;
+        dir.on_tick_100ms()?;
         dir.append(&mut record, &seat)
     }
 }

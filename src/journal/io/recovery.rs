@@ -19,7 +19,7 @@ use crate::journal::io::hold_dir::{
 };
 use crate::journal::io::summaries::{inherited_of, take_in};
 use crate::journal::record::{END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD};
-use crate::ledger::io::request_ledger::inherited::Inherited;
+use crate::ledger::io::driver::inherited::Inherited;
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
@@ -98,7 +98,7 @@ struct FoundRecords {
     segments: VecDeque<HoldSegment>,
     records: Vec<FoundRecord>,
     /// The highest floor of each seat, by its number.
-    floors: BTreeMap<(GroupName, Option<u16>), UnixMillis>,
+    tracked_since_by_group: BTreeMap<(GroupName, Option<u16>), UnixMillis>,
     /// One try of each sent request is enough.
     sent: BTreeSet<(SourceKey, u64)>,
     sent_bytes: usize,
@@ -150,10 +150,11 @@ impl FoundRecords {
         let Record { sequence, time, source, content } = record;
         self.last_sequence = self.last_sequence.max(sequence);
         let seat = source.summary.seat.as_ref();
-        let floor = self.floors.entry((source.group.clone(), seat.map(|seat| seat.number)));
-        let floor = floor.or_insert(UnixMillis::MIN);
-        *floor = source.summary.floor.max(*floor);
-        let is_old = time < *floor;
+        let tracked_since =
+            self.tracked_since_by_group.entry((source.group.clone(), seat.map(|seat| seat.number)));
+        let tracked_since = tracked_since.or_insert(UnixMillis::MIN);
+        *tracked_since = source.summary.tracked_since.max(*tracked_since);
+        let is_old = time < *tracked_since;
         let is_needed = match content.kind {
             RecordKind::Held | RecordKind::HeldWithLabels => {
                 !is_old || seat.is_some_and(|seat| !seat.is_placed)

@@ -10,7 +10,7 @@ use crate::election::seats::seat_number;
 use crate::election::source::SourceName;
 use crate::election::source_state::SourceState;
 use crate::journal::record::{Record, RecordContent, RecordKind, RecordSource};
-use crate::ledger::io::request_ledger::inherited::Inherited;
+use crate::ledger::io::driver::inherited::Inherited;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -32,7 +32,7 @@ pub fn record_of<'r>(
             clock_offset_ms: source.clock_offset_ms(),
             newest_sample: source.newest_sample(),
             whole_since: UnixMillis::MIN,
-            floor: seat.marks.delivered_before(),
+            tracked_since: seat.marks.delivered_before(),
             seat: seat_summary(seat, source),
         },
     };

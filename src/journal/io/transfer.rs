@@ -1,4 +1,4 @@
-//! Writes a batch of a [transfer](crate::ledger::io::request_ledger::transfer) as records.
+//! Writes a batch of a [transfer](crate::ledger::io::driver::transfer) as records.
 //!
 //! A batch travels as copies do. It begins with a record for each source, by which the receiver tells it from those.
 
@@ -11,8 +11,8 @@ use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::record_of;
 use crate::journal::record::{RecordContent, RecordKind};
 use crate::ledger::io::body_reader::BodyReader;
-use crate::ledger::io::request_ledger::inherited::Inherited;
-use crate::ledger::io::request_ledger::transfer::{TransferBatch, TransferredRequest};
+use crate::ledger::io::driver::inherited::Inherited;
+use crate::ledger::io::driver::transfer::{TransferBatch, TransferredRequest};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// `common_head` returns a request's head without the credentials of an endpoint.

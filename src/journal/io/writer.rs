@@ -31,8 +31,8 @@ use rustix::time::{
 };
 
 use crate::base::limits::{
-    BEAT, HOLD_INBOX_BYTES_MAX, HOLD_QUICK_WRITE, HOLD_SLOW_NAMED_AFTER, HOLD_WINDOW,
-    HOLD_WRITE_DEADLINE, QUEUE_SLOW_FOR,
+    HOLD_INBOX_BYTES_MAX, HOLD_QUICK_WRITE, HOLD_SLOW_NAMED_AFTER, HOLD_WINDOW,
+    HOLD_WRITE_DEADLINE, QUEUE_SLOW_FOR, TICK_100MS,
 };
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
@@ -201,16 +201,16 @@ impl HoldDirWriter {
     }
 
     fn run<D: Disk>(&self, mut dir: HoldDir<D>) {
-        let (mut batch, mut next_beat) = (Vec::new(), Millis(0));
-        while self.take_batch(&mut batch, next_beat) {
+        let (mut batch, mut next_tick) = (Vec::new(), Millis(0));
+        while self.take_batch(&mut batch, next_tick) {
             if !batch.is_empty() {
                 self.write_batch(&mut dir, &mut batch);
             }
-            if self.clock.now() >= next_beat {
-                if let (Err(fault), _) = self.timed(|| dir.on_beat()) {
+            if self.clock.now() >= next_tick {
+                if let (Err(fault), _) = self.timed(|| dir.on_tick_100ms()) {
                     self.fault.force_push(fault);
                 }
-                next_beat = self.clock.now().after(BEAT);
+                next_tick = self.clock.now().after(TICK_100MS);
             }
         }
         self.has_ended.store(true, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use crate::journal::record::RecordContent;
 use crate::queue::io::disk::LockedDir;
 use crate::wire::remote_write::protocol::Protocol;
 
-const PATIENCE: Millis = Millis(60_000);
+const TIMEOUT: Millis = Millis(60_000);
 
 /// A folder whose writes hang until the gate's sender is dropped.
 #[derive(Clone)]
@@ -92,7 +92,7 @@ impl Rig {
         let mut dirs = open(GatedDisk { dir, gate: closed, writes: writes.clone() }, &groups).dirs;
         let thread = WriterThread::start(dirs.remove(0), Clock::start()).expect("two threads");
         let (waker, woken) = UnixStream::pair().expect("a pair of sockets");
-        woken.set_read_timeout(Some(PATIENCE.into())).expect("a live socket");
+        woken.set_read_timeout(Some(TIMEOUT.into())).expect("a live socket");
         let core = (Arc::new(CoreWaker::new(waker)), woken);
         let mut rig = Rig { path, thread, gate, writes, groups, core };
         let first = rig.hold(vec![0], WriteWait::UntilWritten);
@@ -118,7 +118,7 @@ impl Rig {
     /// Lets the disk go on, stops, and returns the first byte of each body that the next process finds.
     fn finish(self) -> Vec<u8> {
         drop(self.gate);
-        assert!(self.thread.stop(PATIENCE));
+        assert!(self.thread.stop(TIMEOUT));
         let dir = LockedDir::open(&self.path).expect("the stop has unlocked it");
         let OpenedHoldDir { records, warnings, .. } = open(dir, &GroupRegistry::new(1, 10));
         std::fs::remove_dir_all(&self.path).expect("it is ours");

@@ -14,17 +14,17 @@
 //! A request that held samples wait for is refused only while the endpoints are the obstacle. So a catch-up is a
 //! merge of ordered streams, and two sources never wait for each other.
 
-use super::{Admission, Ledger, Room, time_of};
+use super::{Admission, GroupLedger, Room, time_of};
 use crate::base::limits::{
     OWN_REQUESTS_IN_FLIGHT_MAX, SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX,
 };
 use crate::base::time::Millis;
-use crate::ledger::held::{RetryCause, State};
-use crate::ledger::link::SeriesIndex;
-use crate::ledger::rule::{Duty, lead_max};
-use crate::ledger::series::Series;
-use crate::ledger::sources::Slot;
-use crate::ledger::trail::Trail;
+use crate::ledger::rule::{LedgerRole, lead_max};
+use crate::ledger::state::held::{RetryCause, State};
+use crate::ledger::state::link::SeriesIndex;
+use crate::ledger::state::series::Series;
+use crate::ledger::state::sources::Slot;
+use crate::ledger::state::trail::Trail;
 use crate::wire::remote_write::samples::Sample;
 
 /// The position of a request is the median of so many of its series.
@@ -44,11 +44,11 @@ struct Obstacles {
     gap: bool,
     unknown_series: bool,
     /// A held sample may wait for the request to show its series' interval.
-    unknown_step: bool,
+    unknown_interval: bool,
 }
 
-impl Ledger {
-    /// Returns the reason to refuse a request at this [position](crate::ledger::backlog), if there is one.
+impl GroupLedger {
+    /// Returns the reason to refuse a request at this [position](crate::ledger::state::backlog), if there is one.
     pub(super) fn refusal(
         &mut self,
         source: Slot,
@@ -56,7 +56,7 @@ impl Ledger {
         (oldest, position): (i64, i64),
         now: Millis,
     ) -> Option<Admission> {
-        let leads = self.duty == Duty::Leads;
+        let leads = self.role == LedgerRole::Leads;
         let is_promoted = leads && self.sources.is_promoted(source);
         let may_be_behind = is_promoted && (self.refused > 0 || self.backoff.is_refusing(now));
         let may_be_ahead = self.held.oldest_position().saturating_add(self.window_ms()) < position;
@@ -71,15 +71,15 @@ impl Ledger {
         if !may_be_behind && !may_be_ahead && !may_pile_up && self.room < Room::Short {
             return None;
         }
-        let holds_front = self.sources[source].awaited_up_to >= Some(oldest);
+        let holds_watermark = self.sources[source].awaited_up_to >= Some(oldest);
         // Samples wait for the source's oldest timestamps, so those say how far ahead such a request is.
-        let reached = match holds_front && !self.is_sending() {
+        let reached = match holds_watermark && !self.is_sending() {
             true => oldest.max(position.saturating_sub(self.window_ms())),
             false => position,
         };
         let met = self.obstacles(source, samples, reached, now);
         let is_awaited =
-            holds_front || met.unknown_step || 2 * met.overtaken_samples > samples.len();
+            holds_watermark || met.unknown_interval || 2 * met.overtaken_samples > samples.len();
         let is_needed = is_awaited && !self.is_sending();
         let piles_up = may_pile_up && !is_needed && 2 * met.own_samples > samples.len();
         let lacks_room = self.room >= Room::Short
@@ -126,10 +126,10 @@ impl Ledger {
         let (is_refusing, is_promoted) =
             (self.backoff.is_refusing(now), self.sources.is_promoted(source));
         // The sender has gone on after a 429, so it has dropped that request. The ledger has tried for long enough.
-        let gives_up = self.duty == Duty::Leads
+        let gives_up = self.role == LedgerRole::Leads
             && !self.sources[source].retries.repeats_throttled()
             && self.backoff.throttled_for(now) >= Some(THROTTLED_WAIT_MAX);
-        self.held.count_steps(samples.len());
+        self.held.count_work(samples.len());
         for sample in samples {
             let found = self.table.guess(&mut trail, sample.series);
             let look_up =
@@ -148,18 +148,20 @@ impl Ledger {
                 self.give_up_dropped(index, source, now);
             }
             let series = &self.table[index];
-            let (stored, pace) = (series.stored(), series.steps.pace().unpack());
-            met.gap |= stored.value_time.zip(pace).is_some_and(|(last, it)| time > last + it.gap);
+            let (stored, interval) = (series.stored(), series.estimator.interval().unpack());
+            met.gap |=
+                stored.value_time.zip(interval).is_some_and(|(last, it)| time > last + it.gap);
             met.overtaken_samples += usize::from(series.newest().any(|it| it.time() > time));
             let Some(oldest) = series.held.some().map(|link| self.held[link].time) else {
                 continue;
             };
             met.refused |= series.flight.has_refused();
             // Only the promoted source's sample can show that a backlog below the floor is covered.
-            let is_awaited = is_promoted && stored.newest.is_none() && oldest <= self.floor.time;
+            let is_awaited =
+                is_promoted && stored.newest.is_none() && oldest <= self.tracked_since.time;
             met.window |=
                 !is_awaited && oldest.saturating_add(self.lead_max(series)) < time.min(position);
-            met.unknown_step |= pace.is_none();
+            met.unknown_interval |= interval.is_none();
             met.own_samples += usize::from(sent.is_some_and(|it| it.time() >= oldest));
         }
         met
@@ -184,7 +186,7 @@ impl Ledger {
     /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
     fn lead_max(&self, series: &Series) -> i64 {
         // A follower may learn only from the leader's low mark what is stored, and that is late.
-        let late = if self.duty == Duty::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
+        let late = if self.role == LedgerRole::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
         lead_max(series, self.settings.hold_window).saturating_add(late)
     }
 
@@ -192,7 +194,7 @@ impl Ledger {
     fn is_furthest_behind(&self, source: Slot, position: i64, now: Millis) -> bool {
         self.sources[source].replicas.iter().map(|it| &self.sources[*it]).all(|other| {
             other.newest >= position
-                || other.front().is_none()
+                || other.watermark().is_none()
                 || other.backlog.lags(self.settings.hold_window, now)
         })
     }

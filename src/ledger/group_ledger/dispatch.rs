@@ -1,26 +1,26 @@
 //! Puts the samples that may go into batches, and takes in the endpoints' answers to them.
 
-use super::{Answer, Batch, Ledger, Push, Quota, minute_of};
+use super::{Answer, Batch, GroupLedger, Push, Quota, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
-use crate::ledger::held::{HeldRequest, HeldSample, RetryCause, State};
-use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
-use crate::ledger::rule::{Duty, Next};
+use crate::ledger::rule::{LedgerRole, Next};
+use crate::ledger::state::held::{HeldRequest, HeldSample, RetryCause, State};
+use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 
 /// One call looks at about so many samples. After an election a whole backlog is ready, and other groups
 /// must not wait for that.
-const POLLED_STEPS_MAX: u64 = 10_000;
+const POLLED_WORK_MAX: u64 = 10_000;
 
-impl Ledger {
-    /// Returns whether [`Ledger::poll_batch`] has requests to look at.
+impl GroupLedger {
+    /// Returns whether [`GroupLedger::poll_batch`] has requests to look at.
     pub fn has_due(&self, now: Millis) -> bool {
-        self.duty == Duty::Leads && !self.backoff.is_paused(now) && self.held.has_ready()
+        self.role == LedgerRole::Leads && !self.backoff.is_paused(now) && self.held.has_ready()
     }
 
     /// Returns the next batch of held samples. To be called after each input and each tick, while some are due.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
-        let steps_max = self.held.steps() + POLLED_STEPS_MAX;
-        while self.has_due(now) && self.held.steps() < steps_max {
+        let steps_max = self.held.work_done() + POLLED_WORK_MAX;
+        while self.has_due(now) && self.held.work_done() < steps_max {
             let index = self.held.poll_ready()?;
             let request = &mut self.held[index];
             if now < request.retried_until && self.sources[request.source].is_live {
@@ -47,7 +47,7 @@ impl Ledger {
     /// Returns a series of this request that has a batch under way. Sent piece by piece, each round of a backlog
     /// would take more requests than the one before.
     fn series_under_way(&self, index: RequestIndex) -> Option<SeriesIndex> {
-        let samples = self.held[index].samples.iter().inspect(|_| self.held.count_steps(1));
+        let samples = self.held[index].samples.iter().inspect(|_| self.held.count_work(1));
         let mut series = samples.filter(|it| it.state != State::Settled).map(|it| it.series);
         series.find(|it| self.table[*it].flight.is_under_way())
     }
@@ -73,13 +73,13 @@ impl Ledger {
         mut places: Vec<u32>,
         now: Millis,
     ) -> Option<Batch> {
-        if self.duty == Duty::Follows {
+        if self.role == LedgerRole::Follows {
             return None;
         }
         let request = &mut self.held[index];
         (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
-        let (count, calm) = (request.samples.len(), self.calm(index));
-        self.held.count_steps(count);
+        let (count, fast_path) = (request.samples.len(), self.fast_path(index));
+        self.held.count_work(count);
         // A small sender's backlog has many rounds of few series in one request, and one look serves them all.
         let mut seen = Vec::new();
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
@@ -88,7 +88,9 @@ impl Ledger {
             if state != State::InFlight
                 && series != SeriesIndex::NONE
                 && self.table[series].held != Link::NONE
-                && !calm.is_some_and(|calm| self.advance_steady(calm, link, &mut places, now))
+                && !fast_path.is_some_and(|fast_path| {
+                    self.advance_on_fast_path(fast_path, link, &mut places, now)
+                })
                 && self.table[series].flight.mark_visited()
             {
                 seen.push(series);
@@ -123,20 +125,22 @@ impl Ledger {
         let (mut first, mut stored, mut goes) = (series.held, series.stored(), false);
         loop {
             let next = match self.first_refused(index, first) {
-                Some(refused) => Next::Goes(refused, self.held[refused].pace),
+                Some(refused) => Next::Goes(refused, self.held[refused].interval),
                 None => self.rule(index, stored).next(first, now),
             };
             match (next, &mut batch) {
                 (Next::Nothing, _) => break,
-                (Next::Goes(link, pace), Some((request, places))) if link.request == *request => {
+                (Next::Goes(link, interval), Some((request, places)))
+                    if link.request == *request =>
+                {
                     if self.held[link].state.is_refused() {
                         self.refused -= 1;
                         self.table[index].flight.remove_refused();
                     } else {
                         self.held.pass_over(first, link, stored.newest);
                     }
-                    let pace = self.table[index].steps.lasting(pace);
-                    (self.held[link].state, self.held[link].pace) = (State::InFlight, pace);
+                    let interval = self.table[index].estimator.lasting(interval);
+                    (self.held[link].state, self.held[link].interval) = (State::InFlight, interval);
                     places.push(link.place);
                     (first, stored) = (self.held[link].next, stored.with(self.held.stamp(link)));
                     goes = true;
@@ -201,25 +205,26 @@ impl Ledger {
         if is_final && matches!(answer, Answer::Throttled { .. }) {
             self.note_given_up(request, &places);
         }
-        self.held.count_steps(places.len());
+        self.held.count_work(places.len());
         self.held.resume_deferred(request, &places);
-        let calm = self
-            .calm(request)
-            .filter(|calm| answer == Answer::Stored && calm.source == calm.promoted);
-        let (mut links, mut steady, minute) = (Vec::new(), 0, minute_of(now));
+        let fast_path = self
+            .fast_path(request)
+            .filter(|fast_path| answer == Answer::Stored && fast_path.source == fast_path.promoted);
+        let (mut links, mut qualifies, minute) = (Vec::new(), 0, minute_of(now));
         for link in places.into_iter().map(|place| Link { request, place }) {
             let HeldSample { state, time, .. } = self.held[link];
             if state == State::InFlight
-                && calm.is_some_and(|calm| self.store_steady(calm, link, minute))
+                && fast_path
+                    .is_some_and(|fast_path| self.store_on_fast_path(fast_path, link, minute))
             {
                 self.newest_stored =
                     self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
-                steady += 1;
+                qualifies += 1;
             } else if state == State::InFlight {
                 links.push(link);
             }
         }
-        self.sources[self.held[request].source].counts.stored += steady;
+        self.sources[self.held[request].source].counts.stored += qualifies;
         // A sender may have the samples of a series in any order.
         if links.iter().any(|link| self.table[self.held[*link].series].held != *link) {
             links.sort_by_key(|link| self.held[*link].time);
@@ -296,20 +301,20 @@ impl Ledger {
         for index in series {
             self.table[index].minute = minute_of(now);
             self.drop_covered(index, now);
-            if self.duty == Duty::Leads {
+            if self.role == LedgerRole::Leads {
                 self.advance(index, None, now);
             }
         }
     }
 
     fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
-        let (sample, HeldSample { series: index, pace, .. }) =
+        let (sample, HeldSample { series: index, interval, .. }) =
             (self.held.stamp(link), self.held[link]);
         let (series, time) = (&self.table[index], sample.time());
-        if let Some(pace) = series.steps.pace_or(pace)
-            && self.rule(index, series.stored()).may_border_gap(link, pace)
+        if let Some(interval) = series.estimator.interval_or(interval)
+            && self.rule(index, series.stored()).may_border_gap(link, interval)
         {
-            self.close_round(index, time, pace, now);
+            self.close_round(index, time, interval, now);
         }
         self.table[index].on_stored(sample);
         self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));

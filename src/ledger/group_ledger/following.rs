@@ -1,19 +1,19 @@
 //! Takes in what another process has sent and stored: the leader, or the one before a restart.
 //!
-//! The other process' held requests come by [`Ledger::on_acknowledged`]. Once this process leads, it sends
+//! The other process' held requests come by [`GroupLedger::on_acknowledged`]. Once this process leads, it sends
 //! whatever these inputs have not covered.
 
 use super::intake::Via;
-use super::{Ledger, time_of};
+use super::{GroupLedger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::held::{RequestId, RetryCause, State};
-use crate::ledger::link::Link;
-use crate::ledger::rule::Duty;
-use crate::ledger::series::Stamp;
+use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::held::{RequestId, RetryCause, State};
+use crate::ledger::state::link::Link;
+use crate::ledger::state::series::Stamp;
 use crate::wire::remote_write::samples::Sample;
 
-impl Ledger {
+impl GroupLedger {
     /// The endpoints may have these samples. Unless that becomes known, they go again, and no others in their
     /// place. The caller keeps the body until the request is released.
     pub fn on_sent_elsewhere(
@@ -25,7 +25,7 @@ impl Ledger {
         let (request, _, mut series) =
             self.link_request(self.slot(source), samples, (None, Via::Sent), now);
         // A leader would send again whatever is in doubt, so it first drops what it has covered itself.
-        if self.duty == Duty::Leads {
+        if self.role == LedgerRole::Leads {
             series.drain(..).for_each(|series| self.drop_covered(series, now));
         }
         for link in (0..samples.len() as u32).map(|place| Link { request, place }) {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::Ledger;
+use super::GroupLedger;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::missed::ListedMisses;
-use crate::ledger::rule::{Duty, Next};
-use crate::ledger::series::{Flight, Stamp};
-use crate::ledger::survey::{FilledScrapes, SourceSurvey};
-use crate::ledger::targets::Scope;
+use crate::ledger::reports::missed::ListedMisses;
+use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
+use crate::ledger::rule::{LedgerRole, Next};
+use crate::ledger::state::series::{Flight, Stamp};
+use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::series::SeriesId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct SampleFacts {
 /// The state of one series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesFacts {
-    pub step: Option<Millis>,
+    pub interval_ms: Option<Millis>,
     /// The newest sample of each source.
     pub sent: Vec<SampleFacts>,
     pub stored: Option<SampleFacts>,
@@ -42,14 +42,14 @@ pub enum Awaited {
     Source(SourceId, Millis),
 }
 
-impl Ledger {
+impl GroupLedger {
     /// To be called once a second.
     pub fn survey(&mut self) -> &BTreeMap<SourceId, SourceSurvey> {
-        self.survey.step(&self.table, &mut self.targets, &self.sources);
+        self.survey.advance(&self.table, &mut self.targets, &self.sources);
         &self.survey.sources
     }
 
-    /// Returns the state of the last [survey](Ledger::survey).
+    /// Returns the state of the last [survey](GroupLedger::survey).
     pub fn filled_scrapes(&self) -> &FilledScrapes {
         &self.survey.filled
     }
@@ -85,7 +85,7 @@ impl Ledger {
         };
         let awaited = match series.held.some() {
             None => Awaited::Nobody,
-            Some(_) if self.duty == Duty::Follows => Awaited::Leader,
+            Some(_) if self.role == LedgerRole::Follows => Awaited::Leader,
             Some(_) if series.flight != Flight::IDLE => Awaited::Endpoints,
             Some(first) => match self.rule(index, series.stored()).next(first, now) {
                 Next::Waits { awaited: Some((source, _)), due, .. } => {
@@ -96,7 +96,11 @@ impl Ledger {
             },
         };
         Some(SeriesFacts {
-            step: series.steps.pace().unpack().map(|pace| Millis(pace.step.unsigned_abs())),
+            interval_ms: series
+                .estimator
+                .interval()
+                .unpack()
+                .map(|interval| Millis(interval.ms.unsigned_abs())),
             sent: series.newest().map(facts).collect(),
             stored: series.stored().newest.map(facts),
             waiting: self.held.chain(series.held).map(|it| facts(self.held.stamp(it))).collect(),

@@ -1,29 +1,29 @@
 //! Takes the samples of a request into their series.
 
-use super::{Admission, Batch, Ledger, Orphan, PRESENT_MS, Push, Room, minute_of, time_of};
+use super::{Admission, Batch, GroupLedger, Orphan, PRESENT_MS, Push, Room, minute_of, time_of};
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
-use crate::ledger::census::Census;
-use crate::ledger::front::Tail;
-use crate::ledger::held::{HeldSample, RequestId, State};
-use crate::ledger::link::{Link, RequestIndex, SeriesIndex};
-use crate::ledger::retries::Fingerprint;
-use crate::ledger::rule::Duty;
-use crate::ledger::series::Stamp;
-use crate::ledger::sources::{Slot, horizon};
-use crate::ledger::steps::{LastDistance, Pace, PackedPace, Timing};
-use crate::ledger::table::PREFETCHED_MAX;
-use crate::ledger::targets::Scope;
-use crate::ledger::trail::Trail;
+use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::held::{HeldSample, RequestId, State};
+use crate::ledger::state::intervals::{Interval, LastDistance, PackedInterval, Timing};
+use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::overlap::OverlapCount;
+use crate::ledger::state::retries::Fingerprint;
+use crate::ledger::state::series::Stamp;
+use crate::ledger::state::sources::{Slot, required_watermark};
+use crate::ledger::state::table::PREFETCHED_MAX;
+use crate::ledger::state::targets::Scope;
+use crate::ledger::state::trail::Trail;
+use crate::ledger::state::watermark::Tail;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
 /// The samples of a larger request are taken in by time. In a sender's order each could cost a walk along all
 /// others, if they are of one series.
 const UNSORTED_SAMPLES_MAX: usize = 8192;
 
-/// In a request with so many samples or more, the census counts one in [`CENSUS_EVERY`], a power of two.
-const CENSUS_WHOLE_MAX: usize = 500;
-const CENSUS_EVERY: u32 = 16;
+/// In a request with so many samples or more, the census counts one in [`OVERLAP_COUNT_EVERY`], a power of two.
+const OVERLAP_WHOLE_MAX: usize = 500;
+const OVERLAP_COUNT_EVERY: u32 = 16;
 
 /// The way by which a request has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) enum Via {
     Sent,
 }
 
-impl Ledger {
+impl GroupLedger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
@@ -46,9 +46,9 @@ impl Ledger {
         {
             self.sources[source].retries.on_failed(fingerprint);
             self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
-            self.count_refused_in_census(source, samples, now);
+            self.count_refused_overlap(source, samples, now);
             // A refusal for another source's sake earns no wait, or two sources could wait for each other for ever.
-            if self.is_sending() || self.duty == Duty::Follows {
+            if self.is_sending() || self.role == LedgerRole::Follows {
                 self.on_delayed(source, position, now);
             }
             return refusal;
@@ -164,7 +164,7 @@ impl Ledger {
         self.send_later(index)
     }
 
-    /// Takes the stale markers of one list of [`Ledger::take_orphans`], in its order.
+    /// Takes the stale markers of one list of [`GroupLedger::take_orphans`], in its order.
     pub fn on_orphans(&mut self, orphans: &[Orphan], now: Millis) -> RequestId {
         let index = self.held.add(orphans[0].source, orphans.len(), now);
         self.sources[orphans[0].source].held_requests += 1;
@@ -194,9 +194,10 @@ impl Ledger {
         now: Millis,
     ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
         let request = self.held.add(source, samples.len(), now);
-        self.held.count_steps(samples.len());
+        self.held.count_work(samples.len());
         self.sources[source].held_requests += 1;
-        let may_grow = self.room < Room::Full || self.duty == Duty::Follows || via != Via::Source;
+        let may_grow =
+            self.room < Room::Full || self.role == LedgerRole::Follows || via != Via::Source;
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut trail, mut missed, mut prefetched) = (Trail::default(), u32::MAX, 0);
         self.unnamed.clear();
@@ -236,9 +237,9 @@ impl Ledger {
         *taken_until = samples.last().map_or(*taken_until, |it| time_of(it).max(*taken_until));
         // The sender has not dropped these after all, so the storage decides about them.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
-        let (calm, mut early, mut unusual) = (self.calm(request), Vec::new(), Vec::new());
+        let (fast_path, mut early, mut unusual) = (self.fast_path(request), Vec::new(), Vec::new());
         let mut distance = LastDistance::default();
-        let (census_every, mut scraped) = (census_every(samples), i64::MAX);
+        let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
         for link in order_of(samples).map(|place| Link { request, place }) {
             let (series, stamp) = (self.held[link].series, self.held.stamp(link));
             if series == SeriesIndex::NONE {
@@ -261,32 +262,37 @@ impl Ledger {
             };
             let timing = Timing { has_hole: timing.has_hole || via == Via::Held, ..timing };
             let mut is_older = false;
-            if !calm.is_some_and(|calm| {
-                self.link_steady(calm, (link, timing), minute, (&mut early, &mut distance))
+            if !fast_path.is_some_and(|fast_path| {
+                self.link_on_fast_path(
+                    fast_path,
+                    (link, timing),
+                    minute,
+                    (&mut early, &mut distance),
+                )
             }) {
                 is_older = self.link_sample(link, timing, is_retry, now);
                 self.held[link].is_backfill |=
                     given_up.as_ref().is_some_and(|it| it.has(link.place));
                 unusual.push(series);
             }
-            if self.table[series].steps.is_scraped() {
+            if self.table[series].estimator.is_scraped() {
                 scraped = scraped.min(stamp.time());
             }
             if role == Role::Up && is_present {
                 self.on_up(link, kind);
             }
-            if link.place & (census_every - 1) == 0 {
+            if link.place & (overlap_count_every - 1) == 0 {
                 let twice = (is_older && !is_retry, self.targets.is_alternating(scope));
-                self.count_in_census(series, stamp, (twice, census_every), now);
+                self.count_overlap(series, stamp, (twice, overlap_count_every), now);
             }
         }
         if let Some(push) = push {
             self.note_scraped(request, push, Some(scraped).filter(|it| *it < i64::MAX), now);
         }
-        self.sources[source].census.iter_mut().for_each(|census| census.has_taken = true);
+        self.sources[source].overlap.iter_mut().for_each(|overlap| overlap.has_taken = true);
         // Only now: a later sample of the request may have shown a shorter step.
         for link in early {
-            if !calm.is_some_and(|calm| self.drop_steady(calm, link)) {
+            if !fast_path.is_some_and(|fast_path| self.drop_on_fast_path(fast_path, link)) {
                 unusual.push(self.held[link].series);
             }
         }
@@ -307,14 +313,14 @@ impl Ledger {
         };
         let time = time_of(sample);
         let kind = match sample.kind {
-            Kind::Down if self.sources[source].is_word_final => Kind::Value,
+            Kind::Down if self.sources[source].is_authoritative => Kind::Value,
             kind => kind,
         };
         HeldSample {
             time,
             next: Link::NONE,
             series,
-            pace: PackedPace::default(),
+            interval: PackedInterval::default(),
             scope,
             kind,
             state: State::Waiting,
@@ -348,7 +354,7 @@ impl Ledger {
         if since.is_none() || self.targets.follows_hole(scope, series, stamp) {
             *since = Some(stamp.time().min(self.present)).max(*since);
         }
-        self.targets.on_up(scope, (series, self.table[series].steps), stamp, kind);
+        self.targets.on_up(scope, (series, self.table[series].estimator), stamp, kind);
         if kind == Kind::Value && !self.sources.is_promoted(stamp.source()) {
             self.targets.on_standby_scrape(scope, stamp, self.sources[stamp.source()].replicas[0]);
         }
@@ -367,28 +373,34 @@ impl Ledger {
         self.held[link].follows_value =
             is_older || last.map_or(series.has_all_senders(), |it| !it.is_marker());
         // The distance that ends a gap must not make that gap look usual.
-        let (before, was_confirmed) = (series.steps.pace(), series.steps.is_confirmed());
-        let was_scraped = series.steps.is_scraped();
-        let own_step = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
+        let (before, was_confirmed) =
+            (series.estimator.interval(), series.estimator.is_confirmed());
+        let was_scraped = series.estimator.is_scraped();
+        let own_interval = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
         // A series that turns out to be scraped forgets its own distances.
-        let is_reset = series.steps.is_scraped() && !was_scraped && timing.interval > 0;
-        let pace = if is_reset { series.steps.pace() } else { series.steps.pace().min(before) };
+        let is_reset = series.estimator.is_scraped() && !was_scraped && timing.target_interval > 0;
+        let interval = if is_reset {
+            series.estimator.interval()
+        } else {
+            series.estimator.interval().min(before)
+        };
         // A series' first distance is its step, so a gap there shows only when a shorter one comes.
         if !was_confirmed
-            && pace != before
-            && series.steps.is_exact()
+            && interval != before
+            && series.estimator.is_exact()
             && (timing.is_of_scrape == Some(true) || !self.targets.has_up(self.held[link].scope))
-            && let Some((values, pace)) = series.last_values().zip(pace.unpack())
+            && let Some((values, interval)) = series.last_values().zip(interval.unpack())
         {
-            self.gaps.on_stored(index, values, pace, now);
+            self.gaps.on_stored(index, values, interval, now);
         }
-        let pace = own_step.map_or(pace, |step| pace.min(PackedPace::of(step)));
+        let interval = own_interval
+            .map_or(interval, |interval_ms| interval.min(PackedInterval::of(interval_ms)));
         // A young step that is its target's will turn out no shorter.
-        let is_known = || self.targets.has_step(self.held[link].scope, pace);
-        self.held[link].pace = if !series.steps.is_confirmed() && is_known() {
-            pace
+        let is_known = || self.targets.has_interval(self.held[link].scope, interval);
+        self.held[link].interval = if !series.estimator.is_confirmed() && is_known() {
+            interval
         } else {
-            series.steps.lasting(pace)
+            series.estimator.lasting(interval)
         };
         self.held[link].is_backfill = is_older && !is_retry && self.is_own_round(index, stamp);
         let series = &mut self.table[index];
@@ -398,7 +410,8 @@ impl Ledger {
                 self.held.link(&mut series.held, link);
                 // A sample of a backlog takes the interval of its successor, which came before any later change.
                 if let Some(next) = self.held[link].next.some() {
-                    self.held[link].pace = self.held[link].pace.min(self.held[next].pace);
+                    self.held[link].interval =
+                        self.held[link].interval.min(self.held[next].interval);
                 }
             }
             // The twin stays until it is stored. This try is acknowledged, so the twin must not be given up.
@@ -425,13 +438,13 @@ impl Ledger {
         }
         let newest_of = |other| series.newest_of(other).map(Stamp::time);
         let others = self.sources.others_sent_until(sample.source(), newest_of);
-        let half = series.steps.pace().unpack().map_or(0, Pace::half);
-        sample.time() - half > others.max(self.inherited_until).max(self.floor.time)
+        let half = series.estimator.interval().unpack().map_or(0, Interval::half);
+        sample.time() - half > others.max(self.inherited_until).max(self.tracked_since.time)
     }
 
     /// A source that is only refused would otherwise seem to have no series in common with its replicas.
-    fn count_refused_in_census(&mut self, source: Slot, samples: &[Sample], now: Millis) {
-        let every = census_every(samples);
+    fn count_refused_overlap(&mut self, source: Slot, samples: &[Sample], now: Millis) {
+        let every = overlap_count_every(samples);
         for sample in samples.iter().step_by(every as usize) {
             // A series whose senders are all gone says nothing about those that are refused.
             let has_sender = |index: &SeriesIndex| {
@@ -439,12 +452,12 @@ impl Ledger {
             };
             if let Some(index) = self.table.find(sample.series).filter(has_sender) {
                 let stamp = Stamp::new(time_of(sample), source, sample.kind);
-                self.count_in_census(index, stamp, ((false, false), every), now);
+                self.count_overlap(index, stamp, ((false, false), every), now);
             }
         }
     }
 
-    fn count_in_census(
+    fn count_overlap(
         &mut self,
         index: SeriesIndex,
         sample: Stamp,
@@ -452,31 +465,38 @@ impl Ledger {
         now: Millis,
     ) {
         let (series, own) = (&self.table[index], sample.source());
-        let Some(pace) = series.steps.pace().unpack().filter(|_| !sample.is_marker()) else {
+        let Some(interval) = series.estimator.interval().unpack().filter(|_| !sample.is_marker())
+        else {
             return;
         };
-        let mut census = self.sources[own].census.take().unwrap_or_else(|| Census::new(now));
+        let mut overlap =
+            self.sources[own].overlap.take().unwrap_or_else(|| OverlapCount::new(now));
         // A source that is behind, silent or refused has not given up its series.
         let sends = |it: &Stamp| {
             let other = &self.sources[it.source()];
-            let front = other.front().unwrap_or(i64::MIN).min(other.taken_until);
+            let watermark = other.watermark().unwrap_or(i64::MIN).min(other.taken_until);
             it.source() != own
                 && !it.is_marker()
-                && horizon(it.time() + 2 * pace.gap, pace.step) >= sample.time().min(front)
+                && required_watermark(it.time() + 2 * interval.gap, interval.ms)
+                    >= sample.time().min(watermark)
         };
-        census.on_sample(pace, series.newest().filter(sends).map(Stamp::source), weight.into());
+        overlap.on_sample(
+            interval,
+            series.newest().filter(sends).map(Stamp::source),
+            weight.into(),
+        );
         let is_alone = series.newest().nth(1).is_none();
-        if is_alone && (up_alternates || series.steps.is_alternating())
+        if is_alone && (up_alternates || series.estimator.is_alternating())
             || is_older && !series.is_mixed()
         {
-            census.on_sent_twice(weight.into());
+            overlap.on_sent_twice(weight.into());
         }
-        self.sources[own].census = Some(census);
+        self.sources[own].overlap = Some(overlap);
     }
 }
 
-fn census_every(samples: &[Sample]) -> u32 {
-    if samples.len() < CENSUS_WHOLE_MAX { 1 } else { CENSUS_EVERY }
+fn overlap_count_every(samples: &[Sample]) -> u32 {
+    if samples.len() < OVERLAP_WHOLE_MAX { 1 } else { OVERLAP_COUNT_EVERY }
 }
 
 /// Returns the places of a request's samples, in the order in which they are taken in.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Ledger;
-use crate::ledger::held::State;
-use crate::ledger::link::SeriesIndex;
+use super::GroupLedger;
+use crate::ledger::state::held::State;
+use crate::ledger::state::link::SeriesIndex;
 
-impl Ledger {
+impl GroupLedger {
     /// Panics if the held samples, their series and the counts disagree. Visits each held sample.
     pub fn assert_invariants(&self) {
         let (mut unsettled, mut refused) = (0, 0);

@@ -1,37 +1,38 @@
 //! Ends the samples that are not sent, and counts the rounds that are lost by that.
 //!
-//! A lost round closes its part of the [gap](crate::ledger::gaps) as a stored one would. So it counts once, however
+//! A lost round closes its part of the [gap](crate::ledger::state::gaps) as a stored one would. So it counts once, however
 //! many replicas and retries bring it. The count may be off by a round at each end of a gap.
 
-use super::{Ledger, Orphan};
+use super::{GroupLedger, Orphan};
 use crate::base::time::Millis;
-use crate::ledger::held::HeldSample;
-use crate::ledger::link::{Link, SeriesIndex};
-use crate::ledger::rule::Duty;
-use crate::ledger::steps::Pace;
+use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::held::HeldSample;
+use crate::ledger::state::intervals::Interval;
+use crate::ledger::state::link::{Link, SeriesIndex};
 use crate::wire::remote_write::samples::Kind;
 
-impl Ledger {
+impl GroupLedger {
     /// Ends a sample that the rule does not need, or that the endpoints can't take any more.
     pub(super) fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
         let rule = self.rule(series, self.table[series].stored());
-        let may_be_lost = self.duty == Duty::Leads && kind != Kind::StaleMarker;
-        let Some(pace) = rule.pace(link).filter(|_| may_be_lost) else {
+        let may_be_lost = self.role == LedgerRole::Leads && kind != Kind::StaleMarker;
+        let Some(interval) = rule.interval(link).filter(|_| may_be_lost) else {
             return self.end(link, |counts| counts.covered += 1);
         };
         // The round of a stale marker is still open to a sample behind it.
-        if rule.is_late(link) && rule.stored.newest.is_some_and(|it| time + pace.half() < it.time())
+        if rule.is_late(link)
+            && rule.stored.newest.is_some_and(|it| time + interval.half() < it.time())
         {
-            self.close_round(series, time, pace, now);
+            self.close_round(series, time, interval, now);
             self.table[series].on_lost(time);
             self.missed.late.add(time, (self.held[link.request].id, link.place));
             return self.end(link, |counts| counts.late += 1);
         }
-        if let Some(first) = rule.first_stored_after(link, pace) {
-            self.gaps.open_before(series, first, pace, now);
-            if self.gaps.around(series, time, pace).is_some() {
-                self.gaps.fill(series, time, pace, now);
+        if let Some(first) = rule.first_stored_after(link, interval) {
+            self.gaps.open_before(series, first, interval, now);
+            if self.gaps.around(series, time, interval).is_some() {
+                self.gaps.fill(series, time, interval, now);
                 return self.end(link, |counts| counts.before_first += 1);
             }
         }
@@ -39,10 +40,18 @@ impl Ledger {
     }
 
     /// Notes the gap before a value, or the part of a gap that it fills.
-    pub(super) fn close_round(&mut self, series: SeriesIndex, time: i64, pace: Pace, now: Millis) {
+    pub(super) fn close_round(
+        &mut self,
+        series: SeriesIndex,
+        time: i64,
+        interval: Interval,
+        now: Millis,
+    ) {
         match self.table[series].stored().value_time {
-            Some(newest) if time > newest => self.gaps.on_stored(series, [newest, time], pace, now),
-            Some(_) => self.gaps.fill(series, time, pace, now),
+            Some(newest) if time > newest => {
+                self.gaps.on_stored(series, [newest, time], interval, now)
+            }
+            Some(_) => self.gaps.fill(series, time, interval, now),
             None => {}
         }
     }

@@ -9,15 +9,15 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::{Ledger, minute_of, time_of};
+use super::{GroupLedger, minute_of, time_of};
 use crate::base::limits::COPIES_BATCH_BYTES;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::held::{HeldRequest, RequestId, State};
-use crate::ledger::rule::Floor;
-use crate::ledger::series::EXPORTED_BYTES;
-use crate::ledger::sources::Slot;
-use crate::ledger::table::FREE;
+use crate::ledger::rule::TrackedSince;
+use crate::ledger::state::held::{HeldRequest, RequestId, State};
+use crate::ledger::state::series::EXPORTED_BYTES;
+use crate::ledger::state::sources::Slot;
+use crate::ledger::state::table::FREE;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -41,7 +41,7 @@ pub struct Unsettled {
     pub in_doubt: Vec<u32>,
 }
 
-impl Ledger {
+impl GroupLedger {
     /// No series may be added until the export has ended.
     pub fn begin_export(&self) -> TableExport {
         TableExport { upper_halves: self.table.upper_halves(), exported: 0 }
@@ -60,8 +60,8 @@ impl Ledger {
         let mut chunk = Vec::with_capacity(HEAD_BYTES + (export.exported - from) * ENTRY_BYTES);
         chunk.put_u128(probe.0);
         chunk.put_u8(u8::from(is_last));
-        chunk.put_i64(self.floor.time);
-        chunk.put_i64(self.floor.whole_until);
+        chunk.put_i64(self.tracked_since.time);
+        chunk.put_i64(self.tracked_since.whole_until);
         chunk.put_u16(self.most_known.0 as u16);
         chunk.put_u64(now.since(self.most_known.1).0);
         let halves = export.upper_halves[from..export.exported].iter();
@@ -81,12 +81,12 @@ impl Ledger {
         sources: &[(Slot, SourceId)],
         probe: SeriesId,
         now: Millis,
-    ) -> Option<Floor> {
+    ) -> Option<TrackedSince> {
         let (mut head, entries) = chunk.split_at_checked(HEAD_BYTES)?;
         (head.get_u128() == probe.0).then_some(())?;
         let is_last = head.get_u8() == 1;
-        let floor = Floor {
-            time: head.get_i64().max(Floor::NONE.time).min(self.present),
+        let tracked_since = TrackedSince {
+            time: head.get_i64().max(TrackedSince::NONE.time).min(self.present),
             whole_until: head.get_i64(),
         };
         let most_known = (usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
@@ -111,7 +111,7 @@ impl Ledger {
             }
             self.drop_covered(index, now);
         }
-        is_last.then_some(floor)
+        is_last.then_some(tracked_since)
     }
 
     /// Returns the requests that `is_meant` names, the oldest first.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::group_ledger::{AlertState, Ledger};
+use crate::ledger::group_ledger::{AlertState, GroupLedger};
 
 use crate::wire::remote_write::samples::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
@@ -64,7 +64,7 @@ impl Alerts {
     /// Forgets the alerts that have ended, and returns the markers that one source owes.
     pub fn poll_owed(
         &mut self,
-        ledger: &Ledger,
+        ledger: &GroupLedger,
         now: Millis,
     ) -> Option<(SourceId, Vec<OwedMarker<'_>>)> {
         let mut abandoned = Vec::new();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::{Batch, Fate, Ledger, SampleName};
+use crate::ledger::group_ledger::{Batch, Fate, GroupLedger, SampleName};
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -36,7 +36,7 @@ impl Exemplars {
         (source, request, reading): (&Arc<SourceState>, &WriteRequest, &Reading),
         batch: Option<&Batch>,
         is_promoted: bool,
-        ledger: &Ledger,
+        ledger: &GroupLedger,
     ) -> Vec<u32> {
         let (mut at_once, mut due, mut count) = (Vec::new(), Vec::new(), 0);
         self.last_number += 1;
@@ -62,7 +62,7 @@ impl Exemplars {
     }
 
     /// The endpoints have stored the samples of a batch.
-    pub fn on_stored(&mut self, batch: &Batch, ledger: &Ledger) {
+    pub fn on_stored(&mut self, batch: &Batch, ledger: &GroupLedger) {
         if self.waiting.is_empty() {
             return;
         }
@@ -83,7 +83,7 @@ impl Exemplars {
     }
 
     /// Drops the exemplars of samples that have ended unsent. A node that does not lead sends none.
-    pub fn drop_needless(&mut self, ledger: &Ledger, leads: bool) {
+    pub fn drop_needless(&mut self, ledger: &GroupLedger, leads: bool) {
         let mut ended = Vec::new();
         self.waiting.retain(|sample, entries| {
             let stays = ledger.fate_of(*sample) == Fate::Held;
@@ -115,7 +115,7 @@ impl Exemplars {
 fn samples_before(
     source: SourceId,
     reading: &Reading,
-    ledger: &Ledger,
+    ledger: &GroupLedger,
 ) -> Vec<(Option<u32>, Option<SampleName>)> {
     let mut last =
         BTreeMap::from_iter(reading.exemplar_series.iter().map(|series| (*series, None)));

@@ -10,10 +10,10 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Epoch, Handover};
 use crate::election::source::{GroupId, GroupName, SourceId};
-use crate::ledger::group_ledger::{Answer, Ledger};
-use crate::ledger::held::RequestId;
+use crate::ledger::group_ledger::{Answer, GroupLedger};
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::history::{HandoverCost, HandoverRecord};
+use crate::ledger::state::held::RequestId;
 use crate::runtime::metrics::{Counter, Counters};
 
 /// A hand-over that has not ended.
@@ -49,7 +49,7 @@ impl Handovers {
     pub fn on_seats(
         &mut self,
         seats: &[Arc<GroupState>],
-        ledger: &Ledger,
+        ledger: &GroupLedger,
         have_common_series: impl Fn(SourceId, SourceId) -> Option<bool>,
         now: Millis,
     ) {
@@ -103,7 +103,7 @@ impl Handovers {
     pub fn on_tick(
         &mut self,
         is_done: impl Fn(RequestId) -> bool,
-        (ledger, bytes): (&Ledger, usize),
+        (ledger, bytes): (&GroupLedger, usize),
         (context, counters): (&LedgerContext, &Counters),
         at: Moment,
     ) {
@@ -133,7 +133,7 @@ impl Handovers {
     }
 }
 
-fn covered(ledger: &Ledger, source: Option<SourceId>) -> u64 {
+fn covered(ledger: &GroupLedger, source: Option<SourceId>) -> u64 {
     source.and_then(|source| ledger.counts(source)).map_or(0, |counts| counts.covered)
 }
 

@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 
 use crate::election::source::{GroupId, SourceId};
-use crate::ledger::held::RequestId;
 use crate::ledger::io::body_reader::{BodyReader, Content};
-use crate::ledger::targets::Scope;
+use crate::ledger::state::held::RequestId;
+use crate::ledger::state::targets::Scope;
 use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::LabelSet;
 use crate::wire::remote_write::write_request::WriteRequest;

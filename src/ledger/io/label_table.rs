@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, Guard};
 
 use crate::base::time::Millis;
-use crate::ledger::trail::Trail;
+use crate::ledger::state::trail::Trail;
 use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelKey, PREFETCHED_MAX};
 use crate::wire::remote_write::samples::{Role, TargetId};
 use crate::wire::remote_write::series::SeriesId;

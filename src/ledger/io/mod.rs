@@ -1,7 +1,7 @@
 //! The ledger between bodies, the election and the cores.
 //!
-//! * [`shared_ledger`]: the ledger of each group behind its lock, and what others read without it.
-//! * [`request_ledger`]: keeps the bodies, and says which parts of which go out.
+//! * [`registry`]: the ledger of each group behind its lock, and what others read without it.
+//! * [`driver`]: keeps the bodies, and says which parts of which go out.
 //! * [`body_reader`]: reads a body into samples, and writes a part of one. [`label_table`] spares it the labels.
 //! * [`jobs`]: work on bodies, which is done while the ledger is free.
 //! * [`ranking`]: the election's sources as the ledger ranks them; [`placement`]: seats by its counts.
@@ -15,6 +15,7 @@
 pub mod alerts;
 pub mod body_reader;
 pub mod context;
+pub mod driver;
 pub mod exemplars;
 pub mod handovers;
 pub mod history;
@@ -23,7 +24,6 @@ pub mod label_table;
 pub mod memory;
 pub mod placement;
 pub mod ranking;
-pub mod request_ledger;
+pub mod registry;
 pub mod searches;
 pub mod shard_series;
-pub mod shared_ledger;

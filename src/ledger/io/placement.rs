@@ -1,4 +1,4 @@
-//! Gives each source its seat by the ledger's [census](crate::ledger::census), and notes what is odd about it.
+//! Gives each source its seat by the ledger's [census](crate::ledger::state::overlap), and notes what is odd about it.
 //!
 //! A source that sends the series of a promoted one is a replica of it, and belongs to its seat. One that
 //! sends others gets a seat of its own. Sources of two seats do not wait for each other, so in doubt they stay in one.
@@ -14,12 +14,12 @@ use crate::election::io::publish::publish;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
-use crate::ledger::census::Census;
-use crate::ledger::group_ledger::Ledger;
+use crate::ledger::group_ledger::GroupLedger;
 use crate::ledger::io::context::LedgerContext;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::io::shard_series::ShardSeries;
-use crate::ledger::label_watch::LabelWatch;
+use crate::ledger::state::label_watch::LabelWatch;
+use crate::ledger::state::overlap::OverlapCount;
 use crate::runtime::log::Log;
 use crate::wire::remote_write::samples::LabelSet;
 
@@ -33,9 +33,9 @@ const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
 #[derive(Debug, Default)]
 pub struct Placement {
     /// The last whole census of each source.
-    censuses: BTreeMap<SourceId, Census<SourceId>>,
+    overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A later census of refused requests alone. It can keep two sources together, and decides nothing else.
-    of_refused: BTreeMap<SourceId, Census<SourceId>>,
+    of_refused: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
     /// A counter that each source counts for itself, and when it last had any.
@@ -46,21 +46,21 @@ pub struct Placement {
 
 impl Placement {
     /// Takes a source's census, and moves the source if this node leads.
-    pub fn on_census(
+    pub fn on_overlap_count(
         &mut self,
         id: SourceId,
-        census: Census<SourceId>,
-        (group, ranking, ledger): (&Arc<GroupState>, &Ranking, &Ledger),
+        overlap: OverlapCount<SourceId>,
+        (group, ranking, ledger): (&Arc<GroupState>, &Ranking, &GroupLedger),
         context: &LedgerContext,
     ) {
         let Some((seat, source)) = ranking.find(id) else { return };
-        if !census.has_taken {
-            self.of_refused.insert(id, census);
+        if !overlap.has_taken {
+            self.of_refused.insert(id, overlap);
             return;
         }
         self.of_refused.remove(&id);
-        source.set_interval(census.shortest_step());
-        self.censuses.insert(id, census);
+        source.set_interval(overlap.shortest_interval());
+        self.overlap_counts.insert(id, overlap);
         if group.view().role != NodeRole::Leader {
             return;
         }
@@ -72,12 +72,12 @@ impl Placement {
         };
         let mut others =
             replicas.map(|(_, it)| it.id).filter(|it| *it != id && ranking.is_live(*it));
-        source.on_census(others.any(lacks));
+        source.on_overlap_count(others.any(lacks));
         // A promoted source that this process has not heard yet has no series in common with anybody.
         let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
         // One that has just come back, or is refused, may show what the whole censuses have missed.
         let is_undecided = |other: SourceId| {
-            let running = ledger.census(other);
+            let running = ledger.overlap(other);
             let unfinished = running.iter().chain(self.of_refused.get(&other));
             let so_far = unfinished.map(|it| it.percent_with(id)).max();
             self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
@@ -85,7 +85,7 @@ impl Placement {
         };
         // While the endpoints fail, a source repeats its first requests, which show few of its series.
         let is_held_up =
-            |other: SourceId| ledger.is_failing() && !self.censuses.contains_key(&other);
+            |other: SourceId| ledger.is_failing() && !self.overlap_counts.contains_key(&other);
         let can_compare = promoted.is_none_or(|(_, it)| {
             it.newest_sample().is_some() && !is_undecided(it.id) && !is_held_up(it.id)
         });
@@ -96,7 +96,7 @@ impl Placement {
 
     /// Returns the percentage of a source's samples whose series the other one sends too.
     fn percent(&self, source: SourceId, other: SourceId) -> Option<usize> {
-        Some(self.censuses.get(&source)?.percent_with(other))
+        Some(self.overlap_counts.get(&source)?.percent_with(other))
     }
 
     /// Returns the part of the smaller source's series that is common.
@@ -152,7 +152,7 @@ impl Placement {
         log: &Log,
         now: Millis,
     ) {
-        self.censuses.retain(|id, _| ranking.find(*id).is_some());
+        self.overlap_counts.retain(|id, _| ranking.find(*id).is_some());
         self.of_refused.retain(|id, _| ranking.find(*id).is_some());
         self.missing.retain(|id, _| ranking.find(*id).is_some());
 
@@ -164,7 +164,8 @@ impl Placement {
             let mut notes = Vec::new();
             for (_, source) in own.filter(|(_, it)| ranking.is_live(it.id)) {
                 let (name, before) = (&source.name_without_port, notes.len());
-                let is_twice = self.censuses.get(&source.id).is_some_and(Census::is_sent_twice);
+                let is_twice =
+                    self.overlap_counts.get(&source.id).is_some_and(OverlapCount::is_sent_twice);
                 let twice = || is_twice.then(|| ReplicaNote::twice(name));
                 notes.extend(labels.oddity(source.id, name).or_else(twice));
                 let shard =

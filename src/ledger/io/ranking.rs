@@ -13,7 +13,7 @@ use crate::election::group_state::GroupState;
 use crate::election::group_view::{NodeRole, PinState};
 use crate::election::source::{Payload, SourceId};
 use crate::election::source_state::SourceState;
-use crate::ledger::sources::RankedSource;
+use crate::ledger::state::sources::RankedSource;
 
 const STAND_IN: SourceId = SourceId(u64::MAX);
 
@@ -37,7 +37,7 @@ impl Ranking {
         &mut self,
         seats: &[Arc<GroupState>],
         pushing: Option<&Arc<SourceState>>,
-        is_word_final: impl Fn(SourceId) -> bool,
+        is_authoritative: impl Fn(SourceId) -> bool,
         now: Millis,
     ) -> bool {
         let group = &seats[0];
@@ -63,7 +63,7 @@ impl Ranking {
             is_live: seat.view().is_promoted(source.id)
                 || source.is_live()
                 || pushing.is_some_and(|it| it.id == source.id),
-            is_word_final: is_word_final(source.id),
+            is_authoritative: is_authoritative(source.id),
         };
         let mut ranked: Vec<RankedSource> = self.sources.iter().map(rank).collect();
         let live = ranked.iter().filter(|it| it.is_live).count();
@@ -85,7 +85,12 @@ impl Ranking {
         });
         if self.expected.is_some() {
             let seat = group.id.0 as u32;
-            ranked.push(RankedSource { id: STAND_IN, seat, is_live: true, is_word_final: false });
+            ranked.push(RankedSource {
+                id: STAND_IN,
+                seat,
+                is_live: true,
+                is_authoritative: false,
+            });
         }
         std::mem::replace(&mut self.ranked, ranked) != self.ranked
     }

@@ -16,7 +16,7 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, SENDER_BATCH_WAIT_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::Ledger;
+use crate::ledger::group_ledger::GroupLedger;
 use crate::ledger::io::ranking::Ranking;
 use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
@@ -57,7 +57,7 @@ impl ShardSeries {
     pub fn on_request(
         &mut self,
         (source, samples, ahead_ms): (&SourceState, &[Sample], i64),
-        (ledger, ranking): (&Ledger, &Ranking),
+        (ledger, ranking): (&GroupLedger, &Ranking),
         now: Millis,
     ) -> Option<(Vec<u32>, GroupId)> {
         let seat = ranking.find(source.id)?.0.id;

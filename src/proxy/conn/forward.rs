@@ -83,7 +83,7 @@ impl SourceConn {
         // search needs a copy too.
         let goes_as_it_is = |(id, _): &(EndpointId, _)| {
             let Endpoint { history, is_trial, .. } = request.config.endpoints.of(*id);
-            let refusal = &history.version_2_refusal;
+            let refusal = &history.version_2_unsupported;
             !is_trial
                 && Encoding::of(self.content(&body)) == Encoding::Snappy
                 && (protocol == Protocol::V1 || !refusal.is_on(self.core.just_now()))

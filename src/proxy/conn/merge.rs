@@ -16,12 +16,12 @@ use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
 use crate::ledger::io::body_reader::{BodyReader, Content, Message, Opened};
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::request_ledger::{Intake, Outgoing, Path, RequestLedger};
-use crate::ledger::io::shared_ledger::SharedLedger;
+use crate::ledger::io::driver::{Intake, LedgerDriver, Outgoing, Path};
+use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{RequestError, SourceConn};
 use crate::proxy::core::CoreHandle;
-use crate::proxy::fan_out::{self, FanOutResult, Keeper, SourceAnswer};
+use crate::proxy::fan_out::{self, FanOutResult, RetryOwner, SourceAnswer};
 use crate::proxy::journaling;
 use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::clock::Clock;
@@ -45,7 +45,7 @@ struct Arrival {
     written: Option<WriteRequest>,
     /// The replica label, until the ledger has been asked which [series get it back](crate::ledger::io::shard_series).
     shard_label: Option<Arc<ReplicaLabels>>,
-    ledger: Arc<SharedLedger>,
+    ledger: Arc<LedgerHandle>,
     seat: Arc<GroupState>,
     source: Arc<SourceState>,
     core: Arc<CoreHandle>,
@@ -172,7 +172,7 @@ impl WriteRequestHandler<'_> {
                 || !has_lone_source(seat));
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
-            fan_out::send(core, slot, seat, recorded_for, (request, Keeper::Ledger)).await;
+            fan_out::send(core, slot, seat, recorded_for, (request, RetryOwner::Ledger)).await;
         self.conn.give_way_if_behind().await;
         core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
         match answer {
@@ -199,7 +199,7 @@ impl Arrival {
         self.written = reader.write(&self.request, message, &Content::Whole).ok();
     }
 
-    fn ask(mut self, ledger: &mut RequestLedger) -> (Arrival, Reply) {
+    fn ask(mut self, ledger: &mut LedgerDriver) -> (Arrival, Reply) {
         let Arrival { request, seat, source, core, opened, shard_label, path, clock, .. } =
             &mut self;
         let at = Moment { now: clock.now(), unix_now: clock.unix_now() };

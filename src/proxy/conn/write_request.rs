@@ -5,14 +5,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::base::limits::{BEAT, PARK_MAX};
+use crate::base::limits::{PARK_MAX, TICK_100MS};
 use crate::base::time::Millis;
 use crate::election::group_view::RouteDecision;
 use crate::ledger::io::body_reader::Content;
 use crate::ledger::io::body_reader::Opened;
 use crate::proxy::conn::answer::{FORWARDED, RELAYED};
 use crate::proxy::conn::{InboundRequest, LeaderAnswer, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::{self, EndpointResult, Keeper};
+use crate::proxy::fan_out::{self, EndpointResult, RetryOwner};
 use crate::proxy::side_reader::ReaderPlace;
 use crate::proxy::source_keys;
 use crate::runtime::metrics::{Counter, RequestOutcome};
@@ -147,7 +147,11 @@ impl<'c> WriteRequestHandler<'c> {
             // A node that stops still relays to the next leader. The request is
             // given up only at the last beat at which it can be answered.
             let core = &self.conn.core;
-            if core.handle.stops_at().is_some_and(|end| core.now().after(BEAT.times(2)) >= end) {
+            if core
+                .handle
+                .stops_at()
+                .is_some_and(|end| core.now().after(TICK_100MS.times(2)) >= end)
+            {
                 return Err(Refusal::ShuttingDown.into());
             }
             // The source may have got another seat meanwhile.
@@ -180,7 +184,8 @@ impl<'c> WriteRequestHandler<'c> {
         core.handle.counters.add(Counter::DeliveredDropped, 1);
         let result = {
             let _in_flight = resolver.in_flight();
-            fan_out::send(core, slot, resolver.group(), None, (&self.request, Keeper::Source)).await
+            fan_out::send(core, slot, resolver.group(), None, (&self.request, RetryOwner::Source))
+                .await
         };
         self.answer(result.answer?, None).await
     }
@@ -199,7 +204,8 @@ impl<'c> WriteRequestHandler<'c> {
             let _in_flight = resolver.in_flight();
             Delivery::resume(&self.request, to, sent).await
         };
-        let result = EndpointResult::of(delivery, to, &self.request, Keeper::Source).alone(core);
+        let result =
+            EndpointResult::of(delivery, to, &self.request, RetryOwner::Source).alone(core);
         self.answer(result.answer?, None).await
     }
 

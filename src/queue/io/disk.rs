@@ -245,14 +245,14 @@ impl DiskHealth {
 
 /// Tells whether a disk was slow lately: cores then leave writes to the queue's thread.
 #[derive(Debug)]
-pub struct DiskPace {
+pub struct DiskSpeed {
     began: Instant,
     slow_until: AtomicU64,
 }
 
-impl DiskPace {
-    pub fn start() -> DiskPace {
-        DiskPace { began: Instant::now(), slow_until: AtomicU64::new(0) }
+impl DiskSpeed {
+    pub fn start() -> DiskSpeed {
+        DiskSpeed { began: Instant::now(), slow_until: AtomicU64::new(0) }
     }
 
     /// Returns the time since the start.
@@ -342,31 +342,31 @@ mod tests {
 
     #[test]
     fn a_disk_that_failed_is_tried_again_after_a_while() {
-        let mut trouble = DiskHealth::default();
-        assert!(trouble.is_well() && trouble.on_fault(DiskFault::Failed, Millis(0)));
-        assert!(!trouble.on_fault(DiskFault::Failed, Millis(0)), "it is known");
-        trouble.on_space_freed(Millis(10));
-        assert_eq!(trouble.blocking_fault(Millis(999)), Some(DiskFault::Failed));
-        assert_eq!(trouble.blocking_fault(Millis(1000)), None);
-        assert!(trouble.on_success() && !trouble.on_success());
+        let mut health = DiskHealth::default();
+        assert!(health.is_well() && health.on_fault(DiskFault::Failed, Millis(0)));
+        assert!(!health.on_fault(DiskFault::Failed, Millis(0)), "it is known");
+        health.on_space_freed(Millis(10));
+        assert_eq!(health.blocking_fault(Millis(999)), Some(DiskFault::Failed));
+        assert_eq!(health.blocking_fault(Millis(1000)), None);
+        assert!(health.on_success() && !health.on_success());
     }
 
     #[test]
     fn a_full_disk_is_tried_again_as_soon_as_a_file_is_gone() {
-        let mut trouble = DiskHealth::default();
-        trouble.on_fault(DiskFault::DiskFull, Millis(0));
-        assert_eq!(trouble.blocking_fault(Millis(10)), Some(DiskFault::DiskFull));
-        trouble.on_space_freed(Millis(10));
-        assert_eq!(trouble.blocking_fault(Millis(10)), None);
+        let mut health = DiskHealth::default();
+        health.on_fault(DiskFault::DiskFull, Millis(0));
+        assert_eq!(health.blocking_fault(Millis(10)), Some(DiskFault::DiskFull));
+        health.on_space_freed(Millis(10));
+        assert_eq!(health.blocking_fault(Millis(10)), None);
     }
 
     #[test]
     fn what_takes_long_makes_it_slow_and_what_does_not_does_not() {
-        let pace = DiskPace::start();
-        assert_eq!((pace.measure(pace.now(), || 7), pace.is_slow(pace.now())), (7, false));
-        pace.measure(pace.now(), || std::thread::sleep(QUEUE_SLOW_WRITE.into()));
-        assert!(pace.is_slow(pace.now()));
-        pace.slow_until.store(pace.now().0, Ordering::Relaxed);
-        assert!(!pace.is_slow(pace.now()));
+        let speed = DiskSpeed::start();
+        assert_eq!((speed.measure(speed.now(), || 7), speed.is_slow(speed.now())), (7, false));
+        speed.measure(speed.now(), || std::thread::sleep(QUEUE_SLOW_WRITE.into()));
+        assert!(speed.is_slow(speed.now()));
+        speed.slow_until.store(speed.now().0, Ordering::Relaxed);
+        assert!(!speed.is_slow(speed.now()));
     }
 }

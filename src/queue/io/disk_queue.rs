@@ -13,12 +13,13 @@ use std::io;
 use crate::base::limits::{
     QUEUE_FRESH_AGE_MAX, QUEUE_FRESH_BYTES_MAX, QUEUE_PASSING_BYTES_MAX, QUEUE_RETRY,
 };
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::queue::cursor::{Cursor, SendState};
 use crate::queue::format::{FRAME_BYTES, Frame, Salt, Sequence};
 use crate::queue::io::disk::{Disk, DiskFault, DiskHealth};
-use crate::queue::io::inbox::{Append, AppendOutcome, AppendRefusal};
+use crate::queue::io::inbox::{Append, AppendError, AppendOutcome};
 use crate::queue::io::notice::QueueNotice;
 use crate::queue::io::progress::{MarkSyncer, SendProgress, SharedProgress};
 use crate::queue::io::reader::{QueueReader, QueuedRequest, ReadResult};
@@ -26,7 +27,7 @@ use crate::queue::io::recovery::{OpenError, Recovered, recover};
 use crate::queue::io::writer::{RecordBatch, SegmentWriter};
 use crate::queue::recent::RecentBodies;
 use crate::queue::segment_list::{SegmentChoice, SegmentList};
-use crate::queue::settings::{OnFull, OutOfOrder, StoreSettings, Sync};
+use crate::queue::settings::{OnFull, StoreSettings, Sync};
 
 #[derive(Debug)]
 pub struct DiskQueue<D: Disk> {
@@ -153,7 +154,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         let Ok(frame) =
             Frame::of(append.record_meta(sequence), &append.request, append.digest, self.salt)
         else {
-            return AppendOutcome::Refused(AppendRefusal::TooLong);
+            return AppendOutcome::Refused(AppendError::TooLong);
         };
         self.batch.push(&frame, self.salt, place);
         let can_hold = self.segments.can_hold(self.batch.bytes());
@@ -165,7 +166,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
         if !can_hold && self.batch.bytes() == frame.record_bytes() as u64 {
             self.batch.pop(&frame);
-            return AppendOutcome::Refused(AppendRefusal::TooLong);
+            return AppendOutcome::Refused(AppendError::TooLong);
         }
         while self.segments.place_for(self.batch.bytes()) == SegmentChoice::Full {
             // Deleting segments for a record that can't fit would lose them for nothing.
@@ -174,7 +175,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
                 || !self.delete_oldest_segment(first, now)
             {
                 self.batch.pop(&frame);
-                return AppendOutcome::Refused(AppendRefusal::Full);
+                return AppendOutcome::Refused(AppendError::Full);
             }
         }
         self.progress.lock().next = sequence.next();

@@ -26,11 +26,11 @@ use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::queue::format::{Salt, Sequence};
 use crate::queue::io::aside_files::{AsideFiles, AsideThread};
-use crate::queue::io::disk::{Disk, DiskPace, LockedDir};
+use crate::queue::io::disk::{Disk, DiskSpeed, LockedDir};
 use crate::queue::io::disk_queue::DiskQueue;
 use crate::queue::io::inbox::{
-    Append, AppendOutcome, AppendRefusal, AppendTicket, Inbox, OutcomeSender, PutError,
-    QueueMessage, send_outcomes,
+    Append, AppendError, AppendOutcome, AppendTicket, Inbox, OutcomeSender, PutError, QueueMessage,
+    send_outcomes,
 };
 use crate::queue::io::notice::QueueNotice;
 use crate::queue::io::progress::{Depth, SharedProgress};
@@ -56,7 +56,7 @@ pub struct QueueHandle {
     /// core that has this and the engine finds `progress` free.
     one_core: Arc<Mutex<()>>,
     depth: Arc<Depth>,
-    pace: Arc<DiskPace>,
+    speed: Arc<DiskSpeed>,
     wake_sender: WakeCallback,
     skips: Sender<SkipRequest>,
 }
@@ -181,8 +181,8 @@ impl QueueHandle {
     /// mark holds it, so no `kill -9` has those records sent again. On a slow disk, the thread
     /// writes the mark and wakes the sender afterwards.
     pub fn sent(&self, sequence: Sequence) -> Sequence {
-        let now = self.pace.now();
-        let one_core = self.one_core.try_lock().ok().filter(|_| !self.pace.is_slow(now));
+        let now = self.speed.now();
+        let one_core = self.one_core.try_lock().ok().filter(|_| !self.speed.is_slow(now));
         let progress = one_core.as_ref().and_then(|_| self.progress.try_lock());
         // The records in flight bound these messages.
         if progress.is_none() && self.inbox.put_beyond_bound(QueueMessage::Sent(sequence)).is_ok() {
@@ -190,7 +190,7 @@ impl QueueHandle {
         }
         // Only a queue that is being closed is waited for.
         let mut progress = progress.unwrap_or_else(|| self.progress.lock());
-        let is_room_wanted = self.pace.measure(now, || progress.on_sent(sequence));
+        let is_room_wanted = self.speed.measure(now, || progress.on_sent(sequence));
         let sent = self.depth.publish(&progress);
         drop((progress, one_core));
         if is_room_wanted {
@@ -215,8 +215,8 @@ impl QueueHandle {
         })
     }
 
-    pub fn pace(&self) -> &DiskPace {
-        &self.pace
+    pub fn speed(&self) -> &DiskSpeed {
+        &self.speed
     }
 
     pub fn depth(&self) -> &Depth {
@@ -254,7 +254,7 @@ impl RunningQueue {
         let aside_thread = AsideThread::start(aside_files)?;
         let (inbox, progress) = (Arc::new(Inbox::new(QUEUE_INBOX_MAX)), queue.progress().clone());
         let (engine, outputs) = QueueEngine::new(queue, settings);
-        let (depth, pace) = (engine.depth(), engine.pace());
+        let (depth, speed) = (engine.depth(), engine.speed());
         let engine = Arc::new(Mutex::new(Some(engine)));
         depth.set_aside(found_aside.len() as u64, found_aside.iter().map(|it| it.file_bytes).sum());
         let (wake_sender, (skip, skips)) = (WakeCallback(wake), bounded(1));
@@ -264,7 +264,7 @@ impl RunningQueue {
             progress,
             one_core: Arc::default(),
             depth,
-            pace,
+            speed,
             wake_sender,
             skips: skip,
         };
@@ -404,11 +404,11 @@ fn count_outcome(
             counters.add(Counter::QueueDuplicates, 1);
             Ok(())
         }
-        AppendOutcome::Refused(AppendRefusal::Full) => Err(Refusal::QueueFull),
-        AppendOutcome::Refused(AppendRefusal::DiskFull | AppendRefusal::DiskFailed) => {
+        AppendOutcome::Refused(AppendError::Full) => Err(Refusal::QueueFull),
+        AppendOutcome::Refused(AppendError::DiskFull | AppendError::DiskFailed) => {
             Err(Refusal::QueueFailed)
         }
-        AppendOutcome::Refused(AppendRefusal::TooLong) => Err(Refusal::QueueTooSmall),
+        AppendOutcome::Refused(AppendError::TooLong) => Err(Refusal::QueueTooSmall),
     });
     if done.is_err() {
         counters.add(Counter::QueueRefused, 1);
@@ -426,7 +426,7 @@ pub struct QueueEngine<D: Disk> {
     /// The source of the last record that this process has stored.
     newest_source: Option<SourceKey>,
     depth: Arc<Depth>,
-    pace: Arc<DiskPace>,
+    speed: Arc<DiskSpeed>,
 }
 
 /// Receiving ends of the engine's channels, for the sender.
@@ -472,7 +472,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         let (fresh_out, fresh) = bounded(QUEUE_FRESH_OUT_MAX);
         let (notices_out, notices) = bounded(QUEUE_INBOX_MAX);
         let depth = Arc::new(Depth::default());
-        let pace = Arc::new(DiskPace::start());
+        let speed = Arc::new(DiskSpeed::start());
         let engine = QueueEngine {
             queue,
             requests: requests_out,
@@ -480,7 +480,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
             notices: notices_out,
             newest_source: None,
             depth,
-            pace,
+            speed,
         };
         // Readers of the depth must not see an empty queue before the thread has run once.
         engine.publish_depth();
@@ -491,12 +491,12 @@ impl<D: Disk + Clone> QueueEngine<D> {
         self.depth.clone()
     }
 
-    pub fn pace(&self) -> Arc<DiskPace> {
-        self.pace.clone()
+    pub fn speed(&self) -> Arc<DiskSpeed> {
+        self.speed.clone()
     }
 
     pub fn now(&self) -> Millis {
-        self.pace.now()
+        self.speed.now()
     }
 
     /// Returns when [`QueueEngine::do_due_work`] has something to do.
@@ -520,13 +520,13 @@ impl<D: Disk + Clone> QueueEngine<D> {
     /// fast lately. Returns `None` if it is the thread's work.
     pub fn append_now(&mut self, append: &Append) -> Option<QuickAppend> {
         let now = self.now();
-        if self.pace.is_slow(now) {
+        if self.speed.is_slow(now) {
             return None;
         }
         self.queue.set_aside_bytes(self.depth.aside_bytes());
         let (due, is_all_read) = (self.queue.due(), self.queue.is_all_read());
         let queue = &mut self.queue;
-        let outcome = self.pace.measure(now, || queue.append_quickly(append, now))?;
+        let outcome = self.speed.measure(now, || queue.append_quickly(append, now))?;
         self.note_sources(std::slice::from_ref(append), &[outcome]);
         let mut count = self.hand_out_fresh();
         // Behind a backlog, the thread reads the record when its turn comes.

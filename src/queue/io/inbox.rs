@@ -171,11 +171,11 @@ pub enum AppendOutcome {
     /// Stored before, or in this batch already; as good as [`AppendOutcome::Stored`].
     AlreadyStored(Sequence),
     /// Not stored, as far as is known: the source must keep the request.
-    Refused(AppendRefusal),
+    Refused(AppendError),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AppendRefusal {
+pub enum AppendError {
     /// The queue has reached `max_size`.
     Full,
     DiskFull,
@@ -184,11 +184,11 @@ pub enum AppendRefusal {
     TooLong,
 }
 
-impl From<DiskFault> for AppendRefusal {
-    fn from(fault: DiskFault) -> AppendRefusal {
+impl From<DiskFault> for AppendError {
+    fn from(fault: DiskFault) -> AppendError {
         match fault {
-            DiskFault::DiskFull => AppendRefusal::DiskFull,
-            DiskFault::Failed => AppendRefusal::DiskFailed,
+            DiskFault::DiskFull => AppendError::DiskFull,
+            DiskFault::Failed => AppendError::DiskFailed,
         }
     }
 }

@@ -72,9 +72,9 @@ impl QueueLogger {
     }
 
     /// The endpoint does not take a request, which is dropped.
-    pub fn on_rejected(&mut self, words: &str, now: Millis) {
+    pub fn on_rejected(&mut self, message: &str, now: Millis) {
         if let Some(silent) = self.rejected.poll(now) {
-            let (name, more, reason) = (&self.name, more(silent), reason(words));
+            let (name, more, reason) = (&self.name, more(silent), reason(message));
             let line =
                 format!("endpoint '{name}' rejected a request, which is dropped{more}: {reason}");
             self.log.error(&line);
@@ -93,19 +93,19 @@ impl QueueLogger {
     }
 
     /// A request will be tried again.
-    pub fn on_refused(&mut self, words: &str, now: Millis) {
+    pub fn on_refused(&mut self, message: &str, now: Millis) {
         if let Some(silent) = self.refused.poll(now) {
-            let (name, more, reason) = (&self.name, more(silent), reason(words));
+            let (name, more, reason) = (&self.name, more(silent), reason(message));
             self.log.warn(&format!("endpoint '{name}' takes no requests now{more}: {reason}"));
         }
     }
 
     /// The endpoint has denied a request, which is set aside.
-    pub fn on_set_aside(&mut self, source: &str, words: &str, now: Millis) {
+    pub fn on_set_aside(&mut self, source: &str, message: &str, now: Millis) {
         if let Some(silent) = self.set_aside.poll(now) {
             let (name, more, source) = (&self.name, more(silent), source.escape_debug());
             self.log.warn(&format!(
-                "endpoint '{name}' {words}; the requests of source '{source}' are set aside, and \
+                "endpoint '{name}' {message}; the requests of source '{source}' are set aside, and \
                  tried again while the others go on{more}"
             ));
         }
@@ -123,7 +123,7 @@ impl QueueLogger {
 
     /// Logs when the queue falls behind, or has caught up. `oldest` is the arrival time of the
     /// oldest unsent record.
-    pub fn on_beat(
+    pub fn on_tick_100ms(
         &mut self,
         (records, bytes): (u64, u64),
         oldest: Option<UnixMillis>,
@@ -189,8 +189,8 @@ impl QueueLogger {
 }
 
 /// Returns an endpoint's words from the status on, as in "400: out of order".
-fn reason(words: &str) -> &str {
-    words.strip_prefix("answers ").unwrap_or(words)
+fn reason(message: &str) -> &str {
+    message.strip_prefix("answers ").unwrap_or(message)
 }
 
 fn more(silent: u64) -> String {

@@ -298,7 +298,7 @@ pub struct SegmentWalk<F> {
     /// Place of the next byte to read.
     offset: u64,
     /// The damage before this place was reported already.
-    is_damage_told: bool,
+    is_damage_logged: bool,
     /// Only records with higher numbers belong to this segment.
     above: Sequence,
     /// Number of the last record, unless the walk went back.
@@ -315,7 +315,7 @@ impl<F> SegmentWalk<F> {
             number,
             salt,
             offset: HEAD_BYTES as u64,
-            is_damage_told: false,
+            is_damage_logged: false,
             above,
             last: above,
             is_unfinished: false,
@@ -345,7 +345,7 @@ impl<F> SegmentWalk<F> {
 
     /// Goes to the next record; nothing from `end` on is read. An error leaves the place as it was.
     pub fn step<D: Disk<File = F>>(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
-        let is_told = std::mem::take(&mut self.is_damage_told);
+        let is_told = std::mem::take(&mut self.is_damage_logged);
         self.above = self.last;
         if self.offset >= end {
             return Ok(SegmentStep::End);
@@ -381,7 +381,7 @@ impl<F> SegmentWalk<F> {
         disk.read(&self.file, behind_frame, &mut payload)?;
         let request = frame.request(payload, self.salt);
         if request.is_none() {
-            (self.offset, self.is_damage_told) = (behind_frame, true);
+            (self.offset, self.is_damage_logged) = (behind_frame, true);
         }
         Ok(request)
     }

@@ -21,7 +21,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded}
 use monoio::io::AsyncReadRent as _;
 use monoio::net::UnixStream;
 
-use crate::base::limits::{BEAT, QUEUE_TAKEN_PER_TURN};
+use crate::base::limits::{QUEUE_TAKEN_PER_TURN, TICK_100MS};
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::dispatch::{Dispatch, SendSettings};
 use crate::queue::format::{RecordMeta, Sequence};
@@ -174,7 +174,7 @@ impl QueueSender {
         self.waker.wake();
         let late = deadline.max(self.clock.now()).after(LATE);
         loop {
-            match self.ended.recv_timeout(Duration::from(BEAT)) {
+            match self.ended.recv_timeout(Duration::from(TICK_100MS)) {
                 Ok(ended) => return ended,
                 Err(RecvTimeoutError::Disconnected) => {
                     return Err(io::Error::other("its core has ended before it"));
@@ -258,9 +258,9 @@ impl CoreSenders {
 
     /// Has each sender look at its deadlines and send what is pending. To be called at each beat of
     /// the core.
-    pub fn on_beat(&self) {
+    pub fn on_tick_100ms(&self) {
         let all = self.0.borrow().clone();
-        all.iter().for_each(SenderHandle::on_beat);
+        all.iter().for_each(SenderHandle::on_tick_100ms);
     }
 
     /// Has all senders end until `deadline`, without waiting for them.
@@ -276,7 +276,7 @@ impl CoreSenders {
     }
 }
 
-/// Sender on the loop of its core, which has to call [`SenderHandle::on_beat`].
+/// Sender on the loop of its core, which has to call [`SenderHandle::on_tick_100ms`].
 pub struct SenderTask {
     handle: SenderHandle,
     wakes: UnixStream,
@@ -334,7 +334,7 @@ struct FailedRecord {
     place: WaitingPlace,
     /// The pieces that the last try has left.
     redelivery: Redelivery,
-    words: String,
+    message: String,
     since: UnixMillis,
     tries: u32,
     denied_since: Option<Millis>,
@@ -376,9 +376,9 @@ impl SenderHandle {
     }
 
     /// Looks at the deadlines, and sends what is pending. To be called ten times a second.
-    pub fn on_beat(&self) {
+    pub fn on_tick_100ms(&self) {
         let now = self.0.now();
-        self.0.on_beat(now);
+        self.0.on_tick_100ms(now);
         // The operator of a late request has been told that nothing was done.
         for skip in self.0.skips.try_iter().filter(|skip| now < skip.due) {
             self.spawn(async |state| state.skip(skip).await);
@@ -512,7 +512,7 @@ impl QueueSenderState {
         }
     }
 
-    fn on_beat(&self, now: Millis) {
+    fn on_tick_100ms(&self, now: Millis) {
         self.deadlines.sweep(now, false);
         self.connections.prune(now);
         let (depth, oldest) = (self.queue.depth(), self.oldest());
@@ -521,7 +521,7 @@ impl QueueSenderState {
         self.publish_waiting();
         let mut logger = self.logger.borrow_mut();
         let size = (depth.records(), depth.bytes());
-        logger.on_beat(size, oldest, self.setup.clock.unix_now(), now);
+        logger.on_tick_100ms(size, oldest, self.setup.clock.unix_now(), now);
         let notices = self.outputs.notices.try_iter();
         for notice in notices {
             logger.on_notice(&notice, &self.setup.counters);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::{RecvTimeoutError, Sender, unbounded};
 
-use crate::base::limits::BEAT;
+use crate::base::limits::TICK_100MS;
 
 /// Cheap to clone, and never blocks.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ impl WakeTimer {
     /// Wakes after `span`. Only the earliest of several times counts: the sender asks again.
     pub fn wake_in(&self, span: Duration) {
         // The next beat looks at later times. A core may be half a beat late.
-        if span < Duration::from(BEAT) * 3 / 2 {
+        if span < Duration::from(TICK_100MS) * 3 / 2 {
             let _ = self.0.send(Instant::now() + span);
         }
     }
@@ -110,8 +110,8 @@ mod tests {
     fn a_timer_wakes_each_time_that_it_is_asked_to_before_the_next_beat() {
         let (waker, mut receiver) = SenderWaker::new().expect("a pair of sockets");
         let timer = WakeTimer::start(waker).expect("a thread");
-        let patience = Some(Duration::from_secs(10));
-        receiver.stream.set_read_timeout(patience).expect("it is open");
+        let timeout = Some(Duration::from_secs(10));
+        receiver.stream.set_read_timeout(timeout).expect("it is open");
         for _ in 0..3 {
             for span_ms in [90, 5, 60] {
                 timer.wake_in(Duration::from_millis(span_ms));

@@ -111,6 +111,7 @@ mod tests {
     use super::*;
     use crate::wire::remote_write::snappy::SnappyError;
     use crate::wire::remote_write::zstd::ZstdError;
+    use highlander::support::bodies::in_zstd;
 
     fn message(bytes: u32) -> Vec<u8> {
         (0..bytes).map(|at| (at.wrapping_mul(2_654_435_761) >> 28) as u8).collect()
@@ -119,8 +120,8 @@ mod tests {
     fn bodies(message: &[u8]) -> [Vec<u8>; 3] {
         [
             snappy::encode(message).expect("a small message"),
-            zstd::encode(message, &[]),
-            zstd::encode(message, &[zstd_safe::CParameter::ContentSizeFlag(false)]),
+            in_zstd(message, &[]),
+            in_zstd(message, &[zstd_safe::CParameter::ContentSizeFlag(false)]),
         ]
     }
 
@@ -131,7 +132,7 @@ mod tests {
             assert_eq!(encodings, [Encoding::Snappy, Encoding::Zstd, Encoding::Zstd], "{bytes}");
         }
         // The only snappy block that could begin like a frame has 40 bytes and copies first.
-        let frame = zstd::encode(&[], &[]);
+        let frame = in_zstd(&[], &[]);
         assert_eq!(snappy::decode(&frame, 1 << 20), Err(SnappyError::Malformed));
     }
 

@@ -43,24 +43,6 @@ pub trait LabelCache {
     fn add(&mut self, key: LabelKey, identity: Identity);
 }
 
-/// The plain twin of the shared cache.
-#[cfg(any(test, feature = "reference"))]
-impl LabelCache for std::collections::HashMap<LabelKey, Identity> {
-    fn guess(&mut self, _: LabelKey) -> Option<Identity> {
-        None
-    }
-
-    fn find(&mut self, key: LabelKey) -> Option<Identity> {
-        self.get(&key).copied()
-    }
-
-    fn prefetch(&self, _: &[LabelKey]) {}
-
-    fn add(&mut self, key: LabelKey, identity: Identity) {
-        assert!(self.insert(key, identity).is_none(), "a series is added once");
-    }
-}
-
 /// Computes the keys of the series in one message.
 pub(super) struct LabelKeys<'r, 'b> {
     message: &'b [u8],

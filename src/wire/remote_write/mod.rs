@@ -5,8 +5,6 @@
 
 pub mod added_label;
 pub mod announcement;
-#[cfg(any(test, feature = "reference"))]
-pub mod bodies;
 mod canonical;
 mod custom_buckets;
 pub mod edits;
@@ -22,8 +20,6 @@ mod labels;
 pub mod points;
 pub mod protobuf;
 pub mod protocol;
-#[cfg(any(test, feature = "reference"))]
-pub mod reference;
 pub mod replica_labels;
 pub mod samples;
 pub mod selection;

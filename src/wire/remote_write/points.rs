@@ -409,6 +409,7 @@ mod tests {
     use super::super::protobuf::{put_bytes, put_double, put_int64, put_varint};
     use super::super::snappy;
     use super::*;
+    use highlander::support::bodies::in_zstd;
 
     fn sample(value: f64, timestamp_ms: i64) -> Vec<u8> {
         let mut message = Vec::new();
@@ -494,9 +495,9 @@ mod tests {
             for symbols in [0, 10, 40_000] {
                 let mut message = Vec::new();
                 (0..symbols).for_each(|_| put_bytes(&mut message, 4, b"a symbol"));
-                let undated = zstd::encode(&message, &[]);
+                let undated = in_zstd(&message, &[]);
                 put_bytes(&mut message, series_field, &series);
-                let frame = zstd::encode(&message, &[]);
+                let frame = in_zstd(&message, &[]);
                 let found = |frame| first_timestamp(protocol, frame, 1 << 20, &mut Vec::new());
                 assert_eq!(found(&frame), Some(1_700_000_000_000), "{symbols} symbols");
                 assert_eq!(found(&undated), None);

@@ -1,18 +1,20 @@
 //! The fast decoder agrees with the reference.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use super::bodies::{MadeSeries, Random, Style, make_series, write};
 use super::encoding::Decoder;
 use super::points::{Counts, first_timestamp};
 use super::protocol::{Point, Protocol};
-use super::reference::{Labels, check, check_cached, check_without, decode, identity};
 use super::replica_labels::ReplicaLabels;
 use super::samples::{Alias, SampleReader};
 use super::series::{SeriesHasher, SeriesId};
+use super::snappy;
 use super::v1::{Sample, WriteRequestBuilder};
 use super::v2::RequestBuilder;
-use super::{snappy, zstd};
+use highlander::support::bodies::{MadeSeries, Random, Style, in_zstd, make_series, write};
+use highlander::support::reference::{
+    Labels, PlainCache, check, check_cached, check_without, decode, identity,
+};
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
 
@@ -75,7 +77,7 @@ fn reading_without_replica_labels_is_taking_them_out_and_reading() {
 
 #[test]
 fn one_cache_serves_all_bodies_replica_labels_and_aliases() {
-    let mut cache = HashMap::new();
+    let mut cache = PlainCache::default();
     let names: [&[&str]; 4] = [&[], &["pod"], &["a", "prometheus"], &["__name__", "job"]];
     let names =
         names.map(|it| ReplicaLabels::new(&Vec::from_iter(it.iter().map(|it| (*it).into()))));
@@ -104,7 +106,7 @@ fn message_of(all: &[&[(&str, &str)]], value: f64) -> Vec<u8> {
 
 #[test]
 fn replicas_share_the_entries_of_their_series_whatever_the_samples_are() {
-    let (mut cache, labels) = (HashMap::new(), ReplicaLabels::new(&["replica".into()]));
+    let (mut cache, labels) = (PlainCache::default(), ReplicaLabels::new(&["replica".into()]));
     for (replica, value) in [("a", 1.0), ("longer", 0.0)] {
         let of = |name, zone| [("__name__", name), ("replica", replica), ("zone", zone)];
         let body = message_of(&[&of("up", "z"), &of("other", "z"), &of("up", "longer")], value);
@@ -115,7 +117,7 @@ fn replicas_share_the_entries_of_their_series_whatever_the_samples_are() {
 
 #[test]
 fn a_value_that_reads_like_a_replica_label_or_a_sample_misleads_no_cache() {
-    let (mut cache, labels) = (HashMap::new(), ReplicaLabels::new(&["r".into()]));
+    let (mut cache, labels) = (PlainCache::default(), ReplicaLabels::new(&["r".into()]));
     let (like_label, like_sample) = ("\n\x06\n\x01r\x12\x01a", "\x12\x10\x09value.");
     let all: [&[(&str, &str)]; 7] = [
         &[("b", "v"), ("r", "a")],
@@ -134,7 +136,7 @@ fn a_value_that_reads_like_a_replica_label_or_a_sample_misleads_no_cache() {
 
 #[test]
 fn a_series_that_repeats_a_replica_label_again_and_again_stays_out_of_the_cache() {
-    let (mut cache, labels) = (HashMap::new(), ReplicaLabels::new(&["r".into()]));
+    let (mut cache, labels) = (PlainCache::default(), ReplicaLabels::new(&["r".into()]));
     let (usual, odd) = ([("b", "v"), ("r", "a")], [("r", "b"); 100]);
     check_cached(
         Protocol::V1,
@@ -208,7 +210,7 @@ fn a_request_says_the_same_in_zstd_as_in_snappy_and_cut_off_nothing() {
                 let counts = Counts::of_block(protocol, body, 1 << 20, &mut Decoder::default());
                 (counts.ok(), first_timestamp(protocol, body, 1 << 20, &mut Vec::new()))
             };
-            let frame = zstd::encode(&body, &[]);
+            let frame = in_zstd(&body, &[]);
             let block = snappy::encode(&body).expect("a small message");
             assert_eq!(read(&frame), read(&block), "SEED={seed}");
             for end in (1..frame.len()).step_by(1 + frame.len() / 64) {

@@ -386,9 +386,9 @@ impl<'m> SeriesCopier<'m> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::reference::{self, Labels};
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
     use crate::wire::remote_write::v2::RequestBuilder;
+    use highlander::support::reference::{self, Labels};
 
     type Series<'s> = &'s [(&'s str, &'s str)];
 

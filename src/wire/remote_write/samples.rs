@@ -403,10 +403,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::super::protobuf::{put_bytes, put_varint};
-    use super::super::reference::check;
     use super::super::v1::{self, WriteRequestBuilder};
     use super::super::v2::RequestBuilder;
     use super::*;
+    use highlander::support::reference::check;
 
     const LIMIT: usize = 1 << 20;
 

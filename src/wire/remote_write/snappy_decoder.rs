@@ -121,9 +121,9 @@ fn decode_one(
 
 #[cfg(test)]
 mod tests {
-    use super::super::bodies::{Random, Style, make_series, write};
     use super::super::protocol::Protocol;
     use super::super::snappy;
+    use highlander::support::bodies::{Random, Style, make_series, write};
 
     #[test]
     fn whole_and_spoiled_blocks_decode_as_with_snap() {

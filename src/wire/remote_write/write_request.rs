@@ -320,6 +320,7 @@ pub(super) const VICTORIA_METRICS_VERSION_HEADER: &[u8] = b"x-victoriametrics-re
 mod tests {
     use super::*;
     use crate::wire::remote_write::zstd;
+    use highlander::support::bodies::in_zstd;
 
     #[test]
     fn another_body_gets_its_own_length_and_all_else_stays() {
@@ -390,7 +391,7 @@ mod tests {
             )
         };
         let message = b"message ".repeat(2000);
-        let frame = zstd::encode(&message, &[]);
+        let frame = in_zstd(&message, &[]);
         let own = head("zstd", "X-VictoriaMetrics-Remote-Write-Version: 1", frame.len());
         let request = WriteRequest::new([own.as_bytes(), &frame].concat(), own.len(), Protocol::V1);
         assert_eq!(request.encoding(), Encoding::Zstd);

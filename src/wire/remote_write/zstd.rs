@@ -64,19 +64,6 @@ pub(super) fn decode_into(frame: &[u8], room: &mut [u8]) -> Result<usize, ZstdEr
     })
 }
 
-/// Encodes a message, for tests.
-#[cfg(any(test, feature = "reference"))]
-pub fn encode(message: &[u8], parameters: &[zstd_safe::CParameter]) -> Vec<u8> {
-    let mut frame = vec![0; zstd_safe::compress_bound(message.len())];
-    let mut context = zstd_safe::CCtx::create();
-    for parameter in parameters {
-        context.set_parameter(*parameter).expect("a known parameter");
-    }
-    let written = context.compress2(&mut frame[..], message).expect("there is room");
-    frame.truncate(written);
-    frame
-}
-
 /// Decodes the first block of a frame into the caller's memory: up to 128 KiB of the message.
 pub(super) fn decode_front(
     frame: &[u8],
@@ -174,6 +161,7 @@ impl BlockHeader {
 
 #[cfg(test)]
 mod tests {
+    use highlander::support::bodies::in_zstd;
     use zstd_safe::CParameter::{ChecksumFlag, CompressionLevel, ContentSizeFlag};
 
     use super::*;
@@ -187,10 +175,10 @@ mod tests {
 
     fn frames(message: &[u8]) -> [Vec<u8>; 4] {
         [
-            encode(message, &[]),
-            encode(message, &[CompressionLevel(1), ChecksumFlag(true)]),
-            encode(message, &[ContentSizeFlag(false)]),
-            encode(message, &[ContentSizeFlag(false), ChecksumFlag(true), CompressionLevel(9)]),
+            in_zstd(message, &[]),
+            in_zstd(message, &[CompressionLevel(1), ChecksumFlag(true)]),
+            in_zstd(message, &[ContentSizeFlag(false)]),
+            in_zstd(message, &[ContentSizeFlag(false), ChecksumFlag(true), CompressionLevel(9)]),
         ]
     }
 
@@ -260,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_declared_window_of_terabytes_takes_no_memory() {
-        let mut frame = encode(&message(3000), &[ContentSizeFlag(false)]);
+        let mut frame = in_zstd(&message(3000), &[ContentSizeFlag(false)]);
         assert_eq!(frame[4] & 0b0010_0000, 0, "it has a window");
         frame[5] = 0xff;
         assert_eq!(room_for(&frame, usize::MAX), Ok(BLOCK_BYTES_MAX));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
-use highlander::base::limits::BEAT;
+use highlander::base::limits::TICK_100MS;
 use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::config;
@@ -23,8 +23,8 @@ use highlander::runtime::driver::{self, DriverChoice, DriverKind};
 use highlander::runtime::log::{Format, Level, Log};
 use highlander::runtime::metrics::{Counter, Counters};
 use highlander::runtime::resolver::ResolvedAddresses;
-use highlander::upstream::conn::{Edition, EndpointId};
-use highlander::upstream::endpoint::{AnswerHistory, Endpoint, LatestTrouble};
+use highlander::upstream::conn::{ConfigVersion, EndpointId};
+use highlander::upstream::endpoint::{AnswerHistory, Endpoint, LastError};
 use highlander::upstream::redirect_servers::Redirects;
 use highlander::wire::http::rewrite::Route;
 use highlander::wire::remote_write::protocol::Protocol;
@@ -36,11 +36,11 @@ use crate::drain::sink::Id;
 use crate::support::PATIENCE;
 
 /// Makes a sender check its timeouts, as a core does at each tick.
-async fn beat(near: SenderHandle, kind: DriverKind) {
+async fn last_tick(near: SenderHandle, kind: DriverKind) {
     let (mut waker, heard) = UnixStream::pair().expect("a pair of sockets");
     std::thread::spawn(move || {
         while waker.write_all(&[1]).is_ok() {
-            std::thread::sleep(BEAT.into());
+            std::thread::sleep(TICK_100MS.into());
         }
     });
     heard.set_nonblocking(kind.wants_nonblocking()).expect("it is open");
@@ -48,7 +48,7 @@ async fn beat(near: SenderHandle, kind: DriverKind) {
     let mut beats = vec![0; 1];
     while let (Ok(1), back) = heard.read(beats).await {
         beats = back;
-        near.on_beat();
+        near.on_tick_100ms();
     }
 }
 
@@ -110,7 +110,7 @@ impl Rig {
         let driver = plan.driver;
         let send = |kind: DriverKind| async move {
             let sender = work.begin(kind).expect("a loop takes it");
-            monoio::spawn(beat(sender.handle(), kind));
+            monoio::spawn(last_tick(sender.handle(), kind));
             sender.run().await;
             // The core's loop goes on until the other end closes.
             end.set_nonblocking(kind.wants_nonblocking()).expect("it is open");
@@ -186,7 +186,7 @@ impl Rig {
     pub fn change(&self, dir: &Path, plan: &Plan) {
         let log = Log::start(plan.level, Format::Text).expect("a thread");
         let endpoint = outside(&planned(dir, plan), &log);
-        self.sender.change(Arc::new(Endpoint { edition: Edition(1), ..endpoint }));
+        self.sender.change(Arc::new(Endpoint { config_version: ConfigVersion(1), ..endpoint }));
     }
 
     pub fn count(&self, counter: Counter) -> u64 {
@@ -244,7 +244,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
     Endpoint {
         is_trial: false,
         id: EndpointId(0),
-        edition: Edition::default(),
+        config_version: ConfigVersion::default(),
         name: setting.name.clone(),
         route: Arc::new(setting.route(&format!("test-{}", std::process::id()))),
         addresses: ResolvedAddresses::start("endpoint", &setting.host, setting.port, log)
@@ -255,7 +255,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
         credentials: None,
         way_out: Default::default(),
         redirects: Redirects::default(),
-        trouble: LatestTrouble::default(),
+        last_error: LastError::default(),
     }
 }
 

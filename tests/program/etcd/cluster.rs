@@ -4,7 +4,7 @@ use std::net::{SocketAddr as Address, UdpSocket};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use highlander::base::limits::{CLAIM_PATIENCE, LEASE_TTL};
+use highlander::base::limits::{CLAIM_TIMEOUT, LEASE_TTL};
 use highlander::base::time::Millis;
 use highlander::cluster::group_status::GroupKey;
 use highlander::cluster::io::etcd_thread::EtcdThread;
@@ -89,7 +89,7 @@ fn a_leader_that_is_cut_off_from_the_etcd_gives_the_lead_to_the_other() {
     assert!(two.relayed(other) > 0, "it relays");
     two.relays[leader].cut();
     let before = two.forwarded(leader);
-    sleep(Duration::from(LEASE_TTL) + Duration::from(CLAIM_PATIENCE));
+    sleep(Duration::from(LEASE_TTL) + Duration::from(CLAIM_TIMEOUT));
     let alone = two.forwarded(other);
     two.await_taken(other, WAIT);
     assert!(two.forwarded(other) > alone, "it leads now");

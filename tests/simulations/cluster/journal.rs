@@ -16,8 +16,8 @@ use highlander::journal::io::transfer;
 use highlander::journal::outbox::{CopyBatch, Outbox};
 use highlander::journal::record::{COPY_SALT, Record, RecordContent, RecordKind, Records};
 use highlander::ledger::io::context::Moment;
-use highlander::ledger::io::request_ledger::inherited::Inherited;
-use highlander::ledger::io::shared_ledger::SharedLedger;
+use highlander::ledger::io::driver::inherited::Inherited;
+use highlander::ledger::io::registry::LedgerHandle;
 use highlander::proxy::inheriting::{InheritedBatch, inherit};
 use highlander::wire::http::reply::Refusal;
 use highlander::wire::remote_write::write_request::WriteRequest;
@@ -68,7 +68,7 @@ pub struct Journal {
     /// The numbers of the records in each batch that is under way.
     batches: BTreeMap<CopyId, Vec<u64>>,
     waiters: BTreeMap<u64, Waiter>,
-    transfers: BTreeMap<CopyId, Arc<SharedLedger>>,
+    transfers: BTreeMap<CopyId, Arc<LedgerHandle>>,
 }
 
 impl Folder {
@@ -85,8 +85,8 @@ impl Journal {
         Journal { folder: None, bytes_max, dirs, copies, outboxes, batches, waiters, transfers }
     }
 
-    pub fn on_beat(&mut self) {
-        self.dirs.iter_mut().for_each(|dir| dir.on_beat().expect("the disk works"));
+    pub fn on_tick_100ms(&mut self) {
+        self.dirs.iter_mut().for_each(|dir| dir.on_tick_100ms().expect("the disk works"));
     }
 }
 
@@ -145,7 +145,7 @@ impl Node {
     }
 
     /// Sends the next batch of a group's transfer, if one is due.
-    pub fn transfer(&mut self, shared: &Arc<SharedLedger>) {
+    pub fn transfer(&mut self, shared: &Arc<LedgerHandle>) {
         let at = self.moment();
         let Some(mut batch) = shared.ledger.lock_blocking().poll_transfer(at) else {
             return;

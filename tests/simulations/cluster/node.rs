@@ -26,7 +26,7 @@ use highlander::election::thread_settings::ThreadSettings;
 use highlander::ledger::io::body_reader::BodyReader;
 use highlander::ledger::io::context::{LedgerContext, Moment};
 use highlander::ledger::io::memory::HoldMemory;
-use highlander::ledger::io::shared_ledger::{Ledgers, SharedLedger};
+use highlander::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use highlander::proxy::group_monitor::GroupMonitor;
 use highlander::proxy::ticker::Ticker;
 use highlander::runtime::clock::Clock;
@@ -105,7 +105,7 @@ pub struct Node {
     pub groups: Arc<GroupRegistry>,
     pub member: ClusterMember,
     pub requests: Requests,
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerRegistry>,
     pub journal: Journal,
     pub body_reader: BodyReader,
     pub outs: Vec<Out>,
@@ -133,7 +133,7 @@ pub struct Node {
     next_release: Millis,
     next_copies: Millis,
     next_tick: Millis,
-    last_beat: Millis,
+    last_core_tick: Millis,
     distrust_until: Millis,
 }
 
@@ -148,7 +148,7 @@ impl Node {
             ..ThreadSettings::default()
         };
         let shared_settings = settings.shared();
-        let ledgers = Arc::new(Ledgers::new(LedgerContext {
+        let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
             groups: groups.clone(),
             settings: shared_settings.clone(),
             memory: Arc::new(HoldMemory::new(plan.memory)),
@@ -228,7 +228,7 @@ impl Node {
             next_release: now,
             next_copies: now,
             next_tick: Millis(TICK),
-            last_beat: now,
+            last_core_tick: now,
             distrust_until: Millis(0),
         }
     }
@@ -291,7 +291,7 @@ impl Node {
 
     /// Returns whether a planned stop has come to its end, and tells the other nodes then.
     pub fn has_stopped(&mut self) -> bool {
-        let is_done = |it: &Arc<SharedLedger>| {
+        let is_done = |it: &Arc<LedgerHandle>| {
             let mut ledger = it.ledger.lock_blocking();
             ledger.on_draining();
             !ledger.has_untransferred()
@@ -390,7 +390,7 @@ impl Node {
         if let (Mutation::RaiseFloor, Led::ThisNode, Some(group)) =
             (self.mutation, lead, self.group(Group::of(group)))
         {
-            group.marks.inherited_floor.raise(self.unix_now());
+            group.marks.inherited_tracked_since.raise(self.unix_now());
         }
         if is_traced() {
             println!(
@@ -452,18 +452,18 @@ impl Node {
                 .values()
                 .filter(|it| matches!(it.view().role, NodeRole::Mirror | NodeRole::LeaderGone))
             {
-                group.marks.inherited_floor.raise(self.unix_now().before(Millis(1000)));
+                group.marks.inherited_tracked_since.raise(self.unix_now().before(Millis(1000)));
             }
         }
     }
 
     /// Runs the ticker once, and the cores that it wakes.
-    pub fn on_beat(&mut self) {
+    pub fn on_tick_100ms(&mut self) {
         let now = self.now();
-        if now.since(self.last_beat) > STANDSTILL {
+        if now.since(self.last_core_tick) > STANDSTILL {
             self.distrust_until = now.after(Millis(2 * TICK));
         }
-        self.last_beat = now;
+        self.last_core_tick = now;
         let is_tick = now >= self.next_tick;
         if is_tick {
             self.next_tick = now.after(Millis(TICK));
@@ -476,7 +476,7 @@ impl Node {
                 println!("{}: node {} {group:?} {:?}", self.world, self.place, seat.view());
             }
         }
-        self.journal.on_beat();
+        self.journal.on_tick_100ms();
         let at = self.moment();
         for shared in self.ledgers.all().values() {
             shared.ledger.lock_blocking().on_tick(&self.ticker.counters, at);

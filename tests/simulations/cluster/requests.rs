@@ -11,7 +11,7 @@ use highlander::election::group_view::{Event, HeardSource, NodeRole, RouteDecisi
 use highlander::election::io::publish::publish;
 use highlander::election::source::{Payload, SourceName, Weight};
 use highlander::election::source_state::{AnswerEffect, SourceState};
-use highlander::ledger::io::request_ledger::{Intake, Path};
+use highlander::ledger::io::driver::{Intake, Path};
 use highlander::wire::http::reply::MISDIRECTED;
 use highlander::wire::remote_write::write_request::WriteRequest;
 

@@ -9,8 +9,8 @@ use highlander::election::group_state::GroupState;
 use highlander::journal::io::summaries::has_lone_source;
 use highlander::journal::record::RecordContent;
 use highlander::ledger::group_ledger::Answer;
-use highlander::ledger::io::request_ledger::Outgoing;
-use highlander::ledger::io::shared_ledger::SharedLedger;
+use highlander::ledger::io::driver::Outgoing;
+use highlander::ledger::io::registry::LedgerHandle;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
@@ -56,7 +56,7 @@ impl Node {
     }
 
     /// Sends the samples that have waited in a ledger.
-    pub fn send_due(&mut self, shared: &SharedLedger) {
+    pub fn send_due(&mut self, shared: &LedgerHandle) {
         loop {
             let outgoing = shared.ledger.lock_blocking().poll_outgoing(self.moment());
             let outgoing = match outgoing {

@@ -412,9 +412,10 @@ impl Witness<'_> {
         let term = self.term_of(choice)?;
         let mut heard = self.record.processes[&choice.by].heard.iter().map(|(when, ..)| *when);
         let began = heard.find(|when| *when >= term.from).unwrap_or(term.from);
-        let floor = term.told.newest.unwrap_or(began as i64 + self.plan.skews[choice.by.0]);
-        let floor = self.newest_recorded(term).map_or(floor, |newest| newest.max(floor));
-        let is_below = point.at <= floor + self.plan.interval as i64 / 2;
+        let tracked_since = term.told.newest.unwrap_or(began as i64 + self.plan.skews[choice.by.0]);
+        let tracked_since =
+            self.newest_recorded(term).map_or(tracked_since, |newest| newest.max(tracked_since));
+        let is_below = point.at <= tracked_since + self.plan.interval as i64 / 2;
         // The sample may be dropped as soon as the leader has it, long before the next one is chosen.
         let since = self.known(choice.by, point).since().map(|it| it.max(term.from));
         let dropped = Choice { when: since.unwrap_or(u64::MAX).min(choice.when), ..choice };

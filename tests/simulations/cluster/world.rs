@@ -106,7 +106,7 @@ pub struct World {
     pub violation: Option<String>,
 }
 
-const BEAT: u64 = 100;
+const TICK_100MS: u64 = 100;
 /// The longest pause between two runs of the gossip thread.
 const GOSSIP_EVERY_MAX: u64 = 50;
 /// The cluster has one leader at the latest this long after the last fault.
@@ -288,7 +288,7 @@ impl World {
         it.node = Some(node);
         let at = (place, it.lives);
         self.follow_up(at);
-        let phase = self.plan.dice.between(1, BEAT);
+        let phase = self.plan.dice.between(1, TICK_100MS);
         self.schedule_gossip(at, self.now + 1);
         self.after(phase, Happens::ToNode(at, ToNode::Beat));
     }
@@ -316,7 +316,7 @@ impl World {
         }
         match &what {
             ToNode::Gossip if self.places[place].next_gossip != self.now => return,
-            ToNode::Beat => self.after(BEAT, Happens::ToNode(at, ToNode::Beat)),
+            ToNode::Beat => self.after(TICK_100MS, Happens::ToNode(at, ToNode::Beat)),
             _ => {}
         }
         let Some(node) = &mut self.places[place].node else { return };
@@ -329,7 +329,7 @@ impl World {
                 let due = node.member.due().since(node.now()).0.clamp(1, GOSSIP_EVERY_MAX);
                 next_gossip = Some(self.now + due);
             }
-            ToNode::Beat => node.on_beat(),
+            ToNode::Beat => node.on_tick_100ms(),
             ToNode::Datagram(stamp, payload) => {
                 node.inbox.push((stamp, payload));
                 next_gossip = Some(self.now);

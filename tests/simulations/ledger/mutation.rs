@@ -1,8 +1,8 @@
 //! Planted faults: each tells the ledger something wrong, and the judge must find what follows.
 
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::ledger::group_ledger::{Answer, Quota};
-use highlander::ledger::sources::RankedSource;
-use highlander::queue::settings::OutOfOrder;
+use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 
 use crate::ledger::plan::Plan;

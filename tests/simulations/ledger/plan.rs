@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use highlander::queue::settings::OutOfOrder;
+use highlander::base::out_of_order::OutOfOrder;
 
 use crate::dice::Dice;
 use crate::judge::Interval;

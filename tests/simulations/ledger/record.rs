@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use highlander::ledger::counts::SampleCounts;
 use highlander::ledger::group_ledger::{Answer, Quota};
-use highlander::ledger::sources::RankedSource;
+use highlander::ledger::reports::counts::SampleCounts;
+use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::Sample;

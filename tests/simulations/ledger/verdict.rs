@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::ledger::group_ledger::Quota;
-use highlander::queue::settings::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Interval, Sample};

@@ -6,11 +6,11 @@ use super::replica::SERIES_OF_TARGET;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{
-    Admission, Answer, Batch, Ledger, LedgerSettings, Orphan, Room,
+    Admission, Answer, Batch, GroupLedger, LedgerSettings, Orphan, Room,
 };
-use highlander::ledger::held::RequestId;
 use highlander::ledger::io::memory::{HoldMemory, MemoryUse};
-use highlander::ledger::sources::RankedSource;
+use highlander::ledger::state::held::RequestId;
+use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 
@@ -68,7 +68,7 @@ pub struct World<'p> {
     heard: Vec<Option<u64>>,
     /// Before this time the election has nothing to do, unless a source is heard.
     elects_at: u64,
-    ledger: Ledger,
+    ledger: GroupLedger,
     /// The requests that the ledger has not released, each with its replica.
     bodies: BTreeMap<RequestId, (usize, Vec<Point>)>,
     record: Record,
@@ -76,12 +76,12 @@ pub struct World<'p> {
 
 impl<'p> World<'p> {
     pub fn run(plan: &Plan, mutation: Mutation) -> Result<Record, String> {
-        Ok(World::run_all(Ledger::new, plan, mutation)?.swap_remove(0))
+        Ok(World::run_all(GroupLedger::new, plan, mutation)?.swap_remove(0))
     }
 
     /// Returns the record of the group, and then that of its neighbour.
     pub fn run_all(
-        new_ledger: fn(LedgerSettings) -> Ledger,
+        new_ledger: fn(LedgerSettings) -> GroupLedger,
         plan: &Plan,
         mutation: Mutation,
     ) -> Result<Vec<Record>, String> {
@@ -102,7 +102,7 @@ impl<'p> World<'p> {
     }
 
     fn new(
-        new_ledger: fn(LedgerSettings) -> Ledger,
+        new_ledger: fn(LedgerSettings) -> GroupLedger,
         plan: &'p Plan,
         mutation: Mutation,
         memory: &'p HoldMemory,
@@ -139,7 +139,7 @@ impl<'p> World<'p> {
     }
 
     fn finish(mut self) -> Result<Record, String> {
-        self.record.steps = self.ledger.steps();
+        self.record.steps = self.ledger.work_done();
         self.record.ticks = self.replicas.into_iter().map(Replica::into_ticks).collect();
         let sources = (0..self.plan.senders.len() as u64).map(SourceId);
         self.record.counts = sources.map(|it| self.ledger.counts(it).unwrap_or_default()).collect();
@@ -200,7 +200,7 @@ impl<'p> World<'p> {
             self.elect();
         }
         self.ledger.on_tick(Millis(now));
-        while self.ledger.poll_census(Millis(now)).is_some() {}
+        while self.ledger.poll_overlap_count(Millis(now)).is_some() {}
         self.poll();
         if now.is_multiple_of(CHECKED_EVERY) {
             self.ledger.assert_invariants();
@@ -265,7 +265,9 @@ impl<'p> World<'p> {
             }
             match self.ranked.iter_mut().find(|it| it.id == id) {
                 Some(known) => known.is_live = is_live,
-                None => self.ranked.push(RankedSource { id, seat, is_live, is_word_final: false }),
+                None => {
+                    self.ranked.push(RankedSource { id, seat, is_live, is_authoritative: false })
+                }
             }
         }
         let wanted = self.plan.promotions.iter().find(|(at, _)| at / STEP == self.now / STEP);

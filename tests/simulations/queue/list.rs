@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::source_key::SourceKey;
 use highlander::queue::format::Sequence;
-use highlander::queue::settings::OutOfOrder;
 
 /// A source, and the number of its request.
 pub type Id = (u64, u64);

@@ -11,16 +11,17 @@ mod mutation;
 mod real;
 mod world;
 
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::queue::format::{MARK_FILE_BYTES, Salt, Sequence, segment_name, spare_file_name};
 use highlander::queue::io::disk::{Disk, DiskFault};
 use highlander::queue::io::disk_queue::DiskQueue;
-use highlander::queue::io::inbox::{Append, AppendOutcome, AppendRefusal};
+use highlander::queue::io::inbox::{Append, AppendError, AppendOutcome};
 use highlander::queue::io::notice::QueueNotice;
 use highlander::queue::io::spare_files::SpareFiles;
 use highlander::queue::segment_list::SegmentInfo;
-use highlander::queue::settings::{OnFull, OutOfOrder, StoreSettings};
+use highlander::queue::settings::{OnFull, StoreSettings};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use mutation::Mutation;
@@ -84,7 +85,7 @@ fn a_disk_that_one_segment_fills_takes_more_when_that_has_been_sent() {
         let now = Millis(number * 1500);
         match store.append(&[request(Some(number.into()))], now)[..] {
             [AppendOutcome::Stored(_)] => stored += 1,
-            [AppendOutcome::Refused(AppendRefusal::DiskFull)] => refused += 1,
+            [AppendOutcome::Refused(AppendError::DiskFull)] => refused += 1,
             ref other => panic!("{other:?}"),
         }
         send_all(&mut store, now);
@@ -148,7 +149,7 @@ fn a_segment_that_is_sent_gives_its_room_back_at_once() {
             break refusal;
         }
     };
-    assert_eq!(last, AppendRefusal::DiskFull);
+    assert_eq!(last, AppendError::DiskFull);
     send_all(&mut store, Millis(1000));
     assert!(matches!(store_one(&mut store), AppendOutcome::Stored(_)));
 }

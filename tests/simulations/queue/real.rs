@@ -13,7 +13,7 @@ use highlander::queue::io::disk::LockedDir;
 use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::handle::{QueueEngine, RunningQueue};
 use highlander::queue::io::inbox::{
-    Append, AppendOutcome, AppendRefusal, AppendTicket, Inbox, OutcomeSender, QueueMessage,
+    Append, AppendError, AppendOutcome, AppendTicket, Inbox, OutcomeSender, QueueMessage,
 };
 use highlander::queue::settings::{OnFull, StoreSettings, Sync};
 use highlander::wire::remote_write::protocol::Protocol;
@@ -320,8 +320,8 @@ fn slows_down(name: &str) -> Option<()> {
         running.stop();
         return None;
     }
-    let pace = queue.pace();
-    pace.measure(pace.now(), || std::thread::sleep(Duration::from_millis(20)));
+    let speed = queue.speed();
+    speed.measure(speed.now(), || std::thread::sleep(Duration::from_millis(20)));
     assert!(queue.append_now(&append(3, 100), || false).is_none());
     // The sender was woken for the records that were given out, and is woken for the mark.
     std::thread::sleep(Duration::from_millis(50));
@@ -381,7 +381,7 @@ fn a_request_too_large_for_the_queue_drops_no_others() {
         let running =
             RunningQueue::start(&place.0, setting, Salt(7), Arc::new(|| {})).expect("it is ours");
         let outcomes = offer(&running, &[5_000, 5_000, 90_000, 5_000]);
-        let long = AppendOutcome::Refused(AppendRefusal::TooLong);
+        let long = AppendOutcome::Refused(AppendError::TooLong);
         assert_eq!(outcomes.iter().filter(|it| **it == long).count(), 1, "{outcomes:?}");
         assert_eq!(outcomes[2], long);
         drain(&running, 0, 2);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::source_key::SourceKey;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::queue::format::{MARK_FILE_BYTES, Salt, Sequence};
@@ -9,7 +10,7 @@ use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::inbox::{Append, AppendOutcome};
 use highlander::queue::io::notice::QueueNotice;
 use highlander::queue::io::reader::QueuedRequest;
-use highlander::queue::settings::{OnFull, OutOfOrder, StoreSettings, Sync};
+use highlander::queue::settings::{OnFull, StoreSettings, Sync};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
 

@@ -66,7 +66,7 @@ impl QueueSenderState {
         // Only the first denied source is waited for: a hundred of them would stop the queue for minutes.
         let is_further = self.aside.borrow().records() > 0;
         match denied_since.is_some_and(|since| is_further || blocks_others(since)) {
-            true => self.set_aside(meta, request, Some(failed.words)).await,
+            true => self.set_aside(meta, request, Some(failed.message)).await,
             false => Err(failed),
         }
     }
@@ -82,9 +82,14 @@ impl QueueSenderState {
                 Ok(())
             }
             Err(error) => {
-                let words =
+                let message =
                     format!("gets nothing, as a request that is set aside can't be read: {error}");
-                Err(self.on_own_failure(meta, Redelivery::default(), WaitingPlace::SetAside, words))
+                Err(self.on_own_failure(
+                    meta,
+                    Redelivery::default(),
+                    WaitingPlace::SetAside,
+                    message,
+                ))
             }
         };
         let (now, mut aside) = (self.now(), self.aside.borrow_mut());
@@ -97,7 +102,7 @@ impl QueueSenderState {
             Err(failed) if failed.is_denied() => {
                 // Many sources may be denied, and their requests need not stay in memory.
                 self.failed.borrow_mut().remove(&meta.sequence);
-                aside.on_denied(meta.source, failed.words, now);
+                aside.on_denied(meta.source, failed.message, now);
             }
             Err(FailedTry { retry_after, .. }) => {
                 self.setup.counters.add(Counter::QueueRetried, 1);
@@ -134,7 +139,7 @@ impl QueueSenderState {
         };
         // Without an answer, the exchange has logged why.
         if failed.status.is_some() {
-            self.logger.borrow_mut().on_refused(&failed.words, self.now());
+            self.logger.borrow_mut().on_refused(&failed.message, self.now());
         }
         // The old address has no say in when a new one is asked.
         failed.retry_after.take_if(|_| self.has_moved_from(endpoints.of(id)));
@@ -150,9 +155,9 @@ impl QueueSenderState {
                 counters.add(Counter::QueueSent, 1);
                 counters.add(Counter::QueueSentBytes, request.body().len() as u64);
             }
-            Some(Rejection::ByEndpoint(words)) => {
+            Some(Rejection::ByEndpoint(message)) => {
                 counters.add(Counter::QueueRejected, 1);
-                self.logger.borrow_mut().on_rejected(&words, now);
+                self.logger.borrow_mut().on_rejected(&message, now);
             }
             Some(Rejection::Unsendable(error)) => {
                 counters.add(Counter::QueueUnsendable, 1);
@@ -175,7 +180,7 @@ impl QueueSenderState {
             meta,
             place,
             redelivery,
-            words: failed.words.clone(),
+            message: failed.message.clone(),
             since: before.as_ref().map_or(self.setup.clock.unix_now(), |it| it.since),
             tries: before.map_or(1, |it| it.tries.saturating_add(1)),
             denied_since: failed.is_denied().then_some(denied_since),
@@ -189,10 +194,10 @@ impl QueueSenderState {
         meta: RecordMeta,
         redelivery: Redelivery,
         place: WaitingPlace,
-        words: String,
+        message: String,
     ) -> FailedTry {
-        self.logger.borrow_mut().on_refused(&words, self.now());
-        let failed = FailedTry { status: None, words, retry_after: None };
+        self.logger.borrow_mut().on_refused(&message, self.now());
+        let failed = FailedTry { status: None, message, retry_after: None };
         self.note_failure(meta, redelivery, place, &failed);
         failed
     }
@@ -207,13 +212,13 @@ impl QueueSenderState {
         let copy = request.clone();
         let stored = self.on_disk(move |files| files.store(meta, &copy)).await;
         let record = stored.map_err(|error| {
-            let words = denial.as_deref().unwrap_or("denies a source");
-            let words = format!("{words}, and its requests can't be set aside: {error}");
-            self.on_own_failure(meta, Redelivery::of(request.clone()), WaitingPlace::Queue, words)
+            let message = denial.as_deref().unwrap_or("denies a source");
+            let message = format!("{message}, and its requests can't be set aside: {error}");
+            self.on_own_failure(meta, Redelivery::of(request.clone()), WaitingPlace::Queue, message)
         })?;
-        if let Some(words) = &denial {
+        if let Some(message) = &denial {
             let source = self.setup.sources.source_name(meta.source);
-            self.logger.borrow_mut().on_set_aside(&source, words, self.now());
+            self.logger.borrow_mut().on_set_aside(&source, message, self.now());
         }
         self.setup.counters.add(Counter::QueueSetAside, 1);
         self.aside.borrow_mut().on_stored(record, denial, self.now());
@@ -240,7 +245,7 @@ impl QueueSenderState {
 
     /// Lists the records that the queue's files have lost. Their groups and times are not known.
     pub(super) fn list_loss_in(&self, notice: &QueueNotice) {
-        let (requests, words) = match notice {
+        let (requests, message) = match notice {
             QueueNotice::Dropped(records) => (*records, QUEUE_FULL),
             QueueNotice::Damaged(places) => (*places, "has a queue with damaged places"),
             QueueNotice::DiskFault(..)
@@ -248,17 +253,17 @@ impl QueueSenderState {
             | QueueNotice::TailCut(_)
             | QueueNotice::MarkLost => return,
         };
-        self.setup.losses.add(Loss { requests, ..self.loss(words) });
+        self.setup.losses.add(Loss { requests, ..self.loss(message) });
     }
 
     /// Returns an empty loss of a record's group and time.
-    pub(super) fn loss_of(&self, meta: RecordMeta, words: &str) -> Loss {
+    pub(super) fn loss_of(&self, meta: RecordMeta, message: &str) -> Loss {
         let group = self.setup.sources.group_of(meta.source);
-        Loss { group, from: meta.time, to: meta.time, ..self.loss(words) }
+        Loss { group, from: meta.time, to: meta.time, ..self.loss(message) }
     }
 
-    fn loss(&self, words: &str) -> Loss {
-        let loss = Loss::new(LossCause::Dropped, words.into(), self.setup.clock.unix_now());
+    fn loss(&self, message: &str) -> Loss {
+        let loss = Loss::new(LossCause::Dropped, message.into(), self.setup.clock.unix_now());
         Loss { endpoint: Some(self.setup.endpoint.name.clone()), ..loss }
     }
 
@@ -292,14 +297,14 @@ impl QueueSenderState {
             _ => self.dispatch.borrow().meta(*sequence).is_some(),
         });
         // A record that fails in a round holds up the queue too.
-        let blocking = failed.values().map(|FailedRecord { meta, since, words, .. }| {
+        let blocking = failed.values().map(|FailedRecord { meta, since, message, .. }| {
             let (place, source) = (WaitingPlace::Queue, meta.source);
-            Waiting { place, source, requests: 1, since: *since, words: words.clone() }
+            Waiting { place, source, requests: 1, since: *since, message: message.clone() }
         });
         let denied = aside.lines().iter().filter_map(|(source, line)| {
-            let (since, words) = (line.records.front()?.meta.time, line.words.clone()?);
+            let (since, message) = (line.records.front()?.meta.time, line.message.clone()?);
             let (place, requests) = (WaitingPlace::SetAside, line.records.len() as u64);
-            Some(Waiting { place, source: *source, requests, since, words })
+            Some(Waiting { place, source: *source, requests, since, message })
         });
         self.queue.depth().set_waiting(waiting::by_source(blocking.chain(denied)));
     }

@@ -71,7 +71,7 @@ impl QueueSenderState {
             }
             _ => self.on_ended(first.sequence),
         }
-        Some(self.on_skipped_one(first, record.redelivery.unsent(), Some(&record.words)))
+        Some(self.on_skipped_one(first, record.redelivery.unsent(), Some(&record.message)))
     }
 
     async fn skip_aside(
@@ -80,8 +80,8 @@ impl QueueSenderState {
         scope: SkipScope,
         due: Millis,
     ) -> Result<String, String> {
-        let line = |it: &SourceLine| (it.records.clone(), it.words.clone());
-        let (records, words) =
+        let line = |it: &SourceLine| (it.records.clone(), it.message.clone());
+        let (records, message) =
             self.aside.borrow().lines().get(&source).map(line).unwrap_or_default();
         let (Some(&first), Some(last)) = (records.front(), records.back()) else {
             return Err("the requests have just been sent".to_owned());
@@ -92,7 +92,7 @@ impl QueueSenderState {
                 return Err("the disk is too slow to say what the request holds".to_owned());
             }
             return match self.drop_aside(first.meta) {
-                true => Ok(self.on_skipped_one(first.meta, request.iter(), words.as_deref())),
+                true => Ok(self.on_skipped_one(first.meta, request.iter(), message.as_deref())),
                 false => Err("the request has just been sent".to_owned()),
             };
         }
@@ -107,7 +107,7 @@ impl QueueSenderState {
             self.name_of(source),
             local_time(first.meta.time),
             local_time(last.meta.time),
-            last_words(words.as_deref())
+            last_message(message.as_deref())
         ))
     }
 
@@ -116,7 +116,7 @@ impl QueueSenderState {
         &self,
         meta: RecordMeta,
         pieces: impl Iterator<Item = &'r WriteRequest>,
-        words: Option<&str>,
+        message: Option<&str>,
     ) -> String {
         self.setup.counters.add(Counter::QueueSkipped, 1);
         let (mut series, mut samples, mut named) = (0, 0, Vec::new());
@@ -143,7 +143,7 @@ impl QueueSenderState {
             "dropped a request of source '{}', received {}, with {content}{}",
             self.name_of(meta.source),
             local_time(meta.time),
-            last_words(words)
+            last_message(message)
         )
     }
 
@@ -152,6 +152,6 @@ impl QueueSenderState {
     }
 }
 
-fn last_words(words: Option<&str>) -> String {
-    words.map_or(String::new(), |words| format!("; the endpoint {words}"))
+fn last_message(message: Option<&str>) -> String {
+    message.map_or(String::new(), |message| format!("; the endpoint {message}"))
 }

@@ -1,0 +1,139 @@
+//! The marks in a group's row, and the verdict above all rows.
+//!
+//! The verdict is the worst mark, so it can't contradict a row. Page and terminal show both as they come from
+//! here, and so have the same words.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::admin::faults::FaultKind;
+use crate::admin::state::describe_group;
+use crate::base::time::Millis;
+use crate::election::group_state::GroupState;
+use crate::election::group_view::NodeRole;
+use crate::upstream::loss_list::{Loss, LossCause};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Well,
+    /// Worth knowing, and no fault.
+    Note,
+    Wrong,
+    /// Samples do not reach the storage.
+    Missing,
+}
+
+impl Severity {
+    pub const ALL: [Severity; 4] =
+        [Severity::Well, Severity::Note, Severity::Wrong, Severity::Missing];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Well => "well",
+            Severity::Note => "note",
+            Severity::Wrong => "wrong",
+            Severity::Missing => "missing",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Badge(Severity, &'static str);
+
+impl Badge {
+    pub const HANDOVER: Badge = Badge(Severity::Note, "a hand-over is under way");
+
+    pub fn json(&self) -> Value {
+        worded(self.0, self.1)
+    }
+
+    /// Returns `None` for a kind that is of the node, or that the group's state shows sooner.
+    pub fn of_fault(kind: FaultKind) -> Option<Badge> {
+        use FaultKind::*;
+        let text = match kind {
+            SlowHandover => "a hand-over is slow",
+            Refusals => "sources get 503",
+            LostStandby => "the standby is lost",
+            RestlessSeat => "the seat is restless",
+            NoCommonSeries => "the sources are no replicas",
+            OddReplica => "the replicas differ",
+            OtherCredentials => "credentials differ",
+            OtherDestination => "URLs differ",
+            ClockOff => "a clock is off",
+            LackingTargets => "a replica lacks targets",
+            CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir
+            | NoCopies | NodeGone | ConfigRefused | NoLeader | NothingPromoted | SamplesLost => {
+                return None;
+            }
+        };
+        Some(Badge(Severity::Wrong, text))
+    }
+
+    /// The loss has to be a present one.
+    pub fn of_loss(loss: &Loss) -> Option<Badge> {
+        use LossCause::*;
+        match loss.cause {
+            Rejected | Denied | Throttled | Invalid => {
+                Some(Badge(Severity::Missing, "samples are refused"))
+            }
+            Late | Dropped => Some(Badge(Severity::Missing, "samples are missing")),
+            Silence => None,
+        }
+    }
+}
+
+/// Adds the marks that a group's state shows to those of its faults and losses. The worst comes first.
+pub fn of_group(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> Vec<Badge> {
+    let (view, sources) = (**group.view(), group.sources());
+    let (promoted, others): (Vec<_>, Vec<_>) =
+        sources.all.iter().partition(|it| view.is_promoted(it.id));
+    let has_standby =
+        others.iter().any(|it| it.presence().last_heard > Millis(0) && !it.is_lost(now));
+    let is_told = Badge::of_fault(FaultKind::LostStandby).is_some_and(|it| badges.contains(&it));
+    badges.extend(match view.role {
+        NodeRole::LeaderGone | NodeRole::LeaderUnknown => {
+            Some(Badge(Severity::Wrong, "no node leads"))
+        }
+        NodeRole::Leader if view.promoted.is_none() => {
+            Some(Badge(Severity::Missing, "nothing is promoted"))
+        }
+        NodeRole::Leader if !has_standby && !is_told => Some(Badge(Severity::Note, "no standby")),
+        NodeRole::Leader | NodeRole::Relay(_) | NodeRole::Mirror => None,
+    });
+    badges.extend(promoted.iter().find(|it| it.presence().refused).map(
+        |it| match it.is_throttled() {
+            true => Badge(Severity::Wrong, "the promoted source gets 429"),
+            false => Badge(Severity::Wrong, "the promoted source gets 5xx"),
+        },
+    ));
+    badges.extend(group.operator_request().map(|_| Badge(Severity::Note, "a change is wanted")));
+    badges.sort_by_key(|badge| Reverse(*badge));
+    badges.dedup();
+    badges
+}
+
+/// `of_losses` also has the marks of losses whose group has no row.
+pub fn verdict(
+    rows: &[(Arc<GroupState>, Vec<Badge>)],
+    of_losses: Option<Badge>,
+    has_faults: bool,
+) -> Value {
+    let worst = rows.iter().filter_map(|(_, badges)| badges.first().copied()).max().max(of_losses);
+    let Some(worst @ Badge(severity @ (Severity::Wrong | Severity::Missing), text)) = worst else {
+        return match has_faults {
+            true => worded(Severity::Wrong, "something is wrong"),
+            false => worded(Severity::Well, "all is well"),
+        };
+    };
+    match &rows.iter().filter(|(_, badges)| badges.contains(&worst)).collect::<Vec<_>>()[..] {
+        [] => worded(severity, text),
+        [(one, _)] => worded(severity, &format!("{text} in {}", describe_group(&one.name))),
+        several => worded(severity, &format!("{text} in {} groups", several.len())),
+    }
+}
+
+pub fn worded(severity: Severity, text: &str) -> Value {
+    json!({ "severity": severity.name(), "text": text })
+}

@@ -1,0 +1,203 @@
+//! The thread that keeps one endpoint's credential fresh, and the handle by which requests read it.
+//!
+//! A credential is renewed at half of its life, so an issuer may be down for the other half.
+
+use std::sync::Arc;
+use std::thread;
+
+use arc_swap::ArcSwapOption;
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+
+use super::client::{IssuerClient, IssuerFault};
+use super::{aws, azure, oauth2};
+use crate::base::time::Millis;
+use crate::credentials::credential::Credential;
+use crate::credentials::denials::{Denial, Denials, Place};
+use crate::credentials::issued::Issued;
+use crate::credentials::setting::Issuer;
+use crate::runtime::clock::Clock;
+use crate::runtime::copy_on_write::CopyOnWrite;
+use crate::runtime::log::Log;
+use crate::tls::TlsForHost;
+use crate::wire::http::forward_proxy::ProxyRules;
+
+/// No issuer is asked more often than this.
+const PAUSE_MIN: Millis = Millis(1_000);
+/// The longest pause after a failure. Data waits for so much longer than the issuer was down.
+const PAUSE_MAX: Millis = Millis(8_000);
+/// A credential is not sent in the last fifth of its life, or so long before its end. The request takes time.
+const MARGIN_MAX: Millis = Millis(10_000);
+/// A credential without an end is fetched again after this time: it may be in a file that somebody replaces.
+const RENEWED_AT_LEAST_EVERY: Millis = Millis(3_600_000);
+
+/// The thread ends with the last clone.
+#[derive(Clone, Debug)]
+pub struct CredentialRenewer {
+    shared: Arc<Shared>,
+    renewals: Sender<()>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    current: ArcSwapOption<Lease>,
+    /// The reason for which the last fetch has failed.
+    fault: ArcSwapOption<String>,
+    denials: CopyOnWrite<Denials>,
+}
+
+#[derive(Debug)]
+pub struct Lease {
+    pub credential: Credential,
+    asked: Millis,
+    used_until: Millis,
+    outlives_its_end: bool,
+}
+
+struct Fetcher {
+    endpoint: String,
+    issuer: Issuer,
+    client: IssuerClient,
+    secret_place: Option<oauth2::SecretPlace>,
+    azure_token_url: Option<String>,
+    shared: Arc<Shared>,
+    clock: Clock,
+    log: Log,
+}
+
+impl CredentialRenewer {
+    pub fn start(
+        endpoint: &str,
+        (issuer, tls, proxies): (Issuer, TlsForHost, ProxyRules),
+        clock: Clock,
+        log: &Log,
+    ) -> std::io::Result<CredentialRenewer> {
+        let (shared, (renewals, asked)) = (Arc::<Shared>::default(), bounded(1));
+        let fetcher = Fetcher {
+            endpoint: endpoint.to_owned(),
+            issuer,
+            client: IssuerClient { tls, proxies },
+            secret_place: None,
+            azure_token_url: None,
+            shared: shared.clone(),
+            clock,
+            log: log.clone(),
+        };
+        thread::Builder::new().name("credentials".into()).spawn(move || fetcher.run(&asked))?;
+        Ok(CredentialRenewer { shared, renewals })
+    }
+
+    pub fn lease(&self, now: Millis) -> Option<Arc<Lease>> {
+        self.shared.current.load_full().filter(|it| now < it.used_until || it.outlives_its_end)
+    }
+
+    /// Returns whether the issuer has yet to answer for the first time.
+    pub fn is_starting(&self) -> bool {
+        self.shared.current.load().is_none() && self.shared.fault.load().is_none()
+    }
+
+    /// Completes a sentence that begins with the endpoint's name, while the issuer fails.
+    pub fn last_error(&self, now: Millis) -> Option<String> {
+        let lack = if self.lease(now).is_some() {
+            "can't renew its credentials"
+        } else {
+            "has no credentials"
+        };
+        self.shared.fault.load().as_ref().map(|message| format!("{lack}: {message}"))
+    }
+
+    /// The endpoint has answered 401 or 403 to a request with this head. Returns whether a new credential can't
+    /// be expected to help.
+    pub fn is_denial_final(&self, head: &[u8], used: &Lease, now: Millis) -> bool {
+        if now >= used.used_until {
+            return false;
+        }
+        let place = Place::of(head);
+        let denial = self.shared.denials.update(|it| it.on_denied(place, used.asked, now));
+        if denial == Denial::First {
+            // A full channel means that the thread will renew anyway.
+            let _ = self.renewals.try_send(());
+        }
+        denial == Denial::Final
+    }
+
+    pub fn on_taken(&self, head: &[u8]) {
+        let denials = self.shared.denials.load();
+        let place = (!denials.is_empty()).then(|| Place::of(head));
+        if let Some(place) = place.filter(|it| denials.contains(*it)) {
+            self.shared.denials.update(|it| it.on_taken(place));
+        }
+    }
+}
+
+impl Fetcher {
+    fn run(mut self, renewals: &Receiver<()>) {
+        let mut backoff = PAUSE_MIN;
+        loop {
+            let pause = match self.renew() {
+                Some(pause) => {
+                    backoff = PAUSE_MIN;
+                    pause
+                }
+                None => {
+                    let pause = backoff;
+                    backoff = backoff.times(2).min(PAUSE_MAX);
+                    pause
+                }
+            };
+            thread::sleep(PAUSE_MIN.into());
+            if renewals.recv_timeout(pause.since(PAUSE_MIN).into())
+                == Err(RecvTimeoutError::Disconnected)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Returns the time until the next renewal. `None`: this one has failed.
+    fn renew(&mut self) -> Option<Millis> {
+        let asked = self.clock.now();
+        let fetched = self.fetch().and_then(|it| match it.lifetime {
+            Some(Millis(0)) if !it.outlives_its_end => {
+                Err("the issuer's credential has ended already: is the clock right?".into())
+            }
+            Some(_) | None => Ok(it),
+        });
+        let name = &self.endpoint;
+        let Issued { value: credential, lifetime, outlives_its_end } = match fetched {
+            Ok(issued) => issued,
+            Err(IssuerFault { message, .. }) => {
+                // The words differ each time, by the ids of requests.
+                if self.shared.fault.swap(Some(Arc::new(message.clone()))).is_none() {
+                    self.log.warn(&format!("endpoint '{name}' gets no credentials: {message}"));
+                }
+                return None;
+            }
+        };
+        let life = lifetime.unwrap_or(Millis(u64::MAX));
+        let used_until = asked.after(life.since(Millis(life.0 / 5).min(MARGIN_MAX)));
+        self.shared.current.store(Some(Arc::new(Lease {
+            credential,
+            asked,
+            used_until,
+            outlives_its_end,
+        })));
+        if self.shared.fault.swap(None).is_some() {
+            self.log.info(&format!("endpoint '{name}' has credentials again"));
+        }
+        let pause = if life == Millis(0) { PAUSE_MAX } else { Millis(life.0 / 2) };
+        Some(asked.after(pause.min(RENEWED_AT_LEAST_EVERY)).since(self.clock.now()))
+    }
+
+    fn fetch(&mut self) -> Result<Issued<Credential>, IssuerFault> {
+        Ok(match &self.issuer {
+            Issuer::Aws(setting) => aws::fetch(setting, &self.client)?.map(Credential::Aws),
+            Issuer::Azure(setting) => {
+                azure::fetch(setting, &self.client, &mut self.azure_token_url)?
+                    .map(Credential::Token)
+            }
+            Issuer::OAuth2(setting) => {
+                oauth2::fetch(setting, &self.client, &mut self.secret_place)?.map(Credential::Token)
+            }
+        })
+    }
+}

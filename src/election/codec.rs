@@ -1,0 +1,158 @@
+//! Binary encoding of group names, source names and addresses, shared by datagrams, relay tokens and the journal.
+//!
+//! Numbers are in network order. These bytes are stored and sent to other releases, so they must not change.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use bytes::{Buf, BufMut};
+
+use crate::base::limits::NAME_BYTES_MAX;
+use crate::base::source_key::SourceKey;
+use crate::election::source::{GroupName, SourceName, Weight};
+
+/// Counters from this on are refused, see [`read_counter`].
+pub const COUNTER_LIMIT: u64 = 1 << 62;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CodecError {
+    /// The bytes end too early, or the buffer has no room.
+    Short,
+    /// A tag has no meaning, or a value is out of its bounds.
+    Unknown,
+}
+
+impl fmt::Display for CodecError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            CodecError::Short => "there is not enough room, or not enough bytes",
+            CodecError::Unknown => "a tag without a meaning",
+        })
+    }
+}
+
+impl std::error::Error for CodecError {}
+
+/// Appends family, IP address and port.
+pub fn put_address(address: SocketAddr, buf: &mut impl BufMut) {
+    match address.ip() {
+        IpAddr::V4(ip) => {
+            buf.put_u8(4);
+            buf.put_slice(&ip.octets());
+        }
+        IpAddr::V6(ip) => {
+            buf.put_u8(6);
+            buf.put_slice(&ip.octets());
+        }
+    }
+    buf.put_u16(address.port());
+}
+
+pub fn read_u8(buf: &mut impl Buf) -> Result<u8, CodecError> {
+    buf.try_get_u8().map_err(|_| CodecError::Short)
+}
+
+fn read_octets<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], CodecError> {
+    let mut octets = [0; N];
+    buf.try_copy_to_slice(&mut octets).map_err(|_| CodecError::Short)?;
+    Ok(octets)
+}
+
+pub fn read_address(buf: &mut impl Buf) -> Result<SocketAddr, CodecError> {
+    let ip = match read_u8(buf)? {
+        4 => IpAddr::V4(Ipv4Addr::from(read_octets::<4>(buf)?)),
+        6 => IpAddr::V6(Ipv6Addr::from(read_octets::<16>(buf)?)),
+        _ => return Err(CodecError::Unknown),
+    };
+    let port = buf.try_get_u16().map_err(|_| CodecError::Short)?;
+    Ok(SocketAddr::new(ip, port))
+}
+
+/// Returns a number for a source that each process finds alike.
+pub fn source_key(group: &GroupName, source: &SourceName) -> SourceKey {
+    let mut name = Vec::with_capacity(64);
+    put_source(source, &mut name);
+    SourceKey::of(&[&group.tenant, &group.group, &name])
+}
+
+pub fn put_group(group: &GroupName, buf: &mut Vec<u8>) {
+    put_name(&group.tenant, buf);
+    put_name(&group.group, buf);
+}
+
+pub fn read_group(buf: &mut &[u8]) -> Result<GroupName, CodecError> {
+    Ok(GroupName { tenant: read_name(buf)?, group: read_name(buf)? })
+}
+
+pub fn put_source(source: &SourceName, buf: &mut Vec<u8>) {
+    match source {
+        SourceName::Named(name) => {
+            buf.put_u8(0);
+            put_name(name, buf);
+        }
+        SourceName::Address(ip, weight) => {
+            buf.put_u8(1);
+            put_address(SocketAddr::new(*ip, 0), buf);
+            buf.put_u64(weight.0);
+        }
+        SourceName::Connection(address, number) => {
+            buf.put_u8(2);
+            put_address(*address, buf);
+            buf.put_u64(*number);
+        }
+    }
+}
+
+pub fn read_source(buf: &mut &[u8]) -> Result<SourceName, CodecError> {
+    Ok(match read_u8(buf)? {
+        0 => SourceName::Named(read_name(buf)?),
+        1 => match read_address(buf)? {
+            address if address.port() == 0 => {
+                SourceName::Address(address.ip(), Weight(read_u64(buf)?))
+            }
+            _ => return Err(CodecError::Unknown),
+        },
+        2 => SourceName::Connection(read_address(buf)?, read_u64(buf)?),
+        _ => return Err(CodecError::Unknown),
+    })
+}
+
+/// Names are bounded on arrival, by [`NAME_BYTES_MAX`].
+fn put_name(name: &[u8], buf: &mut Vec<u8>) {
+    buf.put_u16(u16::try_from(name.len()).expect("names are bounded"));
+    buf.put_slice(name);
+}
+
+fn read_name(buf: &mut &[u8]) -> Result<Box<[u8]>, CodecError> {
+    let length = usize::from(buf.try_get_u16().map_err(|_| CodecError::Short)?);
+    if length > NAME_BYTES_MAX {
+        return Err(CodecError::Unknown);
+    }
+    let (name, rest) = buf.split_at_checked(length).ok_or(CodecError::Short)?;
+    *buf = rest;
+    Ok(name.into())
+}
+
+pub fn put_optional(number: Option<u64>, buf: &mut Vec<u8>) {
+    buf.put_u8(u8::from(number.is_some()));
+    number.into_iter().for_each(|number| buf.put_u64(number));
+}
+
+pub fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
+    match read_u8(buf)? {
+        0 => Ok(None),
+        1 => read_u64(buf).map(Some),
+        _ => Err(CodecError::Unknown),
+    }
+}
+
+/// Reads a number that only counts up from zero. Values near the end are refused, so that a node
+/// can always count on.
+pub fn read_counter(buf: &mut &[u8]) -> Result<u64, CodecError> {
+    read_u64(buf)
+        .and_then(|count| if count < COUNTER_LIMIT { Ok(count) } else { Err(CodecError::Unknown) })
+}
+
+pub fn read_u64(buf: &mut &[u8]) -> Result<u64, CodecError> {
+    buf.try_get_u64().map_err(|_| CodecError::Short)
+}

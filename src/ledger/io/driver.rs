@@ -1,0 +1,669 @@
+//! The ledger of one group with the bodies of its requests: says which part of which request goes out.
+//!
+//! Points that are no samples follow their source. Metadata goes with a promoted source's request, and a standby's
+//! is dropped. Exemplars follow their samples. A standby's body that can't be read is kept for a failover.
+
+#[cfg(test)]
+mod follower_tests;
+pub mod inherited;
+mod reports;
+pub mod transfer;
+mod upkeep;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use arc_swap::ArcSwap;
+
+use crate::base::limits::{HOLD_WINDOW, OWN_REQUESTS_IN_FLIGHT_MAX};
+use crate::base::out_of_order::OutOfOrder;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::{GroupState, LeadTransfer};
+use crate::election::group_view::{Epoch, Peer};
+use crate::election::mirror_state::Reach;
+use crate::election::source::{GroupId, SourceId};
+use crate::election::source_state::SourceState;
+use crate::ledger::group_ledger::transfer::TableExport;
+use crate::ledger::group_ledger::{
+    Admission, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, Room,
+};
+use crate::ledger::io::alerts::Alerts;
+use crate::ledger::io::body_reader::{Content, Part, StaleMarkers};
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::exemplars::Exemplars;
+use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
+use crate::ledger::io::jobs::{Jobs, Named};
+use crate::ledger::io::memory::MemoryUse;
+use crate::ledger::io::placement::Placement;
+use crate::ledger::io::ranking::Ranking;
+use crate::ledger::io::shard_series::ShardSeries;
+use crate::ledger::reports::counts::{GroupCounts, SampleCounts};
+use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
+use crate::ledger::reports::timeline::Timeline;
+use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::clocks::Clocks;
+use crate::ledger::state::held::RequestId;
+use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
+use crate::ledger::state::sources::Slot;
+use crate::upstream::loss_list::Loss;
+use crate::wire::remote_write::samples::{Alias, Reading, Sample};
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Pause before a body that can't be read is tried again.
+const UNREAD_RETRY: Millis = Millis(1_000);
+
+/// Rejected requests that are remembered: a sender repeats one for each of its shards.
+const REJECTED_MAX: usize = 256;
+
+/// The state of a ledger that other threads read without its lock.
+#[derive(Debug, Default)]
+pub struct Published {
+    pub is_unread: AtomicBool,
+    pub aliases: ArcSwap<Vec<Alias>>,
+    pub status: ArcSwap<LedgerStatus>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LedgerStatus {
+    pub series: usize,
+    /// Memory for knowing what is stored.
+    pub table_bytes: usize,
+    pub held_bytes: usize,
+    /// Arrival of the oldest held request.
+    pub held_since: Option<Millis>,
+    /// Begin of the time that the table knows. `None`: requests are forwarded unread.
+    pub reads_since: Option<Millis>,
+    pub counts: BTreeMap<SourceId, SampleCounts>,
+    /// The live sources, while this node leads the group and reads its requests.
+    pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
+    pub totals: GroupCounts,
+    pub filled: Arc<FilledScrapes>,
+    pub timeline: Arc<Timeline>,
+    pub handovers: Vec<HandoverUnderWay>,
+    /// The endpoints' last answer was a refusal.
+    pub is_failing: bool,
+}
+
+/// The fate of a request that has come.
+#[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large one is the usual one, and lives on the stack"
+)]
+pub enum Intake {
+    /// The source gets the answer to `outgoing`, or 204 if there is none. The request has to be written to the
+    /// journal before, if it is held.
+    Taken { outgoing: Option<Outgoing>, is_held: bool },
+    /// The request would wait behind samples that the endpoints have refused, or behind its own backlog.
+    Behind,
+    /// The request's source is a window ahead of the stored samples.
+    Ahead,
+    /// The group has no room for the request.
+    Full,
+    /// The held requests are on their way to another node, and this one would be left behind.
+    Moving,
+}
+
+/// The way on which a request has come from its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    Usual,
+    /// A mirror has relayed it, and the source may push it to this node too.
+    ThroughMirror,
+}
+
+/// Another node that has a held request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AlsoAt {
+    Nobody,
+    /// Its source pushes it to the leader too.
+    Mirror,
+    Node(Peer),
+}
+
+/// The party that a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pusher {
+    Promoted,
+    /// On a follower all sources are.
+    Standby,
+    /// Another process has acknowledged the request.
+    OtherProcess,
+}
+
+/// A request, or a part of one, that goes to the endpoints. It must come back to [`LedgerDriver::on_answer`].
+#[derive(Debug)]
+#[must_use]
+pub struct Outgoing {
+    pub source: Arc<SourceState>,
+    pub request: WriteRequest,
+    pub content: Content,
+    pub denial_timeout: DenialTimeout,
+    ticket: Ticket,
+}
+
+#[derive(Debug)]
+enum Ticket {
+    /// The source waits for the answer.
+    Forwarded(Option<Batch>),
+    Held(Batch),
+    /// Exemplars that have waited are tried once.
+    Exemplars,
+    /// The first of the bodies that can't be read.
+    Unread,
+}
+
+#[derive(Clone, Debug)]
+struct HeldBody {
+    source: Arc<SourceState>,
+    request: WriteRequest,
+    /// These are held in place of the request's own samples, and are written when they go.
+    markers: Option<Arc<StaleMarkers>>,
+    arrived: Millis,
+    /// The request's arrival on the wall clock, at this process or an earlier one.
+    recorded: UnixMillis,
+    /// The number of its samples, if it has nothing else.
+    only_samples: Option<usize>,
+    also_at: AlsoAt,
+}
+
+/// The state of this ledger's [`transfer`]s.
+#[derive(Debug, Default)]
+struct Transfers {
+    current: Option<Transfer>,
+    is_sending: bool,
+    /// The last transfer to this leader has failed then.
+    failed: Option<(Peer, Millis)>,
+    /// The node stops, and its requests must not stay behind.
+    is_draining: bool,
+    /// The floor of a leader whose whole table has come, and when.
+    tracked_since: Option<(TrackedSince, Millis)>,
+    /// The last time at which a leader's table has come.
+    table_came: Option<Millis>,
+    /// Since then a transfer of the lead waits for the endpoints' answers.
+    waits_since: Option<Millis>,
+}
+
+#[derive(Debug)]
+struct Transfer {
+    to: Peer,
+    /// `None`: the receiver leads already.
+    lead: Option<Arc<LeadTransfer>>,
+    sources: Vec<(Arc<SourceState>, Option<Slot>)>,
+    table: Option<TableExport>,
+    /// Each with the places of the samples in doubt, if it stands for those.
+    unsent: VecDeque<(HeldBody, Option<Vec<u32>>)>,
+    requests: Vec<RequestId>,
+}
+
+/// The state of the reports to operators.
+#[derive(Debug, Default)]
+struct Reports {
+    survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
+    totals: GroupCounts,
+    filled: Arc<FilledScrapes>,
+    timeline: Arc<Timeline>,
+    /// The requests and counts of each source at the last report.
+    last: BTreeMap<SourceId, (u64, SampleCounts)>,
+    /// The late and the throttled samples since the last report.
+    losses: [Option<NotedLoss>; 2],
+    /// `None` until the list of losses has been told either.
+    is_silent: Option<bool>,
+}
+
+#[derive(Debug)]
+struct NotedLoss {
+    loss: Loss,
+    /// One of its samples.
+    example: Option<(WriteRequest, Content)>,
+}
+
+pub struct LedgerDriver {
+    /// The first seat.
+    group: Arc<GroupState>,
+    context: Arc<LedgerContext>,
+    published: Arc<Published>,
+    ledger: GroupLedger,
+    ranking: Ranking,
+    /// The views that the ranking was made from.
+    epochs: Vec<(GroupId, Epoch)>,
+    clocks: Clocks,
+    labels: LabelWatch,
+    placement: Placement,
+    shard_series: ShardSeries,
+    handovers: Handovers,
+    alerts: Alerts,
+    reports: Reports,
+    jobs: Jobs,
+    bodies: BTreeMap<RequestId, HeldBody>,
+    exemplars: Exemplars,
+    unread: VecDeque<HeldBody>,
+    /// The time of the next try of the first of them; the greatest while it is under way.
+    unread_due: Millis,
+    /// Requests that another process has sent, by their digests, until it tells their answer.
+    sent_elsewhere: BTreeMap<u64, (SourceId, Vec<Sample>, Millis)>,
+    /// Digests of forwarded requests that an endpoint has rejected, and when.
+    rejected: VecDeque<(u128, Millis)>,
+    /// The requests of the held batches that are under way.
+    in_flight: Vec<RequestId>,
+    /// Memory of all bodies and lists above, and the last sum that was reported.
+    body_bytes: usize,
+    reported: MemoryUse,
+    reads_since: Option<Millis>,
+    alone_since: Option<Millis>,
+    /// The next time for the work that is done once a second.
+    next_second: Millis,
+    /// A request has come since the ranking has changed.
+    is_ranking_confirmed: bool,
+    is_stopping: bool,
+    /// The number of [`Outgoing`] requests that have not come back.
+    unanswered: usize,
+    transfers: Transfers,
+}
+
+impl LedgerDriver {
+    pub fn new(
+        group: Arc<GroupState>,
+        context: Arc<LedgerContext>,
+        published: Arc<Published>,
+    ) -> LedgerDriver {
+        let settings =
+            LedgerSettings { hold_window: HOLD_WINDOW, out_of_order: OutOfOrder::Refused };
+        let mut ledger = GroupLedger::new(settings);
+        // Records of an earlier process come before the first look at the election.
+        ledger.set_role(LedgerRole::Follows, Millis(0));
+        LedgerDriver {
+            group,
+            context,
+            published,
+            ledger,
+            ranking: Ranking::default(),
+            epochs: Vec::new(),
+            clocks: Clocks::default(),
+            labels: LabelWatch::default(),
+            placement: Placement::default(),
+            shard_series: ShardSeries::default(),
+            handovers: Handovers::default(),
+            alerts: Alerts::default(),
+            reports: Reports::default(),
+            jobs: Jobs::default(),
+            bodies: BTreeMap::new(),
+            exemplars: Exemplars::default(),
+            unread: VecDeque::new(),
+            unread_due: Millis(0),
+            sent_elsewhere: BTreeMap::new(),
+            rejected: VecDeque::new(),
+            in_flight: Vec::new(),
+            body_bytes: 0,
+            reported: MemoryUse::default(),
+            reads_since: None,
+            alone_since: None,
+            next_second: Millis(0),
+            is_ranking_confirmed: false,
+            is_stopping: false,
+            unanswered: 0,
+            transfers: Transfers::default(),
+        }
+    }
+
+    /// Returns the places of a request's samples that get their [replica label back](super::shard_series), and its
+    /// value. The caller adds it before [`LedgerDriver::on_request`].
+    pub fn shard_label(
+        &mut self,
+        source: &SourceState,
+        (request, reading): (&WriteRequest, &Reading),
+        now: Millis,
+    ) -> Option<(Vec<u32>, String)> {
+        let pushed = (source, &reading.samples[..], self.clocks.ahead_ms(source.id));
+        let known = (&self.ledger, &self.ranking);
+        let (places, id) = self.shard_series.on_request(pushed, known, now)?;
+        let seat = self.shard_series.seat(id)?;
+        let value = seat.value.clone();
+        if seat.example.is_none() {
+            self.jobs.name(Named::ShardSeries(id), request, Content::samples(vec![places[0]]));
+        }
+        Some((places, value))
+    }
+
+    /// Takes a request of a source in this seat. `reading` is `None` if its body can't be read.
+    pub fn on_request(
+        &mut self,
+        (seat, source): (&GroupState, &Arc<SourceState>),
+        request: &WriteRequest,
+        reading: Option<Reading>,
+        path: Path,
+        at: Moment,
+    ) -> Intake {
+        if self.group.lead_transfer().is_some() {
+            return Intake::Moving;
+        }
+        if !self.epochs.contains(&(seat.id, seat.view().epoch)) || !self.ranking.is_live(source.id)
+        {
+            self.follow_election(Some(source), at);
+        }
+        self.follow_lead(at);
+        if self.ledger.role() == LedgerRole::Follows && source.mirror.reach() >= Reach::OnlyHere {
+            return Intake::Moving;
+        }
+        self.is_ranking_confirmed = true;
+        if let Some(reading) = reading.as_ref().filter(|_| path == Path::ThroughMirror) {
+            self.ledger.expect_duplicates(source.id, &reading.samples);
+        }
+        let is_promoted =
+            self.ledger.role() != LedgerRole::Follows && self.ranking.is_best(source.id);
+        if !is_promoted && reading.is_none() && self.room() >= Room::Short {
+            return Intake::Full;
+        }
+        // Rejected rounds count as stored. But a sender that tries again after a 4xx has its reasons, and one of
+        // several endpoints may still lack them.
+        let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
+        let pusher = if is_promoted { Pusher::Promoted } else { Pusher::Standby };
+        let is_mirrored =
+            self.ledger.role() == LedgerRole::Follows && self.context.settings.load().is_mirror;
+        let also_at = if is_mirrored { AlsoAt::Mirror } else { AlsoAt::Nobody };
+        let intake = self.take_in(HeldBody::of(source, request, also_at, at), reading, pusher, at);
+        self.unanswered += usize::from(matches!(intake, Intake::Taken { outgoing: Some(_), .. }));
+        self.release();
+        intake
+    }
+
+    fn take_rejected(&mut self, request: &WriteRequest) -> bool {
+        let digest = (!self.rejected.is_empty()).then(|| request.digest());
+        let place = self.rejected.iter().position(|(rejected, _)| Some(*rejected) == digest);
+        place.and_then(|place| self.rejected.remove(place)).is_some()
+    }
+
+    fn take_in(
+        &mut self,
+        mut body: HeldBody,
+        reading: Option<Reading>,
+        pusher: Pusher,
+        at: Moment,
+    ) -> Intake {
+        let is_promoted = pusher == Pusher::Promoted;
+        let (source, request) = (&body.source, &body.request);
+        let forwarded = |body: &HeldBody, content, batch| {
+            body.outgoing(content, DenialTimeout::None, Ticket::Forwarded(batch))
+        };
+        let Some(mut reading) = reading else {
+            let outgoing = is_promoted.then(|| forwarded(&body, Content::Whole, None));
+            if !is_promoted {
+                self.body_bytes += body.bytes();
+                self.unread.push_back(body);
+            }
+            return Intake::Taken { outgoing, is_held: !is_promoted };
+        };
+        self.correct_clock(source, &mut reading.samples);
+        let admission = match pusher {
+            Pusher::OtherProcess => {
+                self.ledger.on_acknowledged(source.id, &reading.samples, at.now)
+            }
+            Pusher::Promoted | Pusher::Standby => {
+                self.ledger.on_request(source.id, &reading.samples, at.now)
+            }
+        };
+        let (id, batch, is_held) = match admission {
+            Admission::Taken { request, batch, is_held } => (request, batch, is_held),
+            Admission::Behind => return Intake::Behind,
+            Admission::Ahead => return Intake::Ahead,
+            Admission::Full => return Intake::Full,
+        };
+        self.name_targets(request);
+        self.name_own_counter(source.id, request, at.now);
+        self.watch_labels(source.id, &reading, at.now);
+        self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);
+        let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
+        body.only_samples = (!has_extras).then_some(reading.samples.len());
+        let samples = batch.as_ref().map_or(&[][..], |batch| &batch.places);
+        let (entries, has_metadata) =
+            (reading.exemplar_series.len(), reading.has_metadata && is_promoted);
+        // Exemplars are not worth a refusal, so without room none waits.
+        let may_wait = entries > 0
+            && self.room() == Room::Enough
+            && (!is_promoted || self.ledger.has_waiting(source.id));
+        let exemplar_series = match may_wait {
+            true => {
+                let pushed = (source, request, &reading);
+                self.exemplars.on_request(pushed, batch.as_ref(), is_promoted, &self.ledger)
+            }
+            false => (0..entries as u32).filter(|_| is_promoted).collect(),
+        };
+        let is_whole = samples.len() == reading.samples.len()
+            && exemplar_series.len() == entries
+            && has_metadata == reading.has_metadata;
+        let goes = batch.is_some()
+            || is_promoted && (is_whole || has_metadata || !exemplar_series.is_empty());
+        let content = match is_whole {
+            true => Content::Whole,
+            false => {
+                Content::Part(Part { samples: samples.to_vec(), exemplar_series, has_metadata })
+            }
+        };
+        let outgoing = goes.then(|| forwarded(&body, content, batch));
+        self.keep(id, body);
+        Intake::Taken { outgoing, is_held }
+    }
+
+    fn keep(&mut self, id: RequestId, body: HeldBody) {
+        self.body_bytes += body.bytes();
+        self.bodies.insert(id, body);
+    }
+
+    fn correct_clock(&mut self, source: &SourceState, samples: &mut [Sample]) {
+        if let ahead_ms @ 1.. = self.clocks.on_offset(source.id, source.clock_offset_ms()) {
+            samples
+                .iter_mut()
+                .for_each(|it| it.time = UnixMillis(it.time.0.saturating_sub(ahead_ms)));
+        }
+    }
+
+    fn watch_labels(&mut self, source: SourceId, reading: &Reading, now: Millis) {
+        let sends = |source, series| self.ledger.sends(source, series);
+        let has_replica_labels = self.context.settings.load().has_replica_labels;
+        let weight = |source| self.ranking.find(source).map(|(_, it)| it.heard().weight);
+        let differ_in_weight = &|[one, other]: [SourceId; 2]| weight(one) != weight(other);
+        let (hasher, sends) = (&self.context.hasher, &sends);
+        let context = WatchContext { hasher, sends, differ_in_weight, has_replica_labels, now };
+        self.labels.on_request(source, reading, &context);
+        if self.labels.aliases() != &self.published.aliases.load()[..] {
+            self.published.aliases.store(Arc::new(self.labels.aliases().to_vec()));
+            self.epochs.clear();
+        }
+        let promoted = self.ranking.find(source).and_then(|(seat, _)| seat.view().promoted);
+        let is_lacked = |place: u32| {
+            let series = reading.samples.get(place as usize).map(|it| it.series);
+            promoted.zip(series).is_some_and(|(promoted, series)| !sends(promoted.source, series))
+        };
+        if let Some((_, labels)) = reading.examples.iter().find(|(place, _)| is_lacked(*place)) {
+            self.placement.missing.insert(source, labels.clone());
+        }
+    }
+
+    /// Returns whether samples are to be sent that wait for no source any more.
+    pub fn has_unsent(&self) -> bool {
+        self.ledger.role() != LedgerRole::Follows && self.ledger.first_ready().is_some()
+    }
+
+    /// Returns the next request of this program's own. Only the group's home core asks.
+    pub fn poll_outgoing(&mut self, at: Moment) -> Option<Outgoing> {
+        self.may_send(at.now).then_some(())?;
+        let outgoing = self.poll_held(at.now).or_else(|| self.poll_others(at.now));
+        self.unanswered += usize::from(outgoing.is_some());
+        self.release();
+        outgoing
+    }
+
+    /// Returns whether [`LedgerDriver::poll_outgoing`] has more to look at. One call does a bounded part of that.
+    pub fn has_due(&self, now: Millis) -> bool {
+        self.ledger.has_due(now) && self.may_send(now)
+    }
+
+    fn may_send(&self, now: Millis) -> bool {
+        self.in_flight.len() < OWN_REQUESTS_IN_FLIGHT_MAX && self.group.may_send(|| now)
+    }
+
+    fn poll_held(&mut self, now: Millis) -> Option<Outgoing> {
+        let batch = self.ledger.poll_batch(now)?;
+        self.in_flight.push(batch.request);
+        let body = &self.bodies[&batch.request];
+        let content = body.content(&batch.places);
+        Some(body.outgoing(content, self.ledger.denial_timeout(&batch), Ticket::Held(batch)))
+    }
+
+    fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
+        if let Some((source, request, exemplar_series)) = self.exemplars.poll_due() {
+            let content = Content::Part(Part { exemplar_series, ..Part::default() });
+            let (denial_timeout, ticket) = (DenialTimeout::None, Ticket::Exemplars);
+            return Some(Outgoing { source, request, content, denial_timeout, ticket });
+        }
+        let first = self.first_unread().filter(|_| now >= self.unread_due)?;
+        let body = self.unread.remove(first)?;
+        let outgoing = body.outgoing(Content::Whole, DenialTimeout::Full, Ticket::Unread);
+        self.unread.push_front(body);
+        self.unread_due = Millis(u64::MAX);
+        Some(outgoing)
+    }
+
+    /// Returns the first body that can't be read whose source is promoted now.
+    fn first_unread(&self) -> Option<usize> {
+        let leads = self.ledger.role() != LedgerRole::Follows;
+        self.unread.iter().position(|body| leads && self.ranking.is_best(body.source.id))
+    }
+
+    pub fn on_answer(&mut self, outgoing: Outgoing, answer: Answer, at: Moment) {
+        self.unanswered -= 1;
+        if answer == Answer::Rejected
+            && matches!(outgoing.ticket, Ticket::Forwarded(_))
+            && outgoing.content == Content::Whole
+        {
+            self.rejected.truncate(REJECTED_MAX - 1);
+            self.rejected.push_front((outgoing.request.digest(), at.now));
+        }
+        if let Ticket::Forwarded(Some(batch)) | Ticket::Held(batch) = &outgoing.ticket
+            && answer == Answer::Stored
+        {
+            self.exemplars.on_stored(batch, &self.ledger);
+        }
+        match outgoing.ticket {
+            Ticket::Forwarded(None) => {}
+            Ticket::Exemplars => self.exemplars.is_under_way = false,
+            Ticket::Forwarded(Some(batch)) => self.ledger.on_answer(batch, answer, at.now),
+            Ticket::Held(batch) => {
+                let place = self.in_flight.iter().position(|it| *it == batch.request);
+                place.into_iter().for_each(|place| _ = self.in_flight.swap_remove(place));
+                self.handovers.on_answer(Some(batch.request), batch.places.len() as u64, answer);
+                self.ledger.on_answer(batch, answer, at.now);
+            }
+            Ticket::Unread => {
+                self.handovers.on_answer(None, 0, answer);
+                self.unread_due = match answer {
+                    Answer::Throttled { retry_after, .. } | Answer::Failed { retry_after } => {
+                        at.now.after(retry_after.unwrap_or(UNREAD_RETRY))
+                    }
+                    Answer::Stored | Answer::Rejected | Answer::Denied => {
+                        self.body_bytes -= self.unread.pop_front().map_or(0, |body| body.bytes());
+                        at.now
+                    }
+                };
+            }
+        }
+        self.release();
+    }
+
+    /// Frees the bodies whose samples have all ended, and reports the memory.
+    fn release(&mut self) {
+        self.mark_orphans();
+        self.note_missed();
+        while let Some(request) = self.ledger.poll_released() {
+            self.body_bytes -= self.bodies.remove(&request).map_or(0, |body| body.bytes());
+        }
+        let table = self.ledger.table_bytes() + self.alerts.bytes() + self.shard_series.bytes();
+        let used = MemoryUse { table, held: self.bytes() - table };
+        self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
+    }
+
+    /// Panics if the ledger, the bodies and their memory disagree. For simulations.
+    pub fn assert_invariants(&self) {
+        self.ledger.assert_invariants();
+        let bodies = self.bodies.values().chain(&self.unread).map(HeldBody::bytes);
+        let lists = self.sent_elsewhere.values().map(|it| size_of_val::<[Sample]>(&it.1));
+        assert_eq!(bodies.chain(lists).sum::<usize>(), self.body_bytes, "all memory is counted");
+        let has_body = |request| self.bodies.contains_key(request);
+        assert!(self.in_flight.iter().all(has_body), "a batch keeps its body");
+        assert!(self.in_flight.len() <= self.unanswered, "each batch awaits its answer");
+    }
+
+    /// See [`GroupLedger::estimator`].
+    pub fn work_done(&self) -> u64 {
+        self.ledger.work_done()
+    }
+
+    fn room(&self) -> Room {
+        self.context.memory.room_for(self.reported)
+    }
+
+    fn bytes(&self) -> usize {
+        let lists = self.alerts.bytes() + self.shard_series.bytes() + self.exemplars.bytes();
+        self.ledger.bytes() + lists + self.body_bytes
+    }
+}
+
+impl Drop for LedgerDriver {
+    fn drop(&mut self) {
+        self.context.memory.change(self.reported, MemoryUse::default());
+    }
+}
+
+impl HeldBody {
+    fn of(
+        source: &Arc<SourceState>,
+        request: &WriteRequest,
+        also_at: AlsoAt,
+        at: Moment,
+    ) -> HeldBody {
+        let (source, request) = (source.clone(), request.clone());
+        let (arrived, recorded) = (at.now, at.unix_now);
+        HeldBody { source, request, markers: None, arrived, recorded, only_samples: None, also_at }
+    }
+
+    /// Returns the request's arrival, to compare with a leader's low mark. `None`: the leader may never have got it.
+    fn recorded_for_leader(&self) -> Option<UnixMillis> {
+        let is_unheard =
+            self.also_at == AlsoAt::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
+        (!is_unheard).then_some(self.recorded)
+    }
+
+    /// Returns the content of a request with the samples at these places.
+    fn content(&self, places: &[u32]) -> Content {
+        let is_whole = self.markers.is_none() && self.only_samples == Some(places.len());
+        if is_whole { Content::Whole } else { self.part(places) }
+    }
+
+    fn part(&self, places: &[u32]) -> Content {
+        match &self.markers {
+            Some(markers) => Content::StaleMarkers(markers.part(places)),
+            None => Content::samples(places.to_vec()),
+        }
+    }
+
+    fn outgoing(
+        &self,
+        content: Content,
+        denial_timeout: DenialTimeout,
+        ticket: Ticket,
+    ) -> Outgoing {
+        Outgoing {
+            source: self.source.clone(),
+            request: self.request.clone(),
+            content,
+            denial_timeout,
+            ticket,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let markers = self.markers.as_ref().map_or(0, |it| it.bytes());
+        self.request.bytes_allocated() + markers + size_of::<HeldBody>()
+    }
+}

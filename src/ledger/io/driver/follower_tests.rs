@@ -1,0 +1,104 @@
+//! A mirror that holds one request of the source `a`, which has come at second 10.
+
+use std::ops::Range;
+
+use super::inherited::Inherited;
+use super::*;
+use crate::election::group_state::GroupRegistry;
+use crate::election::group_view::{Event, NodeRole};
+use crate::election::source::{GroupName, SourceName, Weight};
+use crate::election::thread_settings::ThreadSettings;
+use crate::ledger::io::body_reader::BodyReader;
+use crate::runtime::metrics::Counters;
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::series::SeriesHasher;
+use crate::wire::remote_write::{snappy, v1};
+
+const SERIES: usize = 32;
+
+fn at(second: u64) -> Moment {
+    Moment { now: Millis(1_000 * second), unix_now: UnixMillis(1_000 * second as i64) }
+}
+
+/// Makes a request with one sample of each of these numbered series, and reads it.
+fn request_of(series: Range<usize>) -> (WriteRequest, Option<Reading>) {
+    let mut message = v1::WriteRequestBuilder::new();
+    for name in series.map(|number| format!("m{number}")) {
+        message.push(&[("__name__", &name)], &[v1::Sample { value: 1.0, timestamp_ms: 9_000 }]);
+    }
+    let body = snappy::encode(&message.finish()).expect("it is small");
+    let request = WriteRequest::new([b"\r\n\r\n", &body[..]].concat(), 4, Protocol::V1);
+    let reading = reader().read(&request, None, &[]).expect("it is whole").reading;
+    (request, reading)
+}
+
+fn reader() -> BodyReader {
+    BodyReader::new(SeriesHasher::new(1), 10_000)
+}
+
+fn mirror() -> LedgerDriver {
+    let settings = ThreadSettings { is_mirror: true, ..ThreadSettings::default() }.shared();
+    let context = LedgerContext { settings, ..LedgerContext::for_test(GroupRegistry::new(1, 10)) };
+    let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1));
+    let attached = context.groups.attach(&GroupName::default(), &name, Weight(0), address.into());
+    let (group, source) = attached.expect("there is room");
+    source.on_remote_write();
+    group.on_event(Event::LeadLost(NodeRole::Mirror), Millis(0));
+    let mut ledger = LedgerDriver::new(group.clone(), Arc::new(context), Arc::default());
+    let (request, reading) = request_of(0..SERIES);
+    let intake = ledger.on_request((&group, &source), &request, reading, Path::Usual, at(10));
+    assert!(matches!(intake, Intake::Taken { outgoing: None, is_held: true }));
+    source.detach();
+    ledger
+}
+
+#[test]
+fn only_a_leader_that_has_started_after_a_request_gets_it_with_its_arrival() {
+    for (started, arrivals) in [(5, vec![]), (15, vec![at(10).unix_now])] {
+        let mut ledger = mirror();
+        let (listen, known_since) = (([10, 0, 0, 2], 1).into(), at(started).now);
+        ledger.group.set_other_leader(Some(Peer { listen, generation: 1, known_since }));
+        let batch = ledger.poll_transfer(at(20));
+        let requests = batch.into_iter().flat_map(|it| it.requests);
+        assert_eq!(Vec::from_iter(requests.map(|it| it.recorded)), arrivals);
+    }
+}
+
+#[test]
+fn a_group_without_sources_keeps_its_held_requests_while_nobody_leads() {
+    for (role, is_forgotten) in [(NodeRole::Mirror, true), (NodeRole::LeaderUnknown, false)] {
+        let mut ledger = mirror();
+        ledger.group.on_event(Event::LeadLost(role), Millis(0));
+        ledger.group.forget(|_| true);
+        for second in [20, 21] {
+            ledger.on_tick(&Counters::of_endpoints(1), at(second));
+            ledger.context.groups.forget_unused();
+        }
+        assert_eq!(ledger.group.is_forgotten(), is_forgotten, "{role:?}");
+    }
+}
+
+#[test]
+fn a_smaller_body_counts_only_if_no_sample_has_ended_while_it_was_written() {
+    let (mut ledger, counters) = (mirror(), Counters::of_endpoints(1));
+    let source = ledger.ranking.sources[0].1.clone();
+    let store_elsewhere = |ledger: &mut LedgerDriver, series| {
+        let (request, reading) = request_of(series);
+        let answered = Inherited::Answered(request.received_digest());
+        ledger.on_inherited(&source, &Inherited::Sent(request), reading, at(31));
+        ledger.on_inherited(&source, &answered, None, at(31));
+    };
+    store_elsewhere(&mut ledger, 0..SERIES - 2);
+    ledger.on_tick(&counters, at(31));
+    let outdated = ledger.poll_job(at(31).now).expect("two samples are left").run(&mut reader());
+    store_elsewhere(&mut ledger, SERIES - 2..SERIES - 1);
+    let held = |ledger: &LedgerDriver| {
+        Vec::from_iter(ledger.bodies.values().map(|it| it.request.digest()))
+    };
+    ledger.on_job_done(outdated, &counters, at(31).now);
+    assert_eq!(held(&ledger), [request_of(0..SERIES).0.digest()]);
+    let current = ledger.poll_job(at(31).now).expect("one sample is left").run(&mut reader());
+    ledger.on_job_done(current, &counters, at(31).now);
+    assert_eq!(held(&ledger), [request_of(SERIES - 1..SERIES).0.digest()]);
+    ledger.assert_invariants();
+}

@@ -1,0 +1,109 @@
+//! Takes in the records of another process: the leader's copies, or the journal before a restart.
+
+use std::sync::Arc;
+
+use super::{AlsoAt, HeldBody, LedgerDriver, Pusher};
+use crate::base::limits::COPIES_DEADLINE;
+use crate::election::source_state::SourceState;
+use crate::ledger::io::context::Moment;
+use crate::ledger::rule::LedgerRole;
+use crate::wire::remote_write::samples::{Reading, Sample};
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// One thing that another process has done with a request.
+#[derive(Clone, Debug)]
+pub enum Inherited {
+    Held(WriteRequest),
+    Sent(WriteRequest),
+    /// The endpoints have answered the request with this [`WriteRequest::received_digest`] for good.
+    Answered(u64),
+}
+
+impl Inherited {
+    pub fn request(&self) -> Option<&WriteRequest> {
+        match self {
+            Inherited::Held(request) | Inherited::Sent(request) => Some(request),
+            Inherited::Answered(_) => None,
+        }
+    }
+}
+
+impl LedgerDriver {
+    /// `reading` is that of the record's request, if it has one that can be read. The last records of a leader
+    /// may come after its lead has. Later ones are of a leader that was cut off, whose sources have come here.
+    /// For a record of an earlier process, the wall clock of `at` is the record's time.
+    pub fn on_inherited(
+        &mut self,
+        source: &Arc<SourceState>,
+        inherited: &Inherited,
+        reading: Option<Reading>,
+        at: Moment,
+    ) {
+        if self.ledger.role() != LedgerRole::Follows {
+            self.follow_lead(at);
+        }
+        let leads = self.ledger.role() != LedgerRole::Follows;
+        if leads && self.reads_since.is_none_or(|since| at.now.since(since) > COPIES_DEADLINE) {
+            return;
+        }
+        self.take_inherited(source, inherited, reading, at);
+    }
+
+    pub(super) fn take_inherited(
+        &mut self,
+        source: &Arc<SourceState>,
+        inherited: &Inherited,
+        reading: Option<Reading>,
+        at: Moment,
+    ) {
+        self.add_to_ranking(source, at);
+        let leads = self.ledger.role() != LedgerRole::Follows;
+        // At a start no leader is known, so the requests of `--hold-dir` count as nobody else's.
+        let also_at = self.group.other_leader().map_or(AlsoAt::Nobody, AlsoAt::Node);
+        let body = |request| HeldBody::of(source, request, also_at, at);
+        match (inherited, reading) {
+            (Inherited::Held(request), Some(mut reading)) if leads => {
+                self.correct_clock(source, &mut reading.samples);
+                self.ledger.expect_duplicates(source.id, &reading.samples);
+                let id = self.ledger.on_inherited(source.id, &reading.samples, at.now);
+                self.keep(id, body(request));
+            }
+            (Inherited::Held(_) | Inherited::Answered(_), _) if leads => {}
+            (Inherited::Held(request), reading) => {
+                // A follower sends nothing.
+                let _ = self.take_in(body(request), reading, Pusher::OtherProcess, at);
+            }
+            (Inherited::Sent(request), Some(reading)) => self.on_sent(body(request), reading, at),
+            (Inherited::Sent(_), None) => {}
+            (Inherited::Answered(digest), _) => {
+                if let Some((source, samples, _)) = self.sent_elsewhere.remove(digest) {
+                    self.body_bytes -= size_of_val::<[Sample]>(&samples);
+                    self.ledger.on_stored_elsewhere(source, &samples, at.now);
+                }
+            }
+        }
+        self.release();
+    }
+
+    pub(super) fn add_to_ranking(&mut self, source: &Arc<SourceState>, at: Moment) {
+        if self.ranking.find(source.id).is_none() {
+            self.follow_election(Some(source), at);
+        }
+    }
+
+    fn on_sent(&mut self, body: HeldBody, mut reading: Reading, at: Moment) {
+        let HeldBody { source, request, .. } = &body.clone();
+        self.correct_clock(source, &mut reading.samples);
+        let id = self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now);
+        let only_samples = Some(reading.samples.len());
+        self.keep(id, HeldBody { only_samples, ..body });
+        self.watch_labels(source.id, &reading, at.now);
+        self.alerts.on_request(request, reading.alerts, true, at.now);
+        self.body_bytes += size_of_val::<[Sample]>(&reading.samples);
+        let sent = (source.id, reading.samples, at.now);
+        // There is no end to the tries of a request while an endpoint is down.
+        if let Some((_, before, _)) = self.sent_elsewhere.insert(request.received_digest(), sent) {
+            self.body_bytes -= size_of_val::<[Sample]>(&before);
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! Reports of a ledger to operators: losses, the last hour, names of targets, and the state of one series.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{LedgerDriver, NotedLoss, Reports};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::SourceId;
+use crate::ledger::group_ledger::inspection::SeriesFacts;
+use crate::ledger::io::body_reader::Content;
+use crate::ledger::io::context::Moment;
+use crate::ledger::io::jobs::Named;
+use crate::ledger::reports::missed::{ListedMisses, Missed};
+use crate::ledger::reports::timeline::Activity;
+use crate::ledger::rule::LedgerRole;
+use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
+use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::series::SeriesId;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+const LATE_MESSAGE: &str = "they came after newer samples of their series were stored";
+const THROTTLED_MESSAGE: &str = "an endpoint answered 429, and their sender does not try again";
+
+impl LedgerDriver {
+    /// To be called once a second.
+    pub(super) fn report(&mut self, at: Moment) {
+        let is_read = self.reads_since.is_some() && self.ledger.role() != LedgerRole::Follows;
+        let none = BTreeMap::new();
+        let survey = if is_read { self.ledger.survey() } else { &none };
+        if *self.reports.survey != *survey {
+            self.reports.survey = Arc::new(survey.clone());
+        }
+        if *self.reports.filled != *self.ledger.filled_scrapes() {
+            self.reports.filled = Arc::new(self.ledger.filled_scrapes().clone());
+        }
+        self.report_activity(at.unix_now);
+        self.report_silence(at);
+        self.report_losses(at.unix_now);
+    }
+
+    /// The cores have ended: reports the losses of the last second. Their [jobs](crate::ledger::io::jobs) have to be run.
+    pub fn on_stopped(&mut self, at: Moment) {
+        self.report_losses(at.unix_now);
+    }
+
+    fn report_losses(&mut self, now: UnixMillis) {
+        for NotedLoss { loss, example } in
+            std::mem::take(&mut self.reports.losses).into_iter().flatten()
+        {
+            let (group, list) = (self.group_labels(), &self.context.losses);
+            let said = list.last_throttling(&group).filter(|_| loss.cause == LossCause::Throttled);
+            let (endpoint, message) =
+                said.map_or((None, loss.message), |it| (it.endpoint, it.message));
+            let new = Loss::new(loss.cause, message, now).between(loss.from.0, loss.to.0);
+            let (group, samples) = (Some(group), loss.samples);
+            let loss = Loss { group, endpoint, samples, ..new };
+            match example {
+                Some((request, sample)) => {
+                    self.jobs.name(Named::Loss(loss.into()), &request, sample)
+                }
+                None => list.add(loss),
+            }
+        }
+    }
+
+    fn report_activity(&mut self, now: UnixMillis) {
+        let Reports { timeline, last, totals, .. } = &mut self.reports;
+        let (leads, is_unread) =
+            (self.ledger.role() != LedgerRole::Follows, self.reads_since.is_none());
+        last.retain(|source, _| self.ranking.find(*source).is_some());
+        for (seat, source) in &self.ranking.sources {
+            let (requests, counts) =
+                (source.requests(), self.ledger.counts(source.id).unwrap_or_default());
+            let before = last.insert(source.id, (requests, counts)).unwrap_or_default();
+            if leads {
+                totals.add(&before.1, &counts);
+            }
+            let activity = match requests > before.0 {
+                _ if !leads => Activity::Silent,
+                _ if counts.filled > before.1.filled => Activity::Filled,
+                _ if counts.stored > before.1.stored => Activity::Stored,
+                true if is_unread
+                    && seat.view().is_promoted(source.id)
+                    && !source.presence().refused =>
+                {
+                    Activity::Stored
+                }
+                true => Activity::Standby,
+                false => Activity::Silent,
+            };
+            if !timeline.has(&source.name_without_port, activity, now) {
+                Arc::make_mut(timeline).add(&source.name_without_port, activity, now);
+            }
+        }
+    }
+
+    /// Only the leader hears all sources of a group.
+    fn report_silence(&mut self, at: Moment) {
+        let sources = || self.ranking.sources.iter().map(|(_, source)| source);
+        let Some(heard) =
+            sources().map(|it| it.presence().last_heard).max().filter(|it| *it > Millis(0))
+        else {
+            return;
+        };
+        let is_silent = self.ledger.role() != LedgerRole::Follows
+            && sources().all(|it| !self.ranking.is_live(it.id));
+        match (self.reports.is_silent.replace(is_silent), is_silent) {
+            (Some(true), true) | (Some(false), false) => {}
+            (_, true) => self.context.losses.begin_silence(self.group_labels(), at.unix_at(heard)),
+            (_, false) => self.context.losses.end_silence(&self.group_labels(), at.unix_now),
+        }
+    }
+
+    fn group_labels(&self) -> GroupLabels {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        (text(&self.group.name.tenant), text(&self.group.name.group))
+    }
+
+    /// Notes the samples that have just been given up, while their bodies are still there.
+    pub(super) fn note_missed(&mut self) {
+        let ListedMisses { late, throttled } = self.ledger.take_missed();
+        let listed = [
+            (late, LossCause::Late, LATE_MESSAGE),
+            (throttled, LossCause::Throttled, THROTTLED_MESSAGE),
+        ];
+        for (place, (Missed { samples, span, example }, cause, message)) in
+            listed.into_iter().enumerate()
+        {
+            let Some(((from, to), (request, sample))) = span.zip(example) else { continue };
+            let NotedLoss { loss, .. } = self.reports.losses[place].get_or_insert_with(|| {
+                let body = self.bodies.get(&request);
+                let example = body.map(|it| (it.request.clone(), it.part(&[sample])));
+                NotedLoss { loss: Loss::new(cause, message.into(), UnixMillis(from)), example }
+            });
+            (loss.from, loss.to) = (loss.from.min(UnixMillis(from)), loss.to.max(UnixMillis(to)));
+            loss.samples += samples;
+        }
+    }
+
+    /// Names the odd targets whose `up` is in the request that has just come.
+    pub(super) fn name_targets(&mut self, request: &WriteRequest) {
+        let mut unnamed = self.ledger.take_unnamed();
+        // A series entry may have several samples.
+        unnamed.dedup_by_key(|(_, target)| *target);
+        if !unnamed.is_empty() {
+            let (places, targets) = unnamed.into_iter().unzip();
+            self.jobs.name(Named::Targets(targets), request, Content::samples(places));
+        }
+    }
+
+    /// Notes that the source of the last request counts for itself, if that shows it.
+    pub(super) fn name_own_counter(
+        &mut self,
+        source: SourceId,
+        request: &WriteRequest,
+        now: Millis,
+    ) {
+        let Some(place) = self.ledger.take_own_counter() else { return };
+        match self.placement.own_counters.get_mut(&source) {
+            Some((_, seen)) => *seen = now,
+            None => {
+                self.jobs.name(Named::OwnCounter(source), request, Content::samples(vec![place]))
+            }
+        }
+    }
+
+    /// Takes the labels that a report has asked for.
+    pub(super) fn on_named(&mut self, named: Named, all: &[LabelSet], now: Millis) {
+        let example = || all.first().map(LabelSet::describe);
+        match named {
+            Named::Targets(targets) => {
+                for (target, labels) in targets.into_iter().zip(all) {
+                    let [job, instance] = [&b"job"[..], b"instance"].map(|name| {
+                        String::from_utf8_lossy(
+                            labels.iter().find(|it| it.0 == name).unwrap_or_default().1,
+                        )
+                    });
+                    self.ledger.set_target_name(target, &format!("{job} / {instance}"));
+                }
+            }
+            Named::OwnCounter(source) => {
+                self.placement.own_counters.insert(source, (example().unwrap_or_default(), now));
+            }
+            Named::ShardSeries(seat) => {
+                self.shard_series.set_example(seat, example().unwrap_or_default());
+            }
+            Named::Loss(loss) => {
+                self.context.losses.add(Loss { examples: Vec::from_iter(example()), ..*loss });
+            }
+        }
+    }
+
+    pub fn explain(&self, series: SeriesId, now: Millis) -> Option<SeriesFacts> {
+        self.ledger.explain(series, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::group_state::GroupRegistry;
+    use crate::election::group_view::Event;
+    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::ledger::group_ledger::Answer;
+    use crate::ledger::io::body_reader::BodyReader;
+    use crate::ledger::io::context::LedgerContext;
+    use crate::ledger::io::driver::Intake;
+    use crate::ledger::io::driver::Path;
+    use crate::runtime::metrics::Counters;
+    use crate::wire::remote_write::protocol::Protocol;
+    use crate::wire::remote_write::snappy;
+    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    /// Plays pushes of the sources `a` and `b`: second of arrival, source, series, and the sample's second.
+    /// Returns the example series of each late loss, the newest loss first.
+    fn late_examples(pushes: &[(u64, &str, &str, i64)]) -> Vec<Vec<String>> {
+        let context = Arc::new(LedgerContext::for_test(GroupRegistry::new(1, 10)));
+        let [a, b] = ["a", "b"].map(|name| {
+            let (name, address) = (SourceName::Named(name.as_bytes().into()), ([10, 0, 0, 1], 1));
+            let attached =
+                context.groups.attach(&GroupName::default(), &name, Weight(0), address.into());
+            let (group, source) = attached.expect("there is room");
+            source.on_heard(0, Millis(1));
+            source.on_remote_write();
+            group.on_event(Event::Heard(source.heard()), Millis(0));
+            (group, source)
+        });
+        let mut ledger = LedgerDriver::new(a.0.clone(), context.clone(), Arc::default());
+        let (mut reader, counters) =
+            (BodyReader::new(context.hasher.clone(), 1_000), Counters::of_endpoints(1));
+        for second in 0..2_000 {
+            let at =
+                Moment { now: Millis(1_000 * second), unix_now: UnixMillis(1_000 * second as i64) };
+            for (_, source, name, time) in pushes.iter().filter(|it| it.0 == second) {
+                let (mut message, (group, source)) =
+                    (WriteRequestBuilder::new(), if *source == "a" { &a } else { &b });
+                message.push(
+                    &[("__name__", name)],
+                    &[Sample { value: 1.0, timestamp_ms: 1_000 * time }],
+                );
+                let body = snappy::encode(&message.finish()).expect("it is small");
+                let request = WriteRequest::new([b"\r\n\r\n", &body[..]].concat(), 4, Protocol::V1);
+                let reading = reader.read(&request, None, &[]).expect("it is whole").reading;
+                if let Intake::Taken { outgoing: Some(outgoing), .. } =
+                    ledger.on_request((group, source), &request, reading, Path::Usual, at)
+                {
+                    ledger.on_answer(outgoing, Answer::Stored, at);
+                }
+            }
+            ledger.on_tick(&counters, at);
+            while let Some(job) = ledger.poll_job(at.now) {
+                ledger.on_job_done(job.run(&mut reader), &counters, at.now);
+            }
+            while let Some(outgoing) = ledger.poll_outgoing(at) {
+                ledger.on_answer(outgoing, Answer::Stored, at);
+            }
+        }
+        let late = context.losses.all().into_iter().filter(|it| it.cause == LossCause::Late);
+        late.map(|it| it.examples).collect()
+    }
+
+    #[test]
+    fn each_loss_has_an_example_of_its_own() {
+        // `b` brings the round that `a` has missed long after the window.
+        let first = [16, 32, 48, 64, 80, 112].map(|second| (second, "a", "first", second as i64));
+        let late = [(20, "b", "first", 20), (600, "b", "first", 100)];
+        let second =
+            first.map(|(at, source, _, time)| (at + 1_000, source, "second", time + 1_000));
+        let pushes = [&first[..], &late, &second, &[(1_600, "b", "second", 1_100)]].concat();
+        assert_eq!(late_examples(&pushes), [[r#"{__name__="second"}"#], [r#"{__name__="first"}"#]]);
+    }
+}

@@ -1,0 +1,287 @@
+//! Transfers: gives another node what only this ledger has.
+//!
+//! Copies reach the next leader only while it runs, so a node that has just restarted lacks the table and the requests
+//! that were held before. A transfer sends them from the ledger itself, batch by batch.
+//!
+//! | from | to | when | contents |
+//! |---|---|---|---|
+//! | the leader | its successor | at a planned stop, or for an operator | the table and all held requests |
+//! | a follower | the leader | it has led, has restarted, or finds a new leader | the requests that the leader may lack |
+//! | a mirror | the leader | it stops, or the leader has just started or does not hear a source | the requests that it has acknowledged |
+//!
+//! The sender keeps everything, and the receiver drops what it has already. So a transfer may fail, or be repeated.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::inherited::Inherited;
+use super::{AlsoAt, HeldBody, LedgerDriver, Transfer, Transfers};
+use crate::base::limits::{COPIES_BATCH_BYTES, COPIES_PAUSE, TRANSFER_MAX, TRANSFER_STEP_MAX};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::LeadTransfer;
+use crate::election::group_view::Peer;
+use crate::election::mirror_state::Reach;
+use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
+use crate::ledger::group_ledger::transfer::Unsettled;
+use crate::ledger::io::body_reader::{BodyReader, Content};
+use crate::ledger::io::context::Moment;
+use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::sources::Slot;
+use crate::wire::remote_write::samples::Reading;
+use crate::wire::remote_write::series::SeriesId;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// One request to another node. Its result must come back to [`LedgerDriver::on_transferred`].
+#[derive(Debug)]
+#[must_use]
+pub struct TransferBatch {
+    pub to: SocketAddr,
+    /// At least one, with the slots by which the table names them.
+    pub sources: Vec<(Arc<SourceState>, Option<Slot>)>,
+    pub table: Option<Vec<u8>>,
+    pub requests: Vec<TransferredRequest>,
+}
+
+#[derive(Debug)]
+pub struct TransferredRequest {
+    pub source: Arc<SourceState>,
+    /// Its arrival, by which the receiver drops what an earlier leader has ended.
+    pub recorded: UnixMillis,
+    request: WriteRequest,
+    /// `None`: it goes as it is held.
+    content: Option<Content>,
+    /// The endpoints may have stored its samples.
+    is_in_doubt: bool,
+}
+
+/// This node gives the group away itself, and would lose what it is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moving;
+
+impl TransferredRequest {
+    /// Returns `None` only if a body that has been read can't be read again.
+    pub fn write(&self, reader: &mut BodyReader) -> Option<Inherited> {
+        let request = match &self.content {
+            Some(content) => reader.write(&self.request, None, content).ok()?,
+            None => self.request.clone(),
+        };
+        Some(if self.is_in_doubt { Inherited::Sent(request) } else { Inherited::Held(request) })
+    }
+}
+
+impl Transfers {
+    /// A leader that has not given up its lead by now has gone on, and its table is old.
+    pub(super) fn take_tracked_since(&mut self, now: Millis) -> Option<TrackedSince> {
+        self.tracked_since.take().filter(|(_, came)| now.since(*came) < TRANSFER_MAX).map(|it| it.0)
+    }
+}
+
+impl LedgerDriver {
+    /// The process ends, so a mirror gives the leader its held requests.
+    pub fn on_draining(&mut self) {
+        self.transfers.is_draining = true;
+    }
+
+    /// Returns whether the leader may lack a held request, and has not failed to take it.
+    pub fn has_untransferred(&self) -> bool {
+        let has_failed = |leader: &Peer| self.transfers.failed.is_some_and(|it| it.0 == *leader);
+        let leader = self.group.other_leader().filter(|it| !has_failed(it));
+        leader.is_some_and(|leader| self.bodies.values().any(|it| self.is_due_at(leader, it)))
+    }
+
+    fn is_due_at(&self, leader: Peer, body: &HeldBody) -> bool {
+        match body.also_at {
+            AlsoAt::Nobody => true,
+            AlsoAt::Mirror => {
+                self.transfers.is_draining
+                    || body.arrived < leader.known_since
+                    || body.source.mirror.reach() >= Reach::OnlyHere
+            }
+            AlsoAt::Node(node) => node != leader,
+        }
+    }
+
+    /// Returns the next batch for another node. Only the group's home core asks.
+    pub fn poll_transfer(&mut self, at: Moment) -> Option<TransferBatch> {
+        if self.transfers.is_sending {
+            return None;
+        }
+        let (lead, leader) = (self.group.lead_transfer().clone(), self.group.other_leader());
+        let is_wanted = |it: &Transfer| match (&it.lead, &lead) {
+            (Some(own), Some(wanted)) => Arc::ptr_eq(own, wanted),
+            (None, None) => Some(it.to) == leader,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        let mut transfer = match (self.transfers.current.take().filter(is_wanted), lead) {
+            (Some(current), _) => current,
+            (None, Some(lead)) => self.begin_lead_transfer(lead, at.now)?,
+            (None, None) => self.begin_transfer_to(leader?, at.now)?,
+        };
+        let batch = self.next_batch(&mut transfer, at);
+        match batch {
+            Some(_) => (self.transfers.current, self.transfers.is_sending) = (Some(transfer), true),
+            None => self.end_transfer(transfer),
+        }
+        batch
+    }
+
+    fn begin_lead_transfer(&mut self, lead: Arc<LeadTransfer>, now: Millis) -> Option<Transfer> {
+        lead.result.get().is_none().then_some(())?;
+        // A request without an answer is sent again by the next leader.
+        let waited = now.since(*self.transfers.waits_since.get_or_insert(now));
+        (self.unanswered == 0 || waited >= TRANSFER_STEP_MAX).then_some(())?;
+        self.transfers.waits_since = None;
+        let known = self.ranking.sources.iter().map(|(_, source)| source.clone()).collect();
+        let mut transfer = self.transfer_of(lead.to, self.ledger.unsettled(|_| true), known);
+        transfer.unsent.extend(self.unread.iter().map(|body| (body.clone(), None)));
+        let table = (!transfer.sources.is_empty()).then(|| self.ledger.begin_export());
+        Some(Transfer { lead: Some(lead), table, ..transfer })
+    }
+
+    fn begin_transfer_to(&mut self, leader: Peer, now: Millis) -> Option<Transfer> {
+        let is_paused = |(node, at): (Peer, Millis)| node == leader && now.since(at) < COPIES_PAUSE;
+        (self.ledger.role() == LedgerRole::Follows
+            && !self.transfers.failed.is_some_and(is_paused))
+        .then_some(())?;
+        // Before the look at the bodies: the cluster's thread may name another source meanwhile.
+        let sources = self.ranking.sources.iter().map(|(_, source)| source);
+        let unheard: Vec<_> = sources.filter(|it| it.mirror.reach() == Reach::OnlyHere).collect();
+        if !self.bodies.values().any(|body| self.is_due_at(leader, body)) {
+            unheard.into_iter().for_each(|source| source.mirror.on_transferred());
+            return None;
+        }
+        let is_due =
+            |request| self.bodies.get(&request).is_some_and(|it| self.is_due_at(leader, it));
+        // The leader sends samples in doubt whatever it has stored since, so they go as held ones.
+        let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };
+        let due = self.ledger.unsettled(is_due).into_iter().map(as_held).collect();
+        Some(self.transfer_of(leader, due, Vec::new()))
+    }
+
+    fn transfer_of(
+        &self,
+        to: Peer,
+        all: Vec<Unsettled>,
+        mut sources: Vec<Arc<SourceState>>,
+    ) -> Transfer {
+        let (requests, mut unsent) = (all.iter().map(|it| it.request).collect(), VecDeque::new());
+        for Unsettled { request, has_waiting, in_doubt } in all {
+            let Some(body) = self.bodies.get(&request) else { continue };
+            if !sources.iter().any(|it| it.id == body.source.id) {
+                sources.push(body.source.clone());
+            }
+            unsent.extend(has_waiting.then(|| (body.clone(), None)));
+            unsent.extend((!in_doubt.is_empty()).then(|| (body.clone(), Some(in_doubt))));
+        }
+        let with_slot = |source: Arc<SourceState>| (source.clone(), self.ledger.slot_of(source.id));
+        let sources = sources.into_iter().map(with_slot).collect();
+        Transfer { to, lead: None, sources, table: None, unsent, requests }
+    }
+
+    /// The table goes first, so that the receiver holds only samples that are not stored.
+    fn next_batch(&self, transfer: &mut Transfer, at: Moment) -> Option<TransferBatch> {
+        let (to, sources) = (transfer.to.listen, transfer.sources.clone());
+        if let Some(export) = &mut transfer.table {
+            let (chunk, is_last) = self.ledger.export(export, self.hash_probe(), at.now);
+            transfer.table.take_if(|_| is_last);
+            return Some(TransferBatch { to, sources, table: Some(chunk), requests: Vec::new() });
+        }
+        let (mut requests, mut bytes) = (Vec::new(), 0);
+        while bytes < COPIES_BATCH_BYTES
+            && let Some((body, in_doubt)) = transfer.unsent.pop_front()
+        {
+            let recorded = body.recorded_for_leader().unwrap_or(at.unix_now);
+            let markers = || body.markers.as_deref().cloned().map(Content::StaleMarkers);
+            let content = in_doubt.as_ref().map(|places| body.content(places)).or_else(markers);
+            let (HeldBody { source, request, .. }, is_in_doubt) = (body, in_doubt.is_some());
+            bytes += request.bytes_allocated();
+            requests.push(TransferredRequest { source, recorded, request, content, is_in_doubt });
+        }
+        (!requests.is_empty()).then_some(TransferBatch { to, sources, table: None, requests })
+    }
+
+    fn end_transfer(&mut self, transfer: Transfer) {
+        for request in transfer.requests {
+            self.bodies.entry(request).and_modify(|it| it.also_at = AlsoAt::Node(transfer.to));
+        }
+        transfer.lead.iter().for_each(|lead| _ = lead.result.set(Ok(())));
+        self.transfers.failed = None;
+    }
+
+    /// The other node has taken the last batch, or has failed to for this reason.
+    pub fn on_transferred(&mut self, result: Result<(), String>, now: Millis) {
+        self.transfers.is_sending = false;
+        let Err(why) = result else { return };
+        match self.transfers.current.take() {
+            Some(Transfer { lead: Some(lead), .. }) => _ = lead.result.set(Err(why)),
+            transfer => self.transfers.failed = transfer.map(|it| (it.to, now)),
+        }
+    }
+
+    /// Takes in a chunk of the leader's table, in which these sources have these slots.
+    pub fn on_table(
+        &mut self,
+        chunk: &[u8],
+        sources: &[(Slot, SourceId)],
+        at: Moment,
+    ) -> Result<(), Moving> {
+        if self.context.groups.is_leaving() || self.group.lead_transfer().is_some() {
+            return Err(Moving);
+        }
+        self.follow_election(None, at);
+        self.ledger.set_present(at.unix_now);
+        let tracked_since = self.ledger.import(chunk, sources, self.hash_probe(), at.now);
+        self.transfers.tracked_since = tracked_since.map(|tracked_since| (tracked_since, at.now));
+        self.transfers.table_came = Some(at.now);
+        self.release();
+        Ok(())
+    }
+
+    /// Takes in a request of another node's transfer. See [`LedgerDriver::on_inherited`].
+    pub fn on_transferred_request(
+        &mut self,
+        source: &Arc<SourceState>,
+        (inherited, recorded): (&Inherited, UnixMillis),
+        reading: Option<Reading>,
+        at: Moment,
+    ) -> Result<(), Moving> {
+        if self.group.lead_transfer().is_some() {
+            return Err(Moving);
+        }
+        self.follow_lead(at);
+        let is_copied =
+            |it: &HeldBody| inherited.request().is_some_and(|new| new.body() == it.request.body());
+        let (leads, before) = (self.ledger.role() == LedgerRole::Leads, self.ledger.last_request());
+        // A leader expects duplicates of all that it inherits, and a follower only of a transfer.
+        if let Some(reading) = reading.as_ref().filter(|_| !leads) {
+            self.add_to_ranking(source, at);
+            self.ledger.expect_duplicates(source.id, &reading.samples);
+        }
+        match inherited {
+            // A lone source has been forwarded for a whole window, so older samples are too late.
+            _ if leads && self.reads_since.is_none() => {}
+            Inherited::Sent(request) if leads => {
+                self.take_inherited(source, &Inherited::Held(request.clone()), reading, at);
+            }
+            _ if reading.is_none() && self.unread.iter().any(is_copied) => {}
+            _ => self.take_inherited(source, inherited, reading, at),
+        }
+        let (id, tracked_since) =
+            (self.ledger.last_request(), self.group.marks.inherited_tracked_since.time());
+        if let Some(body) = self.bodies.get_mut(&id).filter(|_| id != before) {
+            body.recorded = body.recorded.min(recorded);
+            if body.recorded < tracked_since {
+                self.ledger.on_settled_elsewhere(tracked_since, |request| request == id);
+                self.release();
+            }
+        }
+        Ok(())
+    }
+
+    /// Nodes with another cluster key, or of a release with another hash, give this series another identity.
+    fn hash_probe(&self) -> SeriesId {
+        self.context.hasher.of(&[(b"__name__", b"up"), (b"job", &[b'j'; 100])])
+    }
+}

@@ -1,0 +1,339 @@
+//! The ticks of a ledger: it follows the election and the lead, lets go of what is old, and publishes its state.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{AlsoAt, HeldBody, LedgerDriver, LedgerStatus};
+use crate::base::limits::{LOW_MARK_SPAN, SAMPLE_EVERY, SENDER_BATCH_WAIT_MAX, SENDER_RETURN_MAX};
+use crate::base::out_of_order::OutOfOrder;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_view::NodeRole;
+use crate::election::progress::GroupProgress;
+use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
+use crate::election::thread_settings::MergeMode;
+use crate::ledger::group_ledger::{LedgerSettings, Orphan};
+use crate::ledger::io::body_reader::StaleMarkers;
+use crate::ledger::io::context::Moment;
+use crate::ledger::io::jobs::{BodyJob, DoneJob};
+use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::runtime::metrics::{Counter, Counters};
+use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
+
+impl LedgerDriver {
+    /// To be called at every beat, by the group's home core.
+    pub fn on_tick(&mut self, counters: &Counters, at: Moment) {
+        self.follow_election(None, at);
+        self.follow_lead(at);
+        self.ledger.on_tick(at.now);
+        while let Some((source, overlap)) = self.ledger.poll_overlap_count(at.now) {
+            let known = (&self.group, &self.ranking, &self.ledger);
+            self.placement.on_overlap_count(source, overlap, known, &self.context);
+            self.follow_election(None, at);
+        }
+        self.jobs.on_tick();
+        if at.now >= self.next_second {
+            self.next_second = at.now.after(Millis(1_000));
+            self.once_a_second(at);
+        }
+        self.release();
+        let unsent = self.in_flight.iter().copied().chain(self.ledger.first_ready()).min();
+        let has_unread = self.first_unread().is_some();
+        let is_done = |last| !has_unread && unsent.is_none_or(|first| first > last);
+        let bytes = self.bytes();
+        self.handovers.on_tick(is_done, (&self.ledger, bytes), (&self.context, counters), at);
+        self.publish(at);
+    }
+
+    /// The process ends: from now on the promoted sources' samples wait for nobody.
+    pub fn on_stopping(&mut self) {
+        self.is_stopping = true;
+    }
+
+    pub(super) fn follow_election(&mut self, pushing: Option<&Arc<SourceState>>, at: Moment) {
+        let seats = self.context.groups.seats_of(&self.group);
+        self.epochs = seats.iter().map(|seat| (seat.id, seat.view().epoch)).collect();
+        let merges_sources = self.context.settings.load().merge == MergeMode::Source;
+        let is_authoritative = |source| merges_sources || self.labels.has_unnamed_label(source);
+        if self.ranking.update(&seats, pushing, is_authoritative, at.now) {
+            self.ledger.on_election(&self.ranking.ranked);
+            self.is_ranking_confirmed = false;
+        }
+        let have_common_series = |from: SourceId, to: SourceId| {
+            let so_far = |one, other| Some(self.ledger.overlap(one)?.percent_with(other));
+            let percent =
+                self.placement.likeness(from, to).max(so_far(to, from)).max(so_far(from, to));
+            Some(percent? > 0 || self.labels.has_unnamed_label(to))
+        };
+        self.handovers.on_seats(&seats, &self.ledger, have_common_series, at.now);
+        if self.ranking.sources.len() > 1 && self.published.is_unread.swap(false, Ordering::Relaxed)
+        {
+            self.begin_reading(at);
+        }
+    }
+
+    pub(super) fn follow_lead(&mut self, at: Moment) {
+        let settings = self.context.settings.load();
+        let out_of_order = match settings.takes_late_samples {
+            true => OutOfOrder::Allowed,
+            false => OutOfOrder::Refused,
+        };
+        self.ledger.settings = LedgerSettings { hold_window: settings.hold_window, out_of_order };
+        self.ledger.set_present(at.unix_now);
+        self.ledger.set_room(self.room());
+        self.ledger.set_keeps_ended(self.context.memory.has_room_for_ended_series());
+        self.ledger.set_closing(self.is_stopping || settings.merge == MergeMode::Off);
+        let role = match self.group.view().role {
+            NodeRole::Leader => LedgerRole::Leads,
+            _ => LedgerRole::Follows,
+        };
+        match (self.ledger.role() == LedgerRole::Follows, role == LedgerRole::Follows) {
+            (true, false) => {
+                self.follow_tracked_since();
+                self.begin_reading(at);
+            }
+            (false, true) => {
+                self.handovers.on_lead_lost();
+                self.published.is_unread.store(false, Ordering::Relaxed);
+            }
+            (true, true) | (false, false) => {}
+        }
+        self.ledger.set_role(role, at.now);
+    }
+
+    /// Drops what the leader has ended. Its mark says nothing of old samples that have come since, nor of a source
+    /// that it does not hear.
+    fn follow_tracked_since(&mut self) {
+        let tracked_since = self.group.marks.inherited_tracked_since.time();
+        let had = |request| {
+            let recorded = self.bodies.get(&request).map(HeldBody::recorded_for_leader);
+            recorded.is_none_or(|it| it.is_some_and(|recorded| recorded < tracked_since))
+        };
+        self.ledger.on_settled_elsewhere(tracked_since, had);
+    }
+
+    /// Sets the floor: the storage may have anything up to the group's progress, or else up to now.
+    fn begin_reading(&mut self, at: Moment) {
+        let tracked_since = match self.group.progress() {
+            Some(GroupProgress { newest, interval_max, .. }) => TrackedSince {
+                time: newest.0,
+                whole_until: newest.after(interval_max).0.max(newest.0),
+            },
+            None => TrackedSince { time: at.unix_now.0, ..TrackedSince::NONE },
+        };
+        self.ledger
+            .set_tracked_since(self.transfers.take_tracked_since(at.now).unwrap_or(tracked_since));
+        (self.reads_since, self.alone_since) = (Some(at.now), None);
+    }
+
+    fn once_a_second(&mut self, at: Moment) {
+        let seats = self.context.groups.seats_of(&self.group);
+        self.shard_series.on_time(at.now);
+        self.placement.publish_notes(
+            &seats,
+            &self.ranking,
+            (&self.labels, &self.shard_series),
+            &self.context.log,
+            at.now,
+        );
+        self.clocks.retain(|source| self.ranking.find(source).is_some());
+        self.labels.retain(|source| self.ranking.find(source).is_some());
+        for (_, source) in self.ranking.sources.iter().filter(|(_, it)| it.interval().is_none()) {
+            self.ledger
+                .overlap(source.id)
+                .iter()
+                .for_each(|it| source.set_interval(it.shortest_interval()));
+        }
+        self.exemplars.drop_needless(&self.ledger, self.ledger.role() == LedgerRole::Leads);
+        self.forget_old(at.now);
+        self.report(at);
+        if self.ledger.role() == LedgerRole::Follows {
+            return self.follow_tracked_since();
+        }
+        // A reload has turned merging off, and the promoted sources' samples have gone.
+        if self.context.settings.load().merge == MergeMode::Off
+            && self.ledger.first_ready().is_none()
+        {
+            return self.ledger.on_settled_elsewhere(UnixMillis::MAX, |_| true);
+        }
+        if self.reads_since.is_some() {
+            self.mark_abandoned_alerts(at);
+        }
+        self.stop_reading_if_alone(at.now);
+    }
+
+    fn forget_old(&mut self, now: Millis) {
+        let settings = self.context.settings.load();
+        // By then a promoted source that had not sent the same would be lost.
+        let window =
+            settings.hold_window.max(settings.expiry.expiry_max.after(settings.tick.times(2)));
+        if self.first_unread().is_none() && self.unread_due != Millis(u64::MAX) {
+            let old = self.unread.iter().take_while(|it| now.since(it.arrived) > window).count();
+            self.body_bytes -= self.unread.drain(..old).map(|body| body.bytes()).sum::<usize>();
+        }
+        self.rejected.retain(|(_, since)| now.since(*since) < SENDER_RETURN_MAX.times(2));
+        self.sent_elsewhere.retain(|_, (_, samples, since)| {
+            let stays = now.since(*since) < SENDER_RETURN_MAX.times(2);
+            self.body_bytes -= if stays { 0 } else { size_of_val::<[Sample]>(samples) };
+            stays
+        });
+    }
+
+    fn mark_abandoned_alerts(&mut self, at: Moment) -> Option<()> {
+        let template = self.alerts.template.clone()?;
+        let (source, owed) = self.alerts.poll_owed(&self.ledger, at.now)?;
+        let (_, source) = self.ranking.find(source)?.clone();
+        let ahead = Millis(self.clocks.ahead_ms(source.id).unsigned_abs());
+        let markers = owed.iter().map(|it| (it.labels.clone(), it.time.after(ahead)));
+        let markers = Some(Arc::new(StaleMarkers::OfLabels(markers.collect())));
+        let (target, kind, role) = (TargetId::NONE, Kind::StaleMarker, Role::Alert);
+        let value = RoughValue::default();
+        let samples = owed.iter().map(|it| Sample {
+            series: it.series,
+            time: it.time,
+            target,
+            kind,
+            role,
+            value,
+        });
+        let samples: Vec<Sample> = samples.collect();
+        let body = HeldBody::of(&source, &template, AlsoAt::Nobody, at);
+        let id = self.ledger.on_own_markers(source.id, &samples, at.now);
+        self.keep(id, HeldBody { markers, only_samples: Some(samples.len()), ..body });
+        Some(())
+    }
+
+    fn stop_reading_if_alone(&mut self, now: Millis) {
+        // The other mirrors hold its requests, and have to hear which are stored.
+        let is_alone = self.ranking.ranked.len() == 1
+            && !self.context.settings.load().is_mirror
+            && !self.ledger.awaits_return();
+        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
+        let is_due = |since: Millis| now.since(since) >= self.ledger.settings.hold_window;
+        if self.alone_since.is_some_and(is_due) && self.reads_since.is_some() {
+            let is_idle = self.ledger.holds_nothing() && self.unread.is_empty();
+            self.published.is_unread.store(is_idle, Ordering::Relaxed);
+        }
+        // Under load a request is always in flight, so the table goes a moment later.
+        if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
+            (self.alerts, self.reads_since) = Default::default();
+            if self.ledger.series() > 0 {
+                self.ledger.forget_series();
+            }
+        }
+    }
+
+    /// Returns the next job. Only one at a time may be under way.
+    pub fn poll_job(&mut self, now: Millis) -> Option<BodyJob> {
+        self.jobs.poll(|| {
+            let (id, places) = self.ledger.sparse_request(now)?;
+            let body = self.bodies.get(&id)?;
+            let content = body.part(&places);
+            Some((id, places, body.request.clone(), content))
+        })
+    }
+
+    pub fn on_job_done(&mut self, done: DoneJob, counters: &Counters, now: Millis) {
+        match done {
+            DoneJob::Shrunk(id, places, request) => {
+                let is_current = |it: (_, Vec<u32>)| it.0 == id && it.1 == places;
+                if let Some((body, request)) = self.bodies.get_mut(&id).zip(request)
+                    && self.ledger.sparse_request(now).is_some_and(is_current)
+                {
+                    self.body_bytes -= body.bytes();
+                    (body.request, body.markers) = (request, None);
+                    body.only_samples = Some(places.len());
+                    self.body_bytes += body.bytes();
+                    self.ledger.on_shrunk(id, &places);
+                    counters.add(Counter::DeliveredFolded, 1);
+                    self.release();
+                }
+            }
+            DoneJob::Named(named, labels) => self.on_named(named, &labels, now),
+        }
+    }
+
+    /// Holds stale markers for the series that only a filled scrape had, while their bodies are still there.
+    pub(super) fn mark_orphans(&mut self) {
+        for orphans in self.ledger.take_orphans() {
+            if let Some(body) = self.markers_of(&orphans) {
+                let id = self.ledger.on_orphans(&orphans, body.arrived);
+                self.keep(id, body);
+            }
+        }
+    }
+
+    fn markers_of(&self, orphans: &[Orphan]) -> Option<HeldBody> {
+        let body = self.bodies.get(&orphans[0].request)?;
+        let ahead = Millis(self.clocks.ahead_ms(body.source.id).unsigned_abs());
+        let markers = orphans.iter().map(|it| (it.place, it.time().after(ahead)));
+        let markers = Some(Arc::new(StaleMarkers::OfSamples(markers.collect())));
+        let only_samples = Some(orphans.len());
+        Some(HeldBody { markers, only_samples, also_at: AlsoAt::Nobody, ..body.clone() })
+    }
+
+    fn publish(&mut self, at: Moment) {
+        let arrivals = self.bodies.values().take(1).chain(self.unread.iter().take(2));
+        let held_since = arrivals.map(|body| body.arrived).min();
+        let (marks, since) = (&self.group.marks, at.unix_at(held_since.unwrap_or(at.now)));
+        marks.held_since.set(since);
+        marks.recorded_since.set(since.min(at.unix_now.before(self.ledger.settings.hold_window)));
+        let leads = self.ledger.role() != LedgerRole::Follows;
+        let under_way = self.handovers.under_way();
+        // A forgotten group would take its losses with it.
+        let has_losses = self.reports.losses.iter().any(Option::is_some) || self.jobs.has_losses();
+        // Nobody else may have a follower's held requests while there is no leader, or the leader lacks them.
+        let is_orphaned =
+            matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
+        let holds = held_since.is_some() && (leads || is_orphaned || self.has_untransferred())
+            || leads && !under_way.is_empty();
+        // The last leader would have kept its table for silent sources, which this node has never heard.
+        let remembered = self.context.settings.load().expiry.expiry_max;
+        let has_table = self.transfers.table_came.is_some_and(|it| at.now.since(it) < remembered);
+        self.group.set_holds_requests(holds || has_losses || leads && has_table);
+        let (low, newest) = match self.reads_since {
+            _ if !leads => (None, None),
+            Some(_) => (self.ledger.low_mark(), self.ledger.newest_stored()),
+            None => {
+                let newest = self.ranking.sources.first().and_then(|(_, it)| it.newest_sample());
+                (newest.map(|it| it.before(LOW_MARK_SPAN)), newest.map(|it| it.after(SAMPLE_EVERY)))
+            }
+        };
+        marks.low_mark.set(low.map_or(UnixMillis::MIN, |low| low.min(since)));
+        newest.into_iter().for_each(|newest| self.publish_progress(newest));
+        let counts =
+            self.ranking.ranked.iter().filter_map(|it| Some((it.id, self.ledger.counts(it.id)?)));
+        let status = LedgerStatus {
+            series: self.ledger.series(),
+            table_bytes: self.reported.table,
+            held_bytes: self.reported.held,
+            held_since,
+            reads_since: self.reads_since,
+            counts: counts.collect(),
+            survey: self.reports.survey.clone(),
+            totals: self.reports.totals,
+            filled: self.reports.filled.clone(),
+            timeline: self.reports.timeline.clone(),
+            handovers: under_way,
+            is_failing: self.ledger.is_failing(),
+        };
+        if **self.published.status.load() != status {
+            self.published.status.store(Arc::new(status));
+        }
+    }
+
+    fn publish_progress(&self, newest: UnixMillis) {
+        let before = self.group.progress();
+        let interval = self.ranking.sources.first().and_then(|(_, promoted)| promoted.interval());
+        let interval_max = interval.map(|it| it.times(2).after(SENDER_BATCH_WAIT_MAX));
+        let interval_max =
+            interval_max.or(before.map(|it| it.interval_max)).unwrap_or(Millis(u64::MAX));
+        // Sources that fall silent together are lost one by one, and all are expected back.
+        let sources =
+            match before.filter(|_| !self.is_ranking_confirmed && self.reads_since.is_some()) {
+                Some(before) => before.sources.max(self.ranking.live()),
+                None => self.ranking.live(),
+            };
+        self.group.set_progress(Some(GroupProgress { newest, interval_max, sources }));
+    }
+}

@@ -1,0 +1,118 @@
+//! The ledger of each group, as all threads reach it.
+//!
+//! A body is decoded, read and written on the core that has received it. Only the list of its samples goes
+//! into the ledger, which has one writer at a time. A core that finds it taken serves other connections meanwhile,
+//! see [`CoreLock`]. Sending each list to a core that owns the ledger would cost a request four wake-ups, also
+//! when the ledger is free.
+//!
+//! Each group has a home core, which ticks its ledger, runs its jobs and sends what has waited. The admin listener
+//! reads the status of the last tick.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::{ArcSwap, Guard};
+
+use crate::base::time::Millis;
+use crate::election::group_state::GroupState;
+use crate::election::source::GroupId;
+use crate::ledger::io::body_reader::BodyReader;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::driver::{LedgerDriver, LedgerStatus, Published};
+use crate::runtime::core_lock::CoreLock;
+use crate::runtime::metrics::Counters;
+use crate::wire::remote_write::samples::Alias;
+
+/// The ledgers of all groups that have had remote write. All seats of a group share one.
+pub struct LedgerRegistry {
+    pub context: Arc<LedgerContext>,
+    all: ArcSwap<BTreeMap<GroupId, Arc<LedgerHandle>>>,
+}
+
+pub struct LedgerHandle {
+    /// The first seat.
+    pub group: Arc<GroupState>,
+    published: Arc<Published>,
+    pub ledger: CoreLock<LedgerDriver>,
+}
+
+impl LedgerRegistry {
+    pub fn new(context: LedgerContext) -> LedgerRegistry {
+        LedgerRegistry { context: Arc::new(context), all: ArcSwap::default() }
+    }
+
+    /// Returns the ledger of a seat's group, which is made if it is new.
+    pub fn of(&self, seat: &Arc<GroupState>) -> Arc<LedgerHandle> {
+        let group = self.context.groups.first_seat(seat);
+        loop {
+            let all = self.all.load();
+            if let Some(ledger) = all.get(&group.id) {
+                return ledger.clone();
+            }
+            let published = Arc::<Published>::default();
+            let ledger = LedgerDriver::new(group.clone(), self.context.clone(), published.clone());
+            let shared =
+                LedgerHandle { group: group.clone(), published, ledger: CoreLock::new(ledger) };
+            let mut more = BTreeMap::clone(&all);
+            more.insert(group.id, Arc::new(shared));
+            self.all.compare_and_swap(&*all, Arc::new(more));
+        }
+    }
+
+    pub fn all(&self) -> Arc<BTreeMap<GroupId, Arc<LedgerHandle>>> {
+        self.all.load_full()
+    }
+
+    /// Returns the status of the ledger of a seat's group, as of its last tick.
+    pub fn status(&self, seat: &Arc<GroupState>) -> Arc<LedgerStatus> {
+        let (group, all) = (self.context.groups.first_seat(seat), self.all.load());
+        all.get(&group.id).map(|it| it.published.status.load_full()).unwrap_or_default()
+    }
+
+    /// The cores have ended: lists the last losses.
+    pub fn on_stopped(&self, at: Moment) {
+        let mut reader = self.context.body_reader(self.context.settings.load().decoded_bytes_max);
+        for shared in self.all().values() {
+            shared.ledger.lock_blocking().on_stopped(at);
+            shared.run_jobs(&mut reader, &Counters::default(), at.now);
+        }
+    }
+
+    /// Drops the ledgers of forgotten groups.
+    pub fn forget_unused(&self) {
+        if self.all.load().values().any(|ledger| ledger.group.is_forgotten()) {
+            self.all.rcu(|all| {
+                let mut kept = BTreeMap::clone(all);
+                kept.retain(|_, ledger| !ledger.group.is_forgotten());
+                kept
+            });
+        }
+    }
+}
+
+impl LedgerHandle {
+    /// Runs all jobs that are due. Not for event loops.
+    pub fn run_jobs(&self, reader: &mut BodyReader, counters: &Counters, now: Millis) {
+        let poll_job = || self.ledger.lock_blocking().poll_job(now);
+        while let Some(job) = poll_job() {
+            let done = job.run(reader);
+            self.ledger.lock_blocking().on_job_done(done, counters, now);
+        }
+    }
+
+    /// True while the group's only source is forwarded unread.
+    pub fn is_unread(&self) -> bool {
+        // Relaxed: a request that sees it late lies below the floor, or is read for nothing.
+        self.published.is_unread.load(Ordering::Relaxed)
+    }
+
+    /// The aliases with which the bodies of this group are read.
+    pub fn aliases(&self) -> Guard<Arc<Vec<Alias>>> {
+        self.published.aliases.load()
+    }
+
+    pub fn home_core(&self, cores: usize) -> usize {
+        self.group.id.0 as usize % cores
+    }
+}

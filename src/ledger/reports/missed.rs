@@ -1,0 +1,28 @@
+//! Samples that the ledger has given up.
+
+use crate::ledger::state::held::RequestId;
+
+/// The misses that the list of losses has. The storage may have the rounds of the others.
+#[derive(Debug, Default)]
+pub struct ListedMisses {
+    pub late: Missed,
+    pub throttled: Missed,
+}
+
+/// The samples that were given up for one reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Missed {
+    pub samples: u64,
+    /// The times of the oldest and the newest.
+    pub span: Option<(i64, i64)>,
+    /// The request and the place of one of them.
+    pub example: Option<(RequestId, u32)>,
+}
+
+impl Missed {
+    pub fn add(&mut self, time: i64, example: (RequestId, u32)) {
+        self.example.get_or_insert(example);
+        let (from, to) = self.span.unwrap_or((time, time));
+        (self.samples, self.span) = (self.samples + 1, Some((from.min(time), to.max(time))));
+    }
+}

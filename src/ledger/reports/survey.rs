@@ -1,0 +1,224 @@
+//! The series and targets of each source, and the targets that one replica has and another lacks.
+//!
+//! The survey is for operators, and decides about no sample. It costs a request nothing: it reads the table
+//! and the targets once a second, a large table piece by piece.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::election::source::SourceId;
+use crate::ledger::state::scrapes::{Scrapes, Stretch};
+use crate::ledger::state::series::{Series, Stamp};
+use crate::ledger::state::sources::{Slot, Sources, required_watermark};
+use crate::ledger::state::table::SeriesTable;
+use crate::ledger::state::targets::{Target, Targets};
+use crate::wire::remote_write::samples::Kind;
+
+/// The odd targets of a source that are named.
+const WORST_MAX: usize = 5;
+/// The targets with filled scrapes that are named.
+pub const FILLED_NAMED_MAX: usize = 10;
+/// A large table is counted in so many steps, and a small one at so many entries a step.
+const COUNT_STEPS: usize = 30;
+const COUNTED_AT_ONCE_MIN: usize = 256;
+/// So many targets take about a millisecond. More are looked at less often.
+const TARGETS_PER_STEP: usize = 20_000;
+/// Fills in so many of the last 16 minutes are no single mishap.
+const FILLED_MINUTES_MIN: u32 = 3;
+/// Stands in for a step that is not known yet: Prometheus' default interval.
+const UNKNOWN_INTERVAL_MS: i64 = 60_000;
+
+/// The findings about one live source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceSurvey {
+    pub series: SeriesCount,
+    pub targets: TargetCount,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeriesCount {
+    pub all: usize,
+    /// Series that no other source sends.
+    pub own: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetCount {
+    /// Targets that the source scrapes well.
+    pub reached: usize,
+    /// The number of targets with each [`Lack`], in their order.
+    pub lacking: [usize; 3],
+    pub worst: Vec<OddTarget>,
+}
+
+/// The ways in which a source lacks a target that a replica has, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lack {
+    /// The source's last two scrapes have failed.
+    Unreachable,
+    /// The source has not tried for two rounds.
+    Absent,
+    /// The source has the target now, but a standby has to fill in again and again.
+    Unsteady,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OddTarget {
+    pub lack: Lack,
+    pub since: i64,
+    /// `None` until the target's next `up` has come.
+    pub name: Option<Arc<str>>,
+    pub had_by: SourceId,
+}
+
+/// The good scrapes that only a standby had.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FilledScrapes {
+    pub count: u64,
+    /// The number of their targets that have not ended.
+    pub targets: usize,
+    /// The targets with the most of them, in that order.
+    pub most: Vec<FilledTarget>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilledTarget {
+    /// `None` until the target's next `up` has come.
+    pub name: Option<Arc<str>>,
+    pub scrapes: u32,
+    pub last: i64,
+}
+
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub sources: BTreeMap<SourceId, SourceSurvey>,
+    pub filled: FilledScrapes,
+    /// The entries of the table that the count under way has seen, and its sums by slot.
+    counted: usize,
+    counts: Vec<SeriesCount>,
+    /// Steps since the targets were looked at.
+    rested: usize,
+}
+
+impl Survey {
+    /// To be called once a second.
+    pub fn advance(&mut self, table: &SeriesTable, targets: &mut Targets, sources: &Sources) {
+        let live: Vec<Slot> =
+            sources.live().filter(|it| sources[*it].watermark().is_some()).collect();
+        self.sources.retain(|id, _| live.iter().any(|it| sources[*it].id == *id));
+        let count = (table.series() / COUNT_STEPS).max(COUNTED_AT_ONCE_MIN);
+        let seen =
+            table.entries_from(self.counted).take(count).map(|it| self.count(it, sources)).count();
+        self.counted += seen;
+        if seen < count {
+            for slot in &live {
+                let count = self.counts.get(usize::from(slot.0)).copied().unwrap_or_default();
+                self.sources.entry(sources[*slot].id).or_default().series = count;
+            }
+            self.counted = 0;
+            self.counts.clear();
+        }
+        self.rested += 1;
+        if self.rested * TARGETS_PER_STEP >= targets.iter_mut().len() {
+            self.rested = 0;
+            self.filled = count_filled(targets);
+            for slot in live {
+                let count = count_targets(targets, sources, slot);
+                self.sources.entry(sources[slot].id).or_default().targets = count;
+            }
+        }
+    }
+
+    fn count(&mut self, series: &Series, sources: &Sources) {
+        let interval_ms = series
+            .estimator
+            .interval()
+            .unpack()
+            .map_or(UNKNOWN_INTERVAL_MS, |interval| interval.ms);
+        let is_sent = |it: &Stamp| {
+            !it.is_marker() && is_current(sources, it.source(), it.time(), interval_ms)
+        };
+        let is_own = series.newest().filter(is_sent).count() == 1;
+        for place in series.newest().filter(is_sent).map(|it| usize::from(it.source().0)) {
+            self.counts.resize(self.counts.len().max(place + 1), SeriesCount::default());
+            self.counts[place].all += 1;
+            self.counts[place].own += usize::from(is_own);
+        }
+    }
+}
+
+/// Returns whether a live source may still bring the round after a sample of this time.
+fn is_current(sources: &Sources, source: Slot, time: i64, interval_ms: i64) -> bool {
+    sources[source].is_live
+        && !sources[source].has_passed(required_watermark(time + 2 * interval_ms, interval_ms))
+}
+
+fn count_filled(targets: &mut Targets) -> FilledScrapes {
+    let mut filled = FilledScrapes { count: targets.filled_scrapes, ..FilledScrapes::default() };
+    for target in targets.iter_mut() {
+        let Some((scrapes, last)) = target.filled_scrapes else { continue };
+        filled.targets += 1;
+        let place = filled.most.partition_point(|it| it.scrapes >= scrapes);
+        if place < FILLED_NAMED_MAX {
+            filled.most.truncate(FILLED_NAMED_MAX - 1);
+            filled.most.insert(place, FilledTarget { name: target.name.clone(), scrapes, last });
+        }
+    }
+    filled
+}
+
+fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> TargetCount {
+    let mut count = TargetCount::default();
+    for target in targets.iter_mut().filter(|it| it.has_up()) {
+        let mut ups = target.scrapes.iter();
+        let odd = ups.clone().filter_map(|it| oddity(target, it, sources, source)).min();
+        count.reached += usize::from(ups.any(|it| good_stretch(it, sources, source).is_some()));
+        if let Some(odd) = odd {
+            target.is_odd = true;
+            count.lacking[odd.lack as usize] += 1;
+            count.worst.insert(count.worst.partition_point(|it| *it < odd), odd);
+            count.worst.truncate(WORST_MAX);
+        }
+    }
+    count
+}
+
+/// Returns the stretch of good scrapes that a source is in.
+fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<Stretch> {
+    let (log, interval_ms) =
+        (scrapes.log(source)?, scrapes.interval().map_or(UNKNOWN_INTERVAL_MS, |it| it.ms));
+    let (newest, kind) = log.newest();
+    log.last_stretch()
+        .filter(|_| kind == Kind::Value && is_current(sources, source, newest, interval_ms))
+}
+
+fn oddity(
+    target: &Target,
+    scrapes: &Scrapes,
+    sources: &Sources,
+    source: Slot,
+) -> Option<OddTarget> {
+    let (own, log, interval_ms) = (&sources[source], scrapes.log(source), scrapes.interval()?.ms);
+    let mut replicas = own.replicas.iter();
+    let (had_by, other) =
+        replicas.find_map(|it| Some((*it, good_stretch(scrapes, sources, *it)?)))?;
+    let last = log.and_then(|it| it.last_stretch()).map(|it| it.last + interval_ms);
+    // The first round that the replica has and this source lacks.
+    let since = other.first.max(own.back_since?).max(last.unwrap_or(i64::MIN));
+    let failed = log.map(|it| it.newest()).filter(|it| it.1 == Kind::Down).map(|it| it.0);
+    let second = since + interval_ms / 2;
+    let often = target.fills.filter(|it| {
+        let is_lasting = it.minutes.trailing_zeros() < FILLED_MINUTES_MIN;
+        it.lacked_by == source && it.minutes.count_ones() >= FILLED_MINUTES_MIN && is_lasting
+    });
+    let (lack, since) = match failed {
+        Some(failed) if failed >= second && other.last >= since => (Lack::Unreachable, since),
+        _ if other.last >= second
+            && own.has_passed(required_watermark(since + 2 * interval_ms, interval_ms)) =>
+        {
+            (Lack::Absent, since)
+        }
+        _ => (Lack::Unsteady, often?.since),
+    };
+    Some(OddTarget { lack, since, name: target.name.clone(), had_by: sources[had_by].id })
+}

@@ -1,0 +1,444 @@
+//! Requests of which a sample is not settled yet.
+//!
+//! Each sample lies with its request, in 32 bytes. The unsettled samples of a series are linked in the order
+//! of their times, whichever request they came in. So a series finds what waits without a table of its own,
+//! and a request is freed in one piece.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::base::time::Millis;
+use crate::ledger::state::intervals::PackedInterval;
+use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::retries::Fingerprint;
+use crate::ledger::state::series::Stamp;
+use crate::ledger::state::sources::Slot;
+use crate::ledger::state::targets::Scope;
+use crate::wire::remote_write::samples::Kind;
+
+/// In a longer chain each source's place is remembered, so that a backlog is taken in without a walk along it.
+pub const SHORT_CHAIN_MAX: usize = 8;
+/// Memory of such a place, with the unused room in the map.
+const CURSOR_BYTES: usize = 32;
+/// A request waits for so many batches in a row before it goes piece by piece. Without a bound, each answer would
+/// visit a whole backlog.
+const DEFERRALS_MAX: u8 = 8;
+
+/// Number of a request in one ledger. Never used twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Waiting,
+    InFlight,
+    /// The endpoints may have stored it without saying so. It goes again, and no other in its place.
+    Refused(RetryCause),
+    Settled,
+}
+
+/// The endpoints' last answer to a sample that goes again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryCause {
+    Throttled,
+    Failed,
+}
+
+impl State {
+    pub fn is_refused(self) -> bool {
+        matches!(self, State::Refused(_))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct HeldSample {
+    pub time: i64,
+    pub next: Link,
+    pub series: SeriesIndex,
+    /// The pace of the series when the sample came. Once it has gone, the one by which it was chosen.
+    /// Unknown if the step was not confirmed then.
+    pub interval: PackedInterval,
+    pub scope: Scope,
+    pub kind: Kind,
+    pub state: State,
+    /// The source has sent the sample out of order, and no other source has filled its round. Or the sample
+    /// was given up after a 429, and has come again.
+    pub is_backfill: bool,
+    /// Its source's sample before it was a value, so the series has gone on there in between.
+    pub follows_value: bool,
+    /// The rule has seen it and chosen a newer sample, so it fills no gap.
+    pub is_passed_over: bool,
+}
+
+const _: () = assert!(size_of::<HeldSample>() == 32);
+
+#[derive(Debug)]
+pub struct HeldRequest {
+    pub id: RequestId,
+    pub source: Slot,
+    pub arrived: Millis,
+    pub samples: Vec<HeldSample>,
+    /// Number of samples that are not settled, and of [pins](HeldRequests::pin).
+    unsettled: usize,
+    /// The oldest of its samples.
+    pub oldest: i64,
+    /// The oldest of those that have the time of a scrape.
+    pub oldest_scraped: Option<i64>,
+    /// The time that its source's scrapes had reached when it came. Older samples have old timestamps.
+    pub reached: i64,
+    /// See [`backlog`](crate::ledger::state::backlog).
+    pub position: i64,
+    /// Its source has got a 429 for it, so it is not acknowledged, and may come again.
+    pub throttled: Option<Fingerprint>,
+    deferrals: u8,
+    /// The source has sent these samples before.
+    pub is_retry: bool,
+    /// This program has made it: its stale markers end series that no source will end.
+    pub is_own: bool,
+    /// Some of its samples have not gone at once.
+    pub has_waited: bool,
+    /// The source has got a 5xx, and is expected to retry the request until then.
+    pub retried_until: Millis,
+    /// The sources that its samples wait for, each with the earliest [horizon](crate::ledger::state::sources::required_watermark).
+    pub awaited: Vec<(Slot, i64)>,
+    /// A sample has waited long enough then.
+    pub due: Millis,
+}
+
+impl HeldRequest {
+    /// A sample waits until `due`, or until the source has passed the horizon.
+    pub fn on_waiting(&mut self, awaited: Option<(Slot, i64)>, due: Millis) {
+        self.due = self.due.min(due);
+        let Some((source, required_watermark)) = awaited else { return };
+        match self.awaited.iter_mut().find(|(other, _)| *other == source) {
+            Some((_, earliest)) => *earliest = required_watermark.min(*earliest),
+            None => self.awaited.push((source, required_watermark)),
+        }
+    }
+}
+
+/// A source's new samples may take turns with old ones: its retries, or those that another process has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cursor {
+    Newer,
+    Older,
+}
+
+#[derive(Debug, Default)]
+pub struct HeldRequests {
+    all: Vec<Option<HeldRequest>>,
+    free: Vec<RequestIndex>,
+    /// Requests of which a sample may go, the oldest first.
+    ready: BTreeMap<RequestId, RequestIndex>,
+    /// Ready requests that wait for the answer about one of their series, so that they go in one piece.
+    deferred: BTreeMap<(SeriesIndex, RequestId), RequestIndex>,
+    /// The place in a long chain at which a source's sample was last looked for.
+    cursors: BTreeMap<(SeriesIndex, Slot, Cursor), Link>,
+    /// No request has an earlier position. `None`: none has come since the last count.
+    oldest_position: Option<i64>,
+    /// See [`HeldRequests::work_done`].
+    work_done: Cell<u64>,
+    released: VecDeque<(RequestId, Slot)>,
+    next_id: u64,
+    bytes: usize,
+}
+
+impl HeldRequests {
+    /// Begins to take in a request of so many samples. It is pinned.
+    pub fn add(&mut self, source: Slot, samples: usize, arrived: Millis) -> RequestIndex {
+        self.next_id += 1;
+        self.bytes += size_of::<HeldRequest>() + samples * size_of::<HeldSample>();
+        let (id, samples, due) =
+            (RequestId(self.next_id), Vec::with_capacity(samples), Millis(u64::MAX));
+        let request = HeldRequest {
+            id,
+            source,
+            arrived,
+            samples,
+            unsettled: 1,
+            awaited: Vec::new(),
+            due,
+            oldest: i64::MAX,
+            oldest_scraped: None,
+            reached: i64::MIN,
+            position: i64::MAX,
+            throttled: None,
+            deferrals: 0,
+            is_retry: false,
+            is_own: false,
+            has_waited: false,
+            retried_until: Millis(0),
+        };
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.all.push(None);
+            RequestIndex(self.all.len() as u32 - 1)
+        });
+        self.all[index.0 as usize] = Some(request);
+        index
+    }
+
+    pub fn push(&mut self, request: RequestIndex, sample: HeldSample) -> Link {
+        let held = &mut self[request];
+        held.unsettled += 1;
+        held.oldest = held.oldest.min(sample.time);
+        held.samples.push(sample);
+        Link { request, place: held.samples.len() as u32 - 1 }
+    }
+
+    /// Keeps a request until [`HeldRequests::unpin`], even if all of its samples end.
+    pub fn pin(&mut self, request: RequestIndex) {
+        self[request].unsettled += 1;
+    }
+
+    /// Ends a sample that is not linked any more. The last one releases its request.
+    #[inline(always)]
+    pub fn settle(&mut self, link: Link) {
+        debug_assert!(self[link].state != State::Settled, "a sample ends once");
+        self[link].state = State::Settled;
+        self.unpin(link.request);
+    }
+
+    #[inline(always)]
+    pub fn unpin(&mut self, index: RequestIndex) {
+        let request = &mut self[index];
+        request.unsettled -= 1;
+        if request.unsettled == 0 {
+            self.release(index);
+        }
+    }
+
+    #[cold]
+    fn release(&mut self, index: RequestIndex) {
+        if let Some(request) = self.all[index.0 as usize].take() {
+            self.bytes -=
+                size_of::<HeldRequest>() + request.samples.len() * size_of::<HeldSample>();
+            self.ready.remove(&request.id);
+            self.released.push_back((request.id, request.source));
+            self.free.push(index);
+        }
+    }
+
+    /// Adds a sample that is not held, so that the places of the later ones are right.
+    pub fn push_settled(&mut self, request: RequestIndex, sample: HeldSample) {
+        self[request].samples.push(HeldSample { state: State::Settled, ..sample });
+    }
+
+    pub fn has_long_chains(&self) -> bool {
+        !self.cursors.is_empty()
+    }
+
+    /// Returns the samples of a series from `first` on.
+    pub fn chain(&self, first: Link) -> impl Iterator<Item = Link> + Clone {
+        std::iter::successors(first.some(), |link| {
+            self.count_work(1);
+            self[*link].next.some()
+        })
+    }
+
+    /// Returns the number of visits to samples so far. It must grow with the traffic, and not with what is held.
+    pub fn work_done(&self) -> u64 {
+        self.work_done.get()
+    }
+
+    #[inline(always)]
+    pub fn count_work(&self, work_done: usize) {
+        self.work_done.set(self.work_done.get() + work_done as u64);
+    }
+
+    pub fn set_position(&mut self, request: RequestIndex, position: i64) {
+        self[request].position = position;
+        self.oldest_position = Some(self.oldest_position().min(position));
+    }
+
+    /// Returns a time that no request's position lies before.
+    pub fn oldest_position(&self) -> i64 {
+        self.oldest_position.unwrap_or(i64::MAX)
+    }
+
+    /// Returns the last sample of the chain from `first` that is older than `time`.
+    fn last_before(&mut self, first: Link, time: i64, source: Slot) -> Option<Link> {
+        let series = self[first.some()?].series;
+        let is_before = |link: &Link| self[*link].time < time;
+        let is_newer = self.cursors.get(&(series, source, Cursor::Newer)).is_none_or(is_before);
+        let key = (series, source, if is_newer { Cursor::Newer } else { Cursor::Older });
+        let cursor = self.cursors.get(&key).copied().filter(is_before);
+        let walk = self.chain(cursor.unwrap_or(first)).take_while(is_before);
+        let (work_done, last) = walk.enumerate().last()?;
+        if cursor.is_some() || work_done >= SHORT_CHAIN_MAX {
+            self.cursors.insert(key, last);
+        }
+        Some(last)
+    }
+
+    /// Returns the sample of the chain from `first` that has this time, source and kind.
+    pub fn twin_of(&mut self, first: Link, stamp: Stamp) -> Option<Link> {
+        let before = self.last_before(first, stamp.time(), stamp.source());
+        let from = before.map_or(first, |before| self[before].next);
+        let mut of_its_time = self.chain(from).take_while(|it| self[*it].time == stamp.time());
+        of_its_time.find(|other| self.stamp(*other) == stamp)
+    }
+
+    /// Puts a sample into the chain that begins at `first`, behind all that are not newer.
+    pub fn link(&mut self, first: &mut Link, link: Link) {
+        let place = match self.last_before(*first, self[link].time + 1, self[link.request].source) {
+            Some(before) => &mut self[before].next,
+            None => first,
+        };
+        self[link].next = std::mem::replace(place, link);
+    }
+
+    pub fn unlink(&mut self, first: &mut Link, link: Link) {
+        let (time, source) = (self[link].time, self[link.request].source);
+        let older = (*first != link).then(|| self.last_before(*first, time, source)).flatten();
+        let before = self.chain(older.unwrap_or(*first)).take_while(|other| *other != link).last();
+        let next = std::mem::replace(&mut self[link].next, Link::NONE);
+        match before {
+            Some(before) => self[before].next = next,
+            None => *first = next,
+        }
+        let series = self[link].series;
+        let all = (series, Slot(0), Cursor::Newer)..=(series, Slot(u16::MAX), Cursor::Older);
+        while let Some((&key, _)) = self.cursors.range(all.clone()).find(|(_, it)| **it == link) {
+            match before {
+                Some(before) => _ = self.cursors.insert(key, before),
+                None => _ = self.cursors.remove(&key),
+            }
+        }
+    }
+
+    /// Returns whether at most one sample in `parts` is left of a request, and nothing pins it.
+    pub fn is_sparse(&self, index: RequestIndex, parts: usize) -> bool {
+        let HeldRequest { samples, unsettled, .. } = &self[index];
+        let waiting = || {
+            self.count_work(samples.len());
+            samples.iter().filter(|it| it.state == State::Waiting).count()
+        };
+        unsettled * parts <= samples.len() && waiting() == *unsettled
+    }
+
+    /// Moves a sample that is not linked to the place of a settled one.
+    pub fn relocate(&mut self, from: Link, to: Link) {
+        self[from.request].samples.swap(from.place as usize, to.place as usize);
+    }
+
+    /// Cuts off the settled samples at the end of a request.
+    pub fn truncate(&mut self, index: RequestIndex, samples: usize) {
+        self.bytes -= (self[index].samples.len() - samples) * size_of::<HeldSample>();
+        self[index].samples.truncate(samples);
+        self[index].samples.shrink_to_fit();
+    }
+
+    /// The rule has chosen a sample, and none of those from `first` up to it that are newer than `stored`.
+    pub fn pass_over(&mut self, mut first: Link, chosen: Link, stored: Option<Stamp>) {
+        while first != chosen {
+            let sample = &mut self[first];
+            sample.is_passed_over |= stored.is_none_or(|stored| sample.time > stored.time());
+            first = sample.next;
+        }
+    }
+
+    pub fn stamp(&self, link: Link) -> Stamp {
+        Stamp::new(self[link].time, self[link.request].source, self[link].kind)
+    }
+
+    pub fn set_ready(&mut self, index: RequestIndex) {
+        self.ready.insert(self[index].id, index);
+    }
+
+    pub fn set_ready_where(&mut self, is_ready: impl Fn(&HeldRequest) -> bool) {
+        let (mut ready, mut oldest) = (Vec::new(), i64::MAX);
+        for (index, request) in self.iter() {
+            ready.extend(is_ready(request).then_some(index));
+            oldest = oldest.min(request.position);
+        }
+        self.oldest_position = Some(oldest);
+        ready.into_iter().for_each(|index| self.set_ready(index));
+    }
+
+    pub fn poll_ready(&mut self) -> Option<RequestIndex> {
+        self.ready.pop_first().map(|(_, index)| index)
+    }
+
+    pub fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Lets a request wait for the answer about the series `blocker`, if there is one. Returns whether it waits.
+    pub fn defer(&mut self, index: RequestIndex, blocker: Option<SeriesIndex>) -> bool {
+        let blocker = blocker.filter(|_| self[index].deferrals < DEFERRALS_MAX);
+        self[index].deferrals = blocker.map_or(0, |_| self[index].deferrals + 1);
+        self.deferred.extend(blocker.map(|blocker| ((blocker, self[index].id), index)));
+        blocker.is_some()
+    }
+
+    /// The samples at these places of a request have been answered.
+    pub fn resume_deferred(&mut self, request: RequestIndex, places: &[u32]) {
+        for &place in places {
+            if self.deferred.is_empty() {
+                return;
+            }
+            self.resume_behind(self[Link { request, place }].series);
+        }
+    }
+
+    pub fn resume_behind(&mut self, blocker: SeriesIndex) {
+        let all = (blocker, RequestId(0))..=(blocker, RequestId(u64::MAX));
+        while let Some((&key, &index)) = self.deferred.range(all.clone()).next() {
+            let (_, id) = key;
+            self.deferred.remove(&key);
+            if self.all[index.0 as usize].as_ref().is_some_and(|it| it.id == id) {
+                self.ready.insert(id, index);
+            }
+        }
+    }
+
+    /// Returns the oldest request that is ready or deferred.
+    pub fn first_ready(&self) -> Option<RequestId> {
+        self.deferred.keys().map(|(_, id)| id).chain(self.ready.keys().next()).min().copied()
+    }
+
+    /// Returns the number of the newest request.
+    pub fn last_id(&self) -> RequestId {
+        RequestId(self.next_id)
+    }
+
+    pub fn poll_released(&mut self) -> Option<(RequestId, Slot)> {
+        self.released.pop_front()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (RequestIndex, &HeldRequest)> {
+        (0..).map(RequestIndex).zip(&self.all).filter_map(|(index, it)| Some((index, it.as_ref()?)))
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.cursors.len() * CURSOR_BYTES
+    }
+}
+
+impl std::ops::Index<RequestIndex> for HeldRequests {
+    type Output = HeldRequest;
+
+    fn index(&self, index: RequestIndex) -> &HeldRequest {
+        self.all[index.0 as usize].as_ref().expect("a request is held until its last sample ends")
+    }
+}
+
+impl std::ops::IndexMut<RequestIndex> for HeldRequests {
+    fn index_mut(&mut self, index: RequestIndex) -> &mut HeldRequest {
+        self.all[index.0 as usize].as_mut().expect("a request is held until its last sample ends")
+    }
+}
+
+impl std::ops::Index<Link> for HeldRequests {
+    type Output = HeldSample;
+
+    fn index(&self, link: Link) -> &HeldSample {
+        &self[link.request].samples[link.place as usize]
+    }
+}
+
+impl std::ops::IndexMut<Link> for HeldRequests {
+    fn index_mut(&mut self, link: Link) -> &mut HeldSample {
+        &mut self[link.request].samples[link.place as usize]
+    }
+}

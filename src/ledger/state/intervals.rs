@@ -1,0 +1,439 @@
+//! The interval of a series, from the distances between two samples of one source.
+//!
+//! The step is the shortest of the last four distances. A step that is too short stores a round twice, and
+//! one that is too long loses a round. A source that has stood still scrapes once off its tick, so a shorter distance
+//! counts only as the third in a row.
+//!
+//! Missed scrapes make distances multiples of the step, so multiples raise it only as four equal ones. Even those may be
+//! of missed scrapes, so a step that was raised in this way gives way at once to a distance that it is a multiple of.
+//!
+//! A series whose samples have the times of a target's scrapes takes the interval of that `up`. Any other series of
+//! the target has *times of its own*, as cAdvisor's samples and the results of rules do.
+
+/// Distances are kept in [`DISTANCE_BITS`] of this many milliseconds: up to 13 minutes. A whole number of seconds,
+/// and one and a half times that, are exact.
+const UNIT_MS: i64 = 25;
+const DISTANCE_BITS: usize = 15;
+const DISTANCE_MAX: u16 = (1 << DISTANCE_BITS) - 1;
+const DISTANCES: u64 = (1 << (4 * DISTANCE_BITS)) - 1;
+/// Times a distance, it gives four of them.
+const EACH_DISTANCE: u64 = DISTANCES / DISTANCE_MAX as u64;
+
+/// A distance that is off a whole number of seconds by at most a hundredth is that number. Intervals are set in
+/// seconds, and the bounds of a round should not move with the jitter of the last scrapes.
+const ALIGNED_PARTS: i64 = 100;
+
+/// A distance that is off by at most a tenth of the step is regular.
+const JITTER_PARTS: i64 = 10;
+
+/// So many shorter distances in a row are left out: both replicas may have stood still together.
+const SHORT_IGNORED: u8 = 2;
+/// Stands in place of their number while multiples have raised the step, and each distance since has been one too.
+const RAISED: u8 = SHORT_IGNORED + 1;
+/// One sample may have the time of a scrape by chance.
+const MATCHES_MIN: u8 = 2;
+/// A scraped series outlasts one sample that is off, as the zero before a new counter is.
+const MATCHES_MAX: u8 = MATCHES_MIN + 1;
+
+/// A span of time in 16 bits. Zero stands for one that is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Span(u16);
+
+impl Span {
+    /// Rounds a distance to the nearest span that is known.
+    #[inline(always)]
+    fn of(ms: i64) -> Span {
+        let ms = ms.clamp(UNIT_MS, i64::from(DISTANCE_MAX) * UNIT_MS);
+        let whole = (ms + 500) / 1000 * 1000;
+        let ms = if (ms - whole).abs() * ALIGNED_PARTS <= whole { whole } else { ms };
+        Span(((ms + UNIT_MS / 2) / UNIT_MS) as u16)
+    }
+
+    /// Returns whether a known span is a whole number of seconds, as intervals are.
+    #[inline(always)]
+    fn is_whole(self) -> bool {
+        self.ms().is_some_and(|it| it % 1000 == 0)
+    }
+
+    fn min_known(self, other: Span) -> Span {
+        // Zero wraps to the greatest.
+        Span(self.0.wrapping_sub(1).min(other.0.wrapping_sub(1)).wrapping_add(1))
+    }
+
+    fn ms(self) -> Option<i64> {
+        (self.0 > 0).then(|| i64::from(self.0) * UNIT_MS)
+    }
+}
+
+/// The relation of a sample's time to the scrapes of its target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    /// The target's interval; 0 if it is unknown.
+    pub target_interval: i64,
+    /// `None`: the scrapes around that time are not known.
+    pub is_of_scrape: Option<bool>,
+    /// The source has missed a scrape before its next sample, the series was absent, or not all samples have come here.
+    pub has_hole: bool,
+}
+
+impl Timing {
+    /// An `up` learns its interval from its own distances.
+    pub const OF_UP: Timing =
+        Timing { target_interval: 0, is_of_scrape: Some(true), has_hole: false };
+}
+
+/// Four distances, the newest in the lowest bits. Above them two bits count the samples that have matched a
+/// scrape, and two the shorter distances in a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IntervalEstimator(pub(in crate::ledger) u64);
+
+/// A cache of one call of [`IntervalEstimator::on_distance`]. The series of a target come in a row, and have the same past.
+#[derive(Debug, Default)]
+pub struct LastDistance {
+    asked: (IntervalEstimator, i64, Timing),
+    answer: Option<IntervalEstimator>,
+}
+
+impl LastDistance {
+    /// Returns the steps after a distance, unless that changes the step.
+    #[inline(always)]
+    pub fn same_interval(
+        &mut self,
+        estimator: IntervalEstimator,
+        ms: i64,
+        timing: Timing,
+    ) -> Option<IntervalEstimator> {
+        if self.asked != (estimator, ms, timing) {
+            let mut next = estimator;
+            next.on_distance(ms, timing);
+            (self.asked, self.answer) = (
+                (estimator, ms, timing),
+                Some(next).filter(|it| it.shortest() == estimator.shortest()),
+            );
+        }
+        self.answer
+    }
+}
+
+/// The measures by which the rule judges the samples of a series, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Interval {
+    pub ms: i64,
+    /// A longer distance between two stored samples is a gap.
+    pub gap: i64,
+}
+
+impl Interval {
+    /// Two samples that are no further apart belong to one round.
+    pub fn half(self) -> i64 {
+        self.ms / 2
+    }
+
+    /// A source's next sample comes no sooner than this after its last one.
+    pub fn soonest(self) -> i64 {
+        self.ms - self.ms / JITTER_PARTS
+    }
+}
+
+/// A [`Interval`] that may be unknown, in 16 bits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PackedInterval(Span);
+
+impl PackedInterval {
+    pub fn of(ms: i64) -> PackedInterval {
+        PackedInterval(Span::of(ms))
+    }
+
+    #[inline(always)]
+    pub fn unpack(self) -> Option<Interval> {
+        self.0.ms().map(|shortest| Interval { ms: shortest, gap: shortest + shortest / 2 })
+    }
+
+    /// Returns whether the step is a whole number of seconds.
+    pub(in crate::ledger) fn is_whole(self) -> bool {
+        self.0.is_whole()
+    }
+
+    /// Returns the shorter one, as far as they are known.
+    pub fn min(self, other: PackedInterval) -> PackedInterval {
+        PackedInterval(self.0.min_known(other.0))
+    }
+}
+
+impl IntervalEstimator {
+    /// Takes the distance from a sample with this timing to its source's next one.
+    #[inline(always)]
+    pub fn on_distance(
+        &mut self,
+        ms: i64,
+        Timing { target_interval, is_of_scrape, has_hole }: Timing,
+    ) {
+        // A slow rule may be evaluated at the very moment of a scrape.
+        let is_next = target_interval == 0 || 2 * ms <= 3 * target_interval || self.is_scraped();
+        let matches = match is_of_scrape {
+            Some(true) if is_next => (self.matches() + 1).min(MATCHES_MAX),
+            Some(false) => self.matches().saturating_sub(1),
+            Some(true) | None => self.matches(),
+        };
+        let ms = if is_of_scrape == Some(true) && is_next && target_interval > 0 {
+            target_interval
+        } else {
+            ms
+        };
+        let (new, shortest) = (Span::of(ms), self.shortest());
+        // A step of several scrapes may be whole by chance.
+        let is_long =
+            target_interval > 0 && shortest.ms().is_some_and(|it| 2 * it > 3 * target_interval);
+        // So may a distance in a series with uneven times.
+        let is_even = new.is_whole() && (shortest.is_whole() || !self.is_confirmed());
+        let is_odd = !new.is_whole() && shortest.is_whole() && !is_long
+            || !is_even && 2 * ms < target_interval;
+        // A step far below the target's may be of an odd sample, as the zero before a new counter is.
+        let may_miss = shortest.ms().is_some_and(|it| {
+            2 * it >= target_interval || shortest.is_whole() && ms > target_interval
+        });
+        let (shorts, distances) = match is_of_scrape {
+            Some(_) if matches >= MATCHES_MIN && target_interval > 0 => {
+                (0, u64::from(Span::of(target_interval).0) * EACH_DISTANCE)
+            }
+            _ if has_hole && new > shortest && may_miss => (
+                self.shorts(),
+                if target_interval > 0 && self.is_refuted_by(new) {
+                    self.with(new)
+                } else {
+                    self.0
+                },
+            ),
+            _ if self.shorts() == RAISED && new.is_whole() && shortest.0.is_multiple_of(new.0) => {
+                (if new == shortest { RAISED } else { 0 }, self.with(new))
+            }
+            // A young step may span missed scrapes, so only an odd distance leaves it as it is.
+            _ if new < shortest
+                && (self.is_confirmed() || is_odd)
+                && (self.shorts_in_row() < SHORT_IGNORED || is_odd && 2 * ms < target_interval) =>
+            {
+                ((self.shorts_in_row() + 1).min(SHORT_IGNORED), self.0)
+            }
+            // The first distance was of a scrape off its tick.
+            _ if new.is_whole() && !shortest.is_whole() && self.distances()[1].0 == 0 => {
+                (0, u64::from(new.0))
+            }
+            _ => {
+                let distances = self.with(new);
+                let is_raised =
+                    IntervalEstimator(distances).shortest() > shortest || self.shorts() == RAISED;
+                let is_multiple =
+                    target_interval == 0 && shortest.is_whole() && new.0.is_multiple_of(shortest.0);
+                (if is_raised && is_multiple { RAISED } else { 0 }, distances)
+            }
+        };
+        self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
+    }
+
+    /// Returns whether missed scrapes can't explain a longer distance. They make it a multiple of the step, unless the
+    /// times are uneven, and those seldom repeat a distance.
+    fn is_refuted_by(self, new: Span) -> bool {
+        new.is_whole()
+            && !new.0.is_multiple_of(self.shortest().0)
+            && (!self.is_confirmed() || self.distances().contains(&new))
+    }
+
+    /// Returns the distances with a new one in place of the oldest. The step stays while missed scrapes explain them.
+    #[inline(always)]
+    fn with(self, new: Span) -> u64 {
+        let ([.., oldest], shifted) =
+            (self.distances(), self.0 << DISTANCE_BITS | u64::from(new.0));
+        let all = IntervalEstimator(shifted).distances();
+        let is_multiple = |it: &Span| *it > oldest && it.0.is_multiple_of(oldest.0);
+        match oldest.is_whole() && all.iter().all(is_multiple) && all != [new; 4] {
+            true => {
+                shifted & DISTANCES >> DISTANCE_BITS | u64::from(oldest.0) << (3 * DISTANCE_BITS)
+            }
+            false => shifted,
+        }
+    }
+
+    #[inline(always)]
+    fn distances(self) -> [Span; 4] {
+        std::array::from_fn(|age| Span((self.0 >> (age * DISTANCE_BITS)) as u16 & DISTANCE_MAX))
+    }
+
+    #[inline(always)]
+    fn matches(self) -> u8 {
+        (self.0 >> (4 * DISTANCE_BITS)) as u8 & 3
+    }
+
+    #[inline(always)]
+    fn shorts(self) -> u8 {
+        (self.0 >> (4 * DISTANCE_BITS + 2)) as u8
+    }
+
+    fn shorts_in_row(self) -> u8 {
+        self.shorts() % RAISED
+    }
+
+    #[inline(always)]
+    fn shortest(self) -> Span {
+        self.distances().into_iter().fold(Span::default(), Span::min_known)
+    }
+
+    /// Returns whether the samples have the times of their target's scrapes.
+    #[inline(always)]
+    pub fn is_scraped(&self) -> bool {
+        self.matches() >= MATCHES_MIN
+    }
+
+    /// Returns whether all four distances are known. Fewer may each span a missed scrape.
+    #[inline(always)]
+    pub fn is_confirmed(&self) -> bool {
+        self.distances()[3].0 > 0
+    }
+
+    /// Returns whether each distance is a whole number of steps, so that a long one proves missed scrapes. The times
+    /// of cAdvisor's samples and of vmagent's stale markers are of no scrape.
+    pub fn is_exact(&self) -> bool {
+        let shortest = self.shortest().0;
+        shortest > 0 && self.distances().iter().all(|it| it.0 % shortest == 0)
+    }
+
+    /// Returns a pace to be kept with a sample: none while the step may still turn out shorter.
+    #[inline(always)]
+    pub fn lasting(&self, interval: PackedInterval) -> PackedInterval {
+        if self.is_confirmed() { interval } else { PackedInterval::default() }
+    }
+
+    /// Returns the pace that was kept with a sample, or else the present one.
+    #[inline(always)]
+    pub fn interval_or(&self, kept: PackedInterval) -> Option<Interval> {
+        kept.unpack().or_else(|| self.interval().unpack())
+    }
+
+    /// Returns whether the distances take turns, as those of two senders with one interval do. A federation
+    /// that leaves out every third sample makes them multiples.
+    pub fn is_alternating(&self) -> bool {
+        let [Some(a), Some(b), Some(c), Some(d)] = self.distances().map(Span::ms) else {
+            return false;
+        };
+        let is_same = |one: i64, other: i64| (one - other).abs() <= (a + b) / (5 * JITTER_PARTS);
+        is_same(a, c) && is_same(b, d) && ![a, 2 * a, a / 2].iter().any(|it| is_same(*it, b))
+    }
+
+    /// Unknown until a source has sent two samples.
+    #[inline(always)]
+    pub fn interval(&self) -> PackedInterval {
+        PackedInterval(self.shortest())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn interval_after(distances: &[i64]) -> Option<Interval> {
+        let mut estimator = IntervalEstimator::default();
+        distances.iter().for_each(|ms| estimator.on_distance(*ms, Timing::default()));
+        estimator.interval().unpack()
+    }
+
+    #[test]
+    fn missed_scrapes_and_jitter_leave_the_step_as_it_is() {
+        assert_eq!(interval_after(&[]), None);
+        let interval = Some(Interval { ms: 16_000, gap: 24_000 });
+        assert_eq!(interval_after(&[16_000, 32_010, 48_100, 160_000]), interval);
+    }
+
+    #[test]
+    fn an_interval_of_whole_seconds_is_known_exactly_and_any_other_to_a_unit() {
+        assert_eq!(interval_after(&[4_960, 5_040]), Some(Interval { ms: 5_000, gap: 7_500 }));
+        assert_eq!(interval_after(&[600_300]), Some(Interval { ms: 600_000, gap: 900_000 }));
+        let shortest = |ms| interval_after(&[ms]).map(|interval| interval.ms);
+        assert_eq!([1, 252, 7_490, i64::MAX].map(shortest), [25, 250, 7_500, 819_000].map(Some));
+    }
+
+    #[test]
+    fn a_shorter_interval_counts_after_three_distances_and_a_longer_one_after_four() {
+        let shortest = |distances: &[i64]| interval_after(distances).map(|interval| interval.ms);
+        let after_four = |distances: &[i64]| shortest(&[&[32_000; 4], distances].concat());
+        assert_eq!(after_four(&[100, 7_000, 32_000, 100]), Some(32_000));
+        assert_eq!(after_four(&[16_000, 16_000, 16_000]), Some(16_000));
+        assert_eq!([[16_000, 3_300], [3_300, 16_000]].map(|it| shortest(&it)), [Some(16_000); 2]);
+        assert_eq!(shortest(&[32_000, 32_000, 16_000]), Some(16_000));
+        assert_eq!(shortest(&[16_000, 32_000, 32_000, 32_000]), Some(16_000));
+        assert_eq!(shortest(&[16_000, 32_000, 32_000, 32_000, 32_000]), Some(32_000));
+    }
+
+    #[test]
+    fn missed_scrapes_teach_no_longer_step() {
+        let shortest =
+            |distances: &[i64]| interval_after(&[&[2_000; 4], distances].concat()).map(|it| it.ms);
+        assert_eq!(shortest(&[4_000, 8_000, 4_000, 12_000, 4_000]), Some(2_000));
+        assert_eq!(shortest(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
+    }
+
+    #[test]
+    fn a_step_that_missed_scrapes_have_doubled_ends_with_the_next_two_scrapes_in_a_row() {
+        let shortest =
+            |distances: &[i64]| interval_after(&[&[2_000; 4], distances].concat()).map(|it| it.ms);
+        assert_eq!(shortest(&[4_000, 4_000, 4_000, 4_000, 4_000, 2_000]), Some(2_000));
+        // A scrape off its tick, by half a step.
+        assert_eq!(shortest(&[1_000]), Some(2_000));
+        assert_eq!(shortest(&[4_000, 4_000, 4_000, 4_000, 6_000, 2_000]), Some(4_000));
+    }
+
+    /// Returns the step of a series with times of its own. A negative distance spans a hole in its target's scrapes.
+    fn interval_beside(target_interval: i64, distances: &[i64]) -> Option<i64> {
+        let mut estimator = IntervalEstimator::default();
+        for ms in distances {
+            estimator.on_distance(
+                ms.abs(),
+                Timing { target_interval, is_of_scrape: None, has_hole: *ms < 0 },
+            );
+        }
+        estimator.interval().unpack().map(|it| it.ms)
+    }
+
+    #[test]
+    fn a_step_that_a_scrape_off_its_tick_has_taught_does_not_outlast_the_holes_of_its_target() {
+        assert_eq!(
+            interval_beside(30_000, &[24_000, -30_000, -30_000, -30_000, -30_000]),
+            Some(30_000)
+        );
+        let rule = [5_000, 10_000, 10_000, 10_000, -30_000, 10_000];
+        assert_eq!(interval_beside(15_000, &rule), Some(10_000));
+        assert_eq!(interval_beside(30_000, &[1_000, -5_000, -5_000, -5_000, -5_000]), Some(5_000));
+    }
+
+    #[test]
+    fn a_distance_over_a_hole_confirms_the_step_that_it_equals() {
+        assert_eq!(
+            interval_beside(5_000, &[15_000, -15_010, -15_010, -15_010, 5_000]),
+            Some(15_000)
+        );
+    }
+
+    #[test]
+    fn uneven_times_that_are_whole_by_chance_teach_no_wrong_step() {
+        assert_eq!(interval_beside(15_000, &[-31_008, 15_400]), Some(15_400));
+        let short = [10_500, 11_300, 12_700, 13_400, 8_400, 9_500, 995];
+        assert_eq!(interval_beside(10_000, &short), Some(10_500));
+        let long = [10_500, 11_300, 12_700, 13_400, -29_000];
+        assert_eq!(interval_beside(10_000, &long), Some(10_500));
+    }
+
+    #[test]
+    fn a_series_takes_its_targets_interval_and_is_scraped_from_its_second_match_on() {
+        let mut estimator = IntervalEstimator::default();
+        let mut on = |ms, is_of_scrape| {
+            estimator
+                .on_distance(ms, Timing { target_interval: 15_000, is_of_scrape, has_hole: false });
+            (estimator.interval().unpack().map(|it| it.ms), estimator.is_scraped())
+        };
+        // The zero before a new counter, and a rule that is evaluated at the moment of each fourth scrape.
+        assert_eq!(on(300, None), (Some(300), false));
+        assert_eq!([(); 2].map(|()| on(60_000, Some(true)).1), [false; 2]);
+        assert_eq!([(); 2].map(|()| on(15_000, Some(true)).1), [false, true]);
+        assert_eq!([(); 4].map(|()| on(60_000, Some(true))), [(Some(15_000), true); 4]);
+        assert_eq!(on(300, Some(false)), (Some(15_000), true));
+        assert!(!on(11_000, Some(false)).1);
+    }
+}

@@ -1,0 +1,90 @@
+//! Counts how many of a source's samples are of series that other sources send too.
+//!
+//! A census lasts one scrape round, and the next one follows at once. A series counts from its second
+//! sample on: by then a replica has had its turn. The result ranks sources, names things for
+//! operators, and tells whose series without a target follow whom.
+
+use crate::base::time::Millis;
+use crate::ledger::state::intervals::Interval;
+
+/// Each shard of a sender has had its turn after this.
+const LASTS_MIN: Millis = Millis(6_000);
+/// A few slow series must not put off the result.
+const LASTS_MAX: Millis = Millis(60_000);
+
+/// Counts of one source. `S` names the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OverlapCount<S> {
+    began: Millis,
+    samples: u64,
+    common: Vec<(S, u64)>,
+    /// Samples that look as if two senders had scraped their series.
+    twice: u64,
+    /// The shortest and the longest step.
+    intervals_ms: [i64; 2],
+    /// Some samples were taken. A refused request comes again and again, and shows few of its source's series.
+    pub has_taken: bool,
+}
+
+impl<S: Copy + Eq> OverlapCount<S> {
+    pub fn new(began: Millis) -> OverlapCount<S> {
+        let intervals_ms = [i64::MAX, 0];
+        OverlapCount {
+            began,
+            samples: 0,
+            common: Vec::new(),
+            twice: 0,
+            intervals_ms,
+            has_taken: false,
+        }
+    }
+
+    /// Counts a sample of a series that the `others` send too, as `weight` samples.
+    pub fn on_sample(&mut self, interval: Interval, others: impl Iterator<Item = S>, weight: u64) {
+        self.samples += weight;
+        self.intervals_ms =
+            [self.intervals_ms[0].min(interval.ms), self.intervals_ms[1].max(interval.ms)];
+        for other in others {
+            match self.common.iter_mut().find(|(known, _)| *known == other) {
+                Some((_, count)) => *count += weight,
+                None => self.common.push((other, weight)),
+            }
+        }
+    }
+
+    pub fn on_sent_twice(&mut self, weight: u64) {
+        self.twice += weight;
+    }
+
+    pub fn is_over(&self, now: Millis) -> bool {
+        now.since(self.began)
+            >= Millis(self.intervals_ms[1].unsigned_abs()).clamp(LASTS_MIN, LASTS_MAX)
+    }
+
+    /// Returns the percentage of the samples whose series the other source sends too.
+    pub fn percent_with(&self, other: S) -> usize {
+        let common = self.common.iter().find(|(known, _)| *known == other);
+        (common.map_or(0, |(_, count)| *count) * 100 / self.samples.max(1)) as usize
+    }
+
+    /// Returns the sources that send most of the series too.
+    pub fn sharing(&self) -> Vec<S> {
+        self.common.iter().filter(|it| 2 * it.1 > self.samples).map(|it| it.0).collect()
+    }
+
+    /// Returns whether two senders seem to share this source's name.
+    pub fn is_sent_twice(&self) -> bool {
+        self.twice * 2 > self.samples
+    }
+
+    pub fn shortest_interval(&self) -> Millis {
+        Millis(self.intervals_ms[0].unsigned_abs())
+    }
+
+    /// Gives the other sources other names.
+    pub fn renamed<T>(&self, name: impl Fn(S) -> T) -> OverlapCount<T> {
+        let OverlapCount { began, samples, twice, intervals_ms, has_taken, .. } = *self;
+        let common = self.common.iter().map(|(other, count)| (name(*other), *count)).collect();
+        OverlapCount { began, samples, common, twice, intervals_ms, has_taken }
+    }
+}

@@ -1,0 +1,402 @@
+//! The scrapes of one target by each source, as its `up` tells them.
+//!
+//! A source's good scrapes are kept as *stretches* in which none is missing. A healthy source has a single one, so
+//! the log answers for a backlog of hours as it does for the last round.
+//!
+//! Series without an `up` have a log too. Each of their values counts as a good scrape there.
+
+use crate::ledger::state::intervals::{Interval, IntervalEstimator};
+use crate::ledger::state::link::SeriesIndex;
+use crate::ledger::state::series::Stamp;
+use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot};
+use crate::wire::remote_write::samples::Kind;
+
+/// A source with more holes forgets its oldest stretch, and counts as away in that time.
+const STRETCHES_MAX: usize = 16;
+/// A series' shard is seldom further from the shard of its `up` than so many scrapes.
+const RECENT_MAX: usize = 4;
+
+/// Says whether a source has scraped a target well in some round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// `resumed` is the first good scrape after the source's last hole, if it has had one.
+    Scraped {
+        resumed: Option<i64>,
+    },
+    Missed,
+    /// The answer comes with a later `up` of this source, or when it has passed this time.
+    Unknown(Slot, i64),
+}
+
+/// The question whether a better source has the round of a standby's sample.
+#[derive(Clone, Copy, Debug)]
+pub struct Question {
+    pub sample: Stamp,
+    pub better: Slot,
+    /// The better source's next sample of the series. It may come before the `up` of its scrape.
+    pub next: Option<Stamp>,
+    /// The newest stored sample of the series.
+    pub stored: Option<Stamp>,
+    /// A good scrape shortly before the sample has its round.
+    pub may_be_covered: bool,
+    /// The pace of the series, for a target whose own is unknown.
+    pub interval: Option<Interval>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Stretch {
+    pub first: i64,
+    pub last: i64,
+}
+
+#[derive(Debug)]
+pub struct Scrapes {
+    /// [`SeriesIndex::NONE`] for series without an `up`.
+    pub up: SeriesIndex,
+    pub estimator: IntervalEstimator,
+    /// The minute of the last scrape, wrapping.
+    pub minute: u8,
+    logs: Vec<ScrapeLog>,
+}
+
+/// The scrapes of one source.
+#[derive(Debug)]
+pub struct ScrapeLog {
+    pub source: Slot,
+    /// The first scrape since the source has discovered the target, good or not.
+    pub began: i64,
+    stretches: Vec<Stretch>,
+    /// The newest first.
+    recent: [(i64, Kind); RECENT_MAX],
+    /// Without an `up`: the last stale marker that came less than a round after a value, and has none of its own time.
+    /// A failed scrape so soon after one off its tick leaves no hole in the stretch.
+    early_marker: Option<i64>,
+}
+
+impl Scrapes {
+    pub fn new(up: SeriesIndex) -> Scrapes {
+        Scrapes { up, estimator: IntervalEstimator::default(), minute: 0, logs: Vec::new() }
+    }
+
+    pub fn interval(&self) -> Option<Interval> {
+        self.estimator.interval().unpack()
+    }
+
+    pub fn log(&self, source: Slot) -> Option<&ScrapeLog> {
+        self.logs.iter().find(|it| it.source == source)
+    }
+
+    /// Replicas may get a new name at each restart. Returns how many logs are left.
+    pub fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
+        self.logs.retain(|it| is_known(it.source));
+        self.logs.len()
+    }
+
+    /// Takes a scrape whose series has these steps. Returns whether it ends a stretch by its `kind`.
+    pub fn on_scrape(
+        &mut self,
+        source: Slot,
+        (time, kind): (i64, Kind),
+        estimator: IntervalEstimator,
+    ) -> bool {
+        if estimator.interval().unpack().is_some() {
+            self.estimator = estimator;
+        }
+        let interval = self.interval();
+        if let Some(log) = self.logs.iter_mut().find(|it| it.source == source) {
+            log.early_marker.take_if(|it| *it == time);
+            if time > log.newest().0 {
+                return log.push(time, kind, interval);
+            } else if let Some(interval) = interval.filter(|_| kind == Kind::Value) {
+                log.mend(time, interval);
+            }
+            return false;
+        }
+        let recent = [(time, Kind::StaleMarker); RECENT_MAX];
+        let mut log =
+            ScrapeLog { source, began: time, stretches: Vec::new(), recent, early_marker: None };
+        log.push(time, kind, interval);
+        log.recent = [(time, kind); RECENT_MAX];
+        self.logs.reserve_exact(1);
+        self.logs.push(log);
+        false
+    }
+
+    /// Takes a stale marker of a target without `up`.
+    pub fn on_marker(&mut self, marker: Stamp) {
+        let (time, soonest) = (marker.time(), self.interval().map_or(i64::MAX, Interval::soonest));
+        let Some(log) = self.logs.iter_mut().find(|it| it.source == marker.source()) else {
+            return;
+        };
+        let before = log.recent.iter().find(|it| it.0 <= time);
+        if before.is_some_and(|it| (1..soonest).contains(&(time - it.0))) {
+            log.early_marker = Some(time);
+        }
+    }
+
+    /// Says whether a better source has scraped the round of a sample well.
+    pub fn presence(&self, question: Question) -> Presence {
+        let (own, interval) =
+            (self.log(question.sample.source()), self.interval().or(question.interval));
+        let (time, age_max) = (question.sample.time(), interval.map_or(0, |it| 2 * it.gap));
+        // A first scrape brings samples with older times of their own.
+        let time = own
+            .filter(|it| it.is_in_first_life())
+            .map(|it| it.began)
+            .filter(|it| (time..=time + age_max).contains(it))
+            .unwrap_or(time);
+        let is_taken_over =
+            question.stored.is_some_and(|it| it.is_value_of(question.sample.source()));
+        let Some(log) = self.log(question.better) else {
+            return match is_taken_over {
+                true => Presence::Missed,
+                false => Presence::Unknown(question.better, time + interval.map_or(0, |it| it.ms)),
+            };
+        };
+        // Nobody has scraped twice, so both are in their first round.
+        let Some(interval) = interval else {
+            return log.stretch_where(|_| true).unwrap_or(Presence::Missed);
+        };
+        let covered = match question.may_be_covered {
+            true => question.interval.unwrap_or(interval).half().min(interval.half()),
+            false => 0,
+        };
+        // A scrape that a fill has covered is not stored, and covers nothing itself.
+        let filled = question.stored.filter(|_| is_taken_over).map(|it| it.time() + covered);
+        let end = |it: Stretch| it.last + if Some(it.last) > filled { covered } else { 0 };
+        if let Some(found) = log.stretch_where(|it| (it.first..=end(it)).contains(&time)) {
+            return found;
+        }
+        let is_open = question.stored.is_some_and(|it| {
+            !it.is_marker() && (it.source() != question.better || !log.is_in_first_life())
+        });
+        // Two sources discover a target at the same moment, and scrape it up to a round apart.
+        // Not so a standby that has had it for longer, and whose failed scrape has ended the series.
+        let was_there = question.stored.is_some_and(Stamp::is_marker)
+            && own.is_some_and(|it| {
+                it.began < log.began - interval.gap && it.newest().1 == Kind::Value
+            });
+        let is_new = !is_open && !was_there && log.has_scraped();
+        if is_new && (log.began - interval.ms..log.began).contains(&time) {
+            return Presence::Scraped { resumed: None };
+        }
+        let (newest, kind) = log.newest();
+        let last = log.stretches.last().map(|it| it.last).filter(|last| *last < time);
+        let is_next = |next: i64| {
+            question.sample.time() <= next && last.is_some_and(|it| next <= it + interval.gap)
+        };
+        let in_last = || log.stretch_where(|it| Some(it.last) == last).unwrap_or(Presence::Missed);
+        // A scrape loop that has ended writes its markers two rounds after its last scrape.
+        let known_at = time + 2 * interval.ms;
+        match kind {
+            Kind::Value
+                if question.next.is_some_and(|it| !it.is_marker() && is_next(it.time())) =>
+            {
+                in_last()
+            }
+            // The target has left the better source. The standby's last round counts only if it goes on.
+            Kind::StaleMarker if is_next(newest) => {
+                match own.map(|it| (it.newest(), it.last_good())) {
+                    Some(((_, Kind::StaleMarker), good)) if good <= Some(newest) => in_last(),
+                    Some(((scrape, _), _)) if scrape > newest => Presence::Missed,
+                    Some(_) | None => Presence::Unknown(question.sample.source(), known_at),
+                }
+            }
+            // Without an `up`, any shard may still bring a value that closes the hole.
+            _ if self.up == SeriesIndex::NONE && !is_taken_over => {
+                Presence::Unknown(question.better, time + interval.ms)
+            }
+            _ if time <= newest => Presence::Missed,
+            Kind::Down | Kind::StaleMarker
+                if time + interval.half() < newest + interval.soonest() =>
+            {
+                Presence::Missed
+            }
+            _ if is_taken_over && time > newest + 2 * interval.ms => Presence::Missed,
+            _ => Presence::Unknown(question.better, known_at),
+        }
+    }
+
+    /// Says whether a stale marker is of a good scrape, if no recent one has its very time.
+    pub fn presence_at(&self, marker: Stamp, series: IntervalEstimator) -> Presence {
+        let (source, time) = (marker.source(), marker.time());
+        let Some(log) = self.log(source) else { return Presence::Missed };
+        let interval = self.interval().or(series.interval().unpack());
+        let (jitter, gap) = interval.map_or((0, 0), |it| (it.ms - it.soonest(), it.gap));
+        // Without an `up`, only a value of the same time shows a good scrape. Any shard may still bring one.
+        if self.up == SeriesIndex::NONE && (log.remembers(time) || log.early_marker == Some(time)) {
+            return Presence::Unknown(source, time);
+        }
+        // A rule ends a series at any moment. Only at the next tick could that be a failed scrape.
+        let is_rule = self.up != SeriesIndex::NONE && !series.is_scraped();
+        let after = interval.filter(|_| is_rule).map_or(1, Interval::soonest);
+        let found = log.stretch_where(|it| (it.first..it.last + after).contains(&time));
+        let (newest, kind) = log.newest();
+        let is_open = time > newest + if kind == Kind::Value { 0 } else { jitter };
+        found.unwrap_or(if is_open {
+            Presence::Unknown(source, time + gap)
+        } else {
+            Presence::Missed
+        })
+    }
+
+    /// Returns whether a source has missed no scrape between two times. `None`: it has had no good one since,
+    /// or that time is forgotten.
+    pub fn is_whole(&self, source: Slot, [from, to]: [i64; 2], interval: Interval) -> Option<bool> {
+        let (log, interval) = (self.log(source)?, self.interval().unwrap_or(interval));
+        log.last_good().filter(|last| *last >= from - interval.gap)?;
+        if log.stretches.len() == STRETCHES_MAX && from < log.stretches[0].first {
+            return None;
+        }
+        Some(log.stretches.iter().enumerate().any(|(place, it)| {
+            // A first scrape brings samples with older times of their own.
+            let first =
+                it.first - if place == 0 && it.first == log.began { 2 * interval.gap } else { 0 };
+            // The last `up` may still wait in another shard.
+            let is_open = log.newest() == (it.last, Kind::Value);
+            first <= from && to <= it.last + if is_open { interval.gap + BATCH_WAIT_MS } else { 0 }
+        }))
+    }
+}
+
+impl ScrapeLog {
+    fn push(&mut self, time: i64, kind: Kind, interval: Option<Interval>) -> bool {
+        let (before, kind_before) = self.newest();
+        self.recent.rotate_right(1);
+        self.recent[0] = (time, kind);
+        if kind_before == Kind::StaleMarker {
+            self.began = time;
+        }
+        let is_next = interval.map_or(self.early_marker.is_none(), |it| time - before <= it.gap);
+        let goes_on = kind_before == Kind::Value && is_next;
+        match self.stretches.last_mut() {
+            _ if kind != Kind::Value => {}
+            Some(stretch) if goes_on => stretch.last = time,
+            Some(_) | None => {
+                self.stretches.drain(..self.stretches.len().saturating_sub(STRETCHES_MAX - 1));
+                self.stretches.reserve_exact(1);
+                self.stretches.push(Stretch { first: time, last: time });
+            }
+        }
+        kind != Kind::Value && kind_before == Kind::Value
+    }
+
+    /// Takes a good scrape that a later one has overtaken, in another shard or request.
+    fn mend(&mut self, time: i64, interval: Interval) {
+        if let Some(place) =
+            self.recent.iter().position(|it| it.0 <= time).filter(|it| self.recent[*it].0 < time)
+        {
+            self.recent[place..].rotate_right(1);
+            self.recent[place] = (time, Kind::Value);
+        }
+        let Some(place) = self.stretches.iter().rposition(|it| it.first <= time) else { return };
+        let (last, next) = (self.stretches[place].last, self.stretches.get(place + 1).copied());
+        if let Some(next) = next.filter(|_| (last + 1..=last + interval.gap).contains(&time)) {
+            let joins = next.first <= time + interval.gap;
+            self.stretches[place].last =
+                if joins { self.stretches.remove(place + 1).last } else { time };
+        }
+    }
+
+    pub fn newest(&self) -> (i64, Kind) {
+        self.recent[0]
+    }
+
+    /// Returns false once the target has left the source and has come back.
+    fn is_in_first_life(&self) -> bool {
+        self.stretches.first().is_none_or(|it| it.first >= self.began)
+    }
+
+    /// Returns false if the source has sent nothing but the end of the target.
+    fn has_scraped(&self) -> bool {
+        self.newest() != (self.began, Kind::StaleMarker)
+    }
+
+    pub fn last_stretch(&self) -> Option<Stretch> {
+        self.stretches.last().copied()
+    }
+
+    pub fn last_good(&self) -> Option<i64> {
+        self.last_stretch().map(|it| it.last)
+    }
+
+    /// Returns how much of the time between two others lies in stretches.
+    pub fn good_ms(&self, [from, to]: [i64; 2]) -> i64 {
+        self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
+    }
+
+    fn stretch_where(&self, is_meant: impl Fn(Stretch) -> bool) -> Option<Presence> {
+        let place = self.stretches.iter().rposition(|it| is_meant(*it))?;
+        Some(Presence::Scraped { resumed: (place > 0).then(|| self.stretches[place].first) })
+    }
+
+    /// Returns the kind of the recent scrape that has exactly this time.
+    pub fn scrape_at(&self, time: i64) -> Option<Kind> {
+        self.recent.iter().find(|it| it.0 == time).map(|it| it.1)
+    }
+
+    /// Returns whether a scrape at this time would be among the recent ones.
+    pub fn remembers(&self, time: i64) -> bool {
+        (self.recent[RECENT_MAX - 1].0..=self.newest().0).contains(&time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::state::intervals::Timing;
+
+    const A: Slot = Slot(0);
+    const B: Slot = Slot(1);
+    const INTERVAL: Interval = Interval { ms: 10_000, gap: 15_000 };
+
+    /// `a` has scraped every ten seconds, and well at these.
+    fn good_at(seconds: impl IntoIterator<Item = i64>) -> Scrapes {
+        let (mut scrapes, mut estimator) =
+            (Scrapes::new(SeriesIndex::NONE), IntervalEstimator::default());
+        estimator.on_distance(INTERVAL.ms, Timing::default());
+        seconds
+            .into_iter()
+            .for_each(|it| _ = scrapes.on_scrape(A, (1000 * it, Kind::Value), estimator));
+        scrapes
+    }
+
+    fn has_round(scrapes: &Scrapes, second: i64, stored: Stamp) -> bool {
+        let sample = Stamp::new(1000 * second, B, Kind::Value);
+        let (stored, interval) = (Some(stored), Some(INTERVAL));
+        let question =
+            Question { sample, better: A, next: None, stored, may_be_covered: true, interval };
+        matches!(scrapes.presence(question), Presence::Scraped { .. })
+    }
+
+    #[test]
+    fn forgotten_scrapes_are_no_hole() {
+        let scrapes = good_at((0..60).filter(|it| it % 3 < 2).map(|it| 10 * it));
+        let is_whole =
+            |from: i64| scrapes.is_whole(A, [1000 * from, 1000 * from + 10_000], INTERVAL);
+        assert_eq!([0, 300, 310].map(is_whole), [None, Some(true), Some(false)]);
+    }
+
+    #[test]
+    fn a_scrape_that_a_later_one_has_overtaken_closes_its_hole() {
+        let is_whole =
+            |seconds: &[i64]| good_at(seconds.to_vec()).is_whole(A, [0, 30_000], INTERVAL);
+        assert_eq!([is_whole(&[0, 10, 30]), is_whole(&[0, 10, 30, 20])], [Some(false), Some(true)]);
+    }
+
+    #[test]
+    fn a_scrape_that_a_fill_has_covered_covers_nothing() {
+        let scrapes = good_at([0, 20]);
+        let filled = |second: i64| Stamp::new(1000 * second, B, Kind::Value);
+        assert_eq!([14, 15].map(|it| has_round(&scrapes, 24, filled(it))), [true, false]);
+    }
+
+    #[test]
+    fn without_up_a_failed_scrape_is_a_hole_before_the_interval_is_known() {
+        let mut scrapes = Scrapes::new(SeriesIndex::NONE);
+        scrapes.on_scrape(A, (0, Kind::Value), IntervalEstimator::default());
+        scrapes.on_marker(Stamp::new(10_000, A, Kind::StaleMarker));
+        scrapes.on_scrape(A, (30_000, Kind::Value), IntervalEstimator::default());
+        assert!(!has_round(&scrapes, 14, Stamp::new(0, A, Kind::Value)));
+    }
+}

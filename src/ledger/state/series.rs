@@ -1,0 +1,383 @@
+//! Everything that the ledger knows of one series, in one cache line.
+//!
+//! [`Series::stored`] moves only when the endpoints have acknowledged. If it moved when a request is sent,
+//! the retry after a 5xx would look covered, and be dropped.
+
+use bytes::{Buf as _, BufMut as _};
+
+use crate::ledger::state::intervals::{IntervalEstimator, LastDistance, PackedInterval, Timing};
+use crate::ledger::state::link::Link;
+use crate::ledger::state::past::{PackedPast, Past};
+use crate::ledger::state::sources::Slot;
+use crate::wire::remote_write::samples::Kind;
+
+/// Time and source of a sample, and whether it is a stale marker, in 64 bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp(i64);
+
+impl Stamp {
+    /// The 48 bits of a time reach four thousand years from 1970.
+    pub const TIME_MAX: i64 = (1 << 47) - 1;
+    const NONE: Stamp = Stamp(i64::MIN);
+
+    /// `time` must be within [`Stamp::TIME_MAX`] of zero.
+    pub fn new(time: i64, source: Slot, kind: Kind) -> Stamp {
+        debug_assert!(time.abs() <= Stamp::TIME_MAX);
+        Stamp(time << 16 | i64::from(source.0) << 1 | i64::from(kind == Kind::StaleMarker))
+    }
+
+    pub fn time(self) -> i64 {
+        self.0 >> 16
+    }
+
+    pub fn source(self) -> Slot {
+        Slot(self.0 as u16 >> 1)
+    }
+
+    pub fn is_marker(self) -> bool {
+        self.0 & 1 == 1
+    }
+
+    fn with_source(self, source: Slot) -> Stamp {
+        Stamp(self.0 & !0xfffe | i64::from(source.0) << 1)
+    }
+
+    #[inline(always)]
+    pub fn is_value_of(self, source: Slot) -> bool {
+        self.0 as u16 == source.0 << 1
+    }
+
+    fn some(self) -> Option<Stamp> {
+        (self != Stamp::NONE).then_some(self)
+    }
+}
+
+/// The end of a series at the endpoints.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    pub newest: Option<Stamp>,
+    /// Time of the newest sample that is no stale marker.
+    pub value_time: Option<i64>,
+    /// Time of the last late sample in the batch that is being put together.
+    pub filled: Option<i64>,
+}
+
+impl Stored {
+    pub fn with(self, sample: Stamp) -> Stored {
+        let value_time = self.value_time.max(Some(sample.time()).filter(|_| !sample.is_marker()));
+        match self.is_past(sample) {
+            true => Stored { value_time, filled: Some(sample.time()), ..self },
+            false => Stored { newest: Some(sample), value_time, ..self },
+        }
+    }
+
+    /// Returns whether the series has gone past a sample.
+    pub fn is_past(self, sample: Stamp) -> bool {
+        self.newest.is_some_and(|newest| sample.time() <= newest.time())
+    }
+}
+
+/// Sources whose newest sample a series remembers. Any further one is awaited until its front has passed.
+const SENDERS_MAX: usize = 3;
+/// Length of [`Series::export`].
+pub const EXPORTED_BYTES: usize = (1 + SENDERS_MAX) * size_of::<Stamp>()
+    + size_of::<IntervalEstimator>()
+    + size_of::<PackedPast>();
+
+#[derive(Clone, Debug)]
+pub struct Series {
+    /// The part of the series' identity that the [table](crate::ledger::state::table) does not hold.
+    pub key: u64,
+    stored: Stamp,
+    /// The oldest of the samples that wait or are in flight.
+    pub held: Link,
+    newest: [Stamp; SENDERS_MAX],
+    pub estimator: IntervalEstimator,
+    /// The minute of the last sample or answer, wrapping.
+    pub minute: u8,
+    past: PackedPast,
+    pub flight: Flight,
+}
+
+/// Sums up the states of a series' held samples, so that nobody has to walk along them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flight(u8);
+
+impl Flight {
+    pub const IDLE: Flight = Flight(0);
+    const UNDER_WAY: u8 = 0x80;
+    /// Set only while one batch is put together.
+    const VISITED: u8 = 0x40;
+    /// The other bits count the refused samples. At this number they stop, and stand for "some".
+    const MANY_REFUSED: u8 = 0x3f;
+
+    /// Returns whether a batch with samples of the series is under way.
+    pub fn is_under_way(self) -> bool {
+        self.0 & Flight::UNDER_WAY != 0
+    }
+
+    pub fn set_under_way(&mut self) {
+        self.0 |= Flight::UNDER_WAY;
+    }
+
+    pub fn on_answered(&mut self) {
+        self.0 &= !Flight::UNDER_WAY;
+    }
+
+    /// Returns false if the series was marked already.
+    pub fn mark_visited(&mut self) -> bool {
+        let is_new = self.0 & Flight::VISITED == 0;
+        self.0 |= Flight::VISITED;
+        is_new
+    }
+
+    pub fn clear_visited(&mut self) {
+        self.0 &= !Flight::VISITED;
+    }
+
+    pub fn has_refused(self) -> bool {
+        self.0 & Flight::MANY_REFUSED != 0
+    }
+
+    pub fn add_refused(&mut self) {
+        self.0 += u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
+    }
+
+    pub fn remove_refused(&mut self) {
+        debug_assert!(self.has_refused(), "a refused sample is counted");
+        self.0 -= u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
+    }
+
+    /// The series is known to have no refused sample left.
+    pub fn clear_refused(&mut self) {
+        self.0 &= !Flight::MANY_REFUSED;
+    }
+}
+
+const _: () = assert!(size_of::<Series>() == 64);
+
+impl Series {
+    pub fn new(key: u64) -> Series {
+        Series {
+            key,
+            stored: Stamp::NONE,
+            held: Link::NONE,
+            newest: [Stamp::NONE; SENDERS_MAX],
+            estimator: IntervalEstimator::default(),
+            minute: 0,
+            past: PackedPast::default(),
+            flight: Flight::IDLE,
+        }
+    }
+
+    pub fn stored(&self) -> Stored {
+        let value_time = self.stored.some().and_then(|newest| match newest.is_marker() {
+            true => self.value_before(),
+            false => Some(newest.time()),
+        });
+        Stored { newest: self.stored.some(), value_time, filled: None }
+    }
+
+    /// Returns the time of the last stored value before the newest sample.
+    fn value_before(&self) -> Option<i64> {
+        let distance = self.past.unpack().value_before;
+        (distance > 0).then(|| self.stored.time() - distance)
+    }
+
+    /// Returns the times of the last two stored values, unless a stale marker has followed.
+    pub fn last_values(&self) -> Option<[i64; 2]> {
+        Some([self.value_before().filter(|_| !self.stored.is_marker())?, self.stored.time()])
+    }
+
+    /// Returns whether more than one source, or another process, has stored samples of the series.
+    pub fn is_mixed(&self) -> bool {
+        self.past.unpack().is_mixed
+    }
+
+    /// Returns the time of the newest stored sample, if that is a value of this source.
+    #[inline(always)]
+    pub fn stored_value_of(&self, source: Slot) -> Option<i64> {
+        self.stored.some().filter(|it| it.is_value_of(source)).map(Stamp::time)
+    }
+
+    /// The endpoints have acknowledged a sample. A late one leaves the newest as it is.
+    #[inline(always)]
+    pub fn on_stored(&mut self, sample: Stamp) {
+        let Some(newest) = self.stored.some() else { return self.stored = sample };
+        let (mut past, ahead) = (self.past.unpack(), sample.time() - newest.time());
+        past.is_mixed |= newest.source() != sample.source();
+        if ahead > 0 {
+            if let Some(time) = self.stored().value_time {
+                (past.value_before, past.known) = (sample.time() - time, past.known + ahead);
+            }
+            self.stored = sample;
+        } else if ahead < 0 && !sample.is_marker() && Some(sample.time()) > self.value_before() {
+            past.value_before = -ahead;
+        }
+        self.past = past.pack();
+    }
+
+    /// A late value is counted as lost, and no other sample of its round will be.
+    pub fn on_lost(&mut self, time: i64) {
+        self.on_stored(Stamp::new(time, self.stored.source(), Kind::Value));
+    }
+
+    /// The endpoints have acknowledged a sample to another process.
+    pub fn on_stored_elsewhere(&mut self, sample: Stamp) {
+        self.on_stored(sample);
+        self.past = Past { is_mixed: true, ..self.past.unpack() }.pack();
+    }
+
+    /// Appends what another node needs to go on with the series.
+    pub fn export(&self, out: &mut Vec<u8>) {
+        [self.stored].iter().chain(&self.newest).for_each(|stamp| out.put_i64(stamp.0));
+        out.put_u64(self.estimator.0);
+        out.put_slice(&self.past.0);
+    }
+
+    /// Takes in the bytes of [`Series::export`], where they are newer. `slot_here` translates the other node's
+    /// sources; `unknown` stands for those that it has forgotten.
+    pub fn import(
+        &mut self,
+        bytes: &[u8; EXPORTED_BYTES],
+        slot_here: impl Fn(Slot) -> Option<Slot>,
+        unknown: Slot,
+    ) {
+        let mut buf = &bytes[..];
+        let [stored, newest @ ..] = [(); 1 + SENDERS_MAX].map(|()| Stamp(buf.get_i64()).some());
+        let (estimator, mut past) = (IntervalEstimator(buf.get_u64()), PackedPast::default());
+        buf.copy_to_slice(&mut past.0);
+        if let Some(stored) = stored.filter(|it| it.time() >= self.stored.time()) {
+            self.stored = stored.with_source(slot_here(stored.source()).unwrap_or(unknown));
+            self.past = past;
+        }
+        if estimator.is_confirmed() || self.estimator.interval().unpack().is_none() {
+            self.estimator = estimator;
+        }
+        for stamp in newest.into_iter().flatten() {
+            let Some(source) = slot_here(stamp.source()) else { continue };
+            let is_other = |it: Stamp| it.some().is_none_or(|it| it.source() != source);
+            let place = self.newest.iter_mut().min_by_key(|it| (is_other(**it), it.time()));
+            if let Some(place) = place.filter(|it| it.time() < stamp.time()) {
+                *place = stamp.with_source(source);
+            }
+        }
+    }
+
+    /// Forgets the samples after `time`: their source's clock was wrong.
+    pub fn forget_after(&mut self, time: i64) {
+        if self.stored.time() > time {
+            self.stored = Stamp::NONE;
+            self.past = Past { is_mixed: self.is_mixed(), ..Past::default() }.pack();
+        }
+        self.newest.iter_mut().filter(|it| it.time() > time).for_each(|it| *it = Stamp::NONE);
+    }
+
+    /// Returns the time of the first stored value. The ledger does not know what the storage has before it.
+    pub fn known_since(&self) -> Option<i64> {
+        self.stored().value_time.map(|_| self.stored.time() - self.past.unpack().known)
+    }
+
+    /// The newest samples of the sources that are remembered.
+    pub fn newest(&self) -> impl Iterator<Item = Stamp> {
+        self.newest.into_iter().filter_map(Stamp::some)
+    }
+
+    /// Returns whether a further source's samples would not be remembered.
+    pub fn has_all_senders(&self) -> bool {
+        self.newest().count() == SENDERS_MAX
+    }
+
+    /// Returns whether a sample is the newest of its source.
+    #[inline(always)]
+    pub fn is_newest(&self, sample: Stamp) -> bool {
+        self.newest.contains(&sample)
+    }
+
+    #[inline(always)]
+    pub fn newest_of(&self, source: Slot) -> Option<Stamp> {
+        self.newest().find(|newest| newest.source() == source)
+    }
+
+    /// Does the work of [`Series::on_sample`] for a value that is the newest of all, follows a value, and leaves the
+    /// step as it is. Returns false for any other.
+    #[inline(always)]
+    pub fn on_usual(&mut self, sample: Stamp, timing: Timing, last: &mut LastDistance) -> bool {
+        let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
+        let Some(place) = self.newest.iter().position(is_own) else { return false };
+        let distance = sample.time() - self.newest[place].time();
+        let is_newest = distance > 0 && self.newest.iter().all(|it| it.time() <= sample.time());
+        let Some(estimator) =
+            last.same_interval(self.estimator, distance, timing).filter(|_| is_newest)
+        else {
+            return false;
+        };
+        (self.newest[place], self.estimator) = (sample, estimator);
+        true
+    }
+
+    /// A source has sent a sample. `rank` orders the sources, the best first. Returns the sample's own interval if
+    /// it is of a backlog that the series has gone past: that says nothing about the present one.
+    pub fn on_sample(
+        &mut self,
+        sample: Stamp,
+        timing: Timing,
+        rank: impl Fn(Slot) -> usize,
+    ) -> Option<i64> {
+        let is_own = |it: &&mut Stamp| it.some().is_some_and(|it| it.source() == sample.source());
+        if let Some(last) = self.newest.iter_mut().find(is_own) {
+            let distance = sample.time() - last.time();
+            if distance <= 0 {
+                return None;
+            }
+            let was_absent = std::mem::replace(last, sample).is_marker();
+            let has_marker = was_absent || sample.is_marker();
+            let is_past = self.stored.time() >= sample.time() + distance;
+            match self.estimator.interval().unpack() {
+                // A scrape loop that was replaced writes its markers at the tick at which the new one scrapes.
+                Some(interval)
+                    if has_marker && distance <= (interval.ms - interval.soonest()).min(1_000) => {}
+                // Intervals are whole seconds, unlike the distance after a scrape off its tick.
+                Some(_) if is_past && self.estimator.is_confirmed() => {
+                    return Some(distance).filter(|it| PackedInterval::of(*it).is_whole());
+                }
+                Some(interval) if is_past && distance >= interval.soonest() => {}
+                Some(_) | None => self.estimator.on_distance(
+                    distance,
+                    Timing { has_hole: timing.has_hole || was_absent, ..timing },
+                ),
+            }
+            return None;
+        }
+        // The sources that have stopped sending the series make room first, and then the worst.
+        let recent = sample.time()
+            - self.estimator.interval().unpack().map_or(0, |interval| 2 * interval.gap);
+        let dispensability = |it: Stamp| (it == Stamp::NONE, it.time() < recent, rank(it.source()));
+        let victim = self.newest.iter_mut().max_by_key(|it| dispensability(**it));
+        if let Some(victim) = victim.filter(|it| dispensability(**it) > dispensability(sample)) {
+            *victim = sample;
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_known_past_begins_at_the_first_value_and_has_exact_times() {
+        let mut series = Series::new(0);
+        let mut store = |time, kind| {
+            series.on_stored(Stamp::new(time, Slot(0), kind));
+            (series.known_since(), series.stored().value_time, series.last_values())
+        };
+        assert_eq!(store(1_001, Kind::StaleMarker), (None, None, None));
+        assert_eq!(store(16_003, Kind::Value), (Some(16_003), Some(16_003), None));
+        assert_eq!(
+            store(31_007, Kind::Value),
+            (Some(16_003), Some(31_007), Some([16_003, 31_007]))
+        );
+        assert_eq!(store(46_002, Kind::StaleMarker), (Some(16_003), Some(31_007), None));
+    }
+}

@@ -1,0 +1,271 @@
+//! Finds the entry of a series by its identity.
+//!
+//! Entries never move, so a held sample names its series in 32 bits. They lie in the order in which their
+//! series first came, which is the order of every later scrape too.
+//!
+//! The index has 256 parts that grow by themselves. With 20 million series a part has 80 000, and is
+//! rebuilt in about a millisecond without a look at any entry.
+//!
+//! 104 bits of an identity count: 8 choose the part, 32 lie in the index and 64 in the entry. Among
+//! 20 million series, two share them with a chance of 1 in 10^17.
+
+use crate::ledger::state::link::SeriesIndex;
+use crate::ledger::state::series::Series;
+use crate::ledger::state::trail::Trail;
+use crate::wire::remote_write::series::SeriesId;
+
+pub const PARTS: usize = 256;
+/// Look-ups whose cache misses overlap.
+pub const PREFETCHED_MAX: usize = 32;
+/// No upper half of an identity, of which 40 bits count.
+pub const FREE: u64 = u64::MAX;
+/// Entries that are allocated together: 256 KiB.
+const CHUNK_ENTRIES: usize = 4096;
+
+impl SeriesIndex {
+    /// Stands for a series that the table had no room for.
+    pub const NONE: SeriesIndex = SeriesIndex(u32::MAX);
+
+    /// Returns the number of the chunk in which the entry lies. The series of a target mostly share one.
+    #[inline(always)]
+    pub fn chunk(self) -> usize {
+        self.0 as usize / CHUNK_ENTRIES
+    }
+
+    #[inline(always)]
+    pub fn place_in_chunk(self) -> usize {
+        self.0 as usize % CHUNK_ENTRIES
+    }
+}
+
+#[derive(Debug)]
+pub struct SeriesTable {
+    parts: Box<[Part]>,
+    chunks: Vec<Vec<Series>>,
+    free: Vec<SeriesIndex>,
+    series: usize,
+    index_bytes: usize,
+}
+
+/// An open-addressed table, at most three quarters full.
+#[derive(Debug, Default)]
+struct Part {
+    places: Box<[Place]>,
+    used: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    tag: u32,
+    entry: SeriesIndex,
+}
+
+const EMPTY: Place = Place { tag: 0, entry: SeriesIndex::NONE };
+
+impl Default for SeriesTable {
+    fn default() -> SeriesTable {
+        let parts = (0..PARTS).map(|_| Part::default()).collect();
+        SeriesTable { parts, chunks: Vec::new(), free: Vec::new(), series: 0, index_bytes: 0 }
+    }
+}
+
+impl SeriesTable {
+    pub fn find(&self, id: SeriesId) -> Option<SeriesIndex> {
+        let (part, tag, key) = split(id);
+        let mut places = self.parts[part].probe(tag).take_while(|place| place.entry != EMPTY.entry);
+        places
+            .find(|place| place.tag == tag && self[place.entry].key == key)
+            .map(|place| place.entry)
+    }
+
+    /// Returns the series' entry if it lies on the trail. The 64 bits of the key are enough for these few candidates.
+    #[inline(always)]
+    pub fn guess(&self, trail: &mut Trail, id: SeriesId) -> Option<SeriesIndex> {
+        let key = split(id).2;
+        trail.guess(|place| (self.entry(place)?.key == key).then_some(SeriesIndex(place as u32)))
+    }
+
+    /// Brings the places of these series in the index into the cache, and then their entries. Without a branch
+    /// between them, their misses overlap.
+    pub fn prefetch(&self, ids: impl Iterator<Item = SeriesId>) {
+        let mut entries = [SeriesIndex::NONE; PREFETCHED_MAX];
+        for (entry, (part, tag, _)) in entries.iter_mut().zip(ids.map(split)) {
+            let part = &self.parts[part];
+            let [home, next] =
+                [0, 1].map(|it| *part.places.get(part.home(tag) + it).unwrap_or(&EMPTY));
+            *entry = std::hint::select_unpredictable(home.tag == tag, home.entry, next.entry);
+        }
+        let keys = entries.iter().filter_map(|it| Some(self.entry(it.0 as usize)?.key));
+        std::hint::black_box(keys.fold(0, |all, key| all ^ key));
+    }
+
+    #[inline(always)]
+    fn entry(&self, number: usize) -> Option<&Series> {
+        self.chunks.get(number / CHUNK_ENTRIES)?.get(number % CHUNK_ENTRIES)
+    }
+
+    pub fn find_or_add(&mut self, id: SeriesId) -> SeriesIndex {
+        self.find(id).unwrap_or_else(|| self.add(id))
+    }
+
+    fn add(&mut self, id: SeriesId) -> SeriesIndex {
+        let (part, tag, key) = split(id);
+        let entry = self.free.pop().unwrap_or_else(|| {
+            if self.chunks.last().is_none_or(|chunk| chunk.len() == CHUNK_ENTRIES) {
+                // Only the first chunk begins small: most groups are.
+                self.chunks.push(Vec::with_capacity(self.chunks.len().min(1) * CHUNK_ENTRIES));
+            }
+            let last = self.chunks.len() - 1;
+            self.chunks[last].push(Series::new(key));
+            let number = last * CHUNK_ENTRIES + self.chunks[last].len() - 1;
+            SeriesIndex(u32::try_from(number).expect("memory ends before 4 billion series"))
+        });
+        self[entry] = Series::new(key);
+        self.series += 1;
+        if 4 * (self.parts[part].used + 1) > 3 * self.parts[part].places.len() {
+            let places = self.parts[part].entries().collect();
+            self.rebuild(part, places);
+        }
+        self.parts[part].insert(Place { tag, entry });
+        entry
+    }
+
+    /// Forgets the series of one part for which `has_ended` returns true, and returns their entries.
+    pub fn sweep(&mut self, part: usize, has_ended: impl Fn(&Series) -> bool) -> &[SeriesIndex] {
+        let (ended, kept): (Vec<Place>, Vec<Place>) =
+            self.parts[part].entries().partition(|place| has_ended(&self[place.entry]));
+        if !ended.is_empty() {
+            self.series -= ended.len();
+            // A free entry must not be guessed.
+            ended.iter().for_each(|place| self[place.entry].key = !self[place.entry].key);
+            self.free.extend(ended.iter().map(|place| place.entry));
+            self.rebuild(part, kept);
+        }
+        &self.free[self.free.len() - ended.len()..]
+    }
+
+    /// Makes a part anew, half full.
+    fn rebuild(&mut self, part: usize, places: Vec<Place>) {
+        let mut rebuilt = Part { places: vec![EMPTY; 2 * places.len() + 4].into(), used: 0 };
+        places.into_iter().for_each(|place| rebuilt.insert(place));
+        self.index_bytes += size_of_val(&*rebuilt.places);
+        self.index_bytes -= size_of_val(&*std::mem::replace(&mut self.parts[part], rebuilt).places);
+    }
+
+    /// Returns the entries from this number on, free ones too.
+    pub fn entries_from(&self, number: usize) -> impl Iterator<Item = &Series> {
+        let mut chunks = self.chunks.iter().skip(number / CHUNK_ENTRIES);
+        let first = chunks.next().and_then(|chunk| chunk.get(number % CHUNK_ENTRIES..));
+        first.into_iter().flatten().chain(chunks.flatten())
+    }
+
+    /// Returns the upper half of each entry's identity, in the order of the entries. Free ones have [`FREE`].
+    pub fn upper_halves(&self) -> Vec<u64> {
+        let mut halves = vec![FREE; self.series + self.free.len()];
+        for (number, part) in (0..).zip(&self.parts) {
+            part.entries()
+                .for_each(|it| halves[it.entry.0 as usize] = number << 32 | u64::from(it.tag));
+        }
+        halves
+    }
+
+    /// Number of series.
+    pub fn series(&self) -> usize {
+        self.series
+    }
+
+    /// Free entries do not count. They are used again before the table grows.
+    pub fn bytes(&self) -> usize {
+        let later_chunks = self.chunks.len().saturating_sub(1) * CHUNK_ENTRIES;
+        let entries = self.chunks.first().map_or(0, Vec::capacity) + later_chunks;
+        (entries - self.free.len()) * size_of::<Series>() + self.index_bytes
+    }
+}
+
+impl std::ops::Index<SeriesIndex> for SeriesTable {
+    type Output = Series;
+
+    fn index(&self, SeriesIndex(number): SeriesIndex) -> &Series {
+        &self.chunks[number as usize / CHUNK_ENTRIES][number as usize % CHUNK_ENTRIES]
+    }
+}
+
+impl std::ops::IndexMut<SeriesIndex> for SeriesTable {
+    fn index_mut(&mut self, SeriesIndex(number): SeriesIndex) -> &mut Series {
+        &mut self.chunks[number as usize / CHUNK_ENTRIES][number as usize % CHUNK_ENTRIES]
+    }
+}
+
+impl Part {
+    /// The tag alone gives the first place, for a table of any size.
+    fn home(&self, tag: u32) -> usize {
+        ((u64::from(tag) * self.places.len() as u64) >> 32) as usize
+    }
+
+    fn probe(&self, tag: u32) -> impl Iterator<Item = &Place> {
+        let (before, from_home) = self.places.split_at(self.home(tag));
+        from_home.iter().chain(before)
+    }
+
+    fn insert(&mut self, place: Place) {
+        let taken = self.probe(place.tag).take_while(|it| it.entry != EMPTY.entry).count();
+        self.places[(self.home(place.tag) + taken) % self.places.len()] = place;
+        self.used += 1;
+    }
+
+    fn entries(&self) -> impl Iterator<Item = Place> {
+        self.places.iter().copied().filter(|place| place.entry != EMPTY.entry)
+    }
+}
+
+/// Returns the part, the tag and the key.
+fn split(SeriesId(id): SeriesId) -> (usize, u32, u64) {
+    ((id >> 96) as usize % PARTS, (id >> 64) as u32, id as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u64) -> SeriesId {
+        SeriesId(u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
+    }
+
+    #[test]
+    fn the_usual_million_and_a_half_series_keep_their_places_in_80_bytes_each() {
+        let mut table = SeriesTable::default();
+        for round in 0..2 {
+            for number in 0..1_500_000 {
+                assert_eq!(table.find_or_add(id(number)), SeriesIndex(number as u32), "{round}");
+            }
+        }
+        assert_eq!((table.series(), table.find(id(1_500_000))), (1_500_000, None));
+        assert!(table.bytes() <= 80 * 1_500_000, "{}", table.bytes());
+    }
+
+    #[test]
+    fn series_that_differ_in_their_keys_alone_are_two() {
+        let mut table = SeriesTable::default();
+        let places: Vec<_> =
+            (0..100).map(|key| table.find_or_add(SeriesId(u128::MAX - key))).collect();
+        assert_eq!(places, (0..100).map(SeriesIndex).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn ended_series_leave_their_entries_to_new_ones() {
+        let mut table = SeriesTable::default();
+        for number in 0..10_000 {
+            let entry = table.find_or_add(id(number));
+            table[entry].minute = (number % 2) as u8;
+        }
+        let before = table.bytes();
+        (0..PARTS).for_each(|part| _ = table.sweep(part, |series| series.minute == 1));
+        assert!(table.bytes() <= before - 5_000 * size_of::<Series>());
+        assert!((0..10_000).all(|number| table.find(id(number)).is_some() == (number % 2 == 0)));
+        for number in 10_000..15_000 {
+            let entry = table.find_or_add(id(number));
+            assert!(entry.0 < 10_000 && table[entry].minute == 0);
+        }
+        assert_eq!(table.series(), 10_000);
+    }
+}

@@ -1,0 +1,428 @@
+//! The targets of a group, each with its [scrapes](crate::ledger::state::scrapes).
+//!
+//! A target is a `job` and an `instance`. It may have several `up`, as a kubelet has one for each path, and nothing
+//! says which of them a series belongs to. So a source has a target's round only if it has it for each `up`.
+//!
+//! Series without a target, as the results of rules, share one log. It tells when each source was there at all.
+//!
+//! A target also keeps what the [survey](crate::ledger::reports::survey) tells operators: fills, and its name.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use crate::base::text::shortened;
+use crate::ledger::state::intervals::{Interval, IntervalEstimator, PackedInterval, Timing};
+use crate::ledger::state::link::SeriesIndex;
+use crate::ledger::state::scrapes::{Presence, Question, ScrapeLog, Scrapes};
+use crate::ledger::state::series::{Series, Stamp};
+use crate::ledger::state::sources::Slot;
+use crate::wire::remote_write::samples::{Kind, TargetId};
+
+/// Memory of a target with one `up` and two sources, in both collections.
+const TARGET_BYTES: usize = 512;
+/// Memory of each further `up` or source of a target.
+const LOG_BYTES: usize = 160;
+/// With so many `up`, `job` and `instance` name no single target. Its series are then filled one by one.
+const UPS_MAX: usize = 8;
+/// Scrapes are remembered by their time for series whose labels name no target or another one, as a Pushgateway's do.
+const REMEMBERED_MAX: usize = 1024;
+/// Targets of a group that have a name. Only odd ones get one, and further ones are counted without.
+const NAMES_MAX: usize = 10_000;
+/// Memory of a name, at most.
+const NAME_BYTES_MAX: usize = 200;
+
+/// The place of a sample's target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scope(u32);
+
+impl Scope {
+    pub const NO_TARGET: Scope = Scope(u32::MAX);
+    /// Alerts are opinions, and a mixture of two is wrong.
+    pub const ALERT: Scope = Scope(u32::MAX - 1);
+}
+
+/// The samples of a target that a standby has filled in lately.
+#[derive(Clone, Copy, Debug)]
+pub struct Fills {
+    /// The promoted source that lacked them.
+    pub lacked_by: Slot,
+    /// A bit for each minute with a fill. The lowest is the present one.
+    pub minutes: u16,
+    /// The time of the first.
+    pub since: i64,
+}
+
+#[derive(Debug, Default)]
+pub struct Target {
+    /// One for each `up`, or a single one of all series if the target has none.
+    pub scrapes: Vec<Scrapes>,
+    pub fills: Option<Fills>,
+    /// The number of good scrapes that a standby has filled in, and the time of the last.
+    pub filled_scrapes: Option<(u32, i64)>,
+    pub name: Option<Arc<str>>,
+    /// An operator may ask for it, so it needs a name.
+    pub is_odd: bool,
+    /// The minute of its last sample, wrapping.
+    minute: u8,
+}
+
+/// A sample's target, the sample, and its source's sample before it.
+type Times = (Scope, Stamp, Option<Stamp>);
+
+#[derive(Debug, Default)]
+pub struct Targets {
+    scopes: HashMap<TargetId, Scope>,
+    all: Vec<Target>,
+    free: Vec<Scope>,
+    /// Stands for all series without a target.
+    no_target: Target,
+    /// The first failed scrape of each stretch of failures, of any target.
+    failures: VecDeque<Stamp>,
+    /// A standby's good scrapes of targets that the promoted source did not reach.
+    stand_ins: VecDeque<Stamp>,
+    names: usize,
+    /// The good scrapes that standbys have filled in, also of targets that have ended.
+    pub filled_scrapes: u64,
+    /// Logs beyond those that [`TARGET_BYTES`] includes, at the last sweep.
+    more_logs: usize,
+    /// The samples of a target come in a row, and mostly have the same times.
+    last: Option<((TargetId, u8), Scope)>,
+    last_timing: Option<(Times, Timing)>,
+}
+
+impl Target {
+    pub fn has_up(&self) -> bool {
+        self.scrapes.first().is_some_and(|it| it.up != SeriesIndex::NONE)
+    }
+
+    fn on_scrape(
+        &mut self,
+        up: SeriesIndex,
+        source: Slot,
+        scrape: (i64, Kind),
+        estimator: IntervalEstimator,
+    ) -> bool {
+        if up != SeriesIndex::NONE && !self.has_up() {
+            self.scrapes.clear();
+        }
+        if self.scrapes.len() < UPS_MAX && self.scrapes.iter().all(|it| it.up != up) {
+            self.scrapes.reserve_exact(1);
+            self.scrapes.push(Scrapes::new(up));
+        }
+        let Some(scrapes) = self.scrapes.iter_mut().find(|it| it.up == up) else { return false };
+        scrapes.minute = self.minute;
+        scrapes.on_scrape(source, scrape, estimator)
+    }
+
+    /// Returns how many are left.
+    fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
+        self.scrapes.iter_mut().map(|it| it.keep_logs(&is_known)).sum()
+    }
+
+    /// Returns the shortest interval of its `up`.
+    fn interval(&self) -> PackedInterval {
+        let ups = self.scrapes.iter().filter(|_| self.has_up());
+        ups.fold(PackedInterval::default(), |all, one| all.min(one.estimator.interval()))
+    }
+
+    fn timing(&self, before: Stamp, time: i64) -> Timing {
+        let logs = self.scrapes.iter().filter_map(|it| Some((it, it.log(before.source())?)));
+        let found = logs.clone().find(|(_, log)| log.scrape_at(before.time()).is_some());
+        let is_known = logs.clone().any(|(_, log)| log.remembers(before.time()));
+        let interval = found.map_or_else(|| self.interval(), |(it, _)| it.estimator.interval());
+        let is_whole = |it| self.is_whole(before.source(), [before.time(), time], it);
+        // A series that has left out two good scrapes is slower than its target.
+        let is_slow = |interval: Interval| {
+            logs.clone().any(|(_, log)| log.good_ms([before.time(), time]) >= 2 * interval.ms)
+        };
+        let has_hole =
+            interval.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
+        // The `up` of a scrape in a hole may have been lost.
+        let is_of_scrape = (found.is_some() || is_known && !has_hole).then_some(found.is_some());
+        Timing { target_interval: interval.unpack().map_or(0, |it| it.ms), is_of_scrape, has_hole }
+    }
+
+    fn is_whole(&self, source: Slot, times: [i64; 2], interval: Interval) -> Option<bool> {
+        self.scrapes.iter().filter_map(|it| it.is_whole(source, times, interval)).min()
+    }
+}
+
+impl Targets {
+    #[inline(always)]
+    pub fn scope_of(&mut self, id: TargetId, minute: u8) -> Scope {
+        match self.last {
+            Some((last, scope)) if last == (id, minute) => scope,
+            _ if id == TargetId::NONE => Scope::NO_TARGET,
+            _ => self.look_up(id, minute),
+        }
+    }
+
+    fn look_up(&mut self, id: TargetId, minute: u8) -> Scope {
+        let scope = *self.scopes.entry(id).or_insert_with(|| {
+            self.free.pop().unwrap_or_else(|| {
+                self.all.push(Target::default());
+                Scope(self.all.len() as u32 - 1)
+            })
+        });
+        (self.last, self.all[scope.0 as usize].minute) = (Some(((id, minute), scope)), minute);
+        scope
+    }
+
+    fn target(&self, scope: Scope) -> &Target {
+        self.all.get(scope.0 as usize).unwrap_or(&self.no_target)
+    }
+
+    /// A source has sent a sample of `up`, whose series has taken it already.
+    pub fn on_up(
+        &mut self,
+        scope: Scope,
+        up: (SeriesIndex, IntervalEstimator),
+        sample: Stamp,
+        kind: Kind,
+    ) {
+        let ((index, estimator), source, time) = (up, sample.source(), sample.time());
+        self.last_timing = None;
+        if kind != Kind::StaleMarker {
+            self.no_target.on_scrape(SeriesIndex::NONE, source, (time, Kind::Value), estimator);
+        }
+        let has_failed = self.all.get_mut(scope.0 as usize).map_or(kind != Kind::Value, |target| {
+            target.is_odd |= kind == Kind::Down;
+            target.on_scrape(index, source, (time, kind), estimator)
+        });
+        if has_failed {
+            self.failures.truncate(REMEMBERED_MAX - 1);
+            self.failures.push_front(Stamp::new(time, source, Kind::StaleMarker));
+        }
+    }
+
+    /// A standby has sent an `up` of a good scrape.
+    pub fn on_standby_scrape(&mut self, scope: Scope, up: Stamp, promoted: Slot) {
+        let is_reached =
+            |it: &Scrapes| it.log(promoted).is_some_and(|it| it.newest().1 == Kind::Value);
+        if !self.target(scope).scrapes.iter().any(is_reached) {
+            self.stand_ins.truncate(REMEMBERED_MAX - 1);
+            self.stand_ins.push_front(up);
+        }
+    }
+
+    /// Takes a sample other than `up` before its series does, and says how the one before it was timed.
+    #[inline(always)]
+    pub fn on_sample(&mut self, scope: Scope, sample: Stamp, series: &Series) -> Timing {
+        let key = (scope, sample, series.newest_of(sample.source()));
+        match self.last_timing {
+            Some((last, timing)) if last == key => timing,
+            _ => self.on_new_time(key, series.estimator),
+        }
+    }
+
+    fn on_new_time(&mut self, key: Times, estimator: IntervalEstimator) -> Timing {
+        let (scope, sample, before) = key;
+        let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
+        if !target.has_up() && sample.is_marker() {
+            target.scrapes.iter_mut().for_each(|it| it.on_marker(sample));
+        } else if !target.has_up() {
+            // A slow series must not bridge a failed scrape of the target, nor an odd distance break good ones.
+            let is_certain = |it: IntervalEstimator| it.is_confirmed() && it.is_exact();
+            let stays = |it: &&Scrapes| {
+                it.minute == target.minute
+                    && it.estimator.interval().min(estimator.interval()) == it.estimator.interval()
+                    || is_certain(it.estimator) && !is_certain(estimator)
+            };
+            let known = target.scrapes.first().filter(|_| scope != Scope::NO_TARGET).filter(stays);
+            let estimator = known.map_or(estimator, |it| it.estimator);
+            target.on_scrape(
+                SeriesIndex::NONE,
+                sample.source(),
+                (sample.time(), Kind::Value),
+                estimator,
+            );
+        }
+        let timing = before.filter(|_| target.has_up()).map(|it| target.timing(it, sample.time()));
+        self.last_timing.insert((key, timing.unwrap_or_default())).1
+    }
+
+    pub fn has_up(&self, scope: Scope) -> bool {
+        self.target(scope).has_up()
+    }
+
+    pub fn interval(&self, scope: Scope) -> PackedInterval {
+        self.target(scope).interval()
+    }
+
+    /// Returns whether a target is known to be scraped at this pace, with or without an `up`.
+    pub fn has_interval(&self, scope: Scope, interval: PackedInterval) -> bool {
+        let mut all = self.all.get(scope.0 as usize).into_iter().flat_map(|it| &it.scrapes);
+        all.any(|it| it.estimator.is_confirmed() && it.estimator.interval() == interval)
+    }
+
+    /// Says whether a better source has the round of a sample.
+    pub fn presence(&self, scope: Scope, question: Question) -> Presence {
+        let all = &self.target(scope).scrapes;
+        // A path that the standby does not reach either says nothing about its samples.
+        let counts = |it: &&Scrapes| {
+            let own = it.log(question.sample.source());
+            let gap = it.interval().map_or(0, |it| it.gap);
+            let reaches = |log: &ScrapeLog| {
+                log.newest().1 == Kind::Value
+                    || log.last_good() >= Some(question.sample.time() - gap)
+            };
+            all.len() == 1 || own.is_some_and(reaches)
+        };
+        let answers = all.iter().filter(counts).map(|it| it.presence(question));
+        answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
+    }
+
+    /// Says whether a stale marker is of a good scrape, and so ends its series on purpose.
+    pub fn presence_at(&self, scope: Scope, marker: Stamp, series: IntervalEstimator) -> Presence {
+        let (source, time, all) = (marker.source(), marker.time(), &self.target(scope).scrapes);
+        let kind = match scope {
+            _ if self.is_of_failure(marker, series) => Some(Kind::Down),
+            Scope::NO_TARGET => Some(Kind::Value),
+            _ => all
+                .iter()
+                .filter_map(|it| it.log(source)?.scrape_at(time))
+                .max_by_key(|it| *it != Kind::Value),
+        };
+        match kind {
+            Some(Kind::Value) => Presence::Scraped { resumed: None },
+            Some(Kind::Down | Kind::StaleMarker) => Presence::Missed,
+            None => {
+                let answers = all.iter().map(|it| it.presence_at(marker, series));
+                answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
+            }
+        }
+    }
+
+    /// Returns whether a source has sent an `up` of a good scrape at this time or later.
+    pub fn has_scraped_since(&self, scope: Scope, source: Slot, time: i64) -> bool {
+        let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(source));
+        self.has_up(scope) && logs.any(|it| it.last_good() >= Some(time))
+    }
+
+    /// Returns whether a sample is a stale marker with the time of a failed scrape, which its labels do not name.
+    pub fn is_of_failure(&self, sample: Stamp, series: IntervalEstimator) -> bool {
+        sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
+    }
+
+    /// Returns whether a standby's value has the time of a scrape that the promoted source lacks, which its labels do not name.
+    pub fn is_of_stand_in(&self, scope: Scope, sample: Stamp) -> bool {
+        !self.has_up(scope) && self.stand_ins.contains(&sample)
+    }
+
+    /// Returns the time of a source's first value of a target that has no `up` so far.
+    pub fn first_without_up(&self, scope: Scope, source: Slot) -> Option<i64> {
+        let target = self.all.get(scope.0 as usize).filter(|it| !it.has_up())?;
+        Some(target.scrapes.first()?.log(source)?.began)
+    }
+
+    /// Returns whether a source has sent an `up` of a target.
+    pub fn is_scraped_by(&self, scope: Scope, source: Slot) -> bool {
+        self.has_up(scope) && self.target(scope).scrapes.iter().any(|it| it.log(source).is_some())
+    }
+
+    /// Returns whether a stale marker is of a scrape loop that has ended.
+    pub fn has_left_at(&self, scope: Scope, marker: Stamp) -> bool {
+        let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(marker.source()));
+        logs.any(|it| it.scrape_at(marker.time()) == Some(Kind::StaleMarker))
+    }
+
+    /// Returns whether a source has missed no scrape of a target between two times.
+    pub fn is_whole(
+        &self,
+        scope: Scope,
+        source: Slot,
+        times: [i64; 2],
+        interval: Interval,
+    ) -> bool {
+        self.target(scope).is_whole(source, times, interval) == Some(true)
+    }
+
+    /// Returns whether a target's `up` looks as if two senders shared one name.
+    pub fn is_alternating(&self, scope: Scope) -> bool {
+        let target = self.target(scope);
+        target.has_up() && target.scrapes[0].estimator.is_alternating()
+    }
+
+    /// Returns whether a source's `up` comes after a scrape that was left out, as in a restart.
+    pub fn follows_hole(&self, scope: Scope, up: SeriesIndex, sample: Stamp) -> bool {
+        let scrapes = self.target(scope).scrapes.iter().find(|it| it.up == up);
+        let known = scrapes.and_then(|it| it.log(sample.source()).zip(it.interval()));
+        known.is_some_and(|(log, interval)| {
+            !sample.is_marker() && sample.time() > log.newest().0 + interval.gap
+        })
+    }
+
+    /// A standby's sample of this time was stored in place of the promoted source's.
+    pub fn on_filled(
+        &mut self,
+        scope: Scope,
+        (series, kind, time): (SeriesIndex, Kind, i64),
+        lacked_by: Slot,
+    ) {
+        let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
+        if kind == Kind::Value && target.scrapes.iter().any(|it| it.up == series) {
+            let before = target.filled_scrapes.map_or(0, |(count, _)| count);
+            (target.filled_scrapes, target.is_odd) = (Some((before.saturating_add(1), time)), true);
+            self.filled_scrapes += 1;
+        }
+        let before = target.fills.filter(|it| it.lacked_by == lacked_by);
+        let fills = before.unwrap_or(Fills { lacked_by, minutes: 0, since: time });
+        target.fills = Some(Fills { minutes: fills.minutes | 1, ..fills });
+    }
+
+    pub fn needs_name(&self, scope: Scope) -> bool {
+        let target = self.all.get(scope.0 as usize);
+        target.is_some_and(|it| it.is_odd && it.name.is_none()) && self.names < NAMES_MAX
+    }
+
+    pub fn set_name(&mut self, scope: Scope, name: &str) {
+        if self.needs_name(scope) {
+            self.all[scope.0 as usize].name = Some(shortened(name, NAME_BYTES_MAX).into());
+            self.names += 1;
+        }
+    }
+
+    /// Returns all targets, and the empty places between them.
+    pub fn iter_mut(&mut self) -> impl ExactSizeIterator<Item = &mut Target> {
+        self.all.iter_mut()
+    }
+
+    /// Forgets the targets for whose last minute `has_ended` returns true, and the scrapes of sources that are forgotten.
+    /// To be called once a minute.
+    pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool, is_known: impl Fn(Slot) -> bool) {
+        (self.last, self.last_timing, self.more_logs) = (None, None, 0);
+        self.no_target.keep_logs(&is_known);
+        self.scopes.retain(|_, scope| {
+            let target = &mut self.all[scope.0 as usize];
+            target.scrapes.retain(|it| !has_ended(it.minute));
+            self.more_logs += target.keep_logs(&is_known).saturating_sub(2);
+            let has_ended = has_ended(target.minute);
+            target.fills.iter_mut().for_each(|fills| fills.minutes <<= 1);
+            target.fills.take_if(|fills| fills.minutes == 0);
+            if has_ended {
+                self.names -= usize::from(target.name.is_some());
+                *target = Target::default();
+                self.free.push(*scope);
+            }
+            !has_ended
+        });
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.all.len() * TARGET_BYTES
+            + self.names * NAME_BYTES_MAX
+            + self.more_logs * LOG_BYTES
+            + (self.failures.len() + self.stand_ins.len()) * size_of::<Stamp>()
+    }
+}
+
+/// Returns the answer of two `up` together.
+fn weaker(one: Presence, other: Presence) -> Presence {
+    match (one, other) {
+        (Presence::Missed, _) | (_, Presence::Missed) => Presence::Missed,
+        (unknown @ Presence::Unknown(..), _) | (_, unknown @ Presence::Unknown(..)) => unknown,
+        (Presence::Scraped { resumed }, Presence::Scraped { resumed: later }) => {
+            Presence::Scraped { resumed: resumed.min(later) }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The earliest time that a source's requests have had lately.
+//!
+//! Nothing says which shard of a sender a request is from. So a request stands for its shard until each shard has had
+//! time to push again. In a catch-up that time would be the longest part of each window. There a request counts only
+//! until its last open series comes again, which shows that its shard has gone on.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::base::time::Millis;
+use crate::ledger::state::link::SeriesIndex;
+
+/// Each shard that has something to send pushes within this time, after a batch's wait or a backoff.
+const LATELY: Millis = Millis(10_000);
+/// Further requests of a backlog count for the whole time.
+const PILED_UP_MAX: usize = 4096;
+
+/// A series of a request that has [piled up](crate::ledger::state::backlog), and the time of its last sample there.
+pub type Tail = (SeriesIndex, i64);
+
+#[derive(Debug)]
+pub struct Watermark {
+    /// The times of recent requests with their arrival, ascending in both.
+    pushed: VecDeque<(Millis, i64)>,
+    /// The arrival of each recent request of a backlog, by its time.
+    piled_up: BTreeMap<(i64, Tail), Millis>,
+    /// The time of each request that waits for its answer, and so holds up its shard.
+    unanswered: Vec<i64>,
+    /// The earliest of all three.
+    time: i64,
+    /// The end of the last pause of more than [`LATELY`], and `time` before that.
+    resumed: (Millis, i64),
+}
+
+impl Watermark {
+    pub const NONE: Watermark = Watermark {
+        pushed: VecDeque::new(),
+        piled_up: BTreeMap::new(),
+        unanswered: Vec::new(),
+        time: i64::MIN,
+        resumed: (Millis(0), i64::MIN),
+    };
+
+    /// Returns `i64::MIN` before the first request.
+    pub fn time(&self) -> i64 {
+        self.time
+    }
+
+    pub fn on_push(&mut self, time: i64, tail: Option<Tail>, now: Millis) {
+        self.forget(now, |_, _| false);
+        if self.pushed.is_empty() && self.piled_up.is_empty() {
+            self.resumed = (now, self.time);
+        }
+        if let Some(tail) = tail.filter(|_| self.piled_up.len() < PILED_UP_MAX) {
+            self.piled_up.insert((time, tail), now);
+        } else {
+            while self.pushed.back().is_some_and(|(_, later)| *later >= time) {
+                self.pushed.pop_back();
+            }
+            self.pushed.push_back((now, time));
+        }
+        let pushed = self.pushed.front().map(|(_, time)| time);
+        let piled_up = self.piled_up.keys().next().map(|(time, _)| time);
+        let all = self.unanswered.iter().chain(pushed).chain(piled_up);
+        self.time = all.fold(time, |all, one| all.min(*one));
+    }
+
+    /// Forgets the requests that count no more. The time moves with the next push.
+    pub fn forget(&mut self, now: Millis, is_over: impl Fn(i64, Tail) -> bool) {
+        while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
+            self.pushed.pop_front();
+        }
+        while let Some(first) = self.piled_up.first_entry()
+            && (now.since(*first.get()) > LATELY || is_over(first.key().0, first.key().1))
+        {
+            first.remove();
+        }
+    }
+
+    pub fn on_forwarded(&mut self, time: i64) {
+        self.unanswered.push(time);
+    }
+
+    pub fn on_answered(&mut self, time: i64, tail: Option<Tail>, now: Millis) {
+        if let Some(place) = self.unanswered.iter().position(|it| *it == time) {
+            self.unanswered.swap_remove(place);
+        }
+        self.on_push(time, tail, now);
+    }
+
+    pub fn are_all_shards_back(&self, now: Millis) -> bool {
+        now.since(self.resumed.0) >= LATELY
+    }
+
+    /// Returns the time at which all shards have had their turn after a pause, unless the front had passed the
+    /// horizon before it. The first shard may be far ahead.
+    pub fn all_shards_due(&self, required_watermark: i64) -> Option<Millis> {
+        let (resumed, before) = self.resumed;
+        (before <= required_watermark).then(|| resumed.after(LATELY))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_of_a_backlog_beyond_the_bound_count_for_the_whole_time() {
+        let mut front = Watermark::NONE;
+        let push = |front: &mut Watermark, time: i64, now: Millis| {
+            front.on_push(time, Some((SeriesIndex::NONE, time)), now);
+        };
+        (0..2 * PILED_UP_MAX as i64).for_each(|time| push(&mut front, time, Millis(0)));
+        assert_eq!((front.time(), front.piled_up.len()), (0, PILED_UP_MAX));
+        for (now, time) in [(LATELY, PILED_UP_MAX as i64), (Millis(LATELY.0 + 1), 1_000_000)] {
+            front.forget(now, |_, _| true);
+            push(&mut front, 1_000_000, now);
+            assert_eq!(front.time(), time);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The time in which an endpoint refuses requests, so that the log has its begin and its end.
+//!
+//! A storage that refuses every tenth request must not fill the log, so a streak ends only after a pause.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::base::time::Millis;
+
+/// A streak ends with the first taken request so long after its last refusal.
+const QUIET: Millis = Millis(10_000);
+/// The same for a streak that began within this time after the last: one bad sample in each scrape is one streak.
+const QUIET_AFTER_RELAPSE: Millis = Millis(300_000);
+
+/// All accesses are relaxed: a race between two cores costs a log line or a count.
+#[derive(Debug, Default)]
+pub struct ErrorStreak {
+    /// A bit for each status that the log has. 0: there is no streak.
+    statuses: AtomicU64,
+    count: AtomicU64,
+    first: AtomicU64,
+    last: AtomicU64,
+    quiet: AtomicU64,
+}
+
+impl ErrorStreak {
+    /// Returns whether the status is new in this streak.
+    pub fn on_refused(&self, status: u16, now: Millis) -> bool {
+        let bit = 1 << (status % 100 % 32 + if status < 500 { 0 } else { 32 });
+        let last = Millis(self.last.swap(now.0, Ordering::Relaxed));
+        self.count.fetch_add(1, Ordering::Relaxed);
+        let before = self.statuses.fetch_or(bit, Ordering::Relaxed);
+        if before == 0 {
+            let is_relapse = last != Millis(0) && now.since(last) < QUIET_AFTER_RELAPSE;
+            let quiet = if is_relapse { QUIET_AFTER_RELAPSE } else { QUIET };
+            self.quiet.store(quiet.0, Ordering::Relaxed);
+            self.first.store(now.0, Ordering::Relaxed);
+        }
+        before & bit == 0
+    }
+
+    /// Returns the number of refusals and their span, if this ends a streak.
+    #[inline]
+    pub fn on_taken(&self, now: impl FnOnce() -> Millis) -> Option<(u64, Millis)> {
+        let read = |time: &AtomicU64| Millis(time.load(Ordering::Relaxed));
+        let ends = self.statuses.load(Ordering::Relaxed) != 0
+            && now().since(read(&self.last)) >= read(&self.quiet)
+            && self.statuses.swap(0, Ordering::Relaxed) != 0;
+        ends.then(|| {
+            (self.count.swap(0, Ordering::Relaxed), read(&self.last).since(read(&self.first)))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_status_is_news_once_and_a_streak_ends_only_after_a_pause() {
+        let streak = ErrorStreak::default();
+        let news = [(400, 1), (401, 2), (400, 3), (500, 4), (429, 5), (503, 6), (503, 9)];
+        let news = news.map(|(status, at)| streak.on_refused(status, Millis(at * 1000)));
+        assert_eq!(news, [true, true, false, true, true, true, false]);
+        let ends = [10, 19, 20].map(|at| streak.on_taken(|| Millis(at * 1000)));
+        assert_eq!(ends, [None, Some((7, Millis(8_000))), None]);
+        assert!(streak.on_refused(400, Millis(21_000)));
+        let ends = [31, 320, 321].map(|at| streak.on_taken(|| Millis(at * 1000)).is_some());
+        assert_eq!(ends, [false, false, true], "a relapse is awaited for longer");
+    }
+}
