@@ -1,5 +1,4 @@
-//! State of the cluster that its thread publishes for all others, and the requests of operators to
-//! it.
+//! Cluster state that the gossip thread publishes, and the operator requests that it receives.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,9 +18,9 @@ pub struct ClusterHandle {
     addresses: ArcSwap<Vec<NodeAddresses>>,
     /// Groups that operators want other nodes to lead.
     lead_transfers: ArrayQueue<GroupName>,
-    /// Pieces of this node's status for the others. At the bound they are dropped: they come again.
+    /// Chunks of this node's status for the other nodes. Dropped when full, since they are resent.
     pub own_reports: ArrayQueue<Vec<u8>>,
-    /// Pieces of the other nodes' status, by the address of their datagrams.
+    /// Chunks of the other nodes' status, each with the node's gossip address.
     pub peer_reports: ArrayQueue<(SocketAddr, Vec<u8>)>,
 }
 
@@ -40,13 +39,14 @@ impl Default for ClusterHandle {
 }
 
 impl ClusterHandle {
-    /// True once this node knows how all groups stand, and grants leases if a majority has to.
+    /// Returns whether this node knows the state of all groups and, with majority leases, grants
+    /// them.
     pub fn is_settled(&self) -> bool {
-        // Relaxed: a lone flag that guards no other data.
+        // Relaxed: the flag guards no other data.
         self.settled.load(Ordering::Relaxed)
     }
 
-    /// Living nodes but this one, by the address of their datagrams.
+    /// Returns the gossip addresses of the other live nodes.
     pub fn other_nodes(&self) -> Arc<Vec<SocketAddr>> {
         self.other_nodes.load_full()
     }
@@ -56,23 +56,23 @@ impl ClusterHandle {
         self.addresses.load_full()
     }
 
-    /// Called by the cluster's thread only.
+    /// Called by the cluster thread only.
     pub fn set_addresses(&self, addresses: Vec<NodeAddresses>) {
         self.addresses.store(Arc::new(addresses));
     }
 
-    /// Asks the cluster's thread to let another node lead this group. False: too many requests are
-    /// waiting.
+    /// Asks the cluster thread to move a group to another leader. Returns false if the queue is
+    /// full.
     pub fn request_lead_transfer(&self, group: GroupName) -> bool {
         self.lead_transfers.push(group).is_ok()
     }
 
-    /// Takes the next group that another node is to lead. Called by the cluster's thread.
+    /// Takes the next group that another node is to lead. Called by the cluster thread.
     pub fn next_lead_transfer(&self) -> Option<GroupName> {
         self.lead_transfers.pop()
     }
 
-    /// Called by the cluster's thread only.
+    /// Called by the cluster thread only.
     pub fn publish(&self, settled: bool, others: impl Iterator<Item = SocketAddr>) {
         self.settled.store(settled, Ordering::Relaxed);
         let known = self.other_nodes.load();

@@ -1,13 +1,14 @@
-//! Nodes of a release for which `extra_label` and a path behind a prefix make no tenant.
+//! Detects nodes of older releases, which do not derive tenants from `extra_label` or a prefixed
+//! path.
 //!
-//! Two nodes that name a sender's tenant differently put its requests into two groups. If these
-//! promote different replicas, a request that each replica sends to the group in which it is the
-//! standby is never stored: behind a balancer a quarter of all samples. So every node keeps the
-//! earlier names while such a node lives.
+//! Two nodes that name a sender's tenant differently put its requests into two groups. If those
+//! groups promote different replicas, a request that each replica sends to the group where it is
+//! the standby is never stored: a quarter of all samples behind a load balancer. So every node uses
+//! the old tenant names while an older node is alive.
 //!
-//! An earlier node can't say what it is. Later ones announce themselves once a second, and right
-//! before each status request and reply. A node that starts therefore knows its peers when it has
-//! settled, before it forwards anything.
+//! An older node cannot report its release. Newer nodes announce themselves once a second, and
+//! right before each status request and reply. A starting node therefore knows its peers' releases
+//! by the time it has settled, before it forwards anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,7 +24,7 @@ pub struct EarlierNodes(BTreeMap<SocketAddr, KnownNode>);
 #[derive(Clone, Copy, Debug)]
 struct KnownNode {
     node: Node,
-    /// Time from which it counts as earlier. `None`: it has announced itself.
+    /// When the node starts to count as an older release; `None` once it has announced itself.
     earlier_from: Option<Millis>,
     noted: Millis,
 }
@@ -33,7 +34,8 @@ impl EarlierNodes {
         self.0.insert(node.address, KnownNode { node, earlier_from: None, noted: now });
     }
 
-    /// A status request or reply has come, before which a later node would have announced itself.
+    /// Records a status request or reply. A newer node would have announced itself before sending
+    /// it.
     pub fn on_status_message(&mut self, node: Node, now: Millis) {
         self.note(node, now, now);
     }

@@ -1,8 +1,8 @@
-//! Requests to etcd v3 through its JSON gateway, and their answers.
+//! Requests to etcd v3's JSON gateway, and their responses.
 //!
-//! The gateway writes keys and values in base64, 64-bit integers as strings, and leaves out zeros.
-//! Holders are read from a range over all keys of a cluster, never from the answer to a
-//! transaction: that answer may be lost, and a range tells the truth whenever it is asked.
+//! The gateway encodes keys and values in base64 and 64-bit integers as strings, and omits zeros.
+//! Key holders are always read with a range over all of the cluster's keys, never from a
+//! transaction's response: that response may be lost, whereas a range can be repeated at any time.
 
 use std::fmt;
 
@@ -15,21 +15,21 @@ use crate::cluster::group_status::GroupKey;
 
 pub const GRANT_PATH: &str = "/v3/lease/grant";
 pub const RENEW_PATH: &str = "/v3/lease/keepalive";
-/// Gives a lease back, and with it all of its keys.
+/// Revokes a lease, which deletes all of its keys.
 pub const REVOKE_PATH: &str = "/v3/lease/revoke";
 pub const RANGE_PATH: &str = "/v3/kv/range";
 pub const TRANSACTION_PATH: &str = "/v3/kv/txn";
 /// Turns a user and a password into a token.
 pub const LOGIN_PATH: &str = "/v3/auth/authenticate";
 
-/// Longest part of an error's text that is shown.
+/// Error messages from etcd are truncated to this length.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// Number of a lease, chosen by etcd. Never zero.
+/// A lease id, chosen by etcd. Never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseId(pub i64);
 
-/// Counts the changes in etcd. A key that is deleted and taken anew has another creation revision.
+/// An etcd revision. A key that is deleted and recreated gets a new creation revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revision(pub i64);
 
@@ -37,30 +37,30 @@ pub struct Revision(pub i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EtcdMember {
     pub member: u64,
-    /// Raft term of the newest entry that it had applied.
+    /// Raft term of the newest entry that the member had applied.
     pub term: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrantedLease {
     pub lease: LeaseId,
-    /// At least the span that was asked for.
+    /// At least the requested TTL.
     pub ttl_seconds: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RenewedLease {
     pub origin: EtcdMember,
-    /// Span from now on; zero if the lease is gone.
+    /// The remaining TTL; zero if the lease has expired.
     pub ttl_seconds: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldKey {
     pub key: GroupKey,
-    /// The text by which the holder calls itself.
+    /// The holder's identity, stored as the key's value.
     pub holder: Vec<u8>,
-    /// The key ends with this lease.
+    /// The key is deleted when this lease ends.
     pub lease: LeaseId,
     pub created: Revision,
 }
@@ -80,7 +80,7 @@ pub struct KeyPage {
     pub next: Option<PageCursor>,
 }
 
-/// The last name of a page, and the revision at which the next one is read.
+/// The last key of a page, and the revision at which to read the next page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageCursor {
     after: Vec<u8>,
@@ -89,15 +89,15 @@ pub struct PageCursor {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EtcdAnswerError {
-    /// The answer does not come from etcd's gateway.
+    /// The response is not in the format of etcd's gateway.
     Malformed(&'static str),
-    /// The token is missing or not valid any more: a new login helps.
+    /// The token is missing or has expired; log in again.
     LoginNeeded,
-    /// A login was tried, and etcd asks for none.
+    /// A login was attempted, but etcd's authentication is disabled.
     LoginOff,
-    /// The gateway refuses a client certificate with a common name while logins are on.
+    /// The gateway rejects client certificates with a common name while authentication is enabled.
     NamedCertificate,
-    /// The named lease is gone.
+    /// The lease has expired or was revoked.
     LeaseGone,
     /// etcd's status and message.
     Refused(u16, String),
@@ -132,14 +132,14 @@ impl KeyNames {
         KeyNames { prefix: format!("highlander/{cluster}/") }
     }
 
-    /// Asks for the first page of held keys, or for the one at a cursor.
+    /// Builds the request for the first page of held keys, or for the page at a cursor.
     pub fn range_request(&self, from: Option<&PageCursor>) -> Vec<u8> {
-        // The first name after all with the prefix: its last character, a slash, is counted up.
+        // The range ends at the prefix with its final slash incremented to `0`.
         let end = [&self.prefix.as_bytes()[..self.prefix.len() - 1], b"0"].concat();
         let limit = LEASE_ENTRIES_PER_PAGE.to_string();
         let (key, revision) = match from {
             None => (self.prefix.as_bytes().to_vec(), 0),
-            // The next possible name.
+            // The smallest key after the cursor.
             Some(cursor) => ([&cursor.after[..], b"\0"].concat(), cursor.revision.0),
         };
         let revision = revision.to_string();
@@ -149,7 +149,7 @@ impl KeyNames {
         )
     }
 
-    /// Asks to give each free key of `keys` to `holder` for as long as `lease` lives.
+    /// Builds a transaction that gives each free key in `keys` to `holder`, attached to `lease`.
     pub fn take_request(&self, keys: &[GroupKey], holder: &[u8], lease: LeaseId) -> Vec<u8> {
         let taken = |key: &GroupKey| {
             let name = to_base64(self.name(*key));
@@ -161,8 +161,8 @@ impl KeyNames {
         transaction(keys.iter().map(taken).collect())
     }
 
-    /// Asks to delete each key that still has its creation revision, so a late request does no
-    /// harm.
+    /// Builds a transaction that deletes each key only if its creation revision is unchanged, so
+    /// that a delayed request is harmless.
     pub fn delete_request(&self, keys: &[(GroupKey, Revision)]) -> Vec<u8> {
         let given = |(key, created): &(GroupKey, Revision)| {
             let name = to_base64(self.name(*key));
@@ -178,8 +178,8 @@ impl KeyNames {
         format!("{}{:016x}", self.prefix, key.0)
     }
 
-    /// The key of a name. `None` for foreign names, such as those of the cluster `a/b`, which begin
-    /// like the ones of `a`.
+    /// Parses an etcd key. Returns `None` for other clusters' keys: those of `a/b` share the prefix
+    /// of `a`.
     fn key(&self, name: &[u8]) -> Option<GroupKey> {
         let digits = name.strip_prefix(self.prefix.as_bytes())?;
         let key = GroupKey(u64::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?);
@@ -191,7 +191,7 @@ pub fn grant_request(ttl_seconds: u64) -> Vec<u8> {
     to_bytes(&json!({"TTL": ttl_seconds.to_string()}))
 }
 
-/// Asks to keep a lease alive, or to revoke it.
+/// Builds the body of a keep-alive or revoke request.
 pub fn lease_request(lease: LeaseId) -> Vec<u8> {
     to_bytes(&json!({"ID": lease.0.to_string()}))
 }
@@ -200,7 +200,7 @@ pub fn login_request(user: &str, password: &str) -> Vec<u8> {
     to_bytes(&json!({"name": user, "password": password}))
 }
 
-/// Every step decides for itself: one that fails does not undo the others.
+/// Wraps independent steps in one transaction: a step that fails does not undo the others.
 fn transaction(steps: Vec<Value>) -> Vec<u8> {
     to_bytes(&json!({ "success": steps }))
 }
@@ -213,19 +213,19 @@ fn to_bytes(request: &Value) -> Vec<u8> {
     request.to_string().into_bytes()
 }
 
-/// A good answer as plain JSON.
+/// The JSON body of a successful response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EtcdAnswer(Value);
 
 impl EtcdAnswer {
-    /// Reads an answer. The caller bounds the body.
+    /// Parses a response. The caller limits the size of the body.
     pub fn read(status: u16, body: &[u8]) -> Result<EtcdAnswer, EtcdAnswerError> {
         let value = serde_json::from_slice::<Value>(body);
         let fault = value.as_ref().ok().and_then(|value| value.get("error"));
         if status != 200 || fault.is_some() {
-            // Refusals before the gateway are plain text.
+            // Errors raised in front of the gateway are plain text.
             let value = value.unwrap_or_else(|_| plain_text(body));
-            // Errors of a stream lie one level deeper than others.
+            // Streaming calls nest their error one level deeper.
             let inner = value.get("error").filter(|inner| inner.is_object()).unwrap_or(&value);
             return Err(read_error(status, inner));
         }
@@ -299,7 +299,7 @@ impl EtcdAnswer {
     }
 }
 
-/// A page of a proxy says nothing that a line could hold.
+/// Wraps a plain-text error body as JSON. Ignores HTML, such as a proxy's error page.
 fn plain_text(body: &[u8]) -> Value {
     let text = String::from_utf8_lossy(body);
     let text = text.trim();
@@ -310,7 +310,8 @@ fn read_error(status: u16, fault: &Value) -> EtcdAnswerError {
     let code = fault.get("code").or_else(|| fault.get("grpc_code")).and_then(Value::as_i64);
     let text = fault.get("message").or_else(|| fault.get("error")).and_then(Value::as_str);
     let text = text.unwrap_or("without a reason");
-    // The codes are gRPC's. Two faults of a token have the code of a bad argument.
+    // The codes are gRPC's. Two token errors use the code for an invalid argument, so match their
+    // text.
     let says = |words: &str| text.contains(words);
     if status == 401 || code == Some(16) || says("user name is empty") || says("auth store is old")
     {
@@ -333,12 +334,12 @@ fn read_origin(value: &Value) -> Result<EtcdMember, EtcdAnswerError> {
     let header = value.get("header").ok_or(EtcdAnswerError::Malformed("no header"))?;
     let origin =
         EtcdMember { member: read_int(header, "member_id")?, term: read_int(header, "raft_term")? };
-    // Two answers without a member would seem to come from the same one.
+    // Two responses without a member id would seem to come from the same member.
     let named = origin.member != 0 && origin.term != 0;
     named.then_some(origin).ok_or(EtcdAnswerError::Malformed("it does not say who answers"))
 }
 
-/// An absent span is zero, and a negative one counts as zero.
+/// Reads the TTL. A missing or negative TTL counts as zero.
 fn read_ttl(value: &Value) -> Result<u64, EtcdAnswerError> {
     Ok(u64::try_from(read_int::<i64>(value, "TTL")?).unwrap_or(0))
 }

@@ -1,16 +1,16 @@
-//! Keys that a node holds in etcd, and until when: decisions only, the time comes in as a value.
+//! Decides which keys this node holds in etcd, and until when. Pure: the caller passes in the time.
 //!
-//! One lease carries all keys of a node, and one range over all keys of the cluster tells their
-//! holders. So nothing depends on the answer to a single transaction: a lost or late one shows in
-//! the next range.
+//! One lease carries all of a node's keys, and one range over the cluster's keys shows their
+//! holders. Nothing depends on a transaction's response: if it is lost or late, the next range
+//! shows the result.
 //!
-//! An answer to a renewal alone proves nothing. A member of etcd that was stopped, and does not know
-//! yet that another one leads, may keep a lease alive that has ended, if it is older than November
-//! 2023 (etcd's issue 15247). Until 3.4.38, 3.5.23 and 3.6.5 a renewal could also succeed although the
-//! lease was being revoked. So it counts only when the ranges before and after it come from the same
-//! member in the same term, and for keys that the second range still shows: a range needs a majority,
-//! and between two of one term no other member has led. Until 3.4.31 and 3.5.13 such a member could
-//! also end a lease that another keeps alive; only a newer etcd helps against that.
+//! A successful renewal alone proves nothing. In etcd releases before November 2023, a member that
+//! was paused and has not noticed a new leader may renew an expired lease (etcd's issue 15247).
+//! Until 3.4.38, 3.5.23 and 3.6.5, a renewal could also succeed while the lease was being revoked.
+//! So a renewal counts only if the ranges before and after it come from the same member in the same
+//! term, and only for keys that the second range still shows. A range needs a quorum, so no other
+//! member has led between two ranges of one term. Until 3.4.31 and 3.5.13, such a stale member
+//! could also revoke a lease that another member keeps alive; only upgrading etcd fixes that.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -41,37 +41,35 @@ pub enum LeaseStep {
     Wait(Millis),
 }
 
-/// News for the owner of the lease.
+/// An event for the owner of the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseEvent {
     /// This node holds the key, and no other node does before `until`. Each renewal repeats the
     /// event. After `until` the owner must stop acting until the event comes again.
     Granted {
         key: GroupKey,
-        /// End of the promise by the clock that [`EtcdLease`] is given; the moment itself does not
-        /// count any more.
+        /// Exclusive end of the grant, on the clock that [`EtcdLease`] is given.
         until: Millis,
     },
     /// Another node holds a wanted key. Sent once for each holder; this node tries again.
     HeldByOther {
         key: GroupKey,
-        /// The name that the holder gives itself.
+        /// The holder's identity.
         holder: String,
     },
-    /// This node has lost the key, whatever was said before, and tries again.
+    /// This node has lost the key, even if an earlier grant has not expired. It will retry.
     Lost {
         key: GroupKey,
     },
-    /// One node may not hold so many keys: this node does not try for the key.
+    /// This node already wants the maximum number of keys, and will not try to take this one.
     Refused {
         key: GroupKey,
     },
-    /// The key was released, see [`EtcdLease::on_released`]. Earlier events about it do not count
-    /// any more.
+    /// The key was released, see [`EtcdLease::on_released`]. Earlier events about it are void.
     Released {
         key: GroupKey,
     },
-    /// No etcd does what it is asked, for this reason. Nothing is renewed until
+    /// Every etcd endpoint failed, with this error. Nothing is renewed until
     /// [`LeaseEvent::ReachableAgain`].
     Unreachable(String),
     ReachableAgain,
@@ -79,27 +77,25 @@ pub enum LeaseEvent {
 
 #[derive(Debug)]
 pub struct EtcdLease {
-    /// The name that this node gives itself as a holder.
+    /// This node's identity, stored in the keys that it holds.
     identity: Vec<u8>,
     lease: Option<LiveLease>,
     /// Wanted keys with their holders as of the last range.
     wanted: BTreeMap<GroupKey, KeyState>,
-    /// Keys of this node that are to be deleted. Until a range shows that a key is gone, its
-    /// deletion may be under way. This node must not take the key again before: it would be deleted
-    /// unnoticed.
+    /// This node's keys that are to be deleted. The deletion may be in flight until a range shows
+    /// the key gone. Retaking the key before then would let it be deleted unnoticed.
     ending: BTreeMap<GroupKey, Revision>,
     /// Time and answer of a renewal that no range has confirmed yet.
     renewal: Option<(Millis, RenewedLease)>,
     /// The member that answered the last range.
     origin: Option<EtcdMember>,
     read_due: bool,
-    /// After a failure the keys are read before a renewal: a lease whose keys nobody can read must
-    /// not live on.
+    /// After a failure, read the keys before renewing: a lease whose keys are unreadable must
+    /// expire.
     read_first: bool,
     to_take: Vec<GroupKey>,
     to_delete: Vec<(GroupKey, Revision)>,
-    /// The free and ending keys of the last range have been tried: not again before the next
-    /// renewal.
+    /// A transaction was already tried for the last range; do not retry before the next renewal.
     was_tried: bool,
     rest_until: Millis,
     reachable: bool,
@@ -118,7 +114,7 @@ struct LiveLease {
 enum KeyState {
     Open,
     Theirs(Vec<u8>),
-    /// Creation revision of the key, and the end that the owner was told.
+    /// The key's creation revision, and the expiry last announced to the owner.
     Ours(Revision, Millis),
 }
 
@@ -160,8 +156,8 @@ impl EtcdLease {
         }
     }
 
-    /// Releases keys. The owner must have stopped acting for them: other nodes may take them from
-    /// now on.
+    /// Releases keys. The owner must have stopped using them, because other nodes may now take
+    /// them.
     pub fn on_released(&mut self, keys: &[GroupKey]) {
         for key in keys {
             if let Some(KeyState::Ours(revision, _)) = self.wanted.remove(key) {
@@ -207,7 +203,7 @@ impl EtcdLease {
         self.events.pop_front()
     }
 
-    /// The lease that lives, or may live.
+    /// Returns the current lease, which may have expired unnoticed.
     pub fn lease(&self) -> Option<LeaseId> {
         self.lease.map(|lease| lease.id)
     }
@@ -242,17 +238,17 @@ impl EtcdLease {
                 self.events.push_back(LeaseEvent::Lost { key: *key });
             }
         }
-        // An etcd whose leases end at once must not be asked without a pause.
+        // Back off, in case etcd keeps expiring leases immediately.
         self.rest_until = now.after(LEASE_RETRY);
     }
 
-    /// A transaction was answered. The next range tells its result.
+    /// Records that a transaction was answered. The next range shows its result.
     pub fn on_tried(&mut self) {
         self.was_tried = true;
         self.read_due = true;
     }
 
-    /// Takes over the result of a range.
+    /// Applies the result of a range request.
     pub fn on_held_keys(&mut self, now: Millis, range: HeldKeys) {
         (self.read_due, self.read_first) = (false, false);
         let Some(id) = self.lease() else { return };
@@ -289,7 +285,7 @@ impl EtcdLease {
         }
     }
 
-    /// No etcd did the request.
+    /// Records that a request failed on every etcd endpoint.
     pub fn on_failure(&mut self, now: Millis, reason: String) {
         if self.reachable {
             self.reachable = false;
@@ -330,7 +326,7 @@ impl EtcdLease {
         }
     }
 
-    /// Takes over the state of a key, and reports what is new.
+    /// Stores a key's new state, and emits events for what changed.
     fn update_key(&mut self, now: Millis, key: GroupKey, mut state: KeyState) {
         let Some(before) = self.wanted.get(&key) else { return };
         let until = self.lease.map_or(Millis(0), |lease| lease.until);
@@ -342,7 +338,7 @@ impl EtcdLease {
                 *announced_until_now = *announced_until;
                 false
             }
-            // The key was created anew: in between, another node may have had it.
+            // The key is gone or was recreated, so another node may have held it in between.
             (before, _) => matches!(before, KeyState::Ours(..)),
         };
         if lost {
@@ -367,7 +363,7 @@ impl EtcdLease {
     }
 }
 
-/// End of a promise that was asked for at `sent`.
+/// Returns how long a lease requested at `sent` can be relied on, allowing for clock drift.
 fn promised_until(sent: Millis, ttl_seconds: u64) -> Millis {
     let ttl = Millis(1_000).times(ttl_seconds).min(LEASE_PROMISE_MAX);
     sent.after(Millis(ttl.0 * (100 - LEASE_DRIFT_PERCENT) / 100))

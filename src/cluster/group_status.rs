@@ -1,6 +1,6 @@
-//! Status of a group as nodes tell it to each other: its leader, its promoted source, its low mark.
+//! The status of a group that nodes exchange: its leader, promoted source and low mark.
 //!
-//! A node that takes the lead goes on from the last status that it heard.
+//! A new leader resumes from the last status that it received.
 
 use std::net::SocketAddr;
 
@@ -15,20 +15,20 @@ use crate::election::source::{GroupName, Payload, SourceName, Weight};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// Terms that belong to one leader: the one in which it took the group, and one for each later
-/// generation of its node.
+/// Terms reserved per leader: the term of its claim, plus one for each later generation of its
+/// node.
 const TERMS_PER_LEADER: u64 = 256;
 
 impl Term {
-    /// The term of the node that takes the group from this leader. It is later than every term in
-    /// which that leader may go on, cut off, without hearing of it.
+    /// Returns the term for a node that takes over from this leader. It is higher than any term
+    /// that this leader can reach on its own while partitioned.
     pub fn next(self) -> Term {
         Term((self.0 / TERMS_PER_LEADER + 1) * TERMS_PER_LEADER)
     }
 
-    /// The term in which the same leader goes on as its next generation. Another node may have
-    /// claimed the group meanwhile, so this stays below [`Term::next`]; the last of a leader's
-    /// terms is used again.
+    /// Returns the term in which the same leader continues in its next generation. Another node may
+    /// have claimed the group meanwhile, so the result stays below [`Term::next`], saturating if
+    /// necessary.
     pub fn renewed(self) -> Term {
         Term((self.0 + 1).min(self.0 / TERMS_PER_LEADER * TERMS_PER_LEADER + TERMS_PER_LEADER - 1))
     }
@@ -44,25 +44,25 @@ impl GroupKey {
         GroupKey(hash(&[&length[..], &group.tenant, &group.group].concat()))
     }
 
-    /// Rank of a node for this group by rendezvous hashing: the highest score leads if nobody does.
-    /// All nodes compute the same order, and each node is first for about as many groups.
+    /// Ranks a node for this group by rendezvous hashing: the highest score takes a leaderless
+    /// group. All nodes compute the same order, and groups spread evenly over the nodes.
     pub fn score(self, node: SocketAddr) -> u64 {
         hash(format!("{:016x} {node}", self.0).as_bytes())
     }
 }
 
-/// The lower half is enough: our own side chooses the names, and a collision only gives two groups
-/// one leader.
+/// 64 bits are enough: the names are not hostile, and a collision only makes two groups share a
+/// leader.
 fn hash(bytes: &[u8]) -> u64 {
     XxHash3_128::oneshot(bytes) as u64
 }
 
-/// A source of a group, as far as another node can go on from it.
+/// The state of a source that another node needs in order to take over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceStatus {
-    /// A name, because source numbers are local to a node.
+    /// A name, because source ids are local to a node.
     pub name: SourceName,
-    /// That of a promoted source is its weight at the promotion.
+    /// For a promoted source, its weight at the time of promotion.
     pub weight: Weight,
     /// Last known address, for the log.
     pub address: SocketAddr,
@@ -76,7 +76,7 @@ pub struct GroupStatus {
     pub group: GroupName,
     pub term: Term,
     pub leader: Node,
-    /// Address where the leader takes requests.
+    /// Address on which the leader accepts requests.
     pub listen: SocketAddr,
     /// Epoch of the group's view at its leader.
     pub epoch: Epoch,
@@ -93,7 +93,7 @@ pub struct SeatStatus {
     pub epoch: Epoch,
     /// Everything older has been delivered.
     pub low_mark: Option<UnixMillis>,
-    /// The promoted source, and then those that have their place there too.
+    /// The promoted source first, then the seat's other sources.
     pub sources: Vec<SourceStatus>,
 }
 
@@ -102,8 +102,8 @@ impl GroupStatus {
         GroupKey::of(&self.group)
     }
 
-    /// True if this status counts and `other` does not. The later term wins; of two nodes that
-    /// claimed one term without knowing of each other, all nodes choose the same one.
+    /// Returns whether this status wins over `other`. The later term wins. If two nodes claimed the
+    /// same term independently, every node breaks the tie the same way.
     pub fn overrules(&self, other: &GroupStatus) -> bool {
         let key = self.key();
         let rank = |it: &GroupStatus| (it.term, key.score(it.leader.address), it.leader);
@@ -116,11 +116,11 @@ impl GroupStatus {
     }
 }
 
-/// The leader of a group, as this node has to act on it.
+/// A group's leader, from this node's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupLeader {
     ThisNode,
-    /// Holds the address where that node takes requests.
+    /// Another node, which accepts requests at this address.
     OtherNode(SocketAddr),
     /// No leader is known.
     Nobody,

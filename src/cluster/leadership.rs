@@ -1,10 +1,9 @@
-//! Leaders of all groups: the incumbent for as long as it lives, else the first living node in the
-//! group's order.
+//! Chooses each group's leader: the incumbent while it is alive, else the best-ranked live node.
 //!
-//! A leader claims a group with a term higher than any it has heard of, and tells everybody. Of two
-//! claims all nodes count the same one, see [`GroupStatus::overrules`], so two sides of a partition
-//! agree as soon as they hear of each other. Leases keep them from leading both meanwhile: where
-//! they are required, no node claims or leads a group without one.
+//! A leader claims a group with a term higher than any it has seen, and broadcasts the claim. All
+//! nodes pick the same winner of two claims, see [`GroupStatus::overrules`], so the sides of a
+//! partition agree as soon as they reconnect. Leases keep both sides from leading meanwhile: where
+//! leases are required, no node claims or leads a group without one.
 
 mod leases;
 
@@ -28,10 +27,10 @@ use crate::election::source::GroupName;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedGroup<'a> {
     pub group: &'a GroupName,
-    /// End of the lead, unless the lease is renewed before.
+    /// When the leadership ends, unless the lease is renewed first.
     pub until: Millis,
-    /// Until then the node surely hears the others. Later it may be cut off from them, and from
-    /// requests that they relay.
+    /// Until this time the node is surely not partitioned. Later it may be missing relayed
+    /// requests.
     pub lead_certain_until: Millis,
 }
 
@@ -45,8 +44,8 @@ pub enum LeaseRequirement {
 /// Consequences of an input, for [`crate::cluster::member`] to carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeadershipEffect {
-    /// The group has another leader or none, or this node has taken the lead and goes on from this
-    /// status. A new group has no status.
+    /// The group's leader has changed. If it is this node, it resumes from this status; a new group
+    /// has none.
     LeaderChanged(GroupName, GroupLeader, Option<GroupStatus>),
     /// Sends to one node.
     Send(SocketAddr, ClusterMessage),
@@ -66,7 +65,7 @@ pub struct Leadership {
     is_settled: bool,
     is_leaving: bool,
     next_forget: Millis,
-    /// The last group for which [`Leadership::next_vacant`] had another node asked.
+    /// The group that [`Leadership::next_vacant`] returned last.
     last_vacant: GroupKey,
     effects: Vec<LeadershipEffect>,
 }
@@ -75,7 +74,7 @@ pub struct Leadership {
 const FORGET_EVERY: Millis = Millis(1000);
 
 impl Leadership {
-    /// Requests reach this node at `listen`.
+    /// `listen` is the address on which this node accepts requests.
     pub fn new(me: Node, listen: SocketAddr, lease_requirement: LeaseRequirement) -> Leadership {
         Leadership {
             me,
@@ -91,7 +90,7 @@ impl Leadership {
         }
     }
 
-    /// The living nodes have changed, or this node goes on in a new generation.
+    /// Updates the live nodes, and this node's own generation.
     pub fn on_members(&mut self, me: Node, others: BTreeSet<Node>, now: Millis) {
         let new: Vec<Node> = others.difference(&self.others).copied().collect();
         self.others = others;
@@ -110,10 +109,12 @@ impl Leadership {
         self.decide_all(now);
     }
 
-    /// Allows this node to lead: all others have told how the groups stand, or can't be asked.
+    /// Allows this node to lead, now that all peers have sent their group statuses or are
+    /// unreachable.
     pub fn settle(&mut self, now: Millis) {
         self.is_settled = true;
-        // Wait before claiming: a peer that has not heard of this node yet may claim the same group.
+        // Wait before claiming: a peer that has not heard of this node yet may claim the same
+        // group.
         for group in self.groups.values_mut().filter(|it| it.status.is_some()) {
             group.yields_until = group.yields_until.max(now.after(ASK_EVERY.times(2)));
         }
@@ -121,8 +122,8 @@ impl Leadership {
         if self.lease_requirement == LeaseRequirement::Required {
             return;
         }
-        // Later candidates may be about to time out and claim. Within the wait they either hear this, or their
-        // claim arrives.
+        // Lower-ranked candidates may be about to time out and claim. During the wait, either they
+        // receive this message or their claim arrives here.
         let later = self.vacant_groups().flat_map(|key| self.candidates_after(key, self.me));
         for node in later.collect::<BTreeSet<Node>>() {
             let settled = ClusterMessage::Settled(self.me);
@@ -130,7 +131,8 @@ impl Leadership {
         }
     }
 
-    /// Another node may lead from now on. This one waits anew for the groups in which it comes later.
+    /// Handles a node that has just settled: restarts the claim timeout wherever that node ranks
+    /// higher.
     pub fn on_settled(&mut self, from: Node, now: Millis) {
         let is_later = |key: &GroupKey| self.candidates_after(*key, from).any(|it| it == self.me);
         for key in self.vacant_groups().filter(is_later).collect::<Vec<GroupKey>>() {
@@ -146,7 +148,7 @@ impl Leadership {
         self.candidates(key).into_iter().skip_while(move |it| *it != node).skip(1)
     }
 
-    /// Stops all leading: other nodes may have taken over unheard.
+    /// Stops leading all groups, because other nodes may have taken over unnoticed.
     pub fn unsettle(&mut self, now: Millis) {
         self.is_settled = false;
         self.decide_all(now);
@@ -156,8 +158,8 @@ impl Leadership {
         self.is_settled
     }
 
-    /// This node, or one that wants this node to lead, has sources of the group now. The known
-    /// leader is reported again. False: there is no room for one more group now.
+    /// Marks a group as in use, by local sources or at another node's request, and reports its
+    /// known leader again. Returns false if the limit on groups is reached.
     pub fn on_group_added(&mut self, name: &GroupName, now: Millis) -> bool {
         let key = GroupKey::of(name);
         if !self.groups.contains_key(&key) && self.groups.len() >= GROUP_STATUSES_MAX {
@@ -204,7 +206,7 @@ impl Leadership {
             }
             Some(_) | None => {
                 group.heard_at = now;
-                // The new leader may be of a release that tells none.
+                // The new leader may run an older release that announces no progress or seats.
                 group.progress = None;
                 group.seats.clear();
                 group.status = Some(status);
@@ -220,21 +222,21 @@ impl Leadership {
             return;
         };
         group.heard_at = now;
-        // A seat that is closed is told no more, and marks go on.
-        group.seats.retain(|_, (_, told)| told.after(SEAT_UNANNOUNCED_MAX) >= now);
+        // Expire closed seats: they are no longer announced, although low marks keep arriving.
+        group.seats.retain(|_, (_, announced)| announced.after(SEAT_UNANNOUNCED_MAX) >= now);
         if let Some(status) = &mut group.status {
             status.low_mark = status.low_mark.max(Some(low));
         }
     }
 
-    /// `None`: this node leads the group, and knows no progress.
+    /// Stores the progress that a group's leader reports. Only this node itself passes `None`.
     pub fn on_progress(&mut self, from: Node, key: GroupKey, progress: Option<GroupProgress>) {
         if let Some(group) = self.groups.get_mut(&key).filter(|group| group.is_led_by(from)) {
             group.progress = progress;
         }
     }
 
-    /// The last progress of a group that its leader has told, whoever leads now.
+    /// Returns the last progress announced for a group, even if its leader has changed since.
     pub fn progress(&self, name: &GroupName) -> Option<GroupProgress> {
         self.groups.get(&GroupKey::of(name))?.progress
     }
@@ -249,8 +251,8 @@ impl Leadership {
         }
     }
 
-    /// The seats of a group that this node leads. A seat whose low mark is not known yet keeps the one that
-    /// the last leader has told.
+    /// Sets the seats of a group that this node leads. A seat whose low mark is not known yet keeps
+    /// the one that the previous leader announced.
     pub fn set_seats(&mut self, name: &GroupName, seats: Vec<SeatStatus>, now: Millis) {
         let me = self.me;
         let group = self.groups.get_mut(&GroupKey::of(name));
@@ -272,7 +274,7 @@ impl Leadership {
         led.flat_map(|(key, group)| group.seats.values().map(|(seat, _)| (*key, seat)))
     }
 
-    /// The seats of a group that its leader has told last, whoever leads now.
+    /// Returns the seats last announced for a group, even if its leader has changed since.
     pub fn seats(&self, name: &GroupName) -> Vec<SeatStatus> {
         let group = self.groups.get(&GroupKey::of(name));
         group.map_or(Vec::new(), |it| it.seats.values().map(|(seat, _)| seat.clone()).collect())
@@ -285,7 +287,7 @@ impl Leadership {
         led.filter_map(|(key, group)| Some((*key, group.progress?)))
     }
 
-    /// The leader of a group goes, and wants this node to take over.
+    /// Handles a leader's offer for this node to take over its group.
     pub fn on_lead_offer(&mut self, status: GroupStatus, now: Millis) {
         let (key, of) = (status.key(), (status.term, status.leader));
         self.on_status(status, now);
@@ -310,7 +312,7 @@ impl Leadership {
         let Some(group) = self.groups.get_mut(&GroupKey::of(name)) else { return };
         let Some(status) = group.status.as_mut().filter(|it| it.leader == me) else { return };
         status.low_mark = low.max(status.low_mark);
-        // A lower epoch changes nothing: the source that the last leader promoted may still come.
+        // Ignore a lower epoch: the source that the previous leader promoted may still arrive.
         if epoch > status.epoch || status.promoted != promoted && epoch == status.epoch {
             status.epoch = epoch;
             status.promoted = promoted;
@@ -332,7 +334,7 @@ impl Leadership {
         self.decide_all(now);
     }
 
-    /// Offers a group of this node to another one. If that has not taken it by `until`, this node leads it again.
+    /// Offers a group to another node. If it has not taken over by `until`, this node leads again.
     pub fn transfer_lead(&mut self, name: &GroupName, to: Node, until: Millis, now: Millis) {
         let (key, me) = (GroupKey::of(name), self.me);
         if let Some(group) = self.groups.get_mut(&key).filter(|group| group.is_led_by(me)) {
@@ -364,7 +366,7 @@ impl Leadership {
                 stays
             });
         }
-        // Other groups change with a message only, not with the time.
+        // Only these groups depend on the time; the others change only with a message.
         let waits = |group: &KnownGroup| match group.reported_leader {
             GroupLeader::Nobody => true,
             GroupLeader::ThisNode => self.lease_requirement == LeaseRequirement::Required,
@@ -393,8 +395,8 @@ impl Leadership {
         groups.filter_map(|(_, group)| group.status.as_ref())
     }
 
-    /// Returns another group without a known leader at each call. The leader's claim may have been
-    /// lost with a datagram, so other nodes are asked.
+    /// Returns the next group without a known leader, round robin. The caller asks other nodes
+    /// about it, because the datagram with the leader's claim may have been lost.
     pub fn next_vacant(&mut self, now: Millis) -> Option<GroupKey> {
         let is_vacant = |group: &KnownGroup| {
             group.is_in_use && group.vacant_since.is_some_and(|since| now.since(since) >= ASK_EVERY)
@@ -416,8 +418,7 @@ impl Leadership {
             .map_or(GroupLeader::Nobody, |group| group.reported_leader)
     }
 
-    /// Takes the statuses that other nodes are to hear: changed ones at once, all others now and
-    /// then.
+    /// Returns the statuses to broadcast: changed ones immediately, the others periodically.
     pub fn take_due_statuses(&mut self, now: Millis) -> Vec<GroupStatus> {
         let me = self.me;
         let is_due =
@@ -510,7 +511,7 @@ impl Leadership {
         self.report_leader(key, lead);
     }
 
-    /// Claims a group without a leader, or tells the first candidate of it.
+    /// Claims a leaderless group, or notifies its first candidate.
     fn decide_vacant(&mut self, key: GroupKey, has_lease: bool, now: Millis) {
         self.report_leader(key, GroupLeader::Nobody);
         let Some(group) = self.groups.get_mut(&key) else { return };
@@ -548,7 +549,8 @@ impl Leadership {
         let place = order.iter().position(|node| *node == self.me).unwrap_or_default();
         let vacant_for = group.vacant_since.map_or(Millis(0), |since| now.since(since));
         let mut timeout = CLAIM_TIMEOUT.times(place as u64);
-        // The first candidate has the copies, and gets no lease before that of the last leader has run out.
+        // Wait for the first candidate: it has the journal copies, but gets no lease until the
+        // previous leader's has expired.
         if place > 0
             && self.lease_requirement == LeaseRequirement::Required
             && group.status.is_some()
@@ -558,9 +560,9 @@ impl Leadership {
         now < group.takeover_until || vacant_for >= timeout && now >= group.yields_until
     }
 
-    /// Living nodes, the best leader for this group first. A leader whose process began anew comes
-    /// last: it has lost the requests that it held, and the others may still hold them. A leader that was only
-    /// taken for dead comes first: no other node knows as well what is stored.
+    /// Returns the live nodes, best leader for this group first. A restarted leader comes last: it
+    /// has lost its held requests, which the others may still have. A leader that was wrongly
+    /// declared dead comes first: it knows best what is stored.
     pub fn candidates(&self, key: GroupKey) -> Vec<Node> {
         let leader = self.groups.get(&key).and_then(|it| it.status.as_ref()).map(|it| it.leader);
         let began_anew =
@@ -608,12 +610,13 @@ impl Leadership {
         self.effects.push(LeadershipEffect::Broadcast(status));
     }
 
-    /// Returns the living node that a group is being transferred to.
+    /// Returns the live node that a group is being transferred to.
     fn successor(&self, group: &KnownGroup, now: Millis) -> Option<Node> {
         group.transfer.filter(|(to, until)| now < *until && self.others.contains(to)).map(|it| it.0)
     }
 
-    /// Offers a group to its successor or else the first other node, again and again until that one leads.
+    /// Offers a group to its designated successor, or else the best other node, until that node
+    /// leads.
     fn offer_lead(&mut self, key: GroupKey, now: Millis) {
         self.report_leader(key, GroupLeader::Nobody);
         let mut order = self.candidates(key);
@@ -656,36 +659,36 @@ struct KnownGroup {
     name: GroupName,
     status: Option<GroupStatus>,
     progress: Option<GroupProgress>,
-    /// By their numbers, and when each was told last.
+    /// The seats by number, each with the time it was last announced.
     seats: BTreeMap<u16, (SeatStatus, Millis)>,
     /// Last leader reported by an effect.
     reported_leader: GroupLeader,
-    /// The node that this one has offered the group to. Until that node leads, nobody does.
+    /// The node that the group has been offered to. Nobody leads until that node does.
     offered_to: Option<SocketAddr>,
-    /// The node that is to lead the group, and until when it is offered to that one.
+    /// The designated successor, and when the offer to it expires.
     transfer: Option<(Node, Millis)>,
-    /// The leader has offered the group to this node, which may take it until then. The offer is
-    /// repeated.
+    /// This node was offered the group, and may take it until this time. The leader repeats the
+    /// offer.
     takeover_until: Millis,
     lease_until: Millis,
-    /// Until then the lease has been renewed so lately that this node can't be cut off.
+    /// Until this time the last lease renewal is recent enough to rule out a partition.
     lead_certain_until: Millis,
     vacant_since: Option<Millis>,
-    /// Since then this node leads the group but has no lease for it.
+    /// Since when this node has been the group's leader without a lease.
     unleased_since: Option<Millis>,
-    /// Since then this node has asked for the lease to claim the group.
+    /// Since when this node has been requesting the lease in order to claim the group.
     claiming_since: Option<Millis>,
-    /// Until then this node does not claim the group: another one comes first.
+    /// This node does not claim the group before this time, to let another node go first.
     yields_until: Millis,
     /// Earliest time of the next message about the group to a single node.
     next_request: Millis,
-    /// Last message of the leader about the group.
+    /// When the leader last sent a message about the group.
     heard_at: Millis,
-    /// Last broadcast of the status by this node.
+    /// When this node last broadcast the status.
     announced_at: Millis,
     /// The status has changed since the last broadcast.
     has_changed: bool,
-    /// Sources of this node, or another node's request, need the group.
+    /// The group has sources on this node, or another node asked this node to lead it.
     is_in_use: bool,
 }
 

@@ -219,8 +219,8 @@ fn the_next_one_waits_anew_when_the_first_has_just_settled() {
     let due = NOW.after(CLAIM_TIMEOUT);
     let settled = due.since(ASK_EVERY.times(2));
     first.settle(settled);
-    let told = LeadershipEffect::Send(node(2).address, ClusterMessage::Settled(node(1)));
-    assert_eq!(first.take_effects(), [told]);
+    let notice = LeadershipEffect::Send(node(2).address, ClusterMessage::Settled(node(1)));
+    assert_eq!(first.take_effects(), [notice]);
     second.on_settled(node(1), settled);
     first.on_settled(node(2), settled);
     [&mut first, &mut second].into_iter().for_each(|it| it.on_time(due));

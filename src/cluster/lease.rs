@@ -1,11 +1,10 @@
-//! Leases from a majority of the nodes: a node leads a group only while more than half of them have
-//! promised it to no other.
+//! Majority leases: a node leads a group only while more than half of the nodes have promised the
+//! group to it.
 //!
-//! A promise is never taken back before its time, whatever is heard meanwhile, because its holder
-//! may only be out of reach. The giver counts from the moment of the promise, the holder from that
-//! of its request, which is earlier; so clocks may drift apart by almost two in a hundred. A node
-//! that begins does not know the promises of its last process, and gives none until those have
-//! ended.
+//! A promise is never revoked early, because its holder may merely be unreachable. The giver
+//! measures its duration from the promise, and the holder from its request, which is earlier;
+//! clocks may drift apart by almost 2 %. A restarted node has forgotten its promises, so it gives
+//! none until those have expired.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +17,7 @@ use crate::cluster::group_status::GroupKey;
 #[derive(Debug)]
 pub struct LeasePromises {
     promises: BTreeMap<GroupKey, LeasePromise>,
-    /// Until then promises of earlier processes may hold.
+    /// Promises given before a restart may be valid until this time.
     silent_until: Millis,
 }
 
@@ -30,8 +29,8 @@ struct LeasePromise {
     until: Millis,
 }
 
-/// Number of a request for leases. A node's numbers only rise, even over a restart as long as its
-/// wall clock does not go back.
+/// Identifies a lease request. A node's ids always increase, even across a restart, unless its wall
+/// clock goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseRequestId(pub u64);
 
@@ -40,13 +39,14 @@ impl LeasePromises {
         LeasePromises { promises: BTreeMap::new(), silent_until: now.after(LEASE) }
     }
 
-    /// Returns whether the promises of earlier processes may still hold, so that this one gives none.
+    /// Returns whether promises from before a restart may still be valid, so that none can be
+    /// given.
     pub fn is_silent(&self, now: Millis) -> bool {
         now < self.silent_until
     }
 
-    /// Promises a group to `holder`, unless another node has a valid promise or the request is an
-    /// old one.
+    /// Promises a group to `holder`. Returns false if another node holds the promise, the request
+    /// is outdated, or this node has only just started.
     pub fn give(
         &mut self,
         key: GroupKey,
@@ -65,8 +65,7 @@ impl LeasePromises {
         true
     }
 
-    /// Takes back the promise that the holder returns. A promise for a later request stays: the
-    /// holder has asked anew since.
+    /// Removes a promise that its holder returns. A promise made for a later request is kept.
     pub fn take_back(&mut self, key: GroupKey, holder: SocketAddr, request: LeaseRequestId) {
         let is_it = |given: &LeasePromise| given.holder == holder && given.request <= request;
         if self.promises.get(&key).is_some_and(is_it) {
@@ -74,13 +73,13 @@ impl LeasePromises {
         }
     }
 
-    /// Drops promises that have ended. Called now and then.
+    /// Drops expired promises. Call periodically.
     pub fn forget(&mut self, now: Millis) {
         self.promises.retain(|_, given| now < given.until);
     }
 }
 
-/// Promises of all nodes to this one.
+/// The promises that this node has received.
 #[derive(Debug)]
 pub struct HeldPromises {
     needed: usize,
@@ -90,7 +89,7 @@ pub struct HeldPromises {
 }
 
 impl HeldPromises {
-    /// Numbers of requests begin after `first`.
+    /// `size` is the cluster size. Request ids start after `first`.
     pub fn new(size: usize, first: LeaseRequestId) -> HeldPromises {
         HeldPromises {
             needed: size / 2 + 1,
@@ -120,7 +119,7 @@ impl HeldPromises {
         }
     }
 
-    /// End of the lease: until then more than half of the nodes have promised the group.
+    /// Returns when the lease ends: the time until which a majority has promised the group.
     pub fn until(&self, key: GroupKey) -> Millis {
         let Some(of) = self.held.get(&key) else { return Millis(0) };
         let mut untils: Vec<Millis> = of.values().copied().collect();

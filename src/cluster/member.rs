@@ -1,7 +1,7 @@
-//! A whole member of a cluster: it joins membership, leadership and leases.
+//! A cluster member: combines membership, leadership and leases in one pure state machine.
 //!
-//! Time and datagrams come in as values. Datagrams go out by [`ClusterMember::take_datagrams`], and
-//! changes that concern the groups of this node by [`ClusterMember::take_effects`].
+//! Time and datagrams are passed in. [`ClusterMember::take_datagrams`] returns the datagrams to
+//! send, and [`ClusterMember::take_effects`] the changes that affect this node's groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -31,12 +31,12 @@ use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
 use crate::wire::seal::Stamp;
 
-/// Origin of leases.
+/// Where leases come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseKind {
     /// Leases are not needed: availability comes first.
     None,
-    /// More than half of so many nodes have to promise a group.
+    /// A majority of a cluster of this size must promise the group.
     Majority(usize),
     /// Another service grants them, see [`ClusterMember::on_lease`].
     External,
@@ -45,7 +45,7 @@ pub enum LeaseKind {
 #[derive(Clone, Copy, Debug)]
 pub struct MemberSettings {
     pub me: Node,
-    /// Address where this node takes requests.
+    /// Address on which this node accepts requests.
     pub listen: SocketAddr,
     pub leases: LeaseKind,
     /// Longest wait for the statuses of other nodes at the start.
@@ -58,7 +58,7 @@ pub struct MemberSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DatagramError {
     Replayed,
-    /// The sender runs something else.
+    /// The datagram could not be decoded; its sender may run another release.
     Unreadable,
 }
 
@@ -77,10 +77,10 @@ pub struct ClusterMember {
     swim: Swim,
     me: Node,
     others: BTreeSet<Node>,
-    /// Addresses at which other nodes take copies. Those of earlier releases take none.
+    /// Addresses at which other nodes accept journal copies. Older releases accept none.
     copies_at: BTreeMap<Node, SocketAddr>,
     transfers_at: BTreeMap<Node, Peer>,
-    /// Reports of other nodes that nobody has taken yet.
+    /// Other nodes' reports of the sources that they hear, until `take_heard_sources` drains them.
     heard_sources: Vec<(Node, Vec<(SourceKey, Millis)>)>,
     addresses: BTreeMap<Node, NodeAddresses>,
     reports: Vec<(Node, Vec<u8>)>,
@@ -111,7 +111,7 @@ impl ClusterMember {
             LeaseKind::Majority(_) | LeaseKind::External => LeaseRequirement::Required,
         };
         let majority = match leases {
-            // Two generations of a node are further apart than the requests of one of them.
+            // The shift keeps the request ids of successive generations from overlapping.
             LeaseKind::Majority(size) => {
                 Some(HeldPromises::new(size, LeaseRequestId(me.generation << 16)))
             }
@@ -159,8 +159,8 @@ impl ClusterMember {
         }
     }
 
-    /// Sets the number of configured peers whose names could not be looked up yet. They may lead
-    /// all the same.
+    /// Sets the number of configured peers whose names have not resolved yet. They may still be
+    /// leaders.
     pub fn set_unresolved_peers(&mut self, peers: usize) {
         self.unresolved_peers = peers;
         if let Some(settling) = &mut self.settling {
@@ -168,7 +168,7 @@ impl ClusterMember {
         }
     }
 
-    /// Takes a datagram whose seal was good.
+    /// Handles an authenticated and decrypted datagram.
     pub fn on_datagram(
         &mut self,
         stamp: Stamp,
@@ -226,7 +226,7 @@ impl ClusterMember {
             ClusterMessage::ReadsUrlTenants(from) => self.earlier_nodes.on_announcement(from, now),
             // A node that still needs a leader asks again.
             ClusterMessage::LeaderWanted(group) => _ = self.leadership.on_group_added(&group, now),
-            // A configured peer may be this node itself by another address: it knows nothing new.
+            // A configured peer may be this node itself under another address.
             ClusterMessage::StatusRequest(from, _) | ClusterMessage::StatusReply(from, ..)
                 if from.address == self.me.address => {}
             ClusterMessage::StatusRequest(from, after) => {
@@ -247,8 +247,8 @@ impl ClusterMember {
             }
             // With more nodes than configured, two of them might each have a majority.
             ClusterMessage::LeaseRequest(..) if self.exceeds_cluster_size() => {}
-            // A node that does not live in this generation can't use a lease, and anybody may have
-            // kept and resent its old request.
+            // A node that is not a live member in this generation cannot use a lease, and its
+            // request may be a replay.
             ClusterMessage::LeaseRequest(from, ..) if !self.others.contains(&from) => {}
             ClusterMessage::LeaseRequest(from, request, wanted) => {
                 self.on_lease_request(from, request, wanted, now)
@@ -266,7 +266,8 @@ impl ClusterMember {
         Ok(())
     }
 
-    /// Returns whether the next node of a rolling restart may stop. Its successor needs this node's promise.
+    /// Returns whether a rolling restart may stop the next node: this node has settled, and can
+    /// give the lease promises that a failover needs.
     pub fn is_ready(&self, now: Millis) -> bool {
         self.leadership.is_settled() && !(self.majority.is_some() && self.promises.is_silent(now))
     }
@@ -331,7 +332,7 @@ impl ClusterMember {
             .fold(self.swim.due(), Millis::min)
     }
 
-    /// This node has sources of the group now. False: there is no room for one more group now.
+    /// Registers a group that has sources here. Returns false if the limit on groups is reached.
     pub fn on_group_added(&mut self, group: &GroupName, now: Millis) -> bool {
         let is_known = self.leadership.on_group_added(group, now);
         self.apply_leadership();
@@ -393,7 +394,7 @@ impl ClusterMember {
         })
     }
 
-    /// True if there is no other node, and none could come unseen.
+    /// Returns whether there are no other nodes, and no configured peers that could appear.
     fn is_alone(&self) -> bool {
         self.peers.is_empty() && self.unresolved_peers == 0 && self.others.is_empty()
     }
@@ -406,23 +407,23 @@ impl ClusterMember {
         }
     }
 
-    /// The leaders of the groups, and what they have told.
+    /// Returns the groups' leaders and their announced state.
     pub fn leadership(&self) -> &Leadership {
         &self.leadership
     }
 
-    /// Tells all others that this node takes copies. To be called now and then.
+    /// Announces that this node accepts journal copies. Call periodically.
     pub fn ask_for_copies(&mut self) {
         self.broadcast(&ClusterMessage::TakesCopies(self.me, self.settings.listen));
     }
 
-    /// Tells all others where this node's admin listener is. To be called now and then.
+    /// Announces this node's admin address. Call periodically.
     pub fn announce_admin(&mut self, admin: SocketAddr) {
         let addresses = NodeAddresses { listen: self.settings.listen, admin };
         self.broadcast(&ClusterMessage::Addresses(self.me, addresses));
     }
 
-    /// Sends a piece of this node's status to all others.
+    /// Broadcasts a chunk of this node's status.
     pub fn report(&mut self, bytes: Vec<u8>) {
         self.broadcast(&ClusterMessage::Report(self.me, bytes));
     }
@@ -431,23 +432,24 @@ impl ClusterMember {
         std::mem::take(&mut self.reports)
     }
 
-    /// The addresses of the living nodes that have announced an admin listener.
+    /// The addresses of the live nodes that have announced an admin listener.
     pub fn addresses(&self) -> impl Iterator<Item = NodeAddresses> {
         self.others.iter().filter_map(|node| self.addresses.get(node).copied())
     }
 
-    /// The address at which the node that would follow this one takes copies of a group's requests.
+    /// Returns the address of a group's next leader in line, if that node accepts journal copies.
     pub fn next_leader(&self, group: &GroupName) -> Option<SocketAddr> {
         let candidates = self.leadership.candidates(GroupKey::of(group));
         self.copies_at.get(candidates.iter().find(|node| **node != self.me)?).copied()
     }
 
-    /// Returns a living node as the receiver of transfers. `None`: it has not said that it takes them.
+    /// Returns `node` as a transfer target, if it is alive and has announced that it accepts
+    /// transfers.
     pub fn peer(&self, node: Node) -> Option<Peer> {
         self.transfers_at.get(&node).copied().filter(|_| self.others.contains(&node))
     }
 
-    /// Tells all others which sources push to this node, each with its silence.
+    /// Broadcasts which sources push to this node, and how long each has been silent.
     pub fn report_heard_sources(&mut self, sources: &[(SourceKey, Millis)]) {
         for some in sources.chunks(KEYS_PER_MESSAGE_MAX) {
             self.broadcast(&ClusterMessage::HeardSources(self.me, some.to_vec()));
@@ -459,7 +461,7 @@ impl ClusterMember {
         std::mem::take(&mut self.heard_sources)
     }
 
-    /// True while a living node is of an [earlier release](crate::cluster::earlier_nodes).
+    /// True while a live node is of an [earlier release](crate::cluster::earlier_nodes).
     pub fn has_earlier_node(&self, now: Millis) -> bool {
         self.earlier_nodes.is_any_among(&self.others, now)
     }
@@ -469,7 +471,7 @@ impl ClusterMember {
         self.me
     }
 
-    /// Living nodes but this one.
+    /// Returns the other live nodes.
     pub fn others(&self) -> &BTreeSet<Node> {
         &self.others
     }
@@ -480,13 +482,13 @@ impl ClusterMember {
         self.apply_leadership();
     }
 
-    /// Offers a group of this node to another one, until that takes it or `until` has come.
+    /// Offers a group to another node, until it takes over or `until` passes.
     pub fn transfer_lead(&mut self, group: &GroupName, to: Node, until: Millis, now: Millis) {
         self.leadership.transfer_lead(group, to, until, now);
         self.apply_leadership();
     }
 
-    /// Tells the others that this node leaves. Nothing may be sent after it.
+    /// Announces that this node is leaving. Nothing may be sent afterwards.
     pub fn announce_leave(&mut self, now: Millis) {
         self.swim.leave(now);
         self.take_membership_datagrams();
@@ -501,7 +503,7 @@ impl ClusterMember {
         std::mem::take(&mut self.effects)
     }
 
-    /// Takes the nodes that have come and gone.
+    /// Returns the membership changes since the last call.
     pub fn take_changes(&mut self) -> Vec<MembershipChange> {
         std::mem::take(&mut self.changes)
     }
@@ -518,7 +520,7 @@ impl ClusterMember {
         self.send(from.address, &ClusterMessage::StatusReply(self.me, after, some, more));
     }
 
-    /// Asks another node, each in turn, for a group without a leader and for those behind it.
+    /// Asks the next node in turn for the statuses from a leaderless group onwards.
     fn request_leader(&mut self, now: Millis) {
         let Some(vacant) = self.leadership.next_vacant(now) else { return };
         let next = self.others.range((Bound::Excluded(self.last_asked), Bound::Unbounded)).next();
@@ -612,8 +614,8 @@ impl ClusterMember {
         self.leadership.unsettle(now);
     }
 
-    /// Keeps the node settling until nobody can take it for dead any more. Another node may do so
-    /// after it has answered all requests; a lease rules that out.
+    /// Extends settling until pending suspicions of this node have resolved: a peer may declare it
+    /// dead even after answering all status requests. With leases this is unnecessary.
     fn settle_after_suspicions(&mut self, now: Millis) {
         if self.settings.leases == LeaseKind::None {
             let not_before = now.after(SUSPECT_MAX).after(PROBE_REPLY_MAX);
@@ -621,7 +623,7 @@ impl ClusterMember {
         }
     }
 
-    /// Takes over the living nodes from the membership protocol.
+    /// Updates the live nodes from the membership protocol.
     fn update_members(&mut self, now: Millis) {
         let changes = self.swim.take_changes();
         let me = self.swim.me();

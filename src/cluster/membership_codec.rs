@@ -9,11 +9,11 @@ use crate::election::codec::{CodecError, put_address, read_address, read_u8};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MembershipCodec;
 
-/// Longest node: family, IPv6 address, port, generation.
+/// Maximum encoded size of a node: family, IPv6 address, port, generation.
 pub const NODE_BYTES_MAX: usize = 1 + 16 + 2 + 8;
-/// Longest member: a node, its incarnation, its state.
+/// Maximum encoded size of a member: node, incarnation, state.
 const MEMBER_BYTES_MAX: usize = NODE_BYTES_MAX + 2 + 1;
-/// Longest header: two nodes, an incarnation, and a message about a third node.
+/// Maximum encoded size of a header: two nodes, an incarnation, and a message about a third node.
 const HEADER_BYTES_MAX: usize = 3 * NODE_BYTES_MAX + 2 + 1 + 1;
 
 /// Appends address and generation.
@@ -28,7 +28,7 @@ pub fn read_node(buf: &mut impl Buf) -> Result<Node, CodecError> {
     Ok(Node { address, generation })
 }
 
-/// Splits a message into its tag, its probe number and the third node that it tells of.
+/// Splits a message into its tag, its probe number and the third node that it refers to.
 fn message_parts(message: &Message<Node>) -> (u8, Option<u8>, Option<&Node>) {
     match message {
         Message::Ping(number) => (0, Some(*number), None),

@@ -1,7 +1,7 @@
-//! Messages between nodes, and their bytes.
+//! Messages between nodes, and their encoding.
 //!
-//! A message is a tag, fixed fields, numbers in network order, and lists with their length in
-//! front. Nodes of two releases work in one cluster, so a tag keeps its meaning for ever.
+//! A message consists of a tag, fixed fields in network order, and length-prefixed lists. A cluster
+//! may mix releases, so a tag never changes its meaning.
 
 use std::net::SocketAddr;
 
@@ -29,12 +29,12 @@ pub enum ClusterMessage {
     GroupStatuses(Vec<GroupStatus>),
     /// Low marks of groups that the sender leads.
     LowMarks(Node, Vec<(GroupKey, UnixMillis)>),
-    /// A group has no leader, and the receiver is the first to lead it.
+    /// A group has no leader, and the receiver is its first candidate.
     LeaderWanted(GroupName),
-    /// Asks for the groups after this one, or for all.
+    /// Requests the statuses of the groups after this key, or of all groups.
     StatusRequest(Node, Option<GroupKey>),
-    /// Answers a status request: the sender, the key that it was asked after, some statuses, and if
-    /// more follow the last of them.
+    /// Answers a status request: the sender, the requested key, a page of statuses, and whether
+    /// more follow.
     StatusReply(Node, Option<GroupKey>, Vec<GroupStatus>, MoreFollows),
     /// Asks for the leases of these groups, each with the last term that the sender knows.
     LeaseRequest(Node, LeaseRequestId, Vec<(GroupKey, Term)>),
@@ -44,26 +44,26 @@ pub enum ClusterMessage {
     LeaseReturn(Node, LeaseRequestId, Vec<GroupKey>),
     /// Offers the lead of a group to the node at this address.
     LeadOffer(SocketAddr, GroupStatus),
-    /// Tells a restarted node of a later generation that it was known by before.
+    /// Informs a restarted node that it was previously known under a higher generation.
     NewerGeneration(Node),
     /// Progress of groups that the sender leads.
     Progress(Node, Vec<(GroupKey, GroupProgress)>),
-    /// A seat of a group that the sender leads, and that has several.
+    /// One seat of a multi-seat group that the sender leads.
     Seat(Node, GroupKey, SeatStatus),
-    /// The sender takes copies of requests at this address.
+    /// The sender accepts journal copies at this address.
     TakesCopies(Node, SocketAddr),
-    /// The sender reads tenants from `extra_label` and behind a prefix, see
+    /// The sender derives tenants from `extra_label` and prefixed paths, see
     /// [`earlier_nodes`](crate::cluster::earlier_nodes).
     ReadsUrlTenants(Node),
-    /// The sender's addresses, so that the pages of other nodes can lead to its own.
+    /// The sender's addresses, so that other nodes' status pages can link to it.
     Addresses(Node, NodeAddresses),
-    /// The sender takes transfers at this address, and tells in mirror mode which sources it hears.
+    /// The sender accepts ledger transfers at this address, and reports its sources in mirror mode.
     TakesTransfers(Node, SocketAddr),
-    /// Sources that push to the sender, each with its silence there.
+    /// The sources that push to the sender, and how long each has been silent.
     HeardSources(Node, Vec<(SourceKey, Millis)>),
     /// The sender has just settled, and is about to claim the groups for which it comes first.
     Settled(Node),
-    /// A piece of the sender's status for the pages of the others. The cluster does not read it.
+    /// A chunk of the sender's status for other nodes' status pages. Opaque to the cluster code.
     Report(Node, Vec<u8>),
 }
 
@@ -73,15 +73,15 @@ pub enum MoreFollows {
     No,
 }
 
-/// Bytes around a membership message.
+/// Bytes added to a membership message.
 pub const MESSAGE_TAG_BYTES: usize = 1;
-/// Keys with a mark or a term that fit into one message beside a node and a request.
+/// Number of keys, each with a low mark or term, that fit into one message.
 pub const KEYS_PER_MESSAGE_MAX: usize = 64;
-/// Keys with their progress that fit into one message beside a node.
+/// Number of progress entries that fit into one message.
 pub const PROGRESS_PER_MESSAGE_MAX: usize = 32;
-/// Bytes of a report that fit into one message beside a node.
+/// Number of report bytes that fit into one message.
 pub const REPORT_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - LIST_HEAD_BYTES;
-/// Most bytes beside a list of statuses.
+/// Upper bound on a message's size without its list.
 const LIST_HEAD_BYTES: usize = 64;
 
 impl ClusterMessage {
@@ -211,7 +211,7 @@ impl ClusterMessage {
         buf
     }
 
-    /// Reads all bytes of [`ClusterMessage::encode`]; a rest is an error.
+    /// Decodes the output of [`ClusterMessage::encode`]. Trailing bytes are an error.
     pub fn decode(bytes: &[u8]) -> Result<ClusterMessage, CodecError> {
         let mut buf = bytes;
         let message = match read_u8(&mut buf)? {
@@ -362,7 +362,7 @@ fn read_statuses(buf: &mut &[u8]) -> Result<Vec<GroupStatus>, CodecError> {
     read_list(buf, read_status)
 }
 
-/// The vector grows item by item: a length may be a lie, so it reserves no memory.
+/// Reads a length-prefixed list. The length is untrusted, so no memory is reserved for it.
 fn read_list<T>(
     buf: &mut &[u8],
     item: impl Fn(&mut &[u8]) -> Result<T, CodecError>,
@@ -522,9 +522,9 @@ mod tests {
     fn a_seat_is_told_with_as_many_sources_as_there_is_room_for() {
         let node = status(0, None).leader;
         for (name_bytes, sources, fitting) in [(10, 3, 3), (100, 300, 8), (NAME_BYTES_MAX, 9, 1)] {
-            let told = ClusterMessage::Seat(node, GroupKey(1), seat(name_bytes, sources)).encode();
-            assert!(told.len() <= PAYLOAD_BYTES_MAX);
-            let Ok(ClusterMessage::Seat(_, _, seat)) = ClusterMessage::decode(&told) else {
+            let encoded = ClusterMessage::Seat(node, GroupKey(1), seat(name_bytes, sources)).encode();
+            assert!(encoded.len() <= PAYLOAD_BYTES_MAX);
+            let Ok(ClusterMessage::Seat(_, _, seat)) = ClusterMessage::decode(&encoded) else {
                 panic!("a seat");
             };
             assert!(seat.sources.len() >= fitting, "{name_bytes}: {}", seat.sources.len());

@@ -3,15 +3,15 @@ use std::net::SocketAddr;
 /// A process of the cluster: its address and its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
-    /// Source and target of its datagrams, `--cluster-advertise`.
+    /// The node's gossip address, `--cluster-advertise`.
     pub address: SocketAddr,
-    /// Milliseconds since 1970 when the process began, plus one for each time that it was taken for
-    /// dead and came back.
+    /// The process's start time in Unix milliseconds, plus one for each time it was declared dead
+    /// and rejoined.
     pub generation: u64,
 }
 
-/// Generations that one process may use up before the next one begins. Being taken for dead costs
-/// one; a process never comes back so often between two leaders of a group.
+/// Generations that count as the same process. Each rejoin uses one, and a process never rejoins
+/// this often between two changes of a group's leader.
 const GENERATIONS_PER_PROCESS: u64 = 1000;
 
 impl Node {
@@ -25,9 +25,9 @@ impl Node {
         Node { generation: self.generation.saturating_add(GENERATIONS_PER_PROCESS), ..self }
     }
 
-    /// True if this is a later process than `before` at the same address, and not the same one that
-    /// was only taken for dead: that is a generation or two further, a new process is further by
-    /// the milliseconds that the last one ran.
+    /// Returns whether this is a restart of `before`, rather than the same process after a rejoin.
+    /// A rejoin adds one generation; a restart adds as many as the previous process ran
+    /// milliseconds.
     pub fn is_later_process_than(&self, before: Node) -> bool {
         let generations = self.generation.saturating_sub(before.generation);
         self.address == before.address && generations >= GENERATIONS_PER_PROCESS

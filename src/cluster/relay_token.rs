@@ -1,8 +1,8 @@
-//! Token of a relayed request: the proof by which one node tells another who sent it.
+//! The relay token, by which a relaying node proves to the leader who sent a request.
 //!
-//! A header carries it, sealed with the keys of the cluster. The leader takes the source from the
-//! token and not from the connection, which is the relaying node's; so a source is the same one
-//! whichever node it reaches.
+//! The token travels in a header, sealed with the cluster's keys. The leader identifies the source
+//! by the token and not by the connection, so a source keeps its identity whichever node it
+//! reaches.
 
 use std::net::SocketAddr;
 
@@ -28,10 +28,10 @@ pub struct RelayToken {
     pub weight: Weight,
 }
 
-/// Reason why a token is refused. The request then counts as one of its direct sender.
+/// Why a token was rejected. The request is then attributed to its direct sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RelayTokenError {
-    /// The text is no base64, or was sealed with another key or for another cluster.
+    /// The token is not base64, or was sealed with another key or for another cluster.
     Foreign,
     Unreadable,
     /// The token is older than [`RELAY_TOKEN_AGE_MAX`], or from as far in the future.
@@ -39,8 +39,8 @@ pub enum RelayTokenError {
 }
 
 impl RelayToken {
-    /// The token of a node's own requests with copies. No source has an empty name, so none can have such a
-    /// token made for it.
+    /// Returns the token for a node's own requests that carry journal copies. No source has an
+    /// empty name, so no source can obtain this token.
     pub fn for_copies(node: SocketAddr) -> RelayToken {
         let (group, source) = (GroupName::default(), SourceName::Named(Box::default()));
         RelayToken { node, client: node, group, source, weight: Weight(0) }

@@ -1,20 +1,19 @@
-//! Refusal of datagrams that have come before. Anybody can record a sealed datagram and send it
-//! again.
+//! Rejects replayed datagrams: anybody can record a sealed datagram and send it again.
 //!
-//! Membership itself survives old datagrams, because they tell of older generations. But each one
-//! costs an answer, and other messages need not be as patient.
+//! The membership protocol tolerates old datagrams, because they carry old generations. But each
+//! one costs a reply, and other messages may be less tolerant.
 
 use std::collections::VecDeque;
 
 use crate::base::limits::CLUSTER_PROCESSES_MAX;
 use crate::wire::seal::Stamp;
 
-/// Datagrams may overtake each other by so many.
+/// How far out of order a datagram may arrive and still be accepted.
 const WINDOW_DATAGRAMS: u64 = 64;
 
 #[derive(Debug, Default)]
 pub struct ReplayProtection {
-    /// Ordered by the last datagram, the newest at the end.
+    /// One window per sending process, most recently heard last.
     windows: VecDeque<SenderWindow>,
 }
 
@@ -27,7 +26,7 @@ struct SenderWindow {
 }
 
 impl ReplayProtection {
-    /// True if a datagram with this stamp comes for the first time. One too old to tell counts as a
+    /// Records the stamp and returns whether it is new. A stamp older than the window counts as a
     /// replay.
     pub fn is_new(&mut self, stamp: Stamp) -> bool {
         let place = self.windows.iter().position(|known| known.process == stamp.process);

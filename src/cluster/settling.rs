@@ -1,7 +1,7 @@
-//! Collection of all groups' statuses before a node leads any.
+//! Settling: collecting the status of all groups before this node leads any.
 //!
-//! A node that begins, or that stood still, asks every peer first: it must not lead a group that
-//! another node leads.
+//! A node that has just started, or has stalled, first asks every peer, so that it does not lead a
+//! group that another node already leads.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ pub struct Settling {
     /// Configured peers without a known address. They are asked once it is known.
     unresolved_peers: usize,
     next_request: Millis,
-    /// Time at which the first peer had told everything.
+    /// When the first peer finished sending its statuses.
     first_complete: Option<Millis>,
 }
 
@@ -59,7 +59,7 @@ impl Settling {
         self.unresolved_peers = unknown;
     }
 
-    /// Returns the peers to ask now, each with the group to go on after.
+    /// Returns the peers to ask now, each with the key to continue after.
     pub fn poll_requests(&mut self, now: Millis) -> Vec<(SocketAddr, Option<GroupKey>)> {
         if now < self.next_request {
             return Vec::new();
@@ -72,8 +72,8 @@ impl Settling {
         open.collect()
     }
 
-    /// A peer has told the groups between `after` and `last`. Returns where to go on if there are
-    /// more. A peer may answer from another address than the one it was asked at.
+    /// Records a peer's page of statuses, from `after` to `last`. Returns the key to continue
+    /// after, if more follow. A peer may reply from another address than the one it was asked at.
     pub fn on_status_reply(
         &mut self,
         from: SocketAddr,
@@ -99,16 +99,17 @@ impl Settling {
         }
     }
 
-    /// True if all peers have told everything and are known to live, or one has and the others had
-    /// time enough, or nobody answers. A peer that has told everything but is not known to live does
-    /// not count: each of the two nodes would lead what the other one does.
+    /// Returns whether settling is over: all peers have replied in full and are live members, or
+    /// one has replied and the others have had enough time, or the timeout has passed. A reply
+    /// alone is not enough, because two nodes that do not see each other as members would lead the
+    /// same groups.
     pub fn is_over(&self, is_alive: impl Fn(SocketAddr) -> bool, now: Millis) -> bool {
         let is_done = |(node, progress): (&SocketAddr, &PeerProgress)| {
             *progress == PeerProgress::Complete && is_alive(*node)
         };
         let has_waited = now >= self.wait_until;
         let is_answered = (self.unresolved_peers == 0 && self.peers.iter().all(is_done))
-            || self.first_complete.is_some_and(|told| now.since(told) >= SETTLE_REST)
+            || self.first_complete.is_some_and(|at| now.since(at) >= SETTLE_REST)
             || now.since(self.since) >= self.wait_max;
         has_waited && is_answered
     }
@@ -137,16 +138,16 @@ mod tests {
         assert_eq!(settle.poll_requests(Millis(1)), [(node(1), None), (node(2), None)]);
         assert_eq!(settle.poll_requests(Millis(2)), []);
         let key = Some(GroupKey(7));
-        let told = |settle: &mut Settling, last, after, to, more| {
+        let reply = |settle: &mut Settling, last, after, to, more| {
             settle.on_status_reply(node(last), after, to, more, Millis(10))
         };
-        assert_eq!(told(&mut settle, 1, None, key, MoreFollows::Yes), Some(key));
-        assert_eq!(told(&mut settle, 1, None, key, MoreFollows::Yes), None, "it comes twice");
-        assert_eq!(told(&mut settle, 2, None, None, MoreFollows::No), None);
+        assert_eq!(reply(&mut settle, 1, None, key, MoreFollows::Yes), Some(key));
+        assert_eq!(reply(&mut settle, 1, None, key, MoreFollows::Yes), None, "it comes twice");
+        assert_eq!(reply(&mut settle, 2, None, None, MoreFollows::No), None);
         assert!(!settle.is_over(|_| true, Millis(10)));
         let later = Millis(1).after(ASK_EVERY);
         assert_eq!(settle.poll_requests(later), [(node(1), key)]);
-        assert_eq!(told(&mut settle, 1, key, None, MoreFollows::No), None);
+        assert_eq!(reply(&mut settle, 1, key, None, MoreFollows::No), None);
         assert!(!settle.is_over(|it| it == node(1), Millis(10)), "one of them is not known yet");
         assert!(settle.is_over(|_| true, Millis(10)));
     }

@@ -1,13 +1,13 @@
-//! Membership of the cluster by the SWIM protocol, as the crate foca speaks it.
+//! Cluster membership by the SWIM protocol, using the foca crate.
 //!
-//! A dead node is noticed within two seconds: half a probe's period until somebody probes it, one
-//! until the probe has failed directly and through others, and the time that it has to object. A
-//! node that stood still for longer is taken for dead, hears of it when it wakes, and comes back in
-//! its next generation.
+//! A dead node is detected within two seconds: half a probe period until it is probed, one period
+//! for the direct and indirect probes to fail, and the time it gets to refute the suspicion. A node
+//! that stalls for longer is declared dead, learns of that when it resumes, and rejoins in its next
+//! generation.
 //!
-//! foca falls silent when it knows of no living member; after a partition each side takes the other
-//! for dead; and a member that is known by an old generation does not answer. So this node
-//! announces itself to the configured peers for ever, whatever is known of them.
+//! foca goes quiet when it knows no live member, after a partition each side considers the other
+//! dead, and a member addressed by an old generation does not reply. So this node never stops
+//! announcing itself to its configured peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,7 +32,7 @@ use crate::wire::seal::PAYLOAD_BYTES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     Up(Node),
-    /// The node has left, or is taken for dead.
+    /// The node has left, or was declared dead.
     Down(Node),
 }
 
@@ -44,7 +44,7 @@ pub struct OutgoingDatagram {
     pub payload: Vec<u8>,
 }
 
-/// The message had a good seal but makes no sense: its sender runs something else.
+/// An authenticated message could not be decoded; its sender may run another release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnreadableMessage;
 
@@ -57,7 +57,7 @@ pub struct Swim {
     reported: BTreeSet<Node>,
     /// Suspected members with their incarnation, and since when, as of the last probe.
     suspects: BTreeMap<(Node, u16), Millis>,
-    /// Known generations of nodes that now speak in an earlier one.
+    /// The higher generations known of nodes that now send under a lower one.
     newer_generations: Vec<Node>,
 }
 
@@ -73,7 +73,7 @@ struct FocaRuntime {
     now: Millis,
     timers: BTreeMap<(Millis, u64), Timer<Node>>,
     next_timer: u64,
-    /// Members with an incarnation for which foca has set a new time to object.
+    /// Members, with their incarnation, for which foca has just started a suspicion timer.
     suspected: Vec<(Node, u16)>,
     datagrams: Vec<OutgoingDatagram>,
 }
@@ -110,7 +110,7 @@ fn foca_config() -> Config {
         num_indirect_probes: some(3),
         max_transmissions: NonZeroU8::new(10).expect("not zero"),
         suspect_to_down_after: SUSPECT_MAX.into(),
-        // A node that comes back has another generation: the one that died stays dead.
+        // A node rejoins under a new generation, so the dead generation can stay dead.
         remove_down_after: Some(Duration::from_secs(3600)),
         max_packet_size: some(PAYLOAD_BYTES_MAX - MESSAGE_TAG_BYTES),
         notify_down_members: true,
@@ -151,8 +151,7 @@ impl Swim {
         self.peers.retain(|peer| *peer != me);
     }
 
-    /// Takes a message. One from an earlier generation of this node may have been on its way for
-    /// long.
+    /// Handles a message. Delayed messages from this node's own earlier generations are ignored.
     pub fn on_message(&mut self, payload: &[u8], now: Millis) -> Result<(), UnreadableMessage> {
         self.runtime.now = now;
         self.check_sender_generation(payload);
@@ -162,8 +161,8 @@ impl Swim {
         }
     }
 
-    /// Notes a sender whose clock has gone back over a restart. foca takes such a node for dead for
-    /// as long as it remembers the later generation, and a new generation is only one further.
+    /// Detects a sender whose clock went back across a restart. foca considers such a node dead
+    /// while it remembers the higher generation, and each rejoin adds only one generation.
     fn check_sender_generation(&mut self, mut payload: &[u8]) {
         let Ok(Header { src, .. }) = MembershipCodec.decode_header(&mut payload) else { return };
         let known = self.foca.iter_membership_state().map(|member| *member.id());
@@ -171,25 +170,25 @@ impl Swim {
         self.newer_generations.extend(later);
     }
 
-    /// Takes the later generations of nodes that speak in an earlier one, to tell them.
+    /// Returns the higher generations of nodes that now send under a lower one, so they can be
+    /// notified.
     pub fn take_newer_generations(&mut self) -> Vec<Node> {
         std::mem::take(&mut self.newer_generations)
     }
 
-    /// Moves this node to a generation after `life`, in which it was known before.
+    /// Moves this node past the generation of `node`, under which it was known before a restart.
     pub fn restart_after(&mut self, node: Node, now: Millis) {
         let me = self.me();
         if node.address == me.address && node.generation > me.generation {
             self.runtime.now = now;
-            // The change can't fail: the generation is another one, and there is room to tell of
-            // it.
+            // This cannot fail: the generation differs, and the announcement fits into a datagram.
             let _ = self.foca.change_identity(node.next_process_after(), &mut self.runtime);
         }
     }
 
     pub fn on_time(&mut self, now: Millis) {
         self.runtime.now = now;
-        // A timer may set the next one; those that are due now are not due again at once.
+        // A timer may schedule another, but never one that is due immediately, so this loop ends.
         while let Some(entry) = self.runtime.timers.first_entry().filter(|it| it.key().0 <= now) {
             let timer = entry.remove();
             if self.is_refuted(&timer) {
@@ -198,7 +197,7 @@ impl Swim {
             if matches!(timer, Timer::ProbeRandomMember(_)) {
                 self.update_suspects(now);
             }
-            // A late timer is an error to foca, which sets it again.
+            // foca returns an error for a late timer, but reschedules it.
             let _ = self.foca.handle_timer(timer, &mut self.runtime);
             self.suspect_again(now);
         }
@@ -211,9 +210,9 @@ impl Swim {
         }
     }
 
-    /// True if the timer would declare a member dead that has objected since. foca 2.0.0 keeps such
-    /// a member alive but tells it that it is dead, and it begins another generation: one lost
-    /// datagram would cost a leader its lead.
+    /// Returns whether the timer would declare a member dead that has since refuted the suspicion.
+    /// foca 2.0.0 keeps such a member alive but notifies it that it is dead, so it starts a new
+    /// generation: one lost datagram would cost a leader its groups.
     fn is_refuted(&self, timer: &Timer<Node>) -> bool {
         let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = timer else { return false };
         let mut members = self.foca.iter_members().filter(|member| member.id() == member_id);
@@ -228,19 +227,19 @@ impl Swim {
         self.suspects = keys.map(|key| (key, *before.get(&key).unwrap_or(&now))).collect();
     }
 
-    /// Suspects a member anew when foca has forgotten an old suspicion.
+    /// Renews a suspicion that foca has stopped tracking.
     ///
-    /// foca drops the time to object when this node begins another generation. A member that misses
-    /// a later probe is then suspected already, so foca tells nobody, and the member can't object.
-    /// Suspecting it in its next incarnation is news, which it hears of. A dead one misses the next
-    /// probe, too.
+    /// foca drops its suspicion timers when this node starts a new generation. A member that misses
+    /// a later probe is then already suspected, so foca gossips nothing and the member cannot
+    /// refute it. Suspecting its next incarnation is a new update, which does reach it. A dead
+    /// member misses the next probe too.
     fn suspect_again(&mut self, now: Millis) {
         for key in std::mem::take(&mut self.runtime.suspected) {
             let since = self.suspects.get(&key).copied().unwrap_or(now);
             if now.since(since) >= SUSPECT_MAX.times(2) {
                 let (node, incarnation) = key;
                 let next = Member::new(node, incarnation.saturating_add(1), State::Suspect);
-                // News of one member always fits.
+                // An update about one member always fits.
                 let _ = self.foca.apply_many(std::iter::once(next), true, &mut self.runtime);
             }
         }
@@ -252,17 +251,17 @@ impl Swim {
         timer.map_or(self.announce_due, |due| due.min(self.announce_due))
     }
 
-    /// Tells the others that this node leaves.
+    /// Announces that this node is leaving.
     pub fn leave(&mut self, now: Millis) {
         self.runtime.now = now;
-        // An error means that nobody is there to be told.
+        // An error means that there is no other member to notify.
         let _ = self.foca.leave_cluster(&mut self.runtime);
     }
 
     pub fn take_datagrams(&mut self) -> Vec<OutgoingDatagram> {
         let me = self.me().address;
         let mut datagrams = std::mem::take(&mut self.runtime.datagrams);
-        // foca tries dead members now and then, and an earlier generation of this node is one.
+        // foca periodically contacts dead members, which include this node's earlier generations.
         datagrams.retain(|datagram| datagram.to != me);
         datagrams
     }
@@ -275,13 +274,13 @@ impl Swim {
             return Vec::new();
         }
         let members: BTreeSet<Node> = self.members().collect();
-        let told = std::mem::replace(&mut self.reported, members);
-        let down = told.difference(&self.reported).map(|node| MembershipChange::Down(*node));
-        down.chain(self.reported.difference(&told).map(|node| MembershipChange::Up(*node)))
+        let before = std::mem::replace(&mut self.reported, members);
+        let down = before.difference(&self.reported).map(|node| MembershipChange::Down(*node));
+        down.chain(self.reported.difference(&before).map(|node| MembershipChange::Up(*node)))
             .collect()
     }
 
-    /// Living nodes but this one, in no order.
+    /// Returns the other live nodes, in no particular order.
     pub fn members(&self) -> impl Iterator<Item = Node> {
         self.foca.iter_members().map(|member| *member.id())
     }

@@ -106,8 +106,8 @@ impl SimulatedNetwork {
         }
     }
 
-    /// True if each living node knows all other living ones, in their present generations, and
-    /// nobody else.
+    /// True if each live node knows all other living ones, in their present generations, and nobody
+    /// else.
     fn is_whole(&self) -> bool {
         let living: BTreeSet<Node> = self.nodes.iter().flatten().map(Swim::me).collect();
         self.nodes.iter().flatten().all(|swim| {
@@ -211,8 +211,7 @@ fn who_was_suspected_by_one_that_began_another_generation_may_still_object_later
     for seed in 0..200 {
         let nodes = 2 + seed as usize % 2;
         let mut net = SimulatedNetwork::whole(seed, nodes);
-        // The others miss the node, while it suspects those whose answers it can't hear for want of
-        // its own questions.
+        // The others miss the node, while it suspects them because its own probes never arrive.
         net.cut = (1..nodes).map(|other| (0, other)).collect();
         let span = net.dice.random_range(1_000..2_500);
         net.run(span, |_| false);

@@ -1,28 +1,30 @@
-//! The offset of a source's clock, as its samples show it.
+//! Estimates the offset of a source's clock from its sample timestamps.
 //!
-//! A sample is as old as its scrape when it arrives, and some seconds more if its batch has waited.
-//! So a healthy source is always a little behind, and only its clock can put it ahead. A backlog
-//! makes samples old too, but it grows or shrinks: an offset goes down only to a level that stays.
+//! Samples arrive some time after their scrape, so a healthy source always looks slightly behind,
+//! and only a wrong clock can put it ahead. A backlog also makes samples look old, but that lag
+//! grows or shrinks. The estimate therefore rises at once, and drops only to a level that stays
+//! stable.
 
 use crate::base::limits::{SENDER_BATCH_WAIT_MAX, SENDER_LAG_MAX};
 use crate::base::time::Millis;
 
-/// Readings that are remembered: enough that some targets with times of their own don't count.
+/// Number of readings kept: enough to outvote a few targets that set their own timestamps.
 const READINGS: usize = 8;
-/// Least time from one reading to the next: else a burst of one scrape would be all of them.
+/// Minimum time between readings, so that the burst of one scrape does not replace all of them.
 const READING_EVERY: Millis = Millis(1_000);
-/// A lower level counts after this time, and after [`STEADY_READINGS`].
+/// A lower offset is accepted after it has been stable this long, and for [`STEADY_READINGS`]
+/// readings.
 const STEADY_FOR: Millis = Millis(30_000);
 const STEADY_READINGS: u32 = 4;
-/// A level that has moved by no more has stayed.
+/// An offset that moves by no more than this counts as stable.
 const STEADY_WITHIN_MS: u64 = 2_000;
 
-/// Difference from which on a clock is named as wrong.
+/// Smallest offset at which a clock is reported as wrong.
 pub const CLOCK_OFFSET_NAMED: Millis = Millis(5_000);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockOffset {
-    /// Sample time minus time of arrival, of the last requests.
+    /// Sample timestamp minus arrival time, for the latest requests.
     readings: [i64; READINGS],
     count: usize,
     read_at: Millis,
@@ -30,7 +32,7 @@ pub struct ClockOffset {
     lower: Option<LowerLevel>,
 }
 
-/// A level below the known offset.
+/// A measured offset below the current estimate, not yet accepted.
 #[derive(Clone, Copy, Debug)]
 struct LowerLevel {
     since: Millis,
@@ -43,7 +45,7 @@ impl ClockOffset {
         self.count == 0 || now.since(self.read_at) >= READING_EVERY
     }
 
-    /// A request has come whose newest known sample is so far ahead of its arrival.
+    /// Records a reading: a request's newest known sample was `ahead_ms` ahead of its arrival time.
     pub fn on_reading(&mut self, ahead_ms: i64, now: Millis) {
         self.readings[self.count % READINGS] = ahead_ms;
         self.count += 1;
@@ -65,7 +67,7 @@ impl ClockOffset {
         };
     }
 
-    /// The level that a quarter of the readings reach, and two at least.
+    /// Returns the upper quartile of the readings, and never the single highest.
     fn level_ms(&self) -> Option<i64> {
         let known = self.count.min(READINGS);
         let mut readings = self.readings;
@@ -73,14 +75,14 @@ impl ClockOffset {
         readings[..known].get((known / 4).max(1)).copied()
     }
 
-    /// Positive: its samples are ahead of their arrival. `None`: not known yet.
+    /// Returns the estimate, if there is one yet. Positive means that the source's clock is ahead.
     pub fn offset_ms(&self) -> Option<i64> {
         self.offset_ms
     }
 }
 
-/// A clock's fault in plain words, as the end of a sentence about it. `None`: it is right, as far as
-/// can be seen. Samples may be as old as a batch waits without any fault.
+/// Describes a wrong clock, as in "is 7s ahead of ours". Returns `None` if the offset is harmless,
+/// which includes samples that are merely as old as a sender's batching delay.
 pub fn clock_fault(offset_ms: i64) -> Option<String> {
     let offset = Millis(offset_ms.unsigned_abs() / 1000 * 1000);
     match offset_ms >= 0 {

@@ -1,6 +1,8 @@
-//! Binary encoding of group names, source names and addresses, shared by datagrams, relay tokens and the journal.
+//! Binary encoding of group names, source names and addresses, shared by datagrams, relay tokens
+//! and the journal.
 //!
-//! Numbers are in network order. These bytes are stored and sent to other releases, so they must not change.
+//! Numbers are in network order. These bytes are stored and sent to other releases, so they must
+//! not change.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,14 +13,14 @@ use crate::base::limits::NAME_BYTES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::election::source::{GroupName, SourceName, Weight};
 
-/// Counters from this on are refused, see [`read_counter`].
+/// [`read_counter`] rejects values from this limit up.
 pub const COUNTER_LIMIT: u64 = 1 << 62;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodecError {
-    /// The bytes end too early, or the buffer has no room.
+    /// The input is truncated, or the output buffer is full.
     Short,
-    /// A tag has no meaning, or a value is out of its bounds.
+    /// An unknown tag, or a value out of range.
     Unknown,
 }
 
@@ -68,7 +70,7 @@ pub fn read_address(buf: &mut impl Buf) -> Result<SocketAddr, CodecError> {
     Ok(SocketAddr::new(ip, port))
 }
 
-/// Returns a number for a source that each process finds alike.
+/// Hashes the group and source names into a key that is the same in every process.
 pub fn source_key(group: &GroupName, source: &SourceName) -> SourceKey {
     let mut name = Vec::with_capacity(64);
     put_source(source, &mut name);
@@ -117,7 +119,7 @@ pub fn read_source(buf: &mut &[u8]) -> Result<SourceName, CodecError> {
     })
 }
 
-/// Names are bounded on arrival, by [`NAME_BYTES_MAX`].
+/// Appends a length-prefixed name. Names were limited to [`NAME_BYTES_MAX`] on arrival.
 fn put_name(name: &[u8], buf: &mut Vec<u8>) {
     buf.put_u16(u16::try_from(name.len()).expect("names are bounded"));
     buf.put_slice(name);
@@ -146,8 +148,7 @@ pub fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
     }
 }
 
-/// Reads a number that only counts up from zero. Values near the end are refused, so that a node
-/// can always count on.
+/// Reads a counter, such as an epoch. Rejects huge values, so that incrementing it cannot overflow.
 pub fn read_counter(buf: &mut &[u8]) -> Result<u64, CodecError> {
     read_u64(buf)
         .and_then(|count| if count < COUNTER_LIMIT { Ok(count) } else { Err(CodecError::Unknown) })

@@ -1,13 +1,13 @@
-//! The credentials that a source has sent, to find two tenants that are taken for replicas.
+//! Tracks each source's credentials, to detect two tenants that are mistaken for replicas.
 //!
-//! Different credentials are a hint and no proof, so they decide nothing: the status names them.
-//! The hint must not come and go with each new token:
+//! Different credentials are only a hint, so they change no decision: the status merely reports
+//! them. The hint must not flap whenever a token is renewed:
 //!
 //! | the two sources | verdict |
 //! |---|---|
-//! | keep different users or tokens | they differ |
-//! | share a token, and one gets the next one some minutes before the other | alike |
-//! | have both replaced a token, as with OAuth 2.0 | alike: such tokens tell no owner |
+//! | keep different users or tokens | different |
+//! | share a token, and one gets the next token some minutes earlier | same |
+//! | have both rotated a token, as with OAuth 2.0 | same: such tokens identify no owner |
 //! | sign each request, as with SigV4 | unknown: no value lasts |
 
 use std::sync::Arc;
@@ -20,28 +20,28 @@ use crate::base::limits::{
 use crate::base::time::Millis;
 use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprints};
 
-/// Shortest time between two notes of a change: signatures must not make the cores contend.
+/// Minimum time between recorded changes, so that per-request signatures cause no contention.
 const NOTED_EVERY: Millis = Millis(1_000);
 
 type Histories = [History; CREDENTIAL_HEADERS.len()];
 
-/// One source's credentials, by header; `None` before its first request. Any thread may write and
-/// read. Of two writes at once one is lost, and the next request makes up for it.
+/// One source's credentials, by header; `None` before its first request. Any thread may read and
+/// write. If two writes race, one is lost, and the next request repeats it.
 #[derive(Debug, Default)]
 pub struct CredentialLog(ArcSwap<Option<Histories>>);
 
-/// The values of one header.
+/// The current and previous value of one credential header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct History {
     current: Fingerprint,
     since: Millis,
     previous: Option<Fingerprint>,
-    /// Some value has lasted for [`CREDENTIAL_SETTLED_AFTER`].
+    /// Some value has stayed unchanged for [`CREDENTIAL_SETTLED_AFTER`].
     is_settled: bool,
 }
 
 impl CredentialLog {
-    /// Writes only while a source is new, or when its credentials change.
+    /// Records a request's credentials. Writes only while the source is new or when they change.
     pub fn on_request(&self, sent: &Fingerprints, now: Millis) {
         let next = match &**self.0.load() {
             None => sent.map(|sent| History::new(sent, now)),
@@ -110,7 +110,8 @@ mod tests {
 
     use Fingerprint::{Absent, Token, User};
 
-    /// Two sources push every 5 s for three hours. Returns the seconds at which the verdict changes.
+    /// Two sources push every 5 s for three hours. Returns the seconds at which the verdict
+    /// changes.
     fn changes(one: impl Fn(u64) -> Fingerprint, other: impl Fn(u64) -> Fingerprint) -> Vec<u64> {
         let logs = [CredentialLog::default(), CredentialLog::default()];
         let mut changes = Vec::new();

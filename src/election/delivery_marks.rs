@@ -1,7 +1,8 @@
-//! How far the data of one group is delivered, for the threads that do not look into its ledger.
+//! Timestamps that show how far a group's data has been delivered, for threads without access to
+//! its ledger.
 //!
-//! Times are wall-clock milliseconds. Each number stands alone, so all accesses are relaxed: a reader
-//! that sees one a beat late keeps more for a beat.
+//! Times are wall-clock milliseconds. The values are independent, so all accesses are relaxed: a
+//! reader that sees a stale value only keeps data for one more 100 ms tick.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -10,24 +11,25 @@ use crate::base::time::UnixMillis;
 
 #[derive(Debug, Default)]
 pub struct DeliveryMarks {
-    /// All older samples are delivered by this node.
+    /// This node has delivered all samples older than this.
     pub low_mark: AtomicTime,
-    /// All older samples are delivered by another node, or by an earlier process.
+    /// Another node or an earlier process has delivered all samples older than this.
     pub inherited_tracked_since: AtomicTime,
-    /// No request that arrived before is held any more.
+    /// No request that arrived before this time is still held.
     pub held_since: AtomicTime,
-    /// Records of requests that arrived before are not needed to tell what is stored either.
+    /// Journal records older than this are no longer needed, not even to show what is stored.
     pub recorded_since: AtomicTime,
 }
 
 impl DeliveryMarks {
-    /// Older samples are of no use to another process. A slow scrape bears the time of its begin.
+    /// Returns the time before which another process needs no samples. It allows some slack,
+    /// because a slow scrape is stamped with its start time.
     pub fn delivered_before(&self) -> UnixMillis {
         self.low_mark.time().before(LOW_MARK_SLACK).max(self.inherited_tracked_since.time())
     }
 }
 
-/// A time that is [`UnixMillis::MIN`] while it is unknown.
+/// An atomic timestamp; [`UnixMillis::MIN`] means unknown.
 #[derive(Debug)]
 pub struct AtomicTime(AtomicI64);
 

@@ -1,9 +1,10 @@
-//! The paths and queries to which a source has written lately.
+//! Tracks the URL paths and queries that a source has recently written to.
 //!
-//! InfluxDB takes its database from `db=`, Amazon its workspace and Azure its rule from the path, and any gateway may
-//! do the like. Two senders that differ in these may be no replicas. The difference makes no tenant: that would rename
-//! groups that work today, put tokens from queries into their names, and store both replicas wherever a parameter
-//! only says who sends. So the status names it, and the operator gives each destination a group.
+//! InfluxDB takes its database from `db=`, Amazon its workspace and Azure its rule from the path,
+//! and any gateway may do likewise. Senders that differ here may not be replicas. They are still
+//! not treated as separate tenants: that would rename existing groups, leak query tokens into group
+//! names, and store both replicas wherever a parameter only identifies the sender. Instead the
+//! status reports the difference, and the operator gives each destination its own group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +13,14 @@ use crate::base::time::Millis;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::http::target;
 
-/// One source has several if a Prometheus has several `remote_write` entries for this proxy.
+/// Destinations kept per source. A Prometheus may have several `remote_write` entries for this
+/// proxy.
 const DESTINATIONS_MAX: usize = 4;
-/// Longer targets are compared by their beginning.
+/// Longer request targets are truncated before they are compared.
 const TARGET_BYTES_MAX: usize = 1024;
-/// Most requests only compare their target.
+/// Minimum time between updates of a destination, so that most requests only read.
 const NOTED_EVERY: Millis = Millis(2_000);
-/// Longer than the longest usual scrape interval.
+/// How long an unused destination is kept: longer than the longest common scrape interval.
 const REMEMBERED: Millis = Millis(150_000);
 /// Parameters by which InfluxDB and GreptimeDB choose a database.
 const DATABASE_PARAMETERS: [&str; 5] = ["db", "rp", "bucket", "org", "orgID"];
@@ -26,7 +28,7 @@ const DATABASE_PARAMETERS: [&str; 5] = ["db", "rp", "bucket", "org", "orgID"];
 #[derive(Debug, Default)]
 pub struct DestinationLog(CopyOnWrite<Vec<Destination>>);
 
-/// The target of requests, and the first and the last time that it was used.
+/// A request target (path and query), with the times of its first and last use.
 #[derive(Clone, Debug)]
 pub struct Destination {
     target: Arc<[u8]>,
@@ -34,7 +36,7 @@ pub struct Destination {
     last: Millis,
 }
 
-/// A part in which two targets differ. It holds no value, which may be a secret.
+/// The part in which two request targets differ. Values are omitted, because they may be secrets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
     Path,
@@ -67,7 +69,8 @@ impl DestinationLog {
 }
 
 impl Destination {
-    /// Finds none if one target has only replaced the other.
+    /// Lists the parts in which two targets differ. Empty if they were never in use at the same
+    /// time.
     pub fn differences(&self, other: &Destination) -> BTreeSet<Difference> {
         if self.last <= other.first || other.last <= self.first {
             return BTreeSet::new();
@@ -92,7 +95,8 @@ impl Destination {
         names.map(of_name).chain(has_other_path.then_some(Difference::Path)).collect()
     }
 
-    /// Leaves out our own, which reach no endpoint, and `extra_label`, which makes a tenant or names a replica.
+    /// Returns the query parameters, except `highlander_*`, which never reach an endpoint, and
+    /// `extra_label`, which already selects a tenant or names a replica.
     fn parameters(&self) -> BTreeMap<String, Vec<Vec<u8>>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
         for (name, value) in target::pairs(&self.target) {

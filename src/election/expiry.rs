@@ -1,14 +1,13 @@
-//! When a silent source is lost.
+//! Decides after how much silence a source counts as lost.
 //!
-//! Idle is not dead. All requests of a scrape come within 100 ms, then a healthy Prometheus is
-//! silent until its next scrape, for 15 s to 10 m. A source that holds a connection is lost after
-//! twice its longest known silence; one that has given up its connection after `--health-expiry`. A
-//! source known for less than `expiry_max` may have longer pauses than were seen, and is given
-//! `expiry_max`. [`PauseHistory::lost_after`] sets the limit, and `GroupView::step` compares the
-//! silence with it.
+//! An idle source is not dead. All requests of a scrape arrive within 100 ms, then a healthy
+//! Prometheus is silent until its next scrape, for 15 s to 10 m. A connected source is lost after
+//! twice its longest known pause; a disconnected source after `--health-expiry`. A source known for
+//! less than `expiry_max` may have longer pauses than seen so far, so it gets `expiry_max`.
+//! [`PauseHistory::lost_after`] computes the timeout, and `GroupView::step` applies it.
 //!
-//! Proxies in front may close the connection after each request, or when it has been idle for some
-//! seconds. Then its lack says nothing: `ConnectionHabit` knows these sources.
+//! Proxies in front may close the connection after each request, or after a few idle seconds. A
+//! missing connection then means nothing; `ConnectionHabit` detects such sources.
 
 use crate::base::limits::{
     PAUSE_ONCE_MAX, RHYTHM_SPAN, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN,
@@ -17,39 +16,39 @@ use crate::base::limits::{
 use crate::base::time::Millis;
 use crate::election::rhythm::Rhythm;
 
-/// After so many scrapes in a much shorter interval, a long pause was a hole.
+/// After this many scrapes at a much shorter interval, a long pause counts as a one-off outage.
 const SHORTER_ROUNDS_MIN: u32 = 4;
 
-/// The configured limits of silence.
+/// The configured timeouts for silent sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// `--health-expiry`: the limit for a source that holds no connection.
+    /// `--health-expiry`: the timeout for a source without an open connection.
     pub expiry: Millis,
-    /// `--health-expiry-max`: the highest limit for a source that holds one, unless its usual
-    /// pauses are as long.
+    /// `--health-expiry-max`: the longest timeout for a connected source, unless its usual pauses
+    /// are that long.
     pub expiry_max: Millis,
 }
 
-/// A source at the moment of a check.
+/// Snapshot of a source's connections and recent activity, from which its liveness is judged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// End of the last whole request.
+    /// When the last complete request was received.
     pub last_heard: Millis,
-    /// Time of the last answer: before it the source was waiting, not silent.
+    /// When the last response was sent. Until then the source was waiting, not silent.
     pub last_answered: Millis,
-    /// The source holds a connection, or may: behind a balancer this is not known, nor after an
-    /// answer that ended the connection, nor when an idle one was closed.
+    /// The source has an open connection, or gets the benefit of the doubt: it is behind a load
+    /// balancer, the last response closed its connection, or an idle connection timed out.
     pub connected: bool,
-    /// The source usually closes its connections soon after a request, so having none says nothing.
+    /// The source usually disconnects soon after a request, so a missing connection means nothing.
     pub ends_connections: bool,
-    /// The connections may have gone with a node that relayed them, so the lack of one says
-    /// nothing.
+    /// The node that relayed for this source may be gone, so a missing connection means nothing.
     pub may_reconnect: bool,
-    /// A request is on its way to the endpoint and back.
+    /// A request of this source is waiting for the endpoint's response.
     pub in_flight: bool,
-    /// The last answer was a 5xx: the source waits, and tries again.
+    /// The last response was a 5xx or a 429, so the source may be backing off before a retry.
     pub refused: bool,
-    /// The silence that another node allowed it, until it has come to this one.
+    /// The timeout inherited from another node. It applies until the source first reaches this
+    /// node.
     pub granted_silence: Millis,
 }
 
@@ -58,40 +57,41 @@ impl Presence {
         now.since(self.last_heard.max(self.last_answered))
     }
 
-    /// False also for a source that this process has never heard.
+    /// Returns whether a request arrived within `span`. False if the source was never heard.
     pub fn was_heard_within(&self, span: Millis, now: Millis) -> bool {
         self.last_heard != Millis(0) && now.since(self.last_heard) < span
     }
 }
 
-/// Pauses of one source, learned by a check at every tick.
+/// The pauses between one source's requests, sampled at every tick.
 #[derive(Clone, Copy, Debug)]
 pub struct PauseHistory {
     first_heard: Millis,
     last_heard: Millis,
-    /// Pauses of this span and the one before.
+    /// Pauses of the current and the previous observation window.
     pauses: Rhythm,
     pauses_of_span: Rhythm,
     span_start: Millis,
     connections: ConnectionHabit,
-    /// See [`PauseHistory::on_in_time`].
+    /// The source's scrape interval, see [`PauseHistory::on_in_time`].
     in_time: Millis,
-    /// Scrapes since the longest pause that came in a much shorter interval: it was no part of the rhythm.
+    /// Scrapes at a much shorter interval since the longest pause. They suggest that it was a
+    /// one-off.
     shorter_rounds: u32,
 }
 
-/// The end of a source's connections in its pauses, learned by a check at every beat.
+/// Learns whether a source normally closes its connections between requests. Sampled every 100 ms.
 #[derive(Clone, Copy, Debug, Default)]
 struct ConnectionHabit {
     last_heard: Millis,
-    /// The silence at which the last connection ended, if the source has none in this pause.
+    /// How far into the current pause the last connection closed. `None` while connected.
     ended_after: Option<Millis>,
-    /// The short silence at which one ended before the source came back, until a connection has
-    /// outlasted it.
+    /// The short idle time after which a connection closed although the source came back. Cleared
+    /// once a connection stays open for longer.
     usual_end: Option<Millis>,
-    /// The time at which the source came back after that.
+    /// When the source came back after the disconnect in `usual_end`.
     back_since: Millis,
-    /// The longest silence that a connection has outlasted.
+    /// The longest idle time that a connection has survived.
     kept_for: Millis,
 }
 
@@ -109,7 +109,8 @@ impl ConnectionHabit {
                 None if self.last_heard.since(self.back_since) >= UNUSUAL_PAUSE_MIN => {
                     self.on_kept(pause.after(TICK_100MS.times(4)));
                 }
-                // Requests of one scrape may share a connection that ends with it.
+                // Proves nothing: the requests of one scrape may share a connection that then
+                // closes.
                 None => {}
             }
         }
@@ -123,14 +124,14 @@ impl ConnectionHabit {
         self.on_kept(silence);
     }
 
-    /// A connection has outlasted this silence. If it is longer than that at which another one
-    /// ended, the end was no habit but a restart.
+    /// Records that a connection survived `silence`. If an earlier connection closed sooner than
+    /// that, the cause was a restart and not a habit.
     fn on_kept(&mut self, silence: Millis) {
         self.usual_end = self.usual_end.filter(|end| silence <= end.after(TICK_100MS.times(2)));
     }
 
-    /// True if the connection was closed because it was idle for long, and others were not kept for
-    /// longer.
+    /// Returns whether the connection seems to have hit an idle timeout: it closed after a long
+    /// silence, and no earlier connection survived much longer.
     fn was_idle(&self) -> bool {
         let kept_for = Millis(self.kept_for.0 - self.kept_for.0 / 16);
         self.ended_after.is_some_and(|end| end >= kept_for.max(SENDER_IDLE_MIN))
@@ -152,10 +153,11 @@ impl PauseHistory {
         }
     }
 
-    /// To be called at every beat. Returns the presence with what is known of its connections.
+    /// Updates the history and returns `presence` as `judge_connections` adjusts it. Call every
+    /// 100 ms.
     pub fn on_presence(&mut self, now: Millis, presence: Presence) -> Presence {
         match presence.refused {
-            // The source retries again and again, whatever its rhythm is.
+            // The pauses between retries say nothing about the scrape interval.
             true => self.skip(presence.last_heard),
             false => self.on_look(now, presence.last_heard),
         }
@@ -163,7 +165,7 @@ impl PauseHistory {
         self.judge_connections(presence)
     }
 
-    /// The presence with what is known of its connections.
+    /// Adjusts `presence` for the way this source normally closes its connections.
     pub fn judge_connections(&self, presence: Presence) -> Presence {
         Presence {
             connected: presence.connected || self.connections.was_idle(),
@@ -172,8 +174,8 @@ impl PauseHistory {
         }
     }
 
-    /// The pause before the next request lies between two scrape rounds if it is no longer than this
-    /// interval; 0: nobody knows.
+    /// Sets the source's scrape interval; 0 means unknown. If the next pause is not much longer
+    /// than that, it counts as a usual pause between two scrapes.
     pub fn on_in_time(&mut self, interval: Millis) {
         self.in_time = interval;
         if interval > Millis(0) && interval.times(4) <= self.rhythm().longest {
@@ -181,10 +183,10 @@ impl PauseHistory {
         }
     }
 
-    /// To be called at every tick. A pause is found too long by one tick at most, so a source is
-    /// rather kept than lost.
+    /// Records the pause that ended at `last_heard`. Call at every tick. A pause is overestimated
+    /// by at most one tick, which errs towards keeping the source.
     pub fn on_look(&mut self, now: Millis, last_heard: Millis) {
-        // A silent source keeps its pauses: the present one may be longer than the span.
+        // The window rotates only on a request: the current pause may be longer than the window.
         if last_heard > self.last_heard && now.since(self.span_start) >= RHYTHM_SPAN {
             self.pauses = std::mem::take(&mut self.pauses_of_span);
             self.span_start = now;
@@ -206,12 +208,12 @@ impl PauseHistory {
         }
     }
 
-    /// Takes in that the source was heard after a pause that is not to be remembered.
+    /// Advances `last_heard` without recording the pause before it.
     pub fn skip(&mut self, last_heard: Millis) {
         self.last_heard = self.last_heard.max(last_heard);
     }
 
-    /// The longest pause. One beyond [`PAUSE_ONCE_MAX`] counts in full once it has come twice.
+    /// Returns the longest pause, capped at [`PAUSE_ONCE_MAX`] unless such a pause has recurred.
     pub fn longest(&self) -> Millis {
         let pauses = self.rhythm();
         pauses.longest.min(PAUSE_ONCE_MAX).max(pauses.usual())
@@ -229,8 +231,7 @@ impl PauseHistory {
         self.last_heard.since(self.first_heard)
     }
 
-    /// The silence after which this source is lost. `None`: it can't be lost now, for it waits for
-    /// an answer.
+    /// Returns the silence after which this source is lost, or `None` while it awaits a response.
     pub fn lost_after(&self, presence: &Presence, expiry: &Expiry) -> Option<Millis> {
         if presence.in_flight {
             return None;
@@ -242,8 +243,8 @@ impl PauseHistory {
         let limit = match (is_there || presence.ends_connections, presence.refused) {
             (true, true) => expiry.expiry_max.max(expiry.expiry),
             (true, false) if is_there => self.lost_after_connected(expiry),
-            // The source is back, so its pause is known. An unusual pause may have been a
-            // restart.
+            // The source has come back before, so its pause is known. Unusual pauses may be
+            // restarts.
             (true, false) => self.usual().times(2).min(self.limit_max(expiry)).max(expiry.expiry),
             (false, true) => expiry.expiry.after(SENDER_BACKOFF_MAX),
             (false, false) => expiry.expiry,
@@ -259,8 +260,8 @@ impl PauseHistory {
         }
     }
 
-    /// Twice the longest pause, within the configured limits. Where the usual pauses are longer than
-    /// these allow, one may still be late by a quarter.
+    /// Returns twice the longest pause, clamped to the configured timeouts. A source whose usual
+    /// pause exceeds them may still be late by a quarter of that pause.
     fn twice_longest(&self, expiry: &Expiry) -> Millis {
         self.rhythm().longest.times(2).min(self.limit_max(expiry)).max(expiry.expiry)
     }
@@ -270,8 +271,8 @@ impl PauseHistory {
         expiry.expiry_max.max(late)
     }
 
-    /// The longest usual pause. The first pauses of a source say what is usual, a longer one later
-    /// may have been a hole.
+    /// Returns the longest usual pause. For a new source every pause counts as usual; later, an
+    /// unusually long pause is taken for an outage.
     fn usual(&self) -> Millis {
         let pauses = self.rhythm();
         let is_new =

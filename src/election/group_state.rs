@@ -25,19 +25,19 @@ use crate::election::source::{GroupId, GroupName, Payload, SourceId, SourceName,
 use crate::election::source_state::SourceState;
 use crate::runtime::core_lock::CoreLock;
 
-/// One group: its view, its sources, its marks.
+/// The shared state of one group: its view, its sources and its delivery marks.
 #[derive(Debug)]
 pub struct GroupState {
-    /// Never used twice in one process.
+    /// Unique within this process.
     pub id: GroupId,
     pub name: GroupName,
     /// Shared by all seats of a group.
     pub marks: Arc<DeliveryMarks>,
     /// Requests that were answered 503 before their source was registered.
     pub refusals: RefusalLog,
-    /// Sources that have a seat of their own. Empty for such a seat itself.
+    /// The sources that were moved to additional seats. Empty if this is itself an additional seat.
     pub seats: Seats,
-    /// The group of which this is a further seat.
+    /// The parent group, if this is an additional seat.
     pub seat_of: Option<GroupName>,
     view: ArcSwap<GroupView>,
     sources: ArcSwap<KnownSources>,
@@ -48,37 +48,38 @@ pub struct GroupState {
     lost_standby: ArcSwapOption<LostStandby>,
     progress: ArcSwapOption<GroupProgress>,
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
-    /// A group is forgotten at its second check, never at its first.
+    /// Set by the first sweep for unused groups, so that a new group survives that sweep.
     was_checked: AtomicBool,
     /// The ledger holds requests, and this node may have to send them.
     holds_requests: AtomicBool,
 }
 
-/// How long this node may lead a group, and who follows it.
+/// This node's right to lead a group, and the other nodes involved in leading it.
 #[derive(Debug)]
 struct GroupLead {
-    /// End of this node's right to act as the leader; `u64::MAX`: no end.
+    /// When this node must stop acting as leader; `u64::MAX` means never.
     may_lead_until: CachePadded<AtomicU64>,
-    /// Until then the silence of a source means something: this node is not cut off. `u64::MAX`: no
-    /// end.
+    /// Until this time the node is surely not partitioned, so silence can be blamed on a source.
+    /// `u64::MAX` means forever.
     lead_certain_until: AtomicU64,
-    /// Until then the lack of connections means nothing: sources come back from other nodes.
+    /// Until this time a missing connection means nothing: sources are moving over from other
+    /// nodes.
     reconnects_until: AtomicU64,
     next_leader: ArcSwapOption<SocketAddr>,
     other_leader: ArcSwapOption<Peer>,
     transfer: ArcSwapOption<LeadTransfer>,
 }
 
-/// The ledger of a group is to be given to the node that leads next. The group stands still meanwhile.
+/// A request to transfer a group's ledger to the next leader. The group is paused meanwhile.
 #[derive(Debug)]
 pub struct LeadTransfer {
     pub to: Peer,
-    /// Set by the group's home core. An error says why the node has not taken all of it.
+    /// Set by the group's home core. An error says why the transfer is incomplete.
     pub result: OnceLock<Result<(), String>>,
 }
 
-/// Promotion or pin that an operator wants. It comes about at the next beat if the source is
-/// live, and is given up after a while.
+/// An operator's request to promote or pin a source. It takes effect at the next 100 ms tick if the
+/// source is live, and expires at `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperatorRequest {
     pub wanted: WantedSource,
@@ -139,13 +140,13 @@ impl GroupState {
         self.operator_request.store(Some(Arc::new(request)));
     }
 
-    /// The request has come about, or is given up.
+    /// Clears a request that was carried out or has expired.
     pub fn end_operator_request(&self, request: &Arc<OperatorRequest>) {
-        // A newer request stays.
+        // Compare-and-swap, so that a newer request is kept.
         self.operator_request.compare_and_swap(request, None);
     }
 
-    /// Promotions since this node leads the group.
+    /// Returns the latest promotions since this node began to lead the group.
     pub fn seat_history(&self) -> Guard<Arc<SeatHistory>> {
         self.seat_history.load()
     }
@@ -156,7 +157,7 @@ impl GroupState {
         }
     }
 
-    /// Oddities of the replicas, as of the last census.
+    /// Returns the warnings about replicas from the last overlap count.
     pub fn replica_notes(&self) -> Guard<Arc<Vec<ReplicaNote>>> {
         self.replica_notes.load()
     }
@@ -167,7 +168,7 @@ impl GroupState {
         }
     }
 
-    /// `None`: the group has a standby, or never had one.
+    /// Returns the sources whose loss left the group without a standby, if that has happened.
     pub fn lost_standby(&self) -> Option<Arc<LostStandby>> {
         self.lost_standby.load_full()
     }
@@ -189,21 +190,21 @@ impl GroupState {
         }
     }
 
-    /// True if this node may still act as the leader that the view names. A node may have stood
-    /// still for a while, or have lost its lease. Without other nodes the clock is not asked.
+    /// Returns whether this node's right to lead is still valid: the process may have stalled, or
+    /// lost its lease. A node without peers does not read the clock.
     pub fn may_lead(&self, now: impl FnOnce() -> Millis) -> bool {
-        // Relaxed: a lone number, judged by the time and by no other data.
+        // Relaxed: the value is only compared with the clock, and guards no other data.
         let until = self.lead.may_lead_until.load(Ordering::Relaxed);
         until == u64::MAX || now().0 < until
     }
 
-    /// True if this node leads the group, and still may.
+    /// Returns whether this node is the group's leader and its right to lead is still valid.
     pub fn may_send(&self, now: impl FnOnce() -> Millis) -> bool {
         self.view().role == NodeRole::Leader && self.may_lead(now)
     }
 
-    /// True if the silence of sources can be relied on: this node needs no lease, or has renewed it
-    /// lately.
+    /// Returns whether this node is surely not partitioned: it needs no lease, or has just renewed
+    /// it.
     pub fn is_lead_certain(&self, now: Millis) -> bool {
         // Relaxed: see `may_lead`.
         now.0 < self.lead.lead_certain_until.load(Ordering::Relaxed)
@@ -214,7 +215,8 @@ impl GroupState {
         self.lead.lead_certain_until.store(until.0, Ordering::Relaxed);
     }
 
-    /// `None`: the right to lead has no end. A time long past: this node never had it.
+    /// Returns when the right to lead ends: `None` for never, a time long past if it was never
+    /// held.
     pub fn lease_ends(&self) -> Option<Millis> {
         // Relaxed: see `may_lead`.
         let until = self.lead.may_lead_until.load(Ordering::Relaxed);
@@ -226,8 +228,7 @@ impl GroupState {
         self.lead.may_lead_until.store(until.0, Ordering::Relaxed);
     }
 
-    /// True while sources may lack connections because the nodes that relayed them are gone, or
-    /// relay elsewhere for a moment.
+    /// Returns whether sources may be reconnecting because cluster membership has just changed.
     pub fn reconnects(&self, now: Millis) -> bool {
         // Relaxed: see `may_lead`.
         now.0 < self.lead.reconnects_until.load(Ordering::Relaxed)
@@ -238,7 +239,7 @@ impl GroupState {
         self.lead.reconnects_until.store(until.0, Ordering::Relaxed);
     }
 
-    /// The address at which the node that would lead next takes copies of requests.
+    /// Returns the address of the next leader in line, which receives copies of requests.
     pub fn next_leader(&self) -> Option<SocketAddr> {
         self.lead.next_leader.load().as_deref().copied()
     }
@@ -249,7 +250,7 @@ impl GroupState {
         }
     }
 
-    /// Returns the node that leads the group, if it is another one and takes transfers.
+    /// Returns the group's leader, if that is another node and it accepts ledger transfers.
     pub fn other_leader(&self) -> Option<Peer> {
         self.lead.other_leader.load().as_deref().copied()
     }
@@ -268,7 +269,7 @@ impl GroupState {
         self.lead.transfer.store(transfer);
     }
 
-    /// Decides the route of a request, without effect.
+    /// Decides the route of a request. Has no side effects.
     pub fn judge(
         &self,
         (source, weight): (&SourceState, Weight),
@@ -277,7 +278,7 @@ impl GroupState {
     ) -> RouteDecision {
         let view = **self.view();
         match view.role {
-            // A node whose lease has run out holds nothing either: the next leader would not see it.
+            // Without a lease, do not even hold the request: the next leader would not see it.
             NodeRole::Leader if !self.may_lead(now) => RouteDecision::Park,
             NodeRole::Mirror if source.mirror.reach() >= Reach::OnlyHere => {
                 let leader =
@@ -288,7 +289,7 @@ impl GroupState {
         }
     }
 
-    /// Returns whether the node that takes requests at this address still leads the group.
+    /// Returns whether the node that listens on `listen` still leads the group.
     pub fn is_led_from(&self, listen: SocketAddr) -> bool {
         match self.view().role {
             NodeRole::Mirror => self.other_leader().is_some_and(|it| it.listen == listen),
@@ -302,7 +303,7 @@ impl GroupState {
         Some(source.name.clone())
     }
 
-    /// The guard must be dropped before anything is awaited.
+    /// Returns the current view. Drop the guard before any await.
     pub fn view(&self) -> Guard<Arc<GroupView>> {
         self.view.load()
     }
@@ -311,7 +312,8 @@ impl GroupState {
         self.sources.load()
     }
 
-    /// Applies an event to the view. `None`: it changes nothing. No other place writes the view.
+    /// Applies an event to the view; returns `None` if nothing changes. This is the view's only
+    /// writer.
     pub fn on_event(&self, event: Event, silence: Millis) -> Option<ViewChange> {
         loop {
             let current = self.view.load();
@@ -323,7 +325,7 @@ impl GroupState {
         }
     }
 
-    /// Forgets the sources that `is_gone` names, unless a connection is attached.
+    /// Removes the sources that match `is_gone` and have no connection attached.
     pub fn forget(&self, is_gone: impl Fn(&SourceState) -> bool) {
         let sources = self.sources.load();
         if !sources.all.iter().any(|source| is_gone(source)) {
@@ -341,7 +343,8 @@ impl GroupState {
         });
     }
 
-    /// Takes a source in that had its seat in another group. False: this one has just been forgotten.
+    /// Adds a source that moves here from another seat. Returns false if this seat was just
+    /// removed.
     fn take_in(&self, source: &Arc<SourceState>) -> bool {
         let before = self.sources.rcu(|sources| {
             let others = sources
@@ -355,7 +358,7 @@ impl GroupState {
         !before.is_closed
     }
 
-    /// Takes out a source that has its seat elsewhere now.
+    /// Removes a source that has moved to another seat.
     fn give_up(&self, source: &SourceState) {
         self.sources.rcu(|sources| {
             let kept = sources.all.iter().filter(|other| other.id != source.id);
@@ -363,38 +366,38 @@ impl GroupState {
         });
     }
 
-    /// A group is not forgotten while it holds requests.
+    /// Records whether the ledger holds requests, which keeps the group from being removed.
     pub fn set_holds_requests(&self, holds_requests: bool) {
-        // Relaxed: a lone flag. It is set long before the last source is forgotten.
+        // Relaxed: the flag guards no data, and is set long before the last source is removed.
         self.holds_requests.store(holds_requests, Ordering::Relaxed);
     }
 
-    /// A forgotten group is replaced by a new one when it is looked up again.
+    /// Returns whether the group was removed. Looking its name up again creates a new group.
     pub fn is_forgotten(&self) -> bool {
         self.sources.load().is_closed
     }
 
-    /// Closes the group for good if it has no source, but not one that is new.
+    /// Permanently closes the group if it is unused and not new. Returns whether it did.
     fn close_if_unused(&self) -> bool {
         // When this node begins to lead a group, the first request may still be on its way from
-        // another node. Relaxed: one thread asks.
+        // another node. Relaxed: only one thread calls this.
         if !self.was_checked.swap(true, Ordering::Relaxed) {
             return false;
         }
         let sources = self.sources.load();
         let view = **self.view.load();
         let is_vacant = view.promoted.is_none() && !self.holds_requests.load(Ordering::Relaxed);
-        // A source that comes back belongs to its seat.
+        // Keep the seat assignments, so that a returning source gets its seat back.
         if !(sources.all.is_empty() && is_vacant && self.seats.is_empty()) {
             return false;
         }
         let closed = Arc::new(KnownSources { all: Vec::new(), is_closed: true });
-        // A source that was added meanwhile has changed the list: then the group stays open.
+        // The swap fails if a source was added meanwhile, and the group stays open.
         Arc::ptr_eq(&self.sources.compare_and_swap(&*sources, closed), &sources)
     }
 }
 
-/// Why a source can't be added.
+/// The limit that prevents adding a group or a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegistryFull {
     Groups,
@@ -404,7 +407,8 @@ pub enum RegistryFull {
 /// All groups of the process.
 #[derive(Debug)]
 pub struct GroupRegistry {
-    /// The values of all groups, because a request's group may not exist before its sender is known.
+    /// Replica label values of all groups. Kept here because a request's group may not exist yet
+    /// when its sender is determined.
     pub replica_values: CoreLock<ReplicaValues>,
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
@@ -416,7 +420,7 @@ pub struct GroupRegistry {
     sources_max: AtomicUsize,
     reserved: ReservedGroups,
     lost_groups: ArcSwap<Vec<LostGroup>>,
-    /// Progress of groups before they were forgotten, or before a restart.
+    /// Progress of groups that were removed, or that existed before a restart.
     progress_before: ArcSwap<HashMap<GroupName, GroupProgress>>,
     /// The view that each group begins with.
     initial_view: GroupView,
@@ -426,14 +430,14 @@ pub struct GroupRegistry {
     is_leaving: AtomicBool,
 }
 
-/// A group that had a standby, and was forgotten because all of its sources are lost.
+/// A group that once had a standby, and was removed because all of its sources were lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostGroup {
     pub name: GroupName,
     pub sources: Arc<LostStandby>,
 }
 
-/// The promoted sources before a restart, and how long their groups wait for them.
+/// The sources that were promoted before a restart, and the deadline for their return.
 #[derive(Debug, Default)]
 pub struct ReservedGroups {
     pub groups: HashMap<GroupName, SourceName>,
@@ -441,7 +445,7 @@ pub struct ReservedGroups {
 }
 
 impl GroupRegistry {
-    /// `cores` is the number of cores that report on sources.
+    /// Creates an empty registry. `cores` is the number of cores that handle requests.
     pub fn new(cores: usize, sources_max: usize) -> GroupRegistry {
         let groups = ArcSwap::from_pointee(BTreeMap::new());
         let (next_source, next_group) = (AtomicU64::new(1), AtomicU64::new(1));
@@ -467,9 +471,9 @@ impl GroupRegistry {
         }
     }
 
-    /// True once this node is to stop. It takes no other node's groups then.
+    /// Returns whether this node is shutting down, and so accepts no groups from other nodes.
     pub fn is_leaving(&self) -> bool {
-        // Relaxed: a lone flag that guards no other data.
+        // Relaxed: the flag guards no other data.
         self.is_leaving.load(Ordering::Relaxed)
     }
 
@@ -478,38 +482,39 @@ impl GroupRegistry {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
 
-    /// True while tenants must have the names that a node of an earlier release gives them.
+    /// Returns whether the cluster has a node of an older release, whose tenant names must be used.
     pub fn has_earlier_node(&self) -> bool {
-        // Relaxed: a lone flag that guards no other data.
+        // Relaxed: the flag guards no other data.
         self.has_earlier_node.load(Ordering::Relaxed)
     }
 
-    /// Returns whether that is a change. Only the cluster's thread calls it.
+    /// Sets the flag and returns whether it changed. Only the cluster thread calls this.
     pub fn set_has_earlier_node(&self, has_earlier_node: bool) -> bool {
         let is_change = self.has_earlier_node() != has_earlier_node;
         if is_change {
-            // Relaxed: see `has_earlier_node`. Read first: the line is shared by all cores.
+            // Relaxed: see `has_earlier_node`. Written only on change: all cores share the cache
+            // line.
             self.has_earlier_node.store(has_earlier_node, Ordering::Relaxed);
         }
         is_change
     }
 
-    /// Groups and sources beyond a lower bound stay.
+    /// Sets the limits. Lowering them removes no existing groups or sources.
     pub fn set_bounds(&self, groups_max: usize, sources_max: usize) {
-        // Relaxed: lone numbers.
+        // Relaxed: the values guard no other data.
         self.groups_max.store(groups_max, Ordering::Relaxed);
         self.sources_max.store(sources_max, Ordering::Relaxed);
     }
 
-    /// True if there is room for twice as many groups, and for twice as many sources of this one.
+    /// Returns whether the groups, and the sources of `group`, use at most half of their limits.
     pub fn has_much_room(&self, group: &GroupState) -> bool {
-        // Relaxed: lone numbers.
+        // Relaxed: the values guard no other data.
         let groups_max = self.groups_max.load(Ordering::Relaxed);
         let sources_max = self.sources_max.load(Ordering::Relaxed);
         self.groups.load().len() * 2 <= groups_max && group.sources().all.len() * 2 <= sources_max
     }
 
-    /// For a cluster, where the leader of a group must be learned first.
+    /// Makes new groups start without a leader, as they must in a cluster.
     pub fn without_leader(self) -> GroupRegistry {
         GroupRegistry { initial_view: GroupView::LEADERLESS, ..self }
     }
@@ -518,12 +523,12 @@ impl GroupRegistry {
         GroupRegistry { reserved, ..self }
     }
 
-    /// Groups go on from where they were before a restart.
+    /// Restores the progress that groups had before a restart.
     pub fn with_progress(self, before: HashMap<GroupName, GroupProgress>) -> GroupRegistry {
         GroupRegistry { progress_before: ArcSwap::from_pointee(before), ..self }
     }
 
-    /// True while the group waits for another source than `name`.
+    /// Returns whether the group is still waiting, after a restart, for a source other than `name`.
     pub fn is_reserved(&self, group: &GroupState, name: &SourceName, now: Millis) -> bool {
         now < self.reserved.until
             && group.view().epoch == GroupView::EMPTY.epoch
@@ -531,7 +536,7 @@ impl GroupRegistry {
     }
 
     pub fn add_promotion(&self, cause: Cause) {
-        // Relaxed: a lone count. It is rare enough to be shared by all threads.
+        // Relaxed: only a counter. Promotions are rare, so all threads can share it.
         self.promotions[cause as usize].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -560,11 +565,11 @@ impl GroupRegistry {
         });
     }
 
-    /// Forgets the places of sources that are forgotten there.
+    /// Drops the seat assignments of sources that are no longer in their seat.
     fn forget_seats(&self) {
         let groups = self.groups.load();
         let is_there = |source: &SourceName, seat: &GroupName| {
-            // A seat may have been opened just now.
+            // Reload the map: a seat may have just been opened.
             self.groups
                 .load()
                 .get(seat)
@@ -573,7 +578,8 @@ impl GroupRegistry {
         groups.values().for_each(|group| group.seats.retain(is_there));
     }
 
-    /// Without a cluster, nobody else hears of the sources of a group.
+    /// Records closed groups as lost. Skipped in a cluster, where their sources may reach other
+    /// nodes.
     fn remember_lost(&self, closed: &[Arc<GroupState>]) {
         let is_closed = |lost: &&LostGroup| closed.iter().any(|group| group.name == lost.name);
         let known = self.lost_groups.load();
@@ -587,15 +593,14 @@ impl GroupRegistry {
         self.lost_groups.store(Arc::new(lost));
     }
 
-    /// Groups whose sources are all gone, unless one has come back.
+    /// Returns the groups that lost all of their sources and have not reappeared.
     pub fn lost_groups(&self) -> Vec<LostGroup> {
         let groups = self.groups.load();
         let lost = self.lost_groups.load();
         lost.iter().filter(|lost| !groups.contains_key(&lost.name)).cloned().collect()
     }
 
-    /// Remembers how far the data of forgotten groups has come, of the latest ones where there are
-    /// too many.
+    /// Saves the progress of closed groups, evicting the oldest entries at the limit.
     fn remember_progress(&self, closed: &[Arc<GroupState>]) {
         self.progress_before.rcu(|before| {
             let mut before = HashMap::clone(before);
@@ -610,7 +615,7 @@ impl GroupRegistry {
         });
     }
 
-    /// The group of this name, added if it is new.
+    /// Returns the group with this name, creating it if necessary.
     pub fn group(&self, name: &GroupName) -> Result<Arc<GroupState>, RegistryFull> {
         loop {
             let groups = self.groups.load();
@@ -621,7 +626,7 @@ impl GroupRegistry {
                 return Err(RegistryFull::Groups);
             }
             let mut more = BTreeMap::clone(&groups);
-            // Relaxed: only that no number is given twice matters.
+            // Relaxed: the id only has to be unique.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
             let group = GroupState::new(id, name.clone(), self.initial_view);
             group.set_progress(self.progress_before.load().get(name).copied());
@@ -630,19 +635,19 @@ impl GroupRegistry {
         }
     }
 
-    /// Returns the group of which this is a seat.
+    /// Returns the parent group of an additional seat, or else `seat` itself.
     pub fn first_seat(&self, seat: &Arc<GroupState>) -> Arc<GroupState> {
         let first = seat.seat_of.as_ref().and_then(|name| self.groups.load().get(name).cloned());
         first.unwrap_or_else(|| seat.clone())
     }
 
-    /// Returns a group and its further seats.
+    /// Returns a group and its additional seats.
     pub fn seats_of(&self, group: &Arc<GroupState>) -> Vec<Arc<GroupState>> {
         let (all, names) = (self.groups.load(), group.seats.groups());
         [group].into_iter().chain(names.iter().filter_map(|it| all.get(it))).cloned().collect()
     }
 
-    /// Opens a further seat of `group`.
+    /// Opens an additional seat of `group`.
     pub fn open_seat(
         &self,
         group: &GroupState,
@@ -651,7 +656,7 @@ impl GroupRegistry {
         self.open_seat_from(group, role, 2)
     }
 
-    /// A further seat with the first free number from this one on.
+    /// Opens an additional seat with the first free number from `number` up.
     pub fn open_seat_from(
         &self,
         group: &GroupState,
@@ -668,7 +673,7 @@ impl GroupRegistry {
             let name = name.expect("there are fewer groups than numbers");
             // Relaxed: see `group`.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
-            // A seat's first promotion is a hand-over, unlike that of a group.
+            // Epoch 1 makes the seat's first promotion a hand-over, unlike that of a new group.
             let view = GroupView { epoch: Epoch(1), role, ..GroupView::EMPTY };
             let seat = Arc::new(GroupState {
                 seat_of: Some(group.name.clone()),
@@ -684,8 +689,8 @@ impl GroupRegistry {
         }
     }
 
-    /// Gives a source its place in another seat of its group. Its connections find that out with their
-    /// next request. False: that seat has just been forgotten.
+    /// Moves a source to another seat of its group. Its connections notice at their next request.
+    /// Returns false if the target seat was just removed.
     pub fn move_source(
         &self,
         source: &Arc<SourceState>,
@@ -697,7 +702,7 @@ impl GroupRegistry {
         }
         let groups = self.groups.load();
         match &to.seat_of {
-            // A new source may have this name by now, and has a place of its own.
+            // A new source may have taken this name, and has its own assignment.
             _ if source.is_forgotten() => {}
             Some(name) => {
                 let group = groups.get(name);
@@ -710,15 +715,15 @@ impl GroupRegistry {
         true
     }
 
-    /// The seat of a source that was moved there, or the group itself.
+    /// Returns the seat that `source` was moved to, or else the group itself.
     fn seat(&self, group: Arc<GroupState>, source: &SourceName) -> Arc<GroupState> {
         let seat = group.seats.of(source).and_then(|seat| self.groups.load().get(&seat).cloned());
         seat.filter(|seat| !seat.is_forgotten()).unwrap_or(group)
     }
 
-    /// The source `name` of `group`, added if it is new, with one more connection attached. It may
-    /// have its place in a further seat of the group, which is returned then. The
-    /// caller owes it a [`SourceState::detach`].
+    /// Attaches a connection to the source `name`, creating the source and its group if necessary.
+    /// Returns the source and the seat it is in. The caller must call [`SourceState::detach`]
+    /// later.
     pub fn attach(
         &self,
         group: &GroupName,
@@ -730,7 +735,7 @@ impl GroupRegistry {
             let group = self.seat(self.group(group)?, name);
             let sources = group.sources.load();
             if sources.is_closed {
-                // Another thread is taking it out of the map, which is quick.
+                // Another thread is about to remove the group from the map.
                 std::hint::spin_loop();
                 continue;
             }
@@ -742,13 +747,13 @@ impl GroupRegistry {
                 drop(sources);
                 return Ok((group, source));
             }
-            // A source that was forgotten a moment ago is replaced by a new one of its name.
+            // A source that was just removed is replaced by a new source of the same name.
             let others = sources.all.iter().filter(|source| source.name != *name);
             let mut more: Vec<Arc<SourceState>> = others.cloned().collect();
             if more.len() >= self.sources_max.load(Ordering::Relaxed) {
                 return Err(RegistryFull::Sources);
             }
-            // Relaxed: only that no number is given twice matters.
+            // Relaxed: the id only has to be unique.
             let id = SourceId(self.next_source.fetch_add(1, Ordering::Relaxed));
             let source = SourceState::new(id, name.clone(), (weight, address), self.cores);
             more.push(Arc::new(source));

@@ -110,8 +110,8 @@ fn a_group_that_had_a_standby_is_missed_when_it_is_forgotten_and_until_it_is_bac
     assert!(!is_lost(groups().without_leader(), true), "another node may lead it by now");
 }
 
-/// The look for unused groups may come before the first request that another node relays to the
-/// leader. To forget the group then would be to give up the lead.
+/// The sweep for unused groups may run before the first relayed request reaches the leader.
+/// Removing the group then would give up its leadership.
 #[test]
 fn a_new_group_is_not_forgotten_before_a_source_could_come_to_it() {
     let groups = GroupRegistry::new(1, SOURCES_MAX);

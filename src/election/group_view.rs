@@ -1,8 +1,7 @@
 //! The view of a group: which source is promoted, and which node leads.
 //!
-//! `view × event → next view` is pure. A compare-and-swap publishes the result and may be retried
-//! with another view, so nothing may happen but the calculation. One value, read once, decides the
-//! route of a request.
+//! `view × event → next view` is a pure function, because the compare-and-swap that publishes the
+//! result may be retried. A request reads the view once, and that value decides its route.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,7 +9,7 @@ use std::net::SocketAddr;
 use crate::base::time::Millis;
 use crate::election::source::{Payload, SourceId, Weight};
 
-/// A source at its last request.
+/// A source as seen in its latest request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeardSource {
     pub source: SourceId,
@@ -22,22 +21,22 @@ pub struct HeardSource {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupView {
-    /// Rises with each change.
+    /// Increases with each change.
     pub epoch: Epoch,
-    /// The source whose data goes out, as it was heard when it was promoted.
+    /// The promoted source, as it was seen at its promotion.
     pub promoted: Option<HeardSource>,
     pub role: NodeRole,
     pub pin: PinState,
-    /// The last change of a source of remote write.
+    /// The latest change of the promoted source, if it involved remote write.
     pub handover: Option<Handover>,
 }
 
-/// Protection of the promoted source against heavier ones.
+/// Whether the promoted source is protected from sources with a higher weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinState {
-    /// A heavier source is promoted in its place.
+    /// A source with a higher weight replaces it.
     Unpinned,
-    /// An operator has pinned it. Only silence or lag ends its promotion, and the pin with it.
+    /// Pinned by an operator. Only silence or lag ends the promotion, and the pin with it.
     Pinned,
 }
 
@@ -45,19 +44,19 @@ pub enum PinState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRole {
     Leader,
-    /// Another node leads, and takes requests at this address: they are relayed.
+    /// Another node leads; requests are relayed to it at this address.
     Relay(SocketAddr),
     /// Another node leads, and every source pushes to it as well: requests are held here.
     Mirror,
-    /// The leader of a mirror is gone: the next one may need what comes now, so it is held, and
-    /// nothing else is taken.
+    /// In mirror mode, the leader is gone. Remote write is held for the next leader; other requests
+    /// wait.
     LeaderGone,
-    /// Requests wait.
+    /// No leader is known, so requests wait.
     LeaderUnknown,
 }
 
 impl NodeRole {
-    /// True if no node leads the group, as far as is known here.
+    /// Returns whether this node knows of no leader for the group.
     pub fn is_leaderless(self) -> bool {
         match self {
             NodeRole::LeaderUnknown | NodeRole::LeaderGone => true,
@@ -66,17 +65,17 @@ impl NodeRole {
     }
 }
 
-/// Another node that takes transfers.
+/// Another node that accepts ledger transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub listen: SocketAddr,
-    /// A node that has restarted has another one, and may have lost what it was given.
+    /// Changes when the node restarts, in which case it may have lost what was transferred to it.
     pub generation: u64,
-    /// The time at which this node first heard of that process. Older requests may have gone to an earlier one.
+    /// When this node first heard of that process. Older requests may have gone to its predecessor.
     pub known_since: Millis,
 }
 
-/// Number of a view. A higher epoch is a later decision.
+/// Version number of a view. A higher epoch is a later decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
@@ -88,10 +87,10 @@ impl Epoch {
 /// A change of the promoted source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handover {
-    /// The change of the view that began the hand-over, and its name.
+    /// The epoch of the view that began the hand-over; it also identifies the hand-over.
     pub epoch: Epoch,
     pub from: Option<SourceId>,
-    /// `None`: there is no live standby. Requests that were answered 2xx go out all the same.
+    /// `None` if there is no live standby. Acknowledged requests are still sent.
     pub to: Option<SourceId>,
     pub cause: Cause,
 }
@@ -99,21 +98,21 @@ pub struct Handover {
 /// Why the promoted source changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The source before was silent for too long.
+    /// The previous source was silent for too long.
     Silence,
-    /// A heavier source took its place.
+    /// A source with a higher weight took over.
     Weight,
     /// No source was promoted.
     Empty,
-    /// Only a label of the metric now: a source that comes back with a hole keeps its seat.
+    /// No longer occurs; kept as a metric label. A source that returns after a gap keeps its seat.
     Return,
-    /// The source before was too far behind, `--max-lag`.
+    /// The previous source lagged by more than `--max-lag`.
     Lag,
-    /// The source before lacked too many series of another, `--min-coverage`.
+    /// The previous source lacked too many of a replica's series, see `--min-coverage`.
     Coverage,
-    /// This node took the lead of the group. The source stays, as far as is known.
+    /// This node became the group's leader. The promoted source stays, if it is known.
     Lead,
-    /// An operator wanted it.
+    /// An operator requested the change.
     Order,
 }
 
@@ -153,21 +152,21 @@ impl fmt::Display for Cause {
 /// An event that can change a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A source has sent a whole request.
+    /// A source has sent a complete request.
     Heard(HeardSource),
     /// The ticker has checked the silence of the promoted source.
     SilenceChecked {
         /// The source that was checked. If it is no longer promoted, nothing changes.
         at: SourceId,
         lost_after: Millis,
-        /// The heaviest live standby.
+        /// The best live standby, normally the one with the highest weight.
         successor: Option<HeardSource>,
     },
-    /// The promoted source `at` lives, and another one is better, or wanted by an operator.
+    /// The promoted source `at` is live, but `by` is better or was chosen by an operator.
     Replaced { at: SourceId, by: HeardSource, cause: Cause, pin: PinState },
     /// The source has moved to another seat.
     Left(SourceId),
-    /// An operator pins the promoted source `at`, or takes the pin away.
+    /// An operator pins or unpins the promoted source `at`.
     PinChanged { at: SourceId, pin: PinState },
     /// Another node leads the group now, or none does.
     LeadLost(NodeRole),
@@ -175,31 +174,33 @@ pub enum Event {
     LeadTaken(PriorLead),
 }
 
-/// The group before this node took the lead.
+/// The state of a group under its previous leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PriorLead {
     /// No node has led it before.
     None,
     /// The last known epoch, and the source that was promoted.
     Known(Epoch, Option<HeardSource>),
-    /// As [`PriorLead::Known`], of a node that has led the group itself until it lost its lease.
+    /// Like [`PriorLead::Known`], but the previous leader was this node, until it lost its lease.
     Own(Epoch, Option<HeardSource>),
 }
 
 /// The route of a request, as far as the view decides it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteDecision {
-    /// The promoted source's: to the endpoints, remote write through the ledger.
+    /// From the promoted source: send it to the endpoints, through the ledger if it is remote
+    /// write.
     Forward,
-    /// A standby's remote write, or any on a mirror: to the ledger, which holds what is not covered.
+    /// Remote write from a standby, or on a mirror: the ledger holds the samples that are not
+    /// covered.
     Hold,
-    /// Any other request of a standby: read and answered, not sent.
+    /// Any other request from a standby: read and acknowledge it, but do not forward it.
     AnswerOnly,
     /// Wait until the view changes, then decide again.
     Park,
-    /// Let the election hear of the source first, then decide again.
+    /// Report the source to the election first, then decide again.
     Elect,
-    /// To the node that leads.
+    /// Relay it to the leader at this address.
     Relay(SocketAddr),
 }
 
@@ -212,11 +213,11 @@ impl GroupView {
         handover: None,
     };
 
-    /// For a cluster, before the leader is known.
+    /// The initial view in a cluster, before the leader is known.
     pub const LEADERLESS: GroupView =
         GroupView { role: NodeRole::LeaderUnknown, ..GroupView::EMPTY };
 
-    /// Decides the route of a request, without effect. Asked for each request.
+    /// Decides the route of a request. Has no side effects.
     pub fn judge(&self, source: SourceId, weight: Weight, payload: Payload) -> RouteDecision {
         let standby = match payload {
             Payload::RemoteWrite => RouteDecision::Hold,
@@ -235,7 +236,8 @@ impl GroupView {
             let is_known = promoted.weight == weight && payload <= promoted.payload;
             return if is_known { RouteDecision::Forward } else { RouteDecision::Elect };
         }
-        // A heavier source of remote write may be no replica, so the ticker promotes it once that is known.
+        // A remote write source with a higher weight may not be a replica. The ticker promotes it
+        // once that is known.
         let is_merged = promoted.payload.min(payload) == Payload::RemoteWrite;
         let outweighs = self.pin == PinState::Unpinned && weight > promoted.weight;
         if outweighs && !is_merged { RouteDecision::Elect } else { standby }
@@ -259,7 +261,7 @@ impl GroupView {
                 && silence >= lost_after)
                 .then(|| self.promote(successor, Cause::Silence)),
             Event::Replaced { at, by, cause, pin } => {
-                // An operator may have pinned the source since the ticker has looked.
+                // An operator may have pinned the source since the ticker's check.
                 let is_free = self.pin == PinState::Unpinned || cause != Cause::Weight;
                 (self.is_promoted(at) && by.source != at && is_free)
                     .then(|| GroupView { pin, ..self.promote(Some(by), cause) })
@@ -287,7 +289,7 @@ impl GroupView {
                 GroupView { promoted: Some(HeardSource { payload, ..heard }), ..next }
             }
             Some(_) => self.promote(Some(heard), Cause::Weight),
-            // No source has ever been promoted, so none hands over.
+            // The very first promotion needs no hand-over.
             None if self.epoch == GroupView::EMPTY.epoch => {
                 GroupView { promoted: Some(heard), ..next }
             }
@@ -334,7 +336,7 @@ impl GroupView {
         let to = promoted.map(|promoted| promoted.source);
         let handover = Handover { epoch: taken.epoch, from: None, to, cause: Cause::Lead };
         Some(match prior {
-            // A pin ends with the lead of the node that made it.
+            // A pin survives only if the node that set it leads again.
             PriorLead::Own(_, Some(_)) => GroupView { pin: self.pin, ..taken },
             _ if promoted.is_some_and(|it| it.payload == Payload::Other) => taken,
             _ => GroupView { handover: Some(handover), ..taken },

@@ -1,5 +1,4 @@
-//! The source of a request: what the request says of itself, as far as it is trusted, and what the
-//! operator's rules say.
+//! Identifies the source of a request, from its trusted parameters and the operator's rules.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,13 +10,13 @@ use crate::wire::http::target::Parameters;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 
-/// Source of the weights, `--trust-weight`.
+/// Where weights come from, `--trust-weight`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WeightPolicy {
     /// The `highlander_weight` parameter.
     #[default]
     FromSource,
-    /// The rules alone. Without one the weight is 0.
+    /// Only the source rules. Without a matching rule the weight is 0.
     FromRules,
 }
 
@@ -25,13 +24,13 @@ pub enum WeightPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdentityConfig {
     pub identity: IdentityMode,
-    /// Proxies that may name the clients behind them, `--trusted-proxies`.
+    /// Proxies that are trusted to report their clients' addresses, `--trusted-proxies`.
     pub trusted_proxies: Vec<Net>,
     pub weight_policy: WeightPolicy,
     pub source_rules: SourceRules,
-    /// Headers that name tenants, with those of `--tenant-headers`.
+    /// Headers that identify a tenant, including those of `--tenant-headers`.
     pub tenant_headers: TenantHeaders,
-    /// Labels that only tell replicas apart, `--replica-labels`.
+    /// Labels that only distinguish replicas, `--replica-labels`.
     pub replica_labels: Arc<ReplicaLabels>,
 }
 
@@ -43,12 +42,12 @@ pub struct SourceIdentity {
     /// See [`IdentityMode::login_beside_address`].
     pub login_beside_address: Option<String>,
     pub weight: Weight,
-    /// The request names a weight that would count, and it is no number.
+    /// The request's weight parameter would apply, but is not a number.
     pub has_bad_weight: bool,
 }
 
 impl IdentityConfig {
-    /// True if the proxy at `ip` may name the clients behind it.
+    /// Returns whether the proxy at `ip` is trusted to report its clients' addresses.
     pub fn trusts(&self, ip: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|net| net.contains(ip))
     }
@@ -68,7 +67,7 @@ impl IdentityConfig {
             login_beside_address: self.identity.login_beside_address(sender),
             group: group.unwrap_or_else(own_group),
             name: self.identity.name(sender, own_weight),
-            // A rule overrides the parameter, whatever that says.
+            // A rule overrides the parameter, even a malformed one.
             has_bad_weight: weight.is_none() && parameter == Some(None),
             weight: weight.unwrap_or(own_weight),
         }

@@ -1,22 +1,22 @@
-//! A source as another process knew it: the one before a restart, or the leader that sends copies.
+//! Source state inherited from another process: the one before a restart, or the previous leader.
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_view::Epoch;
 use crate::election::progress::GroupProgress;
 use crate::election::source::SourceName;
 
-/// The state of a source at one of its requests, from which another process goes on.
+/// A source's state at the time of a request, from which another process can resume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceSummary {
-    /// Silence after which the source is lost. Zero: it is lost already.
+    /// Silence after which the source is lost; zero if it is already lost.
     pub silence_max: Millis,
     pub clock_offset_ms: Option<i64>,
     pub newest_sample: Option<UnixMillis>,
-    /// End of its last hole. Only earlier releases read it.
+    /// End of the source's last gap. Only older releases read this.
     pub whole_since: UnixMillis,
-    /// All older samples of its seat are delivered.
+    /// All samples of the source's seat that are older than this have been delivered.
     pub tracked_since: UnixMillis,
-    /// Only a leader knows it.
+    /// `None` unless the summary was written by the leader.
     pub seat: Option<SeatSummary>,
 }
 
@@ -32,7 +32,7 @@ pub struct SeatSummary {
     pub progress: Option<GroupProgress>,
 }
 
-/// The summaries of a source that this process has taken in since it last took the lead.
+/// The merged summaries of a source that this process has received since it last became leader.
 #[derive(Clone, Debug)]
 pub struct InheritedSource {
     pub summary: SourceSummary,
@@ -42,7 +42,8 @@ pub struct InheritedSource {
 }
 
 impl InheritedSource {
-    /// Keeps what only the summaries before this one have told.
+    /// Merges with the previous summary: if this one lacks seat information, the previous seat is
+    /// kept.
     #[must_use]
     pub fn after(mut self, before: &InheritedSource) -> InheritedSource {
         if self.summary.seat.is_none() {

@@ -1,7 +1,7 @@
-//! The loss of a group's last standby.
+//! Detects that a group has lost its last standby.
 //!
-//! The number of live sources tells it, not their names: a source without a name that comes back
-//! from another address is another source, and the group has its standby again.
+//! The number of live sources decides, not their names: an unnamed source that returns from another
+//! address counts as a new source, yet the group has a standby again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ pub struct LostStandby {
 }
 
 impl Companions {
-    /// To be called at every tick with the live sources, and the number of those that have been
-    /// heard for long enough to tell a pause from a loss. `None`: the group has a standby, or has
-    /// had none for as long as that is remembered.
+    /// Returns the sources whose loss left the group without a standby. Call at every tick. `known`
+    /// counts the live sources observed for long enough to distinguish a pause from a loss. Returns
+    /// `None` if the group has a standby, or the loss is too old to report.
     pub fn on_tick(
         &mut self,
         live: BTreeSet<Arc<str>>,
@@ -47,12 +47,12 @@ impl Companions {
         (!names.is_empty()).then_some(LostStandby { names, since: self.last_seen })
     }
 
-    /// True if a source is remembered that is not among these.
+    /// Returns whether any remembered source is missing from `live`.
     pub fn has_others(&self, live: &BTreeSet<Arc<str>>) -> bool {
         !self.names.is_subset(live)
     }
 
-    /// These sources were no standbys: they have a seat of their own.
+    /// Forgets sources that moved to their own seat, and so never were standbys.
     pub fn forget(&mut self, moved: &[String]) {
         self.names.retain(|name| !moved.iter().any(|moved| **moved == **name));
     }

@@ -1,9 +1,11 @@
-//! In mirror mode: whether a source that pushes to this node reaches the leader too.
+//! In mirror mode, tracks whether a source that pushes to this node also reaches the leader.
 //!
-//! A follower acknowledges a request because the leader gets the same. If a `remote_write` entry is forgotten or
-//! cut, that is not so. The follower then gives the leader the requests that it holds, and relays the later ones.
+//! A follower acknowledges a request on the assumption that the leader receives it too. That fails
+//! if a `remote_write` entry is missing or its network path is down. The follower then transfers
+//! its held requests to the leader, and relays later ones.
 //!
-//! All accesses are relaxed: these are lone numbers, and a request that sees one late is refused by its ledger.
+//! All accesses are relaxed: the values are independent, and a request that sees a stale value is
+//! refused by its ledger.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
@@ -12,27 +14,27 @@ use crate::base::time::Millis;
 
 #[derive(Debug, Default)]
 pub struct MirrorState {
-    /// The last request that no other node has relayed. 0: there was none.
+    /// Time of the last request that was not relayed by another node; 0 if there was none.
     heard_directly: AtomicU64,
     /// The last time at which a leader is known to have heard the source.
     heard_by_leader: AtomicU64,
     reach: AtomicU8,
 }
 
-/// The nodes that a source's requests reach, as a follower sees it.
+/// Which nodes a source's requests reach, as seen by a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     Both,
-    /// The leader has not confirmed the latest requests yet, so its low mark says nothing about them.
+    /// The leader has not confirmed the latest requests yet, so its low mark does not cover them.
     Unconfirmed,
-    /// The held requests go to the leader, and new ones wait behind them.
+    /// The leader misses this source. Held requests are being transferred, and new ones wait.
     OnlyHere,
     Relayed,
 }
 
 impl MirrorState {
     pub fn on_direct_request(&self, now: Millis) {
-        // Read first: the line is shared by all cores.
+        // Read first, to avoid writing a cache line that all cores share.
         if self.heard_directly().is_none_or(|last| now.since(last) >= TICK_100MS) {
             self.heard_directly.store(now.0, Ordering::Relaxed);
         }
@@ -46,7 +48,7 @@ impl MirrorState {
         self.heard_by_leader.fetch_max(heard.0, Ordering::Relaxed);
     }
 
-    /// Returns whether no leader has confirmed a request that has come at this time.
+    /// Returns whether a request that arrived at `arrived` may not have reached a leader.
     pub fn is_unconfirmed(&self, arrived: Millis) -> bool {
         let heard = Millis(self.heard_by_leader.load(Ordering::Relaxed));
         self.reach() != Reach::Both && arrived.after(SENDER_BATCH_WAIT_MAX) > heard
@@ -57,14 +59,14 @@ impl MirrorState {
         all[usize::from(self.reach.load(Ordering::Relaxed))]
     }
 
-    /// Only the cluster's thread calls it.
+    /// Only the cluster thread calls this.
     pub fn set_reach(&self, reach: Reach) {
         if self.reach() != reach {
             self.reach.store(reach as u8, Ordering::Relaxed);
         }
     }
 
-    /// The leader has all held requests of the source.
+    /// Switches to relaying, now that the leader has all held requests of the source.
     pub fn on_transferred(&self) {
         let (from, to) = (Reach::OnlyHere as u8, Reach::Relayed as u8);
         let _ = self.reach.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);

@@ -1,19 +1,19 @@
-//! The election: which source of a group is promoted. It knows nothing about samples: the
-//! [`ledger`](crate::ledger) decides which of them go out, and prefers the promoted source's.
+//! The election decides which source of a group is promoted. It knows nothing about samples: the
+//! [`ledger`](crate::ledger) decides which samples are sent, and prefers the promoted source's.
 //!
-//! * [`identity`], [`replica_values`]: the source of a request.
-//! * [`expiry`]: the silence after which a source is lost, by the [`rhythm`] of its pauses.
-//! * [`promotion`]: the source that takes a lost one's place, or that of a live one.
+//! * [`identity`], [`replica_values`]: identify the source of a request.
+//! * [`expiry`]: the timeout after which a source is lost, based on the [`rhythm`] of its pauses.
+//! * [`promotion`]: picks the source that replaces a lost or inferior one.
 //! * [`group_view`]: the result, and the route of each request that follows from it.
-//! * [`progress`], [`delivery_marks`]: how far a group's data has come, for the next process or leader.
-//! * [`mirror_state`]: a source that reaches this mirror, and not the leader.
-//! * [`clock_offset`]: a source's clock that is off.
-//! * [`seats`]: the places of sources that are no replicas of each other; [`replica_notes`]: what is odd
-//!   about the others.
+//! * [`progress`], [`delivery_marks`]: how far a group's data is delivered, for the next leader.
+//! * [`mirror_state`]: sources that reach this mirror but not the leader.
+//! * [`clock_offset`]: detects a source's clock skew.
+//! * [`seats`]: separate elections for sources that are not replicas of each other.
+//! * [`replica_notes`]: warnings about replicas that differ.
 //! * [`credential_log`]: sources whose credentials differ, which may be two tenants.
 //! * [`destination_log`]: sources whose URLs differ, which may name two databases.
 //! * [`refusals`]: requests that were answered 503.
-//! * [`seat_history`], [`lost_standby`]: faults of a group that only its past tells.
+//! * [`seat_history`], [`lost_standby`]: detect flapping, and the loss of the last standby.
 
 pub mod clock_offset;
 pub mod codec;

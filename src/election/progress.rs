@@ -1,18 +1,18 @@
-//! Progress of a group's data, from which its next samples have to go on.
+//! How far a group's data has been sent, and so where its next samples must continue.
 //!
-//! A node that begins, that takes the lead, or that nobody has reached for a while did not hear the
-//! promoted source, and can't tell a silent one from a dead one. The first sample that comes tells
-//! it: if it is much newer than the last one that went out, there is a hole. Sources that were not
-//! heard either may have kept the samples of that time.
+//! A node that has just started, become leader or been unreachable has not heard the promoted
+//! source, and cannot distinguish silence from death. The first sample to arrive settles it: if it
+//! is much newer than the last sample sent, there is a gap. Other sources that were not heard
+//! either may still have the samples for that gap.
 
 use crate::base::limits::PROGRESS_LATE;
 use crate::base::time::{Millis, UnixMillis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupProgress {
-    /// The newest sample that went out.
+    /// Timestamp of the newest sample sent.
     pub newest: UnixMillis,
-    /// The largest jump of the timestamps that is no hole. `u64::MAX`: not known yet.
+    /// The largest distance between timestamps that is not a gap; `u64::MAX` if not known yet.
     pub interval_max: Millis,
     /// Number of live sources, the promoted one included. Some may have fallen silent together with
     /// it.
@@ -20,8 +20,8 @@ pub struct GroupProgress {
 }
 
 impl GroupProgress {
-    /// The progress as another process has told it some time before its end: its source may have
-    /// delivered a little more.
+    /// Widens the allowed gap for progress that another process announced some time before it
+    /// ended: a little more may have been delivered since.
     pub fn announced_late(self) -> GroupProgress {
         GroupProgress { interval_max: self.interval_max.after(PROGRESS_LATE), ..self }
     }

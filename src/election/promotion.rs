@@ -1,8 +1,8 @@
-//! Promotion: whether the promoted source is lost or should be replaced, and which source follows.
+//! Decides whether the promoted source is lost or should be replaced, and picks its successor.
 //!
-//! The ticker asks twice: [`GroupSnapshot::check_silence`] at every tick,
-//! [`GroupSnapshot::check_replacement`] at every beat. The answer is an event for the
-//! [`GroupView`]. No promotion costs a sample: the ledger lets the source before fill in.
+//! The ticker calls [`GroupSnapshot::check_silence`] at every health tick, and
+//! [`GroupSnapshot::check_replacement`] every 100 ms. Both return an event for the [`GroupView`]. A
+//! promotion never loses a sample, because the ledger lets the previous source fill in.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ pub struct Candidate {
     pub newest_sample: Option<UnixMillis>,
     /// The source lacks too many series of a replica, `--min-coverage`.
     pub lacks_series: bool,
-    /// The last census has found that for the first time, and the next one tells.
+    /// Only the last overlap count found series missing; the next count will confirm or clear that.
     pub may_lack_series: bool,
     /// The source is known to belong to this seat.
     pub is_placed: bool,
@@ -40,7 +40,7 @@ impl Candidate {
 /// Source that an operator wants promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WantedSource {
-    /// If it is promoted already, only the pin is new.
+    /// If this source is already promoted, only its pin changes.
     pub source: SourceId,
     pub pin: PinState,
 }
@@ -52,19 +52,19 @@ pub struct GroupSnapshot<'c> {
     /// All sources. A promoted source that is missing here was lost and forgotten.
     pub candidates: &'c [Candidate],
     pub wanted: Option<WantedSource>,
-    /// False on a node that may be cut off: it hears nothing of what others relay, and the next
-    /// leader would not hear of its decisions.
+    /// False if this node may be partitioned: it would miss relayed requests, and the next leader
+    /// would not learn of its decisions.
     pub is_lead_certain: bool,
     pub now: Millis,
     pub unix_now: UnixMillis,
 }
 
 impl GroupSnapshot<'_> {
-    /// Checks whether the promoted source is lost. `None`: no source is promoted, or it can't be
-    /// lost now. The second value is its silence.
+    /// Returns the event that checks the promoted source's silence, and that silence. Returns
+    /// `None` if no source is promoted or it cannot be lost now.
     pub fn check_silence(&self, expiry: &Expiry) -> Option<(Event, Millis)> {
         let at = self.view.promoted.filter(|_| self.is_lead_certain)?.source;
-        // A source that is not placed yet may belong to another shard.
+        // A source whose seat is not known yet may belong to another shard.
         let best =
             self.standbys(expiry).max_by_key(|it| (it.is_placed, !it.lacks_series, rank(it)));
         let (lost_after, silence) = match self.promoted() {
@@ -75,7 +75,7 @@ impl GroupSnapshot<'_> {
         Some((Event::SilenceChecked { at, lost_after, successor }, silence))
     }
 
-    /// Checks whether the promoted source should be replaced although it lives.
+    /// Checks whether the promoted source should be replaced although it is live.
     pub fn check_replacement(&self, expiry: &Expiry, lag_max: Option<Millis>) -> Option<Event> {
         let promoted = self.promoted().filter(|_| self.is_lead_certain)?;
         let at = promoted.heard.source;
@@ -103,7 +103,7 @@ impl GroupSnapshot<'_> {
         let lags = |it: &Candidate| {
             lag_max.is_some_and(|max| it.newest_sample < Some(self.unix_now.before(max)))
         };
-        // Without readable samples nothing will ever tell whose replica it is.
+        // Without readable samples, it can never be verified that the sources are replicas.
         let is_replica =
             by.is_placed || by.newest_sample.is_none() || promoted.newest_sample.is_none();
         if !is_replica || lags(by) || by.heard.payload != Payload::RemoteWrite {
@@ -124,19 +124,20 @@ impl GroupSnapshot<'_> {
         self.candidates.iter().find(|it| self.view.is_promoted(it.heard.source))
     }
 
-    /// Live sources other than the promoted one. A source that is only expected from another node may be dead.
+    /// Returns the live standbys. Sources known only from another node are skipped: they may be
+    /// dead.
     fn standbys(&self, expiry: &Expiry) -> impl Iterator<Item = &Candidate> {
         let others = self.candidates.iter().filter(|it| !self.view.is_promoted(it.heard.source));
         others.filter(|it| it.is_live(self.now, expiry) && it.presence.granted_silence == Millis(0))
     }
 }
 
-/// The heaviest is the best; among equals the one heard last.
+/// Ranks by highest weight, then by most recent request.
 fn rank(candidate: &Candidate) -> (Weight, Millis) {
     (candidate.heard.weight, candidate.presence.last_heard)
 }
 
-/// A change of a view, as the log tells it. The lines read as those of the original Highlander.
+/// A change of a view, for logging. The log lines match those of the original Highlander.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ViewChange {
     before: GroupView,
@@ -169,7 +170,7 @@ impl ViewChange {
         &self.after
     }
 
-    /// The lines of the log, without time.
+    /// Returns the log lines for this change, without timestamps.
     pub fn log_lines(&self) -> Vec<String> {
         let after = self.after.promoted.map(|after| after.source);
         let lost = self.before.promoted.filter(|before| Some(before.source) != after);
@@ -179,7 +180,7 @@ impl ViewChange {
         lost.into_iter().chain(self.promotion_log_line()).collect()
     }
 
-    /// A line about a pin that was set or is gone.
+    /// Returns the log line for a pin that was set or removed.
     pub fn pin_log_line(&self) -> Option<String> {
         let (before, after) = (self.before, self.after);
         let of = |view: GroupView| view.promoted.map(|promoted| promoted.address);

@@ -1,11 +1,10 @@
-//! Requests that were answered 503: why, and whether that lasts.
+//! Tracks why requests were answered 503, and whether that persists.
 //!
-//! One refusal is no fault: a hand-over or a restart may cause some, and their senders come again. So
-//! refusals for one reason that follow soon on one another make a spell, and the length of that is
-//! what counts.
+//! A single refusal is harmless: a hand-over or a restart may cause a few, and the senders retry.
+//! Refusals in quick succession for the same reason form a period, and only long periods are
+//! reported.
 //!
-//! A spell is written at most once a second, so that a flood of refusals does not make the cores
-//! contend for it.
+//! A period is updated at most once a second, so that a flood of refusals causes no contention.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use crate::base::limits::{REFUSALS_APART_MAX, REFUSALS_NAMED_AFTER};
 use crate::base::time::Millis;
 use crate::wire::http::reply::Refusal;
 
-/// Shortest time between two notes about one spell.
+/// Minimum time between two updates of a period.
 const NOTED_EVERY: Millis = Millis(1_000);
 
 /// The latest refusals, by reason. Any thread may write and read.
@@ -30,18 +29,18 @@ struct RefusalPeriod {
 }
 
 impl RefusalLog {
-    /// A request was answered 503.
+    /// Records that a request was answered 503.
     pub fn on_refused(&self, reason: Refusal, now: Millis) {
         let is_noted = |it: &RefusalPeriod| it.reason == reason && now.since(it.last) < NOTED_EVERY;
         if !self.0.load().iter().any(is_noted) {
-            self.0.rcu(|spells| Arc::new(with_refusal(spells, reason, now)));
+            self.0.rcu(|periods| Arc::new(with_refusal(periods, reason, now)));
         }
     }
 
-    /// Reasons that are given again and again.
+    /// Returns the reasons for which requests are being refused persistently.
     pub fn lasting(&self, now: Millis) -> Vec<Refusal> {
-        let spells = self.0.load();
-        spells.iter().filter(|spell| spell.lasts(now)).map(|spell| spell.reason).collect()
+        let periods = self.0.load();
+        periods.iter().filter(|period| period.lasts(now)).map(|period| period.reason).collect()
     }
 }
 
@@ -55,13 +54,13 @@ impl RefusalPeriod {
     }
 }
 
-/// The present spells with one more refusal. There are never more of them than reasons.
-fn with_refusal(spells: &[RefusalPeriod], reason: Refusal, now: Millis) -> Vec<RefusalPeriod> {
+/// Returns the ongoing periods with one refusal added. There is at most one period per reason.
+fn with_refusal(periods: &[RefusalPeriod], reason: Refusal, now: Millis) -> Vec<RefusalPeriod> {
     let mut present: Vec<RefusalPeriod> =
-        spells.iter().filter(|spell| !spell.is_over(now)).copied().collect();
-    match present.iter_mut().find(|spell| spell.reason == reason) {
-        // The clocks of two cores may be read in either order.
-        Some(spell) => spell.last = spell.last.max(now),
+        periods.iter().filter(|period| !period.is_over(now)).copied().collect();
+    match present.iter_mut().find(|period| period.reason == reason) {
+        // Timestamps from two cores may arrive out of order.
+        Some(period) => period.last = period.last.max(now),
         None => present.push(RefusalPeriod { reason, since: now, last: now }),
     }
     present

@@ -1,4 +1,4 @@
-//! Oddities of a replica: a label that the series of no other source have, or series that only it
+//! Warnings about replicas that differ, such as an extra label or series that only one of them
 //! sends.
 
 use std::fmt;
@@ -13,25 +13,26 @@ pub struct ReplicaNote {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Oddity {
     Labels(Vec<String>),
-    /// The promoted source lacks so many tenths of the standby's series, such as this one.
+    /// The promoted source lacks this many tenths of the standby's series; the string is an
+    /// example.
     Missing(usize, String),
-    /// Several senders look like one source. Their series may differ in a label.
+    /// Several senders look like one source. Holds the label in which their series differ, if any.
     Shared(Option<String>),
-    /// Servers of several pairs have one name, and another value of this label.
+    /// Servers of several HA pairs share one source name, but differ in this label.
     Pairs(&'static str),
-    /// Two shards have series in common, such as this one.
+    /// Two shards have series in common; the string is an example.
     Shards(String),
-    /// The source has other totals than its replicas in some counters, such as this one.
+    /// Some counters of the source have other totals than its replicas'; the string is an example.
     OwnCounters(String),
 }
 
 impl ReplicaNote {
-    /// Two sources send the same series but for the labels with these `names`.
+    /// Two sources send the same series except for the labels in `names`.
     pub fn labels(standby: &str, promoted: &str, names: Vec<String>) -> ReplicaNote {
         ReplicaNote::new(standby, promoted, Oddity::Labels(names))
     }
 
-    /// The standby fills in for so many `tenths` of its series. The `example` may be empty.
+    /// The promoted source lacks `tenths` tenths of the standby's series. `example` may be empty.
     pub fn missing(standby: &str, promoted: &str, tenths: usize, example: String) -> ReplicaNote {
         ReplicaNote::new(standby, promoted, Oddity::Missing(tenths, example))
     }
@@ -46,17 +47,18 @@ impl ReplicaNote {
         ReplicaNote::new(source, source, Oddity::Shared(Some(label)))
     }
 
-    /// Whole requests of the source differ in `label`, which names a pair of servers.
+    /// Entire requests of the source differ in `label`, which identifies an HA pair.
     pub fn pairs(source: &str, label: &'static str) -> ReplicaNote {
         ReplicaNote::new(source, source, Oddity::Pairs(label))
     }
 
-    /// The shard of `labelled` sends series of another one, and gets its replica label back in these.
+    /// The shard `labelled` also sends series of the shard `other`, and keeps its replica label on
+    /// them.
     pub fn shards(labelled: &str, other: &str, example: String) -> ReplicaNote {
         ReplicaNote::new(labelled, other, Oddity::Shards(example))
     }
 
-    /// The source counts some counters for itself. The `example` may be empty.
+    /// Some counters of the source are local to that replica. `example` may be empty.
     pub fn own_counters(source: &str, example: String) -> ReplicaNote {
         ReplicaNote::new(source, source, Oddity::OwnCounters(example))
     }

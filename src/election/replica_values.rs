@@ -1,19 +1,18 @@
-//! Tells the value of a replica label that names a sender from a value that a series has of its
-//! own.
+//! Decides whether a replica label's value identifies the sender or belongs to the series itself.
 //!
 //! # The problem
 //!
 //! With `--replica-labels replica`, a request has 450 series with `replica="a"` and 50 with
 //! `replica="db1"`. If `db1` is an exporter's label, it must stay, or the series of `db1` and `db2`
-//! become one. If an agent has gathered two replicas, both values must go, or each series is stored
-//! twice.
+//! collide. If an agent has combined two replicas, both values must be removed, or each series is
+//! stored twice.
 //!
-//! # The way taken
+//! # The approach
 //!
-//! Two signs tell them apart. Prometheus writes `up` itself, so a value without `up` series is an
-//! exporter's. And a replica is in one place, so a value that several clients send at the same time
-//! was scraped by all of them, as federated series are. In doubt the label stays: a series that is
-//! stored twice can be mended, two series that were merged can't.
+//! There are two clues. Prometheus writes `up` itself, so a value without `up` series comes from an
+//! exporter. And a replica runs in one place, so a value that several clients send concurrently was
+//! scraped by all of them, as federated series are. In doubt the label stays: duplicate series can
+//! be cleaned up, but merged series cannot be separated.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,21 +21,20 @@ use crate::base::time::Millis;
 use crate::election::source::{GroupName, SourceName};
 use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue, Tally};
 
-/// Silence after which a value is forgotten: longer than two scrapes of the longest usual interval.
+/// An unseen value expires after this time: more than two of the longest common scrape intervals.
 const VALUE_EXPIRY: Millis = Millis(11 * 60_000);
 
-/// Pause between two searches for expired values.
+/// Interval between sweeps for expired values.
 const SWEEP_INTERVAL: Millis = Millis(60_000);
 
-/// An origin that returns within this time has sent all along. It is the longest usual scrape
-/// interval.
+/// A client that returns within this time, the longest common scrape interval, never stopped
+/// sending.
 const CONCURRENT_SPAN: Millis = Millis(5 * 60_000);
 
-/// Origins that are remembered of a value, enough for replicas that take turns.
+/// Clients remembered per value, enough for replicas that take turns.
 const CLIENTS_MAX: usize = 4;
 
-/// Memory of all values, some 30 000 of them. At the bound, values without `up` are forgotten
-/// first.
+/// Memory limit for all values, about 30 000 of them. Values without `up` are evicted first.
 const BYTES_MAX: usize = 8 << 20;
 
 /// The values of replica labels that each group has lately sent.
@@ -52,9 +50,9 @@ pub struct ReplicaValues {
 pub struct SenderContext<'c> {
     pub labels: &'c ReplicaLabels,
     pub group: &'c GroupName,
-    /// The name that the request's head gives: an address, or `highlander_source`.
+    /// The source name derived from the request head: an address, or `highlander_source`.
     pub client: &'c SourceName,
-    /// The origin is more than an address, so the request has one sender.
+    /// The client is identified by more than its address, so the request has a single sender.
     pub is_named: bool,
     /// The sender of the connection's last request.
     pub connection: Option<&'c ReplicaValue>,
@@ -64,18 +62,19 @@ pub struct SenderContext<'c> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sender {
     Labelled(ReplicaValue),
-    /// No label names the sender, so the head does.
+    /// No label identifies the sender, so the request head does.
     ByHead,
-    /// No label names the sender, and labelled replicas share its address: it may be any of them.
+    /// No label identifies the sender, and labelled replicas share its address: it may be any of
+    /// them.
     ByConnection,
 }
 
 /// The senders of one request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Attribution {
-    /// Never empty. The first sender has all series that belong to no other.
+    /// Never empty. Series that belong to no other sender belong to the first.
     pub senders: Vec<Sender>,
-    /// The connection was named after a value that has turned out to be a series' own.
+    /// The connection was identified by a value that turned out to belong to the series itself.
     pub was_misnamed: bool,
 }
 
@@ -100,7 +99,7 @@ impl ReplicaValues {
         attribution
     }
 
-    /// A sentence for `/status` if series have lately kept a replica label that may name a replica.
+    /// Returns a note for `/status` if series recently kept a label that may identify a replica.
     pub fn kept_label_note(&self, group: &GroupName, now: Millis) -> Option<String> {
         let KeptLabel { name, value, at } = self.groups.get(group)?.kept.as_ref()?;
         (now.since(*at) <= CONCURRENT_SPAN).then(|| {
@@ -119,7 +118,7 @@ impl ReplicaValues {
         self.swept_at = now;
         let is_full = self.bytes > BYTES_MAX;
         self.retain(|known| now.since(known.heard_at) < VALUE_EXPIRY && (known.has_up || !is_full));
-        // Without room to spare, each request would sweep.
+        // Clear everything unless half is free, or every request would trigger a sweep.
         if is_full && self.bytes > BYTES_MAX / 2 {
             self.retain(|_| false);
         }
@@ -148,12 +147,12 @@ impl Sender {
 #[derive(Debug, Default)]
 struct GroupValues {
     values: HashMap<ReplicaValue, KnownValue>,
-    /// Memory of the values. Between two sweeps it only grows.
+    /// Memory used by the values. It only shrinks at a sweep.
     bytes: usize,
     kept: Option<KeptLabel>,
 }
 
-/// A label that stayed although its value has `up` series.
+/// A replica label that was not removed although its value has `up` series.
 #[derive(Debug)]
 struct KeptLabel {
     name: String,
@@ -162,7 +161,7 @@ struct KeptLabel {
 }
 
 impl GroupValues {
-    /// `tallies` are those of series with replica labels.
+    /// Finds a request's senders. `tallies` covers only the series that have replica labels.
     fn on_request(
         &mut self,
         tallies: &[&Tally],
@@ -201,8 +200,8 @@ impl GroupValues {
         known.on_client(client, now);
     }
 
-    /// Makes a value with an `up` series a sender again, unless its former sender still has the
-    /// better claim.
+    /// Lets a value with an `up` series identify a sender again, unless the sender in whose
+    /// requests it appeared is still the more likely one.
     fn heal(&mut self, value: &ReplicaValue, context: &SenderContext<'_>) {
         let Some(sender) = self.values.get(value).and_then(|it| it.own_beside.as_ref()) else {
             return;
@@ -215,8 +214,8 @@ impl GroupValues {
         }
     }
 
-    /// Guesses the value that names a request's main sender. It decides which label is taken out,
-    /// and a label that stays loses no sample.
+    /// Guesses which value identifies the request's main sender. The guess only decides which label
+    /// is removed; keeping a label never loses a sample.
     fn choose<'v>(
         &'v self,
         tallies: &[&'v Tally],
@@ -224,7 +223,7 @@ impl GroupValues {
     ) -> Option<&'v ReplicaValue> {
         let known =
             tallies.iter().filter_map(|tally| Some((*tally, self.values.get(&tally.value)?)));
-        // Reversed, so that the first of equals wins.
+        // Reversed, so that the first value wins a tie.
         let best = known.rev().max_by_key(|(tally, known)| {
             let signs = (known.has_up, !known.is_several, !known.is_own(), !known.is_new);
             (signs, connection == Some(&tally.value), tally.series)
@@ -236,13 +235,14 @@ impl GroupValues {
         if tallies.len() > 1 && known.is_new && !known.has_up && connection.is_some() {
             return connection;
         }
-        // A sender's labels are on all of its series, so a label that only some have is their own.
+        // A sender's labels are on all of its series, so a label on only some belongs to those
+        // series.
         let others = tallies.iter().map(|tally| &tally.value).chain(connection);
         Some(others.fold(value, |least, other| if other.is_within(least) { other } else { least }))
     }
 
-    /// True if `value` names another replica, whose series an agent has gathered with those of
-    /// `main`.
+    /// Returns whether `value` identifies another replica, whose series an agent has combined with
+    /// `main`'s.
     fn is_further_sender(&self, value: &ReplicaValue, main: &ReplicaValue) -> bool {
         let is_main_several = self.values.get(main).is_some_and(|main| main.is_several);
         let is_replica =
@@ -250,8 +250,7 @@ impl GroupValues {
         !value.agrees_with(main) && self.values.get(value).is_some_and(is_replica)
     }
 
-    /// Notes that series keep their `value` in a request of `sender`, which is empty if it is
-    /// unknown.
+    /// Records that series keep the label `value` in a request of `sender` (empty if unknown).
     fn keep(&mut self, value: &ReplicaValue, sender: &ReplicaValue, context: &SenderContext<'_>) {
         let Some(known) = self.values.get_mut(value) else { return };
         if !known.is_own() && !sender.is_empty() {
@@ -278,22 +277,22 @@ impl GroupValues {
 
 #[derive(Debug, Default)]
 struct KnownValue {
-    /// The value has come in one request only.
+    /// The value has been seen in only one request.
     is_new: bool,
     has_up: bool,
-    /// Several origins have sent the value at the same time. This outlasts them, or series would
-    /// change their labels when a replica dies.
+    /// Several clients have sent the value concurrently. Never reset, or series would change their
+    /// labels when a replica dies.
     is_several: bool,
-    /// The value is a series' own. It was found so in a request of this sender.
+    /// Set if the value belongs to the series itself: the sender in whose request that was found.
     own_beside: Option<ReplicaValue>,
-    /// The latest origins and when each was heard, the last one at the end.
+    /// The latest clients and when each was heard, most recent last.
     clients: Vec<(ClientId, Millis)>,
     heard_at: Millis,
 }
 
 impl KnownValue {
-    /// A replica that moves goes from one origin to the next. Only a return shows two at the same
-    /// time.
+    /// Records a client. A replica that moves also changes clients, so only a client that returns
+    /// after another one proves concurrent senders.
     fn on_client(&mut self, client: ClientId, now: Millis) {
         if let Some(place) = self.clients.iter().position(|(it, _)| *it == client) {
             let (_, heard_at) = self.clients.remove(place);
@@ -317,7 +316,7 @@ impl KnownValue {
     }
 }
 
-/// Hash of the name that a head gives. The connections of one client are one origin.
+/// Hash of the source name from a request head. All connections of a client share one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ClientId(u64);
 
@@ -336,7 +335,7 @@ fn group_bytes(name: &GroupName) -> usize {
     2 * size_of::<(GroupName, GroupValues)>() + name.tenant.len() + name.group.len()
 }
 
-/// Makes text from the network short and safe to print.
+/// Truncates and escapes text from the network for printing.
 fn shown(text: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 128;
     String::from_utf8_lossy(&text[..text.len().min(SHOWN_BYTES_MAX)]).escape_debug().to_string()
@@ -348,7 +347,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection from one origin.
+    /// A connection from one client.
     struct Client<'v> {
         values: &'v RefCell<ReplicaValues>,
         client: SourceName,

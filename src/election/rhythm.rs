@@ -1,27 +1,28 @@
-//! The rhythm of a source: which of its pauses, or of the steps of its timestamps, are usual.
+//! Learns which pauses between a source's requests, or between its timestamps, are usual.
 //!
-//! A scrape interval comes again and again. A restart leaves a pause as well, and two of them within
-//! minutes are no rhythm. So a length is usual if it came often, or takes up most of the time.
+//! A scrape interval recurs constantly. A restart also leaves a pause, but two restarts within
+//! minutes are not a pattern. So a duration is usual if it occurs often, or accounts for most of
+//! the time.
 
 use crate::base::limits::HOLES_UNUSUAL_MAX;
 use crate::base::time::Millis;
 
-/// Classes of lengths: up to a second, then up to twice as much each.
+/// Number of histogram buckets: the first ends at one second, and each further bound doubles.
 const CLASSES: usize = 12;
-/// A length that came so often is usual.
+/// A duration that occurs this often is usual.
 const USUAL_TIMES: u32 = HOLES_UNUSUAL_MAX + 1;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rhythm {
     pub longest: Millis,
-    /// The longest of the others: it came twice, or a longer one did.
+    /// The second longest duration: at least two durations were this long or longer.
     pub second: Millis,
-    /// Asked for at every beat, and changed far less often.
+    /// Cached, because it is read every 100 ms and changes far less often.
     usual: Millis,
     classes: [LengthClass; CLASSES],
 }
 
-/// Lengths that are at most twice as long as each other.
+/// A histogram bucket of durations within a factor of two.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct LengthClass {
     longest: Millis,
@@ -30,7 +31,7 @@ struct LengthClass {
 }
 
 impl Rhythm {
-    /// The longest usual length. Longer ones are up to twice as long, or no part of the rhythm.
+    /// Returns the longest usual duration. Longer ones are within a factor of two, or outliers.
     pub fn usual(&self) -> Millis {
         self.usual
     }
@@ -52,7 +53,7 @@ impl Rhythm {
         self.add_times(length, 1);
     }
 
-    /// Adds a length that is known to come again and again.
+    /// Adds a duration that is known to recur.
     pub fn add_usual(&mut self, length: Millis) {
         self.add_times(length, USUAL_TIMES);
     }

@@ -1,4 +1,4 @@
-//! The last promotions of a group. They tell a seat that changes again and again.
+//! The latest promotions of a group, kept to detect flapping.
 
 use std::collections::BTreeSet;
 
@@ -6,23 +6,23 @@ use crate::base::limits::{SEAT_PROMOTIONS_NAMED, SEAT_REST_MIN, SEAT_UNREST_SPAN
 use crate::base::time::Millis;
 use crate::election::group_view::Cause;
 
-/// The latest promotions, oldest first, and no more than are needed.
+/// The latest promotions, oldest first; only as many as are needed to detect flapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeatHistory(Vec<Promotion>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promotion {
-    /// A name that outlasts connections.
+    /// The source's name without a port, so that it survives reconnects.
     pub source: String,
     pub at: Millis,
-    /// `None`: not known, as without remote write.
+    /// `None` if unknown, as for sources that send no remote write.
     pub cause: Option<Cause>,
 }
 
-/// A seat that changes again and again between the same sources.
+/// A seat that keeps flapping between the same sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeatUnrest {
-    /// A single one is lost and comes back.
+    /// A single entry means that one source is repeatedly lost and promoted again.
     pub sources: Vec<String>,
     pub causes: Vec<Cause>,
 }
@@ -33,7 +33,7 @@ impl SeatHistory {
         SeatHistory(self.0[known..].iter().cloned().chain([promotion]).collect())
     }
 
-    /// `None`: the seat is at rest.
+    /// Returns the sources and causes if the seat is flapping.
     pub fn unrest(&self, now: Millis) -> Option<SeatUnrest> {
         let (first, last) = (self.0.first()?, self.0.last()?);
         let pauses = self.0.windows(2).map(|two| two[1].at.since(two[0].at));
@@ -42,7 +42,7 @@ impl SeatHistory {
         let is_unrest = self.0.len() == SEAT_PROMOTIONS_NAMED
             && last.at.since(first.at) <= SEAT_UNREST_SPAN
             && now.since(last.at) < rest
-            // Each comes back: pods that replace one another are no unrest.
+            // Sources must recur: pods that replace one another are not flapping.
             && sources.len() * 2 <= self.0.len();
         is_unrest.then(|| SeatUnrest {
             sources: sources.into_iter().cloned().collect(),

@@ -1,9 +1,9 @@
-//! Further seats of a group, for sources that are no replicas of its promoted one: shards, a ruler, a
-//! backfill.
+//! Additional seats of a group, for sources that are not replicas of its promoted source: shards, a
+//! ruler, a backfill.
 //!
-//! Each seat is a group of its own, named after the first: `#2` for the second seat of the group
-//! without a name. It has its own promoted source, its own standbys and hand-overs, and the same
-//! leader and ledger.
+//! Each seat is a group of its own, named after its parent: `#2` for the second seat of the unnamed
+//! group. It has its own promoted source, standbys and hand-overs, but shares the leader and the
+//! ledger.
 
 use std::collections::HashMap;
 
@@ -11,12 +11,12 @@ use arc_swap::ArcSwap;
 
 use crate::election::source::{GroupName, SourceName};
 
-/// The group in which each moved source has its place.
+/// Maps each source that was moved to an additional seat to that seat's name.
 #[derive(Debug, Default)]
 pub struct Seats(ArcSwap<HashMap<SourceName, GroupName>>);
 
 impl Seats {
-    /// `None`: the source belongs to the group itself.
+    /// Returns the source's additional seat, or `None` if it is in the group itself.
     pub fn of(&self, source: &SourceName) -> Option<GroupName> {
         self.0.load().get(source).cloned()
     }
@@ -30,7 +30,7 @@ impl Seats {
         self.0.load().keys().map(SourceName::without_port).collect()
     }
 
-    /// The groups of the seats.
+    /// Returns the names of the additional seats that have sources, sorted.
     pub fn groups(&self) -> Vec<GroupName> {
         let mut groups: Vec<GroupName> = self.0.load().values().cloned().collect();
         groups.sort_unstable();
@@ -46,7 +46,7 @@ impl Seats {
         });
     }
 
-    /// Gives up the places that are not to stay: their sources belong to the group itself again.
+    /// Keeps the assignments for which `stays` is true. Other sources return to the group itself.
     pub fn retain(&self, stays: impl Fn(&SourceName, &GroupName) -> bool) {
         if self.0.load().iter().all(|(source, seat)| stays(source, seat)) {
             return;
@@ -59,7 +59,7 @@ impl Seats {
     }
 }
 
-/// The number of a further seat with this name.
+/// Parses the number from the name of an additional seat.
 pub fn seat_number(name: &GroupName) -> Option<u16> {
     let number = name.group.rsplit(|byte| *byte == b'#').next()?;
     str::from_utf8(number).ok()?.parse().ok()

@@ -1,17 +1,19 @@
 //! Names of groups and sources, and their weights.
 //!
-//! A source is never its port. A Prometheus has 1 to 50 shards, each on pooled connections that
-//! come and go; taking each for a source of its own loses all but one shard's samples.
+//! A source is not identified by its port. A Prometheus has 1 to 50 shards, each on pooled
+//! connections that come and go. Treating each connection as a source would lose all but one
+//! shard's samples.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-/// `highlander_weight`: bigger wins. Absent or not a number is 0.
+/// `highlander_weight`: the highest weight wins. It is 0 if absent or not a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Weight(pub u64);
 
 impl Weight {
-    /// Reads the parameter. `None`: not a number. The weight is then 0, and the mistake is counted.
+    /// Parses the parameter. Returns `None` if it is not a number; the caller then uses 0 and
+    /// counts the error.
     pub fn parse(text: &[u8]) -> Option<Weight> {
         let text = std::str::from_utf8(text).ok()?;
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -25,20 +27,20 @@ impl fmt::Display for Weight {
     }
 }
 
-/// Number of a group in this process.
+/// Identifies a group within this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u64);
 
-/// Number of a source. Never used twice in one process.
+/// Identifies a source within this process. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SourceId(pub u64);
 
-/// Name of the sources that carry the same data: tenant (`X-Scope-OrgID`) and `highlander_group`,
-/// both empty by default.
+/// Identifies a group of sources that send the same data: the tenant (`X-Scope-OrgID`) and
+/// `highlander_group`, both empty by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupName {
-    /// The value of `X-Scope-OrgID`, or a name made of all that tells the tenant, see
-    /// [`tenant`](crate::wire::http::tenant).
+    /// The value of `X-Scope-OrgID`, or a name built from everything that identifies the tenant,
+    /// see [`tenant`](crate::wire::http::tenant).
     pub tenant: Box<[u8]>,
     /// The `highlander_group` parameter, percent-decoded.
     pub group: Box<[u8]>,
@@ -50,11 +52,11 @@ pub enum SourceName {
     /// The `highlander_source` parameter, percent-decoded; or the name of its login, see
     /// [`IdentityMode::User`].
     Named(Box<[u8]>),
-    /// Without a name: the client's address, and its weight, because two Prometheus servers may
-    /// share an address behind one NAT but are given two weights.
+    /// An unnamed source: the client's address and weight. Two Prometheus servers behind one NAT
+    /// share an address, but have different weights.
     Address(IpAddr, Weight),
-    /// `--source-identity connection`, the original's meaning: one connection, one source. The
-    /// number tells two connections from one port apart in time.
+    /// `--source-identity connection`: each connection is a source, as in the original Highlander.
+    /// The number distinguishes successive connections from the same port.
     Connection(SocketAddr, u64),
 }
 
@@ -82,7 +84,7 @@ impl fmt::Display for SourceName {
 /// Kind of data that a source sends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Payload {
-    /// Any request: it is forwarded or not, and cannot be held.
+    /// Any other request: it is forwarded or discarded, and cannot be held.
     #[default]
     Other,
     /// Remote write: it can be held, filtered and replayed.
@@ -92,7 +94,7 @@ pub enum Payload {
 /// Everything known about the sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct SenderInfo<'w> {
-    /// User of a checked password.
+    /// The user authenticated by password.
     pub user: Option<&'w str>,
     /// Name in the client certificate.
     pub cert: Option<&'w str>,
@@ -105,21 +107,21 @@ pub struct SenderInfo<'w> {
 /// Identity of a source, `--source-identity`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IdentityMode {
-    /// The `highlander_source` parameter, else address and weight, with the login if there is one.
-    /// The user alone would not do: the two servers of a pair often share one configuration, and
-    /// with it one user. As one source both would be forwarded.
+    /// The `highlander_source` parameter, else address and weight, plus the login if there is one.
+    /// The user alone is not enough: both servers of a pair often share a configuration, and so a
+    /// user. If they counted as one source, both would be forwarded.
     #[default]
     Auto,
-    /// The user, else the name in the certificate, else the `highlander_source` parameter, else
-    /// address and weight. A checked login goes before a parameter: no user can push as another.
+    /// The user, else the certificate's name, else the `highlander_source` parameter, else address
+    /// and weight. A verified login overrides the parameter, so no user can impersonate another.
     User,
-    /// The connection, as in the original.
+    /// The connection, as in the original Highlander.
     Connection,
 }
 
 impl IdentityMode {
-    /// The name of the sender as a source. `own_weight` is the one in its request: rules may
-    /// change, and the source must stay the same.
+    /// Returns the sender's source name. `own_weight` is the weight in the request, not the one
+    /// from the rules: a source must keep its name when the rules change.
     pub fn name(self, sender: &SenderInfo<'_>, own_weight: Weight) -> SourceName {
         if self == IdentityMode::Connection {
             return SourceName::Connection(sender.address, sender.connection);
@@ -143,8 +145,8 @@ impl IdentityMode {
         }
     }
 
-    /// The user and certificate of a sender that only its address tells from others, empty without a login.
-    /// `None`: it has a name, or is a connection.
+    /// Returns the user and certificate of a sender that is identified by its address; empty
+    /// without a login. Returns `None` if the sender is identified by name or by connection.
     pub fn login_beside_address(self, sender: &SenderInfo<'_>) -> Option<String> {
         let is_named = self == IdentityMode::Connection || self.lasting_name(sender).is_some();
         let shown = || sender.user.into_iter().chain(sender.cert).collect::<Vec<_>>().join("+");
@@ -225,7 +227,7 @@ mod tests {
         assert_ne!(name(IdentityMode::Auto, &one), name(IdentityMode::Auto, &other));
         assert_eq!(name(IdentityMode::User, &one), name(IdentityMode::User, &other));
         assert_ne!(name(IdentityMode::User, &one), name(IdentityMode::User, &of("ann", HERE)));
-        // Behind one address users tell apart sources that name nothing else.
+        // Unnamed sources behind one address are distinguished by their users.
         assert_ne!(name(IdentityMode::Auto, &one), name(IdentityMode::Auto, &of("ann", HERE)));
         assert_eq!(name(IdentityMode::Auto, &one).to_string(), "pair+c@10.0.0.7/1");
     }

@@ -1,16 +1,15 @@
-//! The operator's rules about sources: each gives a weight or a group to the sources that it
-//! matches.
+//! The operator's source rules, which assign a weight or a group to matching sources.
 //!
-//! A rule wins over the request's parameters. Only the first rule that matches counts: several that
-//! add up can't be read from top to bottom.
+//! A rule overrides the request's parameters. Only the first matching rule applies, so that the
+//! list can be read from top to bottom.
 
 use crate::base::net::Net;
 use crate::election::source::{SenderInfo, Weight};
 
-/// Conditions of a rule. All that are named must hold.
+/// Conditions of a rule. Every condition that is set must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleMatch {
-    /// User of a checked password.
+    /// The user authenticated by password.
     pub user: Option<Box<str>>,
     /// Name in the client certificate.
     pub cert: Option<Box<str>>,
@@ -51,9 +50,9 @@ pub struct SourceRules {
 }
 
 impl SourceRules {
-    /// True if the sender may use the source name in its request. A name that rules give to senders
-    /// with further conditions is denied to others: with it they could have their samples
-    /// forwarded, and change the weight.
+    /// Returns whether the sender may use the source name in its request. If rules tie a name to a
+    /// user, certificate or network, other senders may not use it: they could otherwise get their
+    /// samples forwarded and change the source's weight.
     pub fn may_use_name(&self, sender: &SenderInfo<'_>) -> bool {
         let asks_more = |RuleMatch { user, cert, source: _, ip }: &RuleMatch| {
             user.is_some() || cert.is_some() || ip.is_some()
@@ -65,7 +64,8 @@ impl SourceRules {
         !naming().any(asks_more) || naming().any(|of| of.fits(sender))
     }
 
-    /// `None`: the request's own parameters count.
+    /// Returns the result of the first matching rule. If none matches, the request's parameters
+    /// apply.
     pub fn result_for(&self, sender: &SenderInfo<'_>) -> Option<&RuleResult> {
         self.rules.iter().find(|rule| rule.applies_to.fits(sender)).map(|rule| &rule.result)
     }

@@ -1,7 +1,7 @@
-//! The state of a source, written by the cores that it sends to, read by the ticker.
+//! The state of a source, written by the cores that serve it and read by the ticker.
 //!
-//! Every core has a cache line of its own per source and is its only writer. So 50 shards on all
-//! cores cost each request plain stores, and no core waits for another's line.
+//! Each core has its own cache line per source, and is that line's only writer. So even with 50
+//! shards spread over all cores, a request costs only plain stores, without contention.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,17 +25,17 @@ use crate::wire::http::head::Persistence;
 /// Value of `attached` for a forgotten source: no connection may attach any more.
 const FORGOTTEN: u32 = u32::MAX;
 
-/// Value of `lost_after` for a source that can't be lost now.
+/// Value of `lost_after` while the source cannot be lost.
 const NEVER: u64 = u64::MAX;
 
-/// Value of a clock's offset, or of a reading of it, that is not there.
+/// Marks a missing clock offset or clock reading.
 const NO_OFFSET: i64 = i64::MIN;
 
 #[derive(Debug)]
 pub struct SourceState {
     pub id: SourceId,
     pub name: SourceName,
-    /// See [`SourceName::without_port`]. Each tick asks for it.
+    /// Caches [`SourceName::without_port`], which every tick needs.
     pub name_without_port: Arc<str>,
     /// The source's requests that were answered 503.
     pub refusals: RefusalLog,
@@ -44,47 +44,48 @@ pub struct SourceState {
     pub mirror: MirrorState,
     /// Number of its connections, over all cores; or [`FORGOTTEN`].
     attached: AtomicU32,
-    /// A balancer sends its requests, and those of others, over shared connections.
+    /// The source's requests arrive over a load balancer's shared connections.
     is_behind_balancer: AtomicBool,
-    /// The last answer ended its connection, as the source or a proxy in front of it wanted, or we.
+    /// The last response closed its connection, whether the source, a proxy or this node asked for
+    /// it.
     has_ended_connection: AtomicBool,
     weight: AtomicU64,
     sends_remote_write: AtomicBool,
-    /// The silence that a next leader should allow it.
+    /// The silence timeout that the next leader should apply to this source.
     silence_max_elsewhere: AtomicU64,
-    /// Or [`NEVER`].
+    /// The current silence timeout, or [`NEVER`].
     lost_after: AtomicU64,
-    /// Or [`NO_OFFSET`].
+    /// The estimated clock offset in milliseconds, or [`NO_OFFSET`].
     clock_offset: AtomicI64,
     address: ArcSwap<SocketAddr>,
-    /// Time when another node last heard it, and the silence allowed from then on.
+    /// Start and length of the grace period for a source that is expected over from another node.
     expected_since: AtomicU64,
     expected_within: AtomicU64,
     inherited: ArcSwapOption<InheritedSource>,
-    /// The time of its last request when the ticker found it lost.
+    /// Time of the source's last request, as of when the ticker last found it lost.
     lost_at: AtomicU64,
     /// The source's shortest scrape interval; 0: not known.
     interval: AtomicU64,
     is_placed: AtomicBool,
-    /// Number of the group in which it has its seat; 0 as long as it never had another one.
+    /// Id of the seat that the source was moved to; 0 if it was never moved.
     seat: AtomicU64,
-    /// Number of censuses in a row in which it lacked too many series of a replica.
+    /// Consecutive overlap counts in which the source lacked too many of a replica's series.
     lacked_series: AtomicU32,
     cores: Box<[CachePadded<CoreTraces>]>,
 }
 
-/// One core's part. That core alone writes it.
+/// A source's activity on one core. Only that core writes it.
 #[derive(Debug)]
 struct CoreTraces {
     last_heard: AtomicU64,
     requests: AtomicU64,
     in_flight: AtomicU32,
-    /// Time of the last answer times four, plus its [`AnswerEffect`].
+    /// Time of the last response times four, plus its [`AnswerEffect`].
     last_answer_stamp: AtomicU64,
-    /// The newest sample that was read; 0 if none was.
+    /// Timestamp of the newest sample seen; 0 if there was none.
     newest_sample: AtomicI64,
-    /// The last sample's time minus that of its arrival, until the ticker takes it; or
-    /// [`NO_OFFSET`].
+    /// The last sample's timestamp minus its arrival time; [`NO_OFFSET`] once the ticker has taken
+    /// it.
     clock_reading: AtomicI64,
 }
 
@@ -101,12 +102,12 @@ impl CoreTraces {
     }
 }
 
-/// Reaction of a source to an answer.
+/// How a source is expected to react to a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnswerEffect {
-    /// The request is done with.
+    /// The source does not retry.
     Done,
-    /// The source waits, and sends the request again.
+    /// The source backs off and retries.
     Retry,
     /// The endpoint has answered 429. Some sources retry.
     Throttled,
@@ -158,7 +159,7 @@ impl SourceState {
         }
     }
 
-    /// Attaches a connection. `false`: the source has been forgotten, look it up again.
+    /// Attaches a connection. Returns false if the source was removed and must be looked up again.
     pub fn attach(&self, weight: Weight, address: SocketAddr) -> bool {
         // AcqRel: a thread that forgets the source must see all attached connections, and the other
         // way round.
@@ -174,29 +175,28 @@ impl SourceState {
         true
     }
 
-    /// The connection has ended, or carries another source now.
+    /// Detaches a connection that has closed, or now carries another source.
     pub fn detach(&self) {
         // AcqRel: see `attach`.
         let before = self.attached.fetch_sub(1, Ordering::AcqRel);
         assert!(before != 0 && before != FORGOTTEN, "detached more often than attached");
     }
 
-    /// The source came over a connection that carries others too. Whether it still holds one can't
-    /// be seen.
+    /// Records that the source uses a shared connection, so its own connection state is unknown.
     pub fn on_shared_connection(&self) {
-        // Relaxed: it guards no other data. Read first: the line is shared by all cores.
+        // Relaxed: it guards no other data. Read first: all cores share the cache line.
         if !self.is_behind_balancer.load(Ordering::Relaxed) {
             self.is_behind_balancer.store(true, Ordering::Relaxed);
         }
     }
 
-    /// An answer has been sent. If it ends its connection, the source needs none until its next
-    /// request.
+    /// Records whether a response closed its connection. If so, being disconnected until the next
+    /// request is not held against the source.
     pub fn on_connection(&self, persistence: Persistence) {
-        // No connection will ever be this source again.
+        // A source that is identified by its connection cannot come back.
         let has_ended =
             persistence == Persistence::Close && !matches!(self.name, SourceName::Connection(..));
-        // Relaxed: it guards no other data. Read first: the line is shared by all cores.
+        // Relaxed: it guards no other data. Read first: all cores share the cache line.
         if self.has_ended_connection.load(Ordering::Relaxed) != has_ended {
             self.has_ended_connection.store(has_ended, Ordering::Relaxed);
         }
@@ -215,42 +215,42 @@ impl SourceState {
         self.attached.load(Ordering::Relaxed) == FORGOTTEN
     }
 
-    /// A whole request has come.
+    /// Records a complete request.
     pub fn on_heard(&self, core: usize, now: Millis) {
         let traces = &self.cores[core];
-        // Relaxed: lone numbers that guard no other data, with one writer.
+        // Relaxed: the values have one writer and guard no other data.
         traces.last_heard.store(now.0, Ordering::Relaxed);
         traces.requests.store(traces.requests.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 
-    /// A request goes to the endpoint.
+    /// Counts a request as in flight to the endpoint.
     pub fn on_sent(&self, core: usize) {
         let in_flight = &self.cores[core].in_flight;
-        // Relaxed: a lone count with one writer.
+        // Relaxed: a counter with one writer.
         in_flight.store(in_flight.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 
-    /// The request has come back, or never will.
+    /// Ends an in-flight request, whether it got a response or was abandoned.
     pub fn on_returned(&self, core: usize) {
         let in_flight = &self.cores[core].in_flight;
-        // Relaxed: a lone count with one writer.
+        // Relaxed: a counter with one writer.
         in_flight.store(in_flight.load(Ordering::Relaxed) - 1, Ordering::Relaxed);
     }
 
     pub fn on_answered(&self, core: usize, now: Millis, answered: AnswerEffect) {
         let stamp = now.0 * 4 + answered as u64;
-        // Relaxed: time and kind are one number, so they can't be seen apart.
+        // Relaxed: time and effect share one number, so they are always consistent.
         self.cores[core].last_answer_stamp.store(stamp, Ordering::Relaxed);
     }
 
-    /// True if its last answer was a 429.
+    /// Returns whether the last response to the source was a 429.
     pub fn is_throttled(&self) -> bool {
         // Relaxed: see `on_answered`.
         let last = self.cores.iter().map(|core| core.last_answer_stamp.load(Ordering::Relaxed));
         last.max().is_some_and(|stamp| stamp % 4 == AnswerEffect::Throttled as u64)
     }
 
-    /// True if it is known which seat it belongs to.
+    /// Returns whether the source's seat has been determined.
     pub fn is_placed(&self) -> bool {
         // Relaxed: it guards no other data.
         self.is_placed.load(Ordering::Relaxed)
@@ -261,15 +261,15 @@ impl SourceState {
         self.is_placed.store(true, Ordering::Relaxed);
     }
 
-    /// The source needs a seat again: another node leads, and has seats of its own.
+    /// Marks the source's seat as undetermined, because another node now leads and assigns seats.
     pub fn on_place_lost(&self) {
         // Relaxed: see `is_placed`.
         self.is_placed.store(false, Ordering::Relaxed);
     }
 
-    /// False if the source has its seat in another group now, and must be looked up again.
+    /// Returns false if the source has moved to another seat, and must be looked up again.
     pub fn is_in(&self, group: GroupId) -> bool {
-        // Relaxed: a request that sees it late goes to the same ledger.
+        // Relaxed: a request that sees a stale value still reaches the same ledger.
         [0, group.0].contains(&self.seat.load(Ordering::Relaxed))
     }
 
@@ -278,29 +278,30 @@ impl SourceState {
         self.seat.store(to.0, Ordering::Relaxed);
     }
 
-    /// The source lacks too many series of a replica. Once may be by chance: a source that has just started has
-    /// not scraped all of its targets.
+    /// Returns whether two overlap counts in a row found the source lacking a replica's series. One
+    /// is not enough: a source that has just started has not scraped all of its targets.
     pub fn lacks_series(&self) -> bool {
         // Relaxed: see `is_placed`.
         self.lacked_series.load(Ordering::Relaxed) > 1
     }
 
-    /// The last census has found that for the first time.
+    /// Returns whether only the last overlap count found the source lacking series.
     pub fn may_lack_series(&self) -> bool {
         // Relaxed: see `is_placed`.
         self.lacked_series.load(Ordering::Relaxed) == 1
     }
 
     pub fn on_overlap_count(&self, lacks_series: bool) {
-        // Relaxed: a lone number with one writer.
+        // Relaxed: it has one writer.
         let before = self.lacked_series.load(Ordering::Relaxed);
         let now = if lacks_series { (before + 1).min(2) } else { 0 };
         self.lacked_series.store(now, Ordering::Relaxed);
     }
 
-    /// The ticker has found the source lost, which was last heard then.
+    /// Marks the source as lost. `last_heard` is the time of its last request.
     pub fn on_lost(&self, last_heard: Millis) {
-        // Relaxed: a lone number. A request that came meanwhile is later, and keeps the source live.
+        // Relaxed: it guards no data. A concurrent request has a later time, and keeps the source
+        // live.
         self.lost_at.store(last_heard.0, Ordering::Relaxed);
     }
 
@@ -310,76 +311,77 @@ impl SourceState {
         self.presence().last_heard.0 > self.lost_at.load(Ordering::Relaxed)
     }
 
-    /// The shortest interval of its series, if the ledger knows one.
+    /// Returns the source's shortest scrape interval, if the ledger knows it.
     pub fn interval(&self) -> Option<Millis> {
-        // Relaxed: a lone number.
+        // Relaxed: it guards no other data.
         Some(Millis(self.interval.load(Ordering::Relaxed))).filter(|it| *it > Millis(0))
     }
 
     pub fn set_interval(&self, interval: Millis) {
-        // Relaxed: a lone number. Read first: the line is shared.
+        // Relaxed: it guards no other data. Read first: the cache line is shared.
         if self.interval() != Some(interval) {
             self.interval.store(interval.0, Ordering::Relaxed);
         }
     }
 
-    /// Number of whole requests, over all cores.
+    /// Returns the number of complete requests on all cores.
     pub fn requests(&self) -> u64 {
-        // Relaxed: lone numbers.
+        // Relaxed: the values guard no other data.
         self.cores.iter().map(|core| core.requests.load(Ordering::Relaxed)).sum()
     }
 
-    /// The silence after which it is lost, as of the last tick. `None`: it could not be lost then.
+    /// Returns the silence timeout as of the last tick, or `None` if the source could not be lost
+    /// then.
     pub fn lost_after(&self) -> Option<Millis> {
-        // Relaxed: a lone number.
+        // Relaxed: it guards no other data.
         let after = self.lost_after.load(Ordering::Relaxed);
         (after != NEVER).then_some(Millis(after))
     }
 
-    /// True if it has been silent for too long, as of the last tick.
+    /// Returns whether the source has been silent for longer than its timeout.
     pub fn is_lost(&self, now: Millis) -> bool {
         self.lost_after().is_some_and(|after| self.presence().silence(now) >= after)
     }
 
     pub fn set_lost_after(&self, after: Option<Millis>) {
-        // Relaxed: a lone number. Read first: the line is shared.
+        // Relaxed: it guards no other data. Read first: the cache line is shared.
         if self.lost_after() != after {
             self.lost_after.store(after.map_or(NEVER, |after| after.0), Ordering::Relaxed);
         }
     }
 
-    /// The silence that another node should allow it, should that take the lead without knowing its
+    /// Returns the silence timeout for a new leader to use, since it will not know the source's
     /// pauses.
     pub fn silence_max_elsewhere(&self) -> Millis {
-        // Relaxed: a lone number.
+        // Relaxed: it guards no other data.
         Millis(self.silence_max_elsewhere.load(Ordering::Relaxed))
     }
 
-    /// Shortens a silence that is granted to a source which has to come to another process: a source whose
-    /// interval is known needs two scrapes, and `expiry`.
+    /// Returns the grace period for a source to reach a new process: `granted`, capped at two
+    /// scrape intervals plus `expiry` if the interval is known.
     pub fn silence_to_return(&self, granted: Millis, expiry: Millis) -> Millis {
         self.interval().map_or(granted, |interval| granted.min(interval.times(2).after(expiry)))
     }
 
     pub fn set_silence_max_elsewhere(&self, silence_max: Millis) {
-        // Relaxed: a lone number. Read first: the line is shared.
+        // Relaxed: it guards no other data. Read first: the cache line is shared.
         if self.silence_max_elsewhere() != silence_max {
             self.silence_max_elsewhere.store(silence_max.0, Ordering::Relaxed);
         }
     }
 
-    /// Another node has heard it until now. It has so much silence to come to this one.
+    /// Gives a source that was sending to another node `silence_max` to reach this node.
     pub fn expect(&self, now: Millis, silence_max: Millis) {
-        // Relaxed: lone numbers; a tick that sees one without the other sees both next time.
+        // Relaxed: a tick that sees only one of the two values sees both next time.
         self.expected_within.store(silence_max.0, Ordering::Relaxed);
         self.expected_since.store(now.0, Ordering::Relaxed);
     }
 
-    /// Another process has told of it. If two cores hear that at once, either summary will do.
-    pub fn on_inherited(&self, told: InheritedSource) {
+    /// Stores a summary from another process. If two cores race, either summary will do.
+    pub fn on_inherited(&self, inherited: InheritedSource) {
         let merged = match self.inherited.load().as_deref() {
-            Some(before) => told.after(before),
-            None => told,
+            Some(before) => inherited.after(before),
+            None => inherited,
         };
         self.inherited.store(Some(Arc::new(merged)));
     }
@@ -392,30 +394,30 @@ impl SourceState {
         self.inherited.store(None);
     }
 
-    /// True if another process has told of it within this span, or within the silence that it allows.
+    /// Returns whether a summary was inherited within `span`, or within its own silence timeout.
     pub fn was_inherited_within(&self, span: Millis, now: Millis) -> bool {
-        let told = self.inherited.load();
-        told.as_ref().is_some_and(|it| now.since(it.taken_in) < span.max(it.summary.silence_max))
+        let inherited = self.inherited.load();
+        inherited.as_ref().is_some_and(|it| now.since(it.taken_in) < span.max(it.summary.silence_max))
     }
 
     pub fn on_remote_write(&self) {
-        // Relaxed: see `attach`. Read first: the line is shared by all cores.
+        // Relaxed: see `attach`. Read first: all cores share the cache line.
         if !self.sends_remote_write.load(Ordering::Relaxed) {
             self.sends_remote_write.store(true, Ordering::Relaxed);
         }
     }
 
-    /// A request with a sample of this time has arrived just now.
+    /// Records the newest sample timestamp of a request that has just arrived.
     pub fn on_sample(&self, core: usize, newest: UnixMillis, unix_now: UnixMillis) {
         let (traces, ahead_ms) = (&self.cores[core], newest.0.saturating_sub(unix_now.0));
-        // Relaxed: lone numbers. The ticker takes the reading away; either of two will do.
+        // Relaxed: the values guard no data. If this races with the ticker, either reading will do.
         let known = traces.newest_sample.load(Ordering::Relaxed);
         traces.newest_sample.store(known.max(newest.min(unix_now).0), Ordering::Relaxed);
         traces.clock_reading.store(ahead_ms.max(NO_OFFSET + 1), Ordering::Relaxed);
     }
 
-    /// A reading of its clock since the last call: sample time minus time of arrival. The cores
-    /// take turns, so that one shard with a backlog does not speak for all.
+    /// Takes a new clock reading: sample timestamp minus arrival time. `turn` rotates through the
+    /// cores, so that one shard with a backlog does not dominate.
     pub fn take_clock_reading(&self, turn: u64) -> Option<i64> {
         let from = (turn % self.cores.len().max(1) as u64) as usize;
         let of = |core: &CachePadded<CoreTraces>| {
@@ -426,23 +428,23 @@ impl SourceState {
         self.cores[from..].iter().chain(&self.cores[..from]).find_map(of)
     }
 
-    /// The offset of its clock, as of the last beat. Positive: its samples are ahead of our time of
-    /// arrival. Some seconds below zero are usual, for samples wait to be sent. `None`: not known
-    /// yet.
+    /// Returns the estimated clock offset, if known. Positive means that the source's clock is
+    /// ahead. A few seconds below zero are normal, because samples wait to be sent.
     pub fn clock_offset_ms(&self) -> Option<i64> {
-        // Relaxed: a lone number.
+        // Relaxed: it guards no other data.
         let offset_ms = self.clock_offset.load(Ordering::Relaxed);
         (offset_ms != NO_OFFSET).then_some(offset_ms)
     }
 
     pub fn set_clock_offset_ms(&self, offset_ms: Option<i64>) {
-        // Relaxed: a lone number. Read first: the line is shared.
+        // Relaxed: it guards no other data. Read first: the cache line is shared.
         if self.clock_offset_ms() != offset_ms {
             self.clock_offset.store(offset_ms.unwrap_or(NO_OFFSET), Ordering::Relaxed);
         }
     }
 
-    /// The newest sample, over all cores. One from the future counts as of its arrival.
+    /// Returns the newest sample timestamp on any core. Future timestamps are capped at their
+    /// arrival.
     pub fn newest_sample(&self) -> Option<UnixMillis> {
         // Relaxed: see `presence`.
         let newest = self.cores.iter().map(|core| core.newest_sample.load(Ordering::Relaxed)).max();
@@ -459,9 +461,9 @@ impl SourceState {
         HeardSource { source: self.id, weight, address: **self.address.load(), payload }
     }
 
-    /// The state over all cores.
+    /// Combines the source's activity on all cores into a snapshot.
     pub fn presence(&self) -> Presence {
-        // Relaxed: each is a lone number; a tick that sees one of them late sees it next time.
+        // Relaxed: the values are independent, and the next tick corrects a stale read.
         let traces = |read: fn(&CoreTraces) -> &AtomicU64| {
             self.cores.iter().map(|core| read(core).load(Ordering::Relaxed)).max().unwrap_or(0)
         };

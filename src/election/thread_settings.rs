@@ -1,5 +1,5 @@
-//! Settings of the threads beside the cores. A reload replaces them; each thread reads them when it
-//! wakes, no request does.
+//! Settings for the background threads. A reload replaces them, and each thread reads them when it
+//! wakes. Requests never read them.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use crate::election::expiry::Expiry;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThreadSettings {
-    /// Pause between checks of silence, `--health-tick`.
+    /// Interval between checks for silent sources, `--health-tick`.
     pub tick: Millis,
     pub expiry: Expiry,
-    /// A promoted source that is further behind is replaced, `--max-lag`.
+    /// A promoted source that lags by more than this is replaced, `--max-lag`.
     pub lag_max: Option<Millis>,
     /// A promoted source with less than this percentage of a replica's series is replaced,
     /// `--min-coverage`.
@@ -22,21 +22,21 @@ pub struct ThreadSettings {
     pub merge: MergeMode,
     /// Each source pushes to every node of a cluster.
     pub is_mirror: bool,
-    /// All endpoints take samples that are older than the newest of their series.
+    /// All endpoints accept out-of-order samples.
     pub takes_late_samples: bool,
     /// The longest that a sample waits for another source, `--hold-window`.
     pub hold_window: Millis,
-    /// `--replica-labels` names the labels that tell replicas apart.
+    /// Whether `--replica-labels` is set.
     pub has_replica_labels: bool,
     /// The largest message that a body may decode to, `--max-decoded`.
     pub decoded_bytes_max: usize,
-    /// `--max-connections`, or as many as there are descriptors for.
+    /// `--max-connections`, or as many as the file descriptor limit allows.
     pub connections_max: usize,
-    /// The longest wait at the end, `--shutdown-timeout`.
+    /// The longest wait during shutdown, `--shutdown-timeout`.
     pub shutdown_timeout: Millis,
 }
 
-/// The part that standbys have in the stored data, `--merge`.
+/// How much of the standbys' data is stored, `--merge`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MergeMode {
     /// A standby fills in every sample that the promoted source misses.
@@ -44,7 +44,7 @@ pub enum MergeMode {
     Series,
     /// A standby fills in only while the promoted source is away.
     Source,
-    /// A standby's requests are answered and dropped.
+    /// A standby's requests are acknowledged and discarded.
     Off,
 }
 

@@ -1,11 +1,12 @@
-//! The journal: held and sent requests, written down so that they outlive the process.
+//! The journal records held and sent requests, so that they outlive the process.
 //!
-//! One kind of [`record`] goes two ways: into the files of `--hold-dir` for the next process
-//! ([`io::writer`], [`io::hold_dir`], [`io::recovery`]), and as a copy to the node that would lead next ([`outbox`]).
-//! Either takes records in by [`io::summaries`], and goes on from them by
-//! [`inheritance`](crate::election::io::inheritance); their requests go through the [`ledger`](crate::ledger) like live ones.
-//! [`proxy::journaling`](crate::proxy::journaling) writes
-//! them on the way of a request. A [transfer](io::transfer) between nodes consists of records too.
+//! A [`record`] goes to two places: the files in `--hold-dir`, for the next process
+//! ([`io::writer`], [`io::hold_dir`], [`io::recovery`]), and the next leader in line, as a copy
+//! ([`outbox`]). Both readers load records through [`io::summaries`] and resume through
+//! [`inheritance`](crate::election::io::inheritance). Recovered requests pass through the
+//! [`ledger`](crate::ledger) like live ones. [`proxy::journaling`](crate::proxy::journaling) writes
+//! records while it handles a request. A ledger [transfer](io::transfer) between nodes also
+//! consists of records.
 
 pub mod io;
 pub mod outbox;

@@ -1,7 +1,8 @@
-//! Records on their way from one core to another node.
+//! Queues the records that one core sends to another node.
 //!
-//! One batch is under way at a time, which keeps the order; records that come meanwhile share the next one.
-//! A node that fails gets nothing for a while, for it must not stop the leader's groups.
+//! Only one batch is in flight at a time, which preserves order; records that arrive meanwhile join
+//! the next batch. After a failure the node is skipped for a while, so that it cannot stall the
+//! leader.
 
 use std::collections::VecDeque;
 
@@ -15,19 +16,19 @@ use crate::journal::record::Record;
 pub struct Outbox {
     batches: VecDeque<CopyBatch>,
     is_sending: bool,
-    /// `None`: the last batch was taken.
+    /// When the last batch failed; `None` if it succeeded.
     failed: Option<Millis>,
 }
 
 #[derive(Debug, Default)]
 pub struct CopyBatch {
     pub bytes: Vec<u8>,
-    /// The number of each record, by which its request waits.
+    /// An id for each record, on which its request waits.
     pub numbers: Vec<u64>,
 }
 
 impl Outbox {
-    /// False: the node gets no copy of this record.
+    /// Queues a record. Returns false if the queue is full or the node has just failed.
     pub fn push(&mut self, record: &Record<'_>, number: u64, now: Millis) -> bool {
         if self.has_failed_within(COPIES_PAUSE, now) || self.batches.len() >= COPIES_BATCHES_MAX {
             return false;
@@ -41,7 +42,8 @@ impl Outbox {
         true
     }
 
-    /// True: the caller is the one that sends, until [`Outbox::next_batch`] has none.
+    /// Returns true if the caller must now send batches, until [`Outbox::next_batch`] returns
+    /// `None`.
     pub fn begin_sending(&mut self) -> bool {
         !std::mem::replace(&mut self.is_sending, true)
     }
@@ -51,7 +53,8 @@ impl Outbox {
         self.batches.pop_front()
     }
 
-    /// A batch has failed. Returns the numbers of all records behind it, which are given up too.
+    /// Records a failed batch and discards the queued ones. Returns the ids of the discarded
+    /// records.
     pub fn on_failed(&mut self, now: Millis) -> Vec<u64> {
         self.failed = Some(now);
         self.batches.drain(..).flat_map(|batch| batch.numbers).collect()
@@ -65,7 +68,8 @@ impl Outbox {
         self.failed = None;
     }
 
-    /// False from a failure until the node takes a batch again: no request waits for such a try.
+    /// Returns whether requests should wait for their copy: not after a failure, until a batch
+    /// succeeds.
     pub fn is_awaited(&self) -> bool {
         self.failed.is_none()
     }

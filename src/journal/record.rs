@@ -1,15 +1,16 @@
-//! Bytes of the journal, the same in files and between nodes. Numbers are in network order.
+//! The journal's record format, the same in files and between nodes. Numbers are in network order.
 //!
 //! ```text
 //! bytes of fields 4 | bytes of body 4 | checksum 8 | fields, and the request's head | body
 //! ```
 //!
-//! Each record has all that is known of its source and its seat, some hundred bytes. So any part of a journal
-//! is of use: older files may be deleted, newer ones torn, and copies may begin at any moment. The frame of a
-//! queue has no room for that; checksums and names are those of queues and datagrams.
+//! Each record repeats the full state of its source and seat, a few hundred bytes. So any part of a
+//! journal is usable: older files may be deleted, newer ones torn, and copying may start at any
+//! time. The disk queue's frame has no room for that state, but its checksums are reused, as is the
+//! name encoding of datagrams.
 //!
-//! A file begins with [`SEGMENT_HEAD`], and its records end with [`END`]. Its number is the salt of their
-//! checksums, so that a file can be used again under another name.
+//! A file begins with [`SEGMENT_HEAD`], and its records end with [`END`]. The file's number salts
+//! the checksums, so that a file can be reused under another name.
 
 use std::net::SocketAddr;
 
@@ -29,7 +30,7 @@ use crate::queue::format::Salt;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 
-/// The last but one byte is the version.
+/// Magic bytes at the start of a file. The digit is the format version.
 pub const SEGMENT_HEAD: &[u8] = b"HLHOLD1\n";
 
 pub const END: [u8; FRAME_BYTES] = [0; FRAME_BYTES];
@@ -41,17 +42,17 @@ const FRAME_BYTES: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'r> {
-    /// Orders the records of all cores, and of one process after those of the one before.
+    /// Orders records across cores and across restarts.
     pub sequence: u64,
     pub time: UnixMillis,
     pub source: RecordSource,
     pub content: RecordContent<'r>,
 }
 
-/// The source of a request. Earlier releases name the promoted source of its seat for a sent one.
+/// The source of a request. For a sent request, older releases record the seat's promoted source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordSource {
-    /// Never the name of a further seat.
+    /// Always the parent group, never an additional seat.
     pub group: GroupName,
     pub name: SourceName,
     pub weight: Weight,
@@ -63,9 +64,9 @@ pub struct RecordSource {
 pub struct RecordContent<'r> {
     pub kind: RecordKind,
     pub protocol: Protocol,
-    /// Tells the request from others, see [`WriteRequest::received_digest`].
+    /// Identifies the request, see [`WriteRequest::received_digest`].
     pub id: u64,
-    /// The common form: it has no credentials of an endpoint.
+    /// The request head, without any endpoint's credentials.
     pub head: &'r [u8],
     pub body: &'r [u8],
     body_digest: u128,
@@ -78,11 +79,13 @@ pub enum RecordKind {
     HeldWithLabels = 2,
     /// Written before the request goes to the endpoints.
     Sent = 3,
-    /// The endpoints have answered the sent request with this `id` for good. Head and body are empty.
+    /// The endpoints gave a final response to the sent request with this `id`. Head and body are
+    /// empty.
     Answered = 4,
-    /// Opens a [transfer](crate::journal::io::transfer). `id` is the source's slot at the sender. Never in a file.
+    /// Opens a [transfer](crate::journal::io::transfer). `id` is the source's slot at the sender.
+    /// Never in a file.
     Source = 5,
-    /// The body is a chunk of the sender's table. Never in a file.
+    /// The body is a chunk of the sender's series table. Never in a file.
     Table = 6,
 }
 
@@ -118,7 +121,7 @@ impl<'r> RecordContent<'r> {
         RecordContent { kind, protocol, id, head, body, body_digest }
     }
 
-    /// The answer to this sent request.
+    /// Returns the record content that marks this sent request as answered.
     pub fn answered(&self) -> RecordContent<'static> {
         RecordContent {
             protocol: self.protocol,
@@ -128,7 +131,7 @@ impl<'r> RecordContent<'r> {
 }
 
 impl Record<'_> {
-    /// Appends all of the record but its body, which is written from where it lies.
+    /// Appends everything except the body, which the caller writes without copying it.
     pub fn put_front(&self, salt: Salt, out: &mut Vec<u8>) {
         let RecordContent { kind, protocol, id, head, body, body_digest } = self.content;
         let start = out.len();
@@ -150,7 +153,7 @@ impl Record<'_> {
         frame.put_u64(salt.checksum_of_request(0, fields, body_digest));
     }
 
-    /// Appends the record as it goes to another node.
+    /// Appends the whole record, for sending to another node.
     pub fn put_copy(&self, out: &mut Vec<u8>) {
         out.reserve(self.content.body.len() + self.content.head.len() + 256);
         self.put_front(COPY_SALT, out);
@@ -212,7 +215,7 @@ impl RecordSource {
     }
 }
 
-/// The records of a file behind its head, or of a request with copies, up to the first that is not whole.
+/// Iterates over the records of a file or a batch of copies, stopping at the first damaged record.
 pub struct Records<'r> {
     rest: &'r [u8],
     salt: Salt,
@@ -223,7 +226,7 @@ impl<'r> Records<'r> {
         Records { rest: bytes, salt }
     }
 
-    /// The bytes behind the last record that was read.
+    /// Returns the bytes after the last record read.
     pub fn rest(&self) -> &'r [u8] {
         self.rest
     }

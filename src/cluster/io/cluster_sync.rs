@@ -1,7 +1,7 @@
-//! The groups of this node and the cluster member, kept in step.
+//! Keeps this node's groups and its cluster member in sync.
 //!
-//! The member hears of new and forgotten groups and of the ones that this node leads. A change of a
-//! group's leader becomes an event of its view, as a change of its promoted source does.
+//! The member is informed of added and removed groups, and of the state of those that this node
+//! leads. In the other direction, a change of leader becomes an event for the group's view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct ClusterSync {
     pub mode: ClusterMode,
     pub thread_settings: SharedThreadSettings,
     pub ledgers: Arc<LedgerRegistry>,
-    /// Cores that wake up after a change.
+    /// The cores to wake after a change.
     pub cores: Vec<Arc<CoreWaker>>,
     pub clock: Clock,
     pub log: Log,
@@ -52,8 +52,8 @@ pub struct ClusterSync {
     pub known_groups: Arc<BTreeMap<GroupName, Arc<GroupState>>>,
     /// Groups that the member had no room for.
     pub unregistered: Vec<GroupName>,
-    /// Groups that have lost their leader. Until this time the requests of their sources are still
-    /// held for the next one.
+    /// Groups that have lost their leader, each with the time until which requests are held for the
+    /// next.
     pub orphaned_groups: Vec<(Arc<GroupState>, Millis)>,
     pub transfers: LeadTransfers,
     pub mirrors: MirrorWatch,
@@ -64,7 +64,7 @@ impl ClusterSync {
     pub fn sync_groups(&mut self, member: &mut ClusterMember, now: Millis) {
         let groups = self.groups.all();
         self.give_up_orphans(now);
-        // The registry makes another map whenever a group comes or goes.
+        // The registry replaces its map whenever a group is added or removed.
         if !Arc::ptr_eq(&self.known_groups, &groups) {
             let before = std::mem::replace(&mut self.known_groups, groups.clone());
             self.unregistered.extend(report_groups(member, &before, &groups, now));
@@ -77,7 +77,7 @@ impl ClusterSync {
             .collect();
         for group in groups.values().filter(|group| !group.seats.is_empty()) {
             self.align_seats(group);
-            // A census may have opened one while the lead went to another node.
+            // An overlap count may have opened a seat while leadership moved to another node.
             if matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror) {
                 self.close_seats(group);
             }
@@ -113,7 +113,7 @@ impl ClusterSync {
         let group = self.groups.all().get(name).cloned();
         let group = match (group, leader) {
             (Some(group), _) => group,
-            // No source has come to the group here. When one does, the member reports the leader
+            // The group has no source here yet. When it gets one, the member reports the leader
             // again.
             (None, GroupLeader::OtherNode(_) | GroupLeader::Nobody) => return,
             (None, GroupLeader::ThisNode) => match self.groups.group(name) {
@@ -127,27 +127,27 @@ impl ClusterSync {
         set_other_leader(member, &group);
         let is_held = matches!(group.view().role, NodeRole::Mirror | NodeRole::LeaderGone);
         if leader == GroupLeader::Nobody && is_held {
-            // The next leader needs the requests that come now as much as those before: one may be
-            // the last of a source that died together with its leader.
+            // Keep holding requests for the next leader: one of them may be the last of a source
+            // that died together with the old leader.
             self.publish(&group, Event::LeadLost(NodeRole::LeaderGone));
             return self.orphaned_groups.push((group, now.after(PARK_MAX)));
         }
         let was_ours = group.view().role == NodeRole::Leader;
         let event = match leader {
             GroupLeader::ThisNode => {
-                // Without a leader before, the group goes on from what this node remembers.
+                // Without a previous leader, the group resumes from this node's own state.
                 let me = member.me();
                 let led_last = status.as_ref().is_some_and(|it| {
-                    // Others may have taken this process for dead meanwhile.
+                    // Other nodes may have declared this process dead meanwhile.
                     it.leader.address == me.address && !me.is_later_process_than(it.leader)
                 });
                 let is_unknown =
                     status.as_ref().is_none_or(|it| it.epoch == GroupView::EMPTY.epoch);
                 let inheritance = self.inherit(&group, now);
                 if !was_ours && status.is_some() {
-                    let told = member.leadership();
-                    group.set_progress(told.progress(name).map(GroupProgress::announced_late));
-                    self.restore_seats(&group, told.seats(name), &inheritance, led_last, now);
+                    let leadership = member.leadership();
+                    group.set_progress(leadership.progress(name).map(GroupProgress::announced_late));
+                    self.restore_seats(&group, leadership.seats(name), &inheritance, led_last, now);
                     inheritance.restore(&group);
                 }
                 Event::LeadTaken(match status {
@@ -198,12 +198,13 @@ impl ClusterSync {
         )
     }
 
-    /// Sources that push to every node have been heard here, or not, without the last leader.
+    /// Returns whether, in mirror mode, this node has itself heard the source within `silence_max`.
     fn has_heard(&self, source: &SourceState, silence_max: Millis, now: Millis) -> bool {
         self.mode == ClusterMode::Mirror && source.presence().was_heard_within(silence_max, now)
     }
 
-    /// Goes on with the further seats of a group from its journal, and returns the state of the first one.
+    /// Resumes a group's additional seats from the journal, and returns the first seat's prior
+    /// state.
     fn resume(&self, group: &Arc<GroupState>, inheritance: &Inheritance) -> PriorLead {
         for seat in inheritance.open_seats(&self.groups, group) {
             self.publish(&seat, Event::LeadTaken(inheritance.restore(&seat)));
@@ -211,7 +212,7 @@ impl ClusterSync {
         inheritance.restore(group)
     }
 
-    /// Tells each group that this node leads where the copies of its requests go.
+    /// Updates where each group led by this node sends copies of its requests.
     pub fn update_next_leaders(&self, member: &ClusterMember) {
         let groups = self.groups.all();
         for group in member.led_groups().filter_map(|led| groups.get(led.group)) {
@@ -219,7 +220,7 @@ impl ClusterSync {
         }
     }
 
-    /// Stops holding requests of groups that no node has come to lead.
+    /// Stops holding requests for groups that found no new leader in time.
     fn give_up_orphans(&mut self, now: Millis) {
         let mut orphans = std::mem::take(&mut self.orphaned_groups);
         orphans.retain(|(group, until)| {
@@ -231,7 +232,7 @@ impl ClusterSync {
         self.orphaned_groups = orphans;
     }
 
-    /// Publishes an event and wakes the cores. False: the event changed nothing.
+    /// Publishes an event and wakes the cores. Returns false if nothing changed.
     fn publish(&self, group: &Arc<GroupState>, event: Event) -> bool {
         let has_changed = publish(&self.groups, &self.log, group, event, Millis(0));
         if has_changed {
@@ -241,7 +242,7 @@ impl ClusterSync {
         has_changed
     }
 
-    /// Turns the last known status of a group into a state from which this node can go on.
+    /// Converts a group's last known status into the state from which this node resumes.
     fn past_state(
         &self,
         group: &Arc<GroupState>,
@@ -262,13 +263,13 @@ impl ClusterSync {
 
     fn go_on_from(&self, group: &GroupState, low: Option<UnixMillis>) {
         if let Some(low) = low {
-            // A slow scrape bears the time of its begin.
+            // Allow some slack: a slow scrape is stamped with its start time.
             let low = low.min(self.clock.unix_now());
             group.marks.inherited_tracked_since.raise(low.before(LOW_MARK_SLACK));
         }
     }
 
-    /// Takes in a source that the last leader has heard.
+    /// Registers a source that the previous leader knew, and gives it time to reach this node.
     fn expect(
         &self,
         group: &GroupName,
@@ -291,11 +292,12 @@ impl ClusterSync {
         Some((seat, source, heard))
     }
 
-    /// Gives the further seats of a group its own role. They stay as long as no other node leads.
+    /// Copies a group's role to its additional seats. The seats stay open unless another node
+    /// leads.
     fn align_seats(&self, group: &GroupState) {
         let role = group.view().role;
         let event = match role {
-            // The seat was opened, or restored, while the lead changed.
+            // The seat was opened or restored during the change of leader.
             NodeRole::Leader => Event::LeadTaken(PriorLead::None),
             _ => Event::LeadLost(role),
         };
@@ -307,8 +309,8 @@ impl ClusterSync {
         }
     }
 
-    /// Opens the seats of a group as its last leader has told them, each with its sources. `led_last`: this
-    /// node was that leader.
+    /// Reopens the seats that the previous leader announced, with their sources. `led_last` means
+    /// that this node was that leader.
     fn restore_seats(
         &self,
         group: &Arc<GroupState>,
@@ -352,7 +354,8 @@ impl ClusterSync {
         }
     }
 
-    /// Another node leads the group now, and places the sources. They belong to the group itself again.
+    /// Moves all sources back into the group itself, because another node now leads and assigns
+    /// seats.
     fn close_seats(&self, group: &Arc<GroupState>) {
         let groups = self.groups.all();
         for seat in group.seats.groups().iter().filter_map(|it| groups.get(it)) {
@@ -363,8 +366,7 @@ impl ClusterSync {
         }
     }
 
-    /// Nodes have come or gone, so sources connect anew and relayed requests come over other
-    /// connections.
+    /// Gives sources time to reconnect after a membership change, which reroutes relayed requests.
     pub fn on_members(&self, now: Millis) {
         if self.mode == ClusterMode::Relay {
             let until = now.after(RECONNECT_MAX);
@@ -372,8 +374,8 @@ impl ClusterSync {
         }
     }
 
-    /// Stops all groups from sending that have lost their lead. Call this before applying the effects:
-    /// the first changed group wakes the cores, and with them the parked requests of every group.
+    /// Stops sending for every group that this node no longer leads. Call this before applying the
+    /// effects: the first change wakes the cores, and with them the parked requests of every group.
     pub fn fence_lost_groups(&self, effects: &[MemberEffect]) {
         let groups = self.groups.all();
         for effect in effects {
@@ -386,7 +388,7 @@ impl ClusterSync {
         }
     }
 
-    /// Tells each group until when this node may lead it.
+    /// Updates the time until which this node may lead each group.
     pub fn update_lease_ends(&self, member: &ClusterMember) {
         let groups = self.groups.all();
         for led in member.led_groups() {
@@ -405,7 +407,8 @@ impl ClusterSync {
         }
     }
 
-    /// In mirror mode, compares the sources that this node and the leaders hear. To be called once a second.
+    /// In mirror mode, compares the sources that this node and the leaders hear. To be called once
+    /// a second.
     pub fn watch_mirrors(&mut self, member: &mut ClusterMember, now: Millis) {
         if self.mode == ClusterMode::Mirror {
             self.mirrors.on_time(member, &self.ledgers, now);
@@ -413,7 +416,8 @@ impl ClusterSync {
     }
 }
 
-/// A group whose ledger is on its way to another node stands still, as one without a lease does.
+/// Sets until when this node may lead a group. A group whose ledger is being transferred is paused,
+/// as if it had no lease.
 fn set_lease(group: &GroupState, led: Option<LedGroup<'_>>) {
     let led = led.filter(|_| group.lead_transfer().is_none());
     group.set_may_lead_until(led.map_or(Millis(0), |led| led.until));
@@ -444,9 +448,9 @@ fn report_groups(
         member.on_group_removed(name, now);
     }
     let mut unregistered = Vec::new();
-    // Further seats of a group go with it.
+    // Additional seats are not registered separately.
     for (name, group) in after.iter().filter(|(_, group)| group.seat_of.is_none()) {
-        // A group that was forgotten and made again has not heard of its leader.
+        // A group that was removed and recreated does not know its leader yet.
         let is_new = before.get(name).is_none_or(|known| known.id != group.id);
         if is_new && !member.on_group_added(name, now) {
             unregistered.push(name.clone());
@@ -455,7 +459,7 @@ fn report_groups(
     unregistered
 }
 
-/// Names the group at the end of a log line. Empty for the group without a name.
+/// Formats the group for the end of a log line. Empty for the unnamed group.
 fn log_suffix(group: &GroupName) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
     match (&*group.tenant, &*group.group) {
@@ -574,7 +578,7 @@ mod tests {
         };
         let (me, other) = (member.me(), Node { address: address(2), generation: 1 });
         for _ in 0..2 {
-            // Others may have taken it for dead, and it has begun its next generation.
+            // Others may have declared it dead, and it has begun its next generation.
             for led_as in [me, Node { generation: me.generation - 1, ..me }] {
                 assert_eq!(on_led(&mut sync, GroupLeader::ThisNode, led_as), [NodeRole::Leader; 2]);
                 let roles = on_led(&mut sync, GroupLeader::Nobody, me);
@@ -592,7 +596,7 @@ mod tests {
         let led_elsewhere = GroupLeader::OtherNode(other.address);
         assert_eq!(on_led(&mut sync, led_elsewhere, other), [relay; 2]);
         assert!(moved.is_in(group.id) && !moved.is_placed(), "that node places it");
-        // A census may be late.
+        // An overlap count may be late.
         sync.groups.move_source(&moved, &group, &seat);
         sync.sync_groups(&mut alone(ClusterMode::Relay).0, Millis(2000));
         assert!(moved.is_in(group.id));

@@ -1,11 +1,11 @@
-//! Thread that holds this node's leases in etcd, `--cluster-lease`.
+//! The thread that holds this node's leases in etcd, `--cluster-lease`.
 //!
-//! The thread carries out the steps of [`crate::cluster::etcd_lease`] and waits for nothing longer
-//! than one request takes. It only makes promises: a node that leads by a key compares the promise
-//! with the clock before each act, so a thread or an etcd that hangs prolongs nothing.
+//! The thread executes the steps of [`crate::cluster::etcd_lease`], and never blocks for longer
+//! than one request. It only reports expiry times, which a leader compares with the clock before
+//! each action. So a hanging thread or etcd cannot extend a lease.
 //!
-//! The clock must advance as etcd's does. It does not while the machine is suspended: a node that
-//! wakes up believes for the rest of its promise that it still holds its keys.
+//! The clock must advance as etcd's does. That fails while the machine is suspended: after
+//! resuming, a node believes that it holds its keys for the rest of the lease's duration.
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub enum LeaseCommand {
     Release(Vec<GroupKey>),
 }
 
-/// Handle of the thread. Dropping it gives all leases back.
+/// Handle of the etcd thread. Dropping it revokes the lease.
 #[derive(Debug)]
 pub struct EtcdThread {
     commands: Sender<LeaseCommand>,
@@ -44,11 +44,11 @@ pub struct EtcdThread {
 }
 
 impl EtcdThread {
-    /// Starts the thread. `cluster` is part of each key's name. `identity` is the holder's name for
-    /// other nodes, and must differ from theirs. Promises are compared with `clock`.
+    /// Starts the thread. `cluster` is part of each key's name. `identity` names this node as a key
+    /// holder, and must be unique in the cluster. Expiry times refer to `clock`.
     ///
-    /// Fails if a configured file can't be used or no thread can be started. An unreachable etcd is
-    /// no error: the thread reports it and tries again.
+    /// Fails if a configured file is unusable or the thread cannot be spawned. An unreachable etcd
+    /// is not an error: the thread reports it and retries.
     pub fn start(
         config: &EtcdConfig,
         cluster: &str,
@@ -77,7 +77,8 @@ impl EtcdThread {
         Ok(EtcdThread { commands, events, stopping, ended })
     }
 
-    /// A handle whose thread is played by the test. The queue of commands has `room`.
+    /// Creates a handle for a test that stands in for the thread. `room` is the command queue's
+    /// capacity.
     #[cfg(test)]
     pub fn without_thread(room: usize) -> (EtcdThread, Receiver<LeaseCommand>, Sender<LeaseEvent>) {
         let (commands, command_receiver) = bounded(room);
@@ -95,14 +96,14 @@ impl EtcdThread {
         self.commands.try_send(command).map_err(|error| error.into_inner())
     }
 
-    /// Events for this node, in order. If nobody takes them, nothing is renewed.
+    /// Returns the events for this node, in order. Renewals stop if they are not consumed.
     pub fn events(&self) -> &Receiver<LeaseEvent> {
         &self.events
     }
 
-    /// Gives all keys back, so that the next leader need not wait for the lease to end, and ends
-    /// the thread. The caller must have stopped acting for its keys. Returns after
-    /// [`LEASE_STOP_MAX`] at the latest: then the lease ends by itself.
+    /// Revokes the lease, so that the next leader need not wait for it to expire, and stops the
+    /// thread. The caller must have stopped using its keys. Returns within [`LEASE_STOP_MAX`],
+    /// leaving the lease to expire if necessary.
     pub fn stop(self) {
         let EtcdThread { commands, events, stopping, ended } = self;
         // Release: the thread sees the flag at the latest when it sees that the channel is closed.
@@ -137,7 +138,7 @@ impl EtcdWorker {
             match command_receiver.recv_timeout(rest.into()) {
                 Ok(command) => {
                     self.on_command(command);
-                    // All commands before the next step: it reads all keys once for all of them.
+                    // Drain all commands first, so that one range request serves them all.
                     command_receiver.try_iter().for_each(|command| self.on_command(command));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -178,7 +179,7 @@ impl EtcdWorker {
         match done {
             Ok(()) => {}
             Err(EtcdError::LeaseGone) => self.lease.on_lease_gone(self.clock.now()),
-            // The request was cut short, and not tried with every etcd.
+            // Shutdown cut the request short before every etcd endpoint was tried.
             Err(_) if self.is_stopping() => {}
             Err(error) => self.lease.on_failure(self.clock.now(), error.to_string()),
         }
@@ -235,7 +236,8 @@ impl EtcdWorker {
         self.client.ask(path, body, &|| !stopping.load(Ordering::Acquire))
     }
 
-    /// Sends all events and waits for room: a node that can't be told must not get new promises.
+    /// Sends all events, blocking while the channel is full: a node that misses events must not get
+    /// renewals.
     fn send_events(&mut self) {
         while let Some(mut event) = self.lease.poll_event() {
             match &event {

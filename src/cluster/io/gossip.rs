@@ -1,7 +1,7 @@
-//! Thread that speaks with the other nodes by UDP.
+//! The thread that exchanges UDP datagrams with the other nodes.
 //!
-//! The thread moves datagrams, and hands effects to the groups and to etcd's leases. All decisions
-//! lie in [`crate::cluster::member`].
+//! It only moves datagrams, and passes effects on to the groups and the etcd leases. All decisions
+//! are made in [`crate::cluster::member`].
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -29,7 +29,7 @@ use crate::runtime::metrics::{Counter, Counters};
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::wire::seal::{DATAGRAM_BYTES_MAX, Nonce, Seal, Stamp};
 
-/// Parts of the thread before its start.
+/// Everything needed to start the gossip thread.
 pub struct GossipThread {
     pub socket: UdpSocket,
     pub seal: Seal,
@@ -56,18 +56,18 @@ pub struct RunningGossip {
 }
 
 impl RunningGossip {
-    /// Offers the groups of this node to the others. Returns once they lead them, or after a
-    /// bound.
+    /// Offers this node's groups to the other nodes. Returns once they have taken over, or on
+    /// timeout.
     pub fn leave(&self) {
         // Relaxed: the flags guard no other data.
         self.leave_requested.store(true, Ordering::Relaxed);
         let _ = self.left.recv_timeout(TRANSFER_MAX.after(LEAVE_MAX).after(Millis(1000)).into());
     }
 
-    /// Tells the others that this node leaves, and ends the thread.
+    /// Announces that this node is leaving, and stops the thread.
     pub fn stop(self) {
         self.stop_requested.store(true, Ordering::Relaxed);
-        // The thread has no panics of its own.
+        // The thread is not expected to panic.
         let _ = self.thread.join();
     }
 }
@@ -95,7 +95,7 @@ impl GossipThread {
     fn run(self, leave_requested: &AtomicBool, stop_requested: &AtomicBool, say_left: &Sender<()>) {
         let GossipThread { socket, seal, settings, peers, clock, log, counters, handle, .. } = self;
         let (mut sync, mut lease_sync) = (self.sync, self.lease_sync);
-        // The hash is random: two processes may begin at the same moment.
+        // A random id, because two processes may start at the same moment.
         let stamp = Stamp { process: RandomState::new().hash_one(settings.me), sequence: 0 };
         let mut socket = GossipSocket { socket, seal, stamp, counters };
         let mut member = ClusterMember::new(settings, &[], clock.now());
@@ -129,12 +129,13 @@ impl GossipThread {
                     false => "no node is of an earlier release any more",
                 });
             }
-            // The groups change before any other node hears of it.
+            // Update the local groups before any other node learns of the change.
             apply_effects(&mut member, &mut sync, &mut lease_sync, now);
-            // Leases are given back after the groups know: another node may have them at once.
+            // Release leases only after the groups have stopped: another node may take them at
+            // once.
             if let Some(it) = &mut lease_sync {
                 it.exchange(&mut member, now);
-                // A granted or lost lease takes effect in the same turn.
+                // A granted or lost lease takes effect in the same iteration.
                 apply_effects(&mut member, &mut sync, &mut lease_sync, now);
             }
             sync.update_lease_ends(&member);
@@ -218,8 +219,8 @@ fn apply_effects(
     }
 }
 
-/// Enlarges the buffer for waiting datagrams as far as possible, so that those of other nodes
-/// survive a flood.
+/// Enlarges the socket's receive buffer as far as allowed, so that peers' datagrams survive a
+/// flood.
 fn enlarge_receive_buffer(socket: &UdpSocket) {
     use rustix::net::sockopt::{
         set_socket_recv_buffer_size as ask, set_socket_recv_buffer_size_force as force,
@@ -257,7 +258,7 @@ impl GossipSocket {
             let bytes = match self.socket.recv_from(&mut buffer) {
                 Ok((bytes, _)) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                // The error belongs to an earlier datagram.
+                // The error refers to an earlier datagram.
                 Err(_) => continue,
             };
             let counter = match self.seal.open(&buffer[..bytes]) {
@@ -284,7 +285,7 @@ impl GossipSocket {
                     self.counters.add(Counter::DatagramsSent, 1);
                     self.counters.add(Counter::DatagramBytesSent, bytes as u64);
                 }
-                // The peer or the way to it may be down: the message is repeated later.
+                // The peer or the network may be down; the message is repeated later.
                 None => self.counters.add(Counter::DatagramsUnsent, 1),
             }
         }

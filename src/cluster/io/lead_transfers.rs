@@ -1,10 +1,11 @@
-//! Gives groups to other nodes, at a planned stop or for an operator.
+//! Moves groups to other nodes, at a planned shutdown or on an operator's request.
 //!
-//! 1. The group stands still: its requests wait, and nothing more is sent.
+//! 1. The group is paused: its requests wait, and nothing more is sent.
 //! 2. Its home core [transfers](crate::ledger::io::driver::transfer) the ledger to the next node.
-//! 3. That node is offered the lead. If it refuses either, the node after it is tried.
+//! 3. That node is offered the leadership. If it refuses either, the node after it is tried.
 //!
-//! Going on during the transfer would spare the senders a short pause, but every later change would have to follow.
+//! Continuing during the transfer would spare the senders a short pause, but every later change to
+//! the ledger would then have to be transferred too.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -37,7 +38,7 @@ struct Move {
     began: Millis,
     tried: Vec<Node>,
     stage: Stage,
-    /// The reason why the last node has not taken it.
+    /// Why the last attempt failed.
     failure: Option<String>,
 }
 
@@ -50,18 +51,19 @@ enum Stage {
 }
 
 impl LeadTransfers {
-    /// An operator wants another node to lead this group.
+    /// Starts moving a group to another node.
     pub fn request(&mut self, group: GroupName, now: Millis) {
         let new = Move { began: now, tried: Vec::new(), stage: Stage::Waiting, failure: None };
         self.moves.entry(group).or_insert(new);
     }
 
-    /// This node is to stop.
+    /// Starts moving all groups away, because this node is shutting down.
     pub fn leave(&mut self, now: Millis) {
         self.leaving.get_or_insert(Leaving::TransfersSince(now));
     }
 
-    /// Returns whether the groups of a leaving node have other leaders, or will get none by waiting.
+    /// Returns whether a leaving node may stop: its groups have new leaders, or waiting would not
+    /// help.
     pub fn has_left(&self, member: &ClusterMember, now: Millis) -> bool {
         let Some(Leaving::OffersSince(since)) = self.leaving else { return false };
         member.leadership().has_left() || now.since(since) >= LEAVE_MAX
@@ -147,14 +149,15 @@ impl Move {
             (Some((node, to)), Some(group)) => {
                 let transfer = Arc::new(LeadTransfer { to, result: OnceLock::new() });
                 group.set_lead_transfer(Some(transfer.clone()));
-                // Only now: a ledger that is made later takes no request.
+                // Check only after setting the transfer: a ledger created later accepts no
+                // requests.
                 if !ledgers.all().contains_key(&group.id) {
                     let _ = transfer.result.set(Ok(()));
                 }
                 self.stage = Stage::Sending(node, transfer);
             }
             (None, Some(_)) if now.since(self.began) < ANNOUNCEMENT_AWAITED => {}
-            // A node of an earlier release has only the copies.
+            // A node of an older release accepts no transfer, and relies on the journal copies.
             _ => self.offer(name, first, member, now),
         }
         if let Stage::Sending(node, _) | Stage::OfferedUntil(node, _) = self.stage {
@@ -163,7 +166,7 @@ impl Move {
     }
 
     fn offer(&mut self, name: &GroupName, to: Node, member: &mut ClusterMember, now: Millis) {
-        // If the datagrams that return the lease are lost, it has to run out.
+        // If the datagrams that return the lease are lost, it has to expire first.
         let until = now.after(LEAVE_MAX).after(LEASE);
         member.transfer_lead(name, to, until, now);
         self.stage = Stage::OfferedUntil(to, until);

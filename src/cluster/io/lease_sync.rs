@@ -1,5 +1,5 @@
-//! Leases in etcd and the cluster member, kept in step: the member's wishes go to the thread of
-//! etcd, and its promises come back.
+//! Connects the cluster member to the etcd thread: forwards its lease requests, and returns the
+//! grants.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,8 @@ use crate::cluster::member::ClusterMember;
 pub struct LeaseSync {
     etcd: EtcdThread,
     wanted: BTreeSet<GroupKey>,
-    /// Releases of each key that etcd's thread has not confirmed yet. A grant that arrives before
-    /// belongs to the time before the release.
+    /// Number of unconfirmed releases of each key. A grant that arrives meanwhile predates the
+    /// release.
     releasing: BTreeMap<GroupKey, u32>,
 }
 
@@ -46,14 +46,14 @@ impl LeaseSync {
                 }
                 // The next exchange asks again.
                 LeaseEvent::Refused { key } => _ = self.wanted.remove(&key),
-                // Promises end by themselves.
+                // Grants expire by themselves.
                 LeaseEvent::Unreachable(_) | LeaseEvent::ReachableAgain => {}
             }
         }
         let wanted: BTreeSet<GroupKey> = member.leases_wanted(now).into_iter().collect();
         let more: Vec<GroupKey> = wanted.difference(&self.wanted).copied().collect();
         let less: Vec<GroupKey> = self.wanted.difference(&wanted).copied().collect();
-        // The promise does not count any more, though it may not have ended.
+        // Void the grant now, even though it may not have expired.
         less.iter().for_each(|key| member.on_lease(*key, Millis(0), now));
         if self.send(LeaseCommand::Want(more.clone())) {
             self.wanted.extend(more);
@@ -85,7 +85,7 @@ impl LeaseSync {
         is_asked
     }
 
-    /// True if the command was sent or is empty. If not, the next exchange tries again.
+    /// Returns true if the command was sent or is empty. Otherwise the next exchange retries.
     fn send(&self, command: LeaseCommand) -> bool {
         let (LeaseCommand::Want(keys) | LeaseCommand::Release(keys)) = &command;
         keys.is_empty() || self.etcd.send(command).is_ok()

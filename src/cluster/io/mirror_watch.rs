@@ -1,6 +1,8 @@
-//! In mirror mode: finds the sources that push to this node and [not to the leader](crate::election::mirror_state).
+//! In mirror mode, finds the sources that push to this node but
+//! [not to the leader](crate::election::mirror_state).
 //!
-//! Each leader reports once a second when it has last heard each source of its groups. Relayed requests do not count.
+//! Once a second, each leader reports when it last heard each source of its groups. Relayed
+//! requests do not count.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +19,9 @@ use crate::ledger::io::registry::LedgerRegistry;
 
 #[derive(Debug, Default)]
 pub struct MirrorWatch {
-    /// The time at which another node has last heard a source, and that of its last report.
+    /// When another node last heard a source, and when it last reported that.
     heard_elsewhere: BTreeMap<(Node, SourceKey), (Millis, Millis)>,
-    /// Since then this leader has not confirmed a source's requests.
+    /// Since when each leader has not confirmed a source's requests.
     unconfirmed: BTreeMap<(Node, SourceId), Millis>,
 }
 
@@ -31,7 +33,8 @@ impl MirrorWatch {
         }
     }
 
-    /// Reports the sources of this node's groups, and judges those of the others. To be called once a second.
+    /// Reports the sources of the groups led here, and checks those of other groups. Call once a
+    /// second.
     pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &LedgerRegistry, now: Millis) {
         self.heard_elsewhere.retain(|_, (_, reported)| now.since(*reported) < GROUP_STATUS_EXPIRY);
         let (before, mut heard_here) = (std::mem::take(&mut self.unconfirmed), Vec::new());
@@ -63,7 +66,8 @@ impl MirrorWatch {
                     }
                     Some(_) if source.mirror.reach() >= Reach::OnlyHere => {}
                     Some(_) => {
-                        // Only remote write is held, and has to go first.
+                        // Only remote write is held, and held requests must be transferred before
+                        // relaying starts.
                         let holds = source.heard().payload == Payload::RemoteWrite
                             && ledgers.all().contains_key(&seat.id);
                         source.mirror.set_reach(if holds {

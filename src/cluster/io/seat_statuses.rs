@@ -1,4 +1,4 @@
-//! The seats of a group, as its leader tells them to the other nodes.
+//! Builds the seat statuses that a group's leader announces to the other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::election::source_state::SourceState;
 
 pub type GroupMap = BTreeMap<GroupName, Arc<GroupState>>;
 
-/// The seats of a group that have a promoted source, if there is more than one seat.
+/// Returns the status of each seat that has a promoted source. Empty if the group has only one
+/// seat.
 pub fn seat_statuses(groups: &GroupMap, group: &GroupState) -> Vec<SeatStatus> {
     if group.seats.is_empty() {
         return Vec::new();
@@ -23,10 +24,10 @@ pub fn seat_statuses(groups: &GroupMap, group: &GroupState) -> Vec<SeatStatus> {
         let sources = seat.sources();
         let is_standby = |it: &&Arc<SourceState>| it.id != promoted.source && it.is_placed();
         let standbys = sources.all.iter().filter(is_standby).map(|source| source.heard());
-        let mut told = vec![source_status(seat, &promoted)?];
-        told.extend(standbys.filter_map(|heard| source_status(seat, &heard)));
+        let mut statuses = vec![source_status(seat, &promoted)?];
+        statuses.extend(standbys.filter_map(|heard| source_status(seat, &heard)));
         let low_mark = seat.marks.low_mark.known();
-        Some(SeatStatus { number, epoch: view.epoch, low_mark, sources: told })
+        Some(SeatStatus { number, epoch: view.epoch, low_mark, sources: statuses })
     };
     let further = group.seats.groups();
     let further =
@@ -34,7 +35,8 @@ pub fn seat_statuses(groups: &GroupMap, group: &GroupState) -> Vec<SeatStatus> {
     [(group, 1)].into_iter().chain(further).filter_map(status).collect()
 }
 
-/// A source as other nodes are to know it. `None`: it has no name that lasts.
+/// Returns a source's status for other nodes, or `None` if it is gone or identified by its
+/// connection.
 pub fn source_status(group: &GroupState, heard: &HeardSource) -> Option<SourceStatus> {
     let sources = group.sources();
     let source = sources.all.iter().find(|source| source.id == heard.source)?;

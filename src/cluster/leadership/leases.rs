@@ -1,5 +1,4 @@
-//! Leases in the choice of a leader: asking for them, making way for another node, and leading
-//! without one.
+//! The part of leader election that deals with leases: requesting them, yielding, and losing them.
 
 use crate::base::limits::{CLAIM_TIMEOUT, LEASE, LEASE_OVERDUE};
 use crate::base::time::Millis;
@@ -32,9 +31,9 @@ impl Leadership {
         self.groups.iter().filter(is_wanted).map(|(key, group)| (*key, term(group))).collect()
     }
 
-    /// Gives up groups whose lease this node has asked for in vain for long; perhaps no answer
-    /// reaches it. The caller has to give back the promises that did arrive, or the others could
-    /// promise these groups to nobody.
+    /// Gives up claims whose lease requests have long failed, perhaps because replies are lost. The
+    /// caller must return the promises that did arrive, or their givers could not promise these
+    /// groups to another node.
     pub fn give_up_claims(&mut self, now: Millis) -> Vec<GroupKey> {
         let is_hopeless = |group: &KnownGroup| {
             group.claiming_since.is_some_and(|since| now.since(since) >= LEASE.times(2))
@@ -42,24 +41,23 @@ impl Leadership {
         let hopeless = self.groups.iter_mut().filter(|(_, group)| is_hopeless(group));
         let given_up = hopeless.map(|(key, group)| {
             group.claiming_since = None;
-            // Promises that could not be given back end by themselves. Then another node has some
-            // time to ask.
+            // Wait until unreturned promises have expired, and another node has had time to ask.
             group.yields_until = now.after(LEASE).after(CLAIM_TIMEOUT);
             *key
         });
         given_up.collect()
     }
 
-    /// Returns the newer status that speaks against a lease for a node that knows the group up to
-    /// `term` only. That node has to hear of it first.
+    /// Returns the newer status if `asker` knows the group only up to an outdated `term`. The asker
+    /// must learn that status before it gets a lease.
     pub fn objection(&self, key: GroupKey, asker: Node, term: Term) -> Option<&GroupStatus> {
         let status = self.groups.get(&key)?.status.as_ref()?;
         (status.term > term && status.leader != asker).then_some(status)
     }
 
-    /// Makes way for another node that asks for the lease of the same group, if this node has not
-    /// got it yet and comes later in the group's order: of many that ask at once none would get
-    /// enough promises. True if this node has to give back the promises it has.
+    /// Yields to a higher-ranked node that requests the same lease while this node is still trying
+    /// to get it. Otherwise simultaneous requests could split the vote. Returns true if this node
+    /// must return the promises that it has collected.
     pub fn yields_to(&mut self, key: GroupKey, asker: Node, now: Millis) -> bool {
         let Some(group) = self.groups.get(&key) else { return false };
         let candidates = self.candidates(key);
@@ -77,8 +75,8 @@ impl Leadership {
         true
     }
 
-    /// Goes on leading in a new generation after this node was taken for dead. Its leases are still
-    /// valid, so no other node can have taken these groups.
+    /// Continues leading in a new generation after this node was declared dead. Its leases are
+    /// still valid, so no other node can have taken these groups.
     pub(super) fn renew_leads(&mut self, before: Node, now: Millis) {
         let me = self.me;
         let led =
@@ -90,14 +88,14 @@ impl Leadership {
         }
     }
 
-    /// Offers a group that this node leads without a lease to another node. The others would wait
-    /// for this node as long as it lives.
+    /// Offers a group to another node if this leader has long lacked its lease. Otherwise the
+    /// others would wait for as long as this node is alive.
     pub(super) fn decide_unleased(&mut self, key: GroupKey, now: Millis) {
         let Some(group) = self.groups.get_mut(&key) else { return };
         let since = *group.unleased_since.get_or_insert(now);
         let unleased_for = now.since(since);
         if unleased_for >= CLAIM_TIMEOUT.times(3) {
-            // The other node seems to get no lease either: this one tries again.
+            // The other node seems unable to get the lease too, so this node retries.
             (group.offered_to, group.unleased_since) = (None, Some(now));
         }
         match group.unleased_since == Some(since) && unleased_for >= CLAIM_TIMEOUT {

@@ -1,7 +1,7 @@
-//! Goes on with a group from where another process has left it, when this one takes the lead.
+//! Resumes a group where another process left off, when this process becomes its leader.
 //!
-//! The promoted source stays, and all sources get time to come here. Meanwhile the ledger holds the samples
-//! of the standbys, as if it had heard them all along.
+//! The promoted source stays promoted, and all sources get time to reconnect here. Meanwhile the
+//! ledger holds the standbys' samples, as if it had been receiving them all along.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use crate::election::group_view::{Epoch, NodeRole, PriorLead};
 use crate::election::inherited::InheritedSource;
 use crate::election::source_state::SourceState;
 
-/// The sources of a group of which another process has told.
+/// The sources of a group that are known from another process's records.
 pub struct Inheritance(Vec<(Arc<SourceState>, Arc<InheritedSource>)>);
 
 impl Inheritance {
-    /// Gives the sources time to come to this process, but for those that it has heard within a silence. They
-    /// forget what was told of them: it counts for one change of the lead.
+    /// Takes the inherited summaries out of the group's sources, so that each applies to only one
+    /// change of leader. Sources not heard recently get a grace period to reach this process.
     pub fn take(
         group: &GroupState,
         (now, expiry): (Millis, Millis),
         has_heard: impl Fn(&SourceState, Millis) -> bool,
     ) -> Inheritance {
         let sources = group.sources();
-        let told = sources.all.iter().filter_map(|it| Some((it.clone(), it.inherited()?)));
+        let inherited = sources.all.iter().filter_map(|it| Some((it.clone(), it.inherited()?)));
         let inheritance = Inheritance(
-            told.filter(|(_, it)| now.since(it.taken_in) < UNCONNECTED_REMEMBERED).collect(),
+            inherited.filter(|(_, it)| now.since(it.taken_in) < UNCONNECTED_REMEMBERED).collect(),
         );
         inheritance.expect_sources(now, expiry, has_heard);
-        // Not before: the ticker forgets a source that is neither told of nor expected.
+        // This must come last: the ticker removes a source that is neither inherited nor expected.
         sources.all.iter().for_each(|source| source.forget_inherited());
         inheritance
     }
@@ -45,31 +45,31 @@ impl Inheritance {
         expiry: Millis,
         has_heard: impl Fn(&SourceState, Millis) -> bool,
     ) {
-        for (source, told) in &self.0 {
-            if told.summary.seat.as_ref().is_some_and(|seat| seat.is_placed && seat.number == 1) {
+        for (source, inherited) in &self.0 {
+            if inherited.summary.seat.as_ref().is_some_and(|seat| seat.is_placed && seat.number == 1) {
                 source.on_placed();
             }
-            let silence_max = told.summary.silence_max;
+            let silence_max = inherited.summary.silence_max;
             if silence_max > Millis(0) && !has_heard(source, silence_max) {
                 source.expect(now, source.silence_to_return(silence_max, expiry));
             }
         }
     }
 
-    /// Opens the further seats of a group, and moves their sources there.
+    /// Opens the additional seats of a group, and moves their sources there.
     pub fn open_seats(
         &self,
         groups: &GroupRegistry,
         group: &Arc<GroupState>,
     ) -> Vec<Arc<GroupState>> {
-        let numbers: BTreeSet<u16> = self.0.iter().map(|(_, told)| told.seat_number()).collect();
+        let numbers: BTreeSet<u16> = self.0.iter().map(|(_, inherited)| inherited.seat_number()).collect();
         let open = |number: &u16| {
-            // Records of this process and of the last one may be read together, so numbers stay.
+            // Seat numbers are kept, because records of both processes may be read together.
             let seat =
                 groups.open_seat_from(group, NodeRole::LeaderUnknown, (*number).into()).ok()?;
-            for (source, told) in self.0.iter().filter(|(_, it)| it.seat_number() == *number) {
+            for (source, inherited) in self.0.iter().filter(|(_, it)| it.seat_number() == *number) {
                 groups.move_source(source, group, &seat);
-                if told.summary.seat.as_ref().is_some_and(|seat| seat.is_placed) {
+                if inherited.summary.seat.as_ref().is_some_and(|seat| seat.is_placed) {
                     source.on_placed();
                 }
             }
@@ -78,20 +78,21 @@ impl Inheritance {
         numbers.range(2..).filter_map(open).collect()
     }
 
-    /// Tells a seat how far its data had come, and returns who was promoted there. Its sources are in it.
+    /// Restores a seat's progress, and returns its previous epoch and promoted source. The seat's
+    /// sources must already have been moved into it.
     pub fn restore(&self, seat: &GroupState) -> PriorLead {
         let sources = seat.sources();
-        let of_seat = self.0.iter().filter(|(source, told)| {
-            (told.seat_number() > 1) == seat.seat_of.is_some()
+        let of_seat = self.0.iter().filter(|(source, inherited)| {
+            (inherited.seat_number() > 1) == seat.seat_of.is_some()
                 && sources.all.iter().any(|it| it.id == source.id)
         });
-        // An earlier release has a floor for each seat, and the ledger one for all.
+        // Older releases record `tracked_since` per seat, but the ledger has one value for all.
         let tracked_since_of = |number| {
-            let own = self.0.iter().filter(|(_, told)| told.seat_number() == number);
-            own.map(|(_, told)| told.summary.tracked_since).max()
+            let own = self.0.iter().filter(|(_, inherited)| inherited.seat_number() == number);
+            own.map(|(_, inherited)| inherited.summary.tracked_since).max()
         };
         let tracked_since =
-            self.0.iter().filter_map(|(_, told)| tracked_since_of(told.seat_number())).min();
+            self.0.iter().filter_map(|(_, inherited)| tracked_since_of(inherited.seat_number())).min();
         seat.marks.inherited_tracked_since.raise(tracked_since.unwrap_or(UnixMillis::MIN));
         let summaries = of_seat.filter_map(|(_, it)| Some((it.time, it.summary.seat.as_ref()?)));
         let Some((_, newest)) = summaries.max_by_key(|(time, it)| (*time, it.epoch)) else {

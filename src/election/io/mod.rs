@@ -1,4 +1,5 @@
-//! The election among threads, and across processes: its state file, and what another process has left.
+//! The election's side effects: publishing views, the state file, and resuming from another
+//! process.
 
 pub mod inheritance;
 pub mod publish;

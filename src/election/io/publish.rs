@@ -5,9 +5,9 @@ use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::Event;
 use crate::runtime::log::Log;
 
-/// Applies an event to the view of a group. False: the event changes nothing.
+/// Applies an event to a group's view. Returns false if nothing changes.
 ///
-/// Parked requests read the new view when their core is woken next, and the ledger at its next input.
+/// Parked requests see the new view when their core next wakes, and the ledger at its next input.
 pub fn publish(
     groups: &GroupRegistry,
     log: &Log,

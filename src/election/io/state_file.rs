@@ -1,12 +1,12 @@
-//! The file that remembers the promoted sources, `--state`.
+//! The `--state` file, which remembers the promoted sources across a restart.
 //!
-//! A proxy's held requests end with its process, and so does its knowledge of what was delivered.
-//! After a restart only the source that was promoted before can go on without a hole or an overlap:
-//! its unanswered requests begin where the delivered ones end. So the group waits for it.
+//! A process loses its held requests and its knowledge of what was delivered when it exits. After a
+//! restart, only the previously promoted source can continue without a gap or an overlap: its
+//! unacknowledged requests begin where the delivered ones end. So the group waits for that source.
 //!
-//! That source may have died together with the process. Its first sample tells it, compared with the
-//! last one before: the file bears its time, because a file written every second would cost a sync
-//! each time.
+//! The source may have died with the process. Comparing its first sample with the last delivered
+//! sample reveals that. The latter's timestamp is stored as the file's modification time, because
+//! rewriting the file every second would cost a sync each time.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, FileTimes};
@@ -33,14 +33,14 @@ pub type PromotedSources = BTreeMap<GroupName, PromotedSource>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PromotedSource {
     pub name: SourceName,
-    /// `None` as long as nothing is known of its data, and in files of earlier releases.
+    /// `None` until the source's data is known, and in files of older releases.
     pub data: Option<DataSummary>,
 }
 
-/// A group's data, as far as it changes seldom.
+/// The properties of a group's data that rarely change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataSummary {
-    /// The largest jump of the timestamps that is no hole, rounded up to a power of two.
+    /// The largest distance between timestamps that is not a gap, rounded up to a power of two.
     pub interval_max: Millis,
     /// Number of the group's sources.
     pub sources: usize,
@@ -54,13 +54,13 @@ pub struct StateFile {
     path: PathBuf,
     written: PromotedSources,
     opened: Instant,
-    /// Time of the newest sample of all groups, as the file bears it.
+    /// Timestamp of the newest sample of all groups, stored as the file's modification time.
     newest: Option<UnixMillis>,
 }
 
 impl StateFile {
-    /// Reads the file at `path`; a missing one is empty. An error: it can't be read, or is another
-    /// kind of file.
+    /// Reads the file at `path`; a missing file counts as empty. Fails if it is unreadable or
+    /// malformed.
     pub fn open(path: &Path) -> io::Result<StateFile> {
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
@@ -77,7 +77,7 @@ impl StateFile {
         Ok(StateFile { path: path.to_owned(), written, opened, newest: newest.map(UnixMillis) })
     }
 
-    /// How far the data of each group had come.
+    /// Returns the saved progress of each group.
     pub fn progress(&self) -> impl Iterator<Item = (&GroupName, GroupProgress)> {
         self.written.iter().filter_map(|(group, promoted)| {
             let DataSummary { interval_max, sources } = promoted.data?;
@@ -89,15 +89,15 @@ impl StateFile {
         &self.written
     }
 
-    /// Starts the thread that writes the file: a disk that hangs must hold up no other thread.
+    /// Starts the thread that writes the file, so that a hanging disk blocks no other thread.
     pub fn start(mut self, groups: Arc<GroupRegistry>, log: Log) -> io::Result<StateFileThread> {
-        // One request that has not begun is enough.
+        // One pending update request is enough.
         let (wake, woken) = bounded(1);
         let (end, ended) = bounded(0);
         let own_log = log.clone();
         thread::Builder::new().name("state".into()).spawn(move || {
             let _end: Sender<()> = end;
-            // Each tick tries again; the same fault is logged once.
+            // Every tick retries; a repeated error is logged only once.
             let mut logged = None;
             while woken.recv().is_ok() {
                 let fault = self.update(&groups).err().map(|error| error.to_string());
@@ -117,7 +117,7 @@ impl StateFile {
     /// Writes the file if a promoted source has changed.
     fn update(&mut self, groups: &GroupRegistry) -> io::Result<()> {
         let mut promoted = match self.opened.elapsed() < Duration::from(PROMOTION_RESERVED) {
-            // Their sources may still come.
+            // Keep the old entries: their sources may still reconnect.
             true => self.written.clone(),
             false => PromotedSources::new(),
         };
@@ -126,8 +126,8 @@ impl StateFile {
             let name = source.and_then(|source| group_state.source_name(source));
             let before = self.written.get(group);
             let data = summary_of(group_state).or(before.and_then(|before| before.data));
-            // A group without a promoted source still waits for its last one: the rest of that
-            // one's data may come.
+            // A group without a promoted source keeps its last one, whose remaining data may still
+            // come.
             if let Some(name) = name.or_else(|| before.map(|before| before.name.clone())) {
                 promoted.insert(group.clone(), PromotedSource { name, data });
             }
@@ -141,7 +141,7 @@ impl StateFile {
         let newest = newest.or(self.newest);
         if is_new || newest != self.newest {
             self.newest = newest;
-            // Without it a group may wait in vain for its other sources after the next start.
+            // If this fails, a group may at worst wait needlessly for its sources after a restart.
             let _ = self.set_time();
         }
         Ok(())
@@ -154,7 +154,7 @@ impl StateFile {
         file.set_times(FileTimes::new().set_modified(UNIX_EPOCH + since))
     }
 
-    /// Writes a file beside it, then renames: a reader sees the old one or the new one.
+    /// Replaces the file atomically, by writing a temporary file and renaming it.
     fn write(&self, promoted: &PromotedSources) -> io::Result<()> {
         let mut beside = self.path.clone().into_os_string();
         beside.push(".new");
@@ -165,7 +165,7 @@ impl StateFile {
     }
 }
 
-/// The thread that writes the file. Nobody waits for it but at the end.
+/// Handle of the thread that writes the state file. Only shutdown waits for that thread.
 #[derive(Debug)]
 pub struct StateFileThread {
     wake: Sender<()>,
@@ -183,7 +183,7 @@ impl StateFileThread {
         self.is_late = is_late;
     }
 
-    /// Writes a last time, and ends. A disk that hangs is not waited for.
+    /// Writes the file a last time and stops the thread, with a timeout in case the disk hangs.
     pub fn stop(mut self) {
         self.request_update();
         drop(self.wake);
@@ -208,7 +208,7 @@ fn format_file(promoted: &PromotedSources) -> String {
             // A connection does not outlive this process.
             SourceName::Connection(..) => continue,
         };
-        // Earlier releases read no further than to the source.
+        // Older releases ignore the fields after the source.
         let data = data.map(|it| format!("\t{}\t{}", it.interval_max.0, it.sources));
         text.push_str(&format!("{tenant}\t{group}\t{source}{}\n", data.unwrap_or_default()));
     }

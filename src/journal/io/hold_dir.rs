@@ -1,7 +1,9 @@
-//! The files in `--hold-dir`: records are appended to the newest, and the oldest is deleted.
+//! The segment files in `--hold-dir`: records are appended to the newest, and the oldest is
+//! deleted.
 //!
-//! Nothing is synced: the page cache outlives the process. All groups share the files, so a group that is
-//! stuck would keep them all. When room gets short, its records are carried over to the newest file.
+//! Nothing is synced, because the page cache outlives the process. All groups share the files, so
+//! one stuck group could keep every file from being deleted. When space runs low, the records that
+//! are still needed are copied to the newest file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -24,37 +26,37 @@ pub struct HoldDir<D: Disk> {
     clock: Clock,
     /// The oldest first.
     segments: VecDeque<HoldSegment>,
-    /// The file of the last segment while it is written.
+    /// The last segment's file, while it is being written.
     open: Option<D::File>,
-    /// Number and bytes of a file that is used again: its pages are in the cache already.
+    /// Number and size of a retired file kept for reuse, because its pages are already cached.
     spare: Option<(u64, u64)>,
     sources: BTreeMap<SourceKey, RecordedSource>,
-    /// The last fault, and the time until which the disk is left alone.
+    /// The last error, and the time before which the disk is not retried.
     fault: Option<(HoldDirFault, Millis)>,
-    /// All but the bodies of the records that are being written.
+    /// Buffer for the records being written, without their bodies.
     fronts: Vec<u8>,
     last_sequence: u64,
 }
 
-/// Room and numbers of the folder, which the metrics read too.
+/// Disk space accounting and file numbering for the directory. The metrics read it too.
 #[derive(Debug)]
 pub struct HoldDirSpace {
     pub bytes_max: u64,
     segment_bytes: u64,
     taken: AtomicU64,
     next_number: AtomicU64,
-    /// Above the sequence of each record of earlier processes.
+    /// Higher than the sequence number of every record of earlier processes.
     first_sequence: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct HoldSegment {
     pub number: u64,
-    /// The room that it counts for.
+    /// Disk space reserved for this segment.
     pub bytes: u64,
-    /// End of its records.
+    /// Offset at which the records end.
     pub written: u64,
-    /// The time of each source's newest record, and the bytes of all of them.
+    /// For each source, the time of its newest record and the total size of its records.
     pub sources: BTreeMap<SourceKey, (UnixMillis, u64)>,
 }
 
@@ -108,7 +110,7 @@ impl<D: Disk> HoldDir<D> {
         }
     }
 
-    /// Writes a record of a source in this group, and gives it its sequence.
+    /// Assigns the record its sequence number and appends it.
     pub fn append(
         &mut self,
         record: &mut Record<'_>,
@@ -119,7 +121,7 @@ impl<D: Disk> HoldDir<D> {
         self.use_disk(|dir| dir.write([&*record], taken_max).map(drop))
     }
 
-    /// Appends records in their order, with one write for each file. Returns the result of each.
+    /// Appends records in order, with one write per file. Returns a result for each record.
     pub fn append_all(
         &mut self,
         records: &mut [(Record<'_>, &Arc<GroupState>)],
@@ -160,7 +162,7 @@ impl<D: Disk> HoldDir<D> {
         }
     }
 
-    /// Deletes a file that nobody needs any more: one at a time, for that may take milliseconds.
+    /// Reclaims disk space, at most one segment per call because deleting may take milliseconds.
     pub fn on_tick_100ms(&mut self) -> Result<(), HoldDirFault> {
         self.use_disk(|dir| {
             let Some(oldest) = dir.segments.front() else { return dir.remove_spare() };
@@ -180,7 +182,7 @@ impl<D: Disk> HoldDir<D> {
         })
     }
 
-    /// Does `work`, unless the disk has failed a moment ago.
+    /// Runs `work`, unless the disk has just failed.
     fn use_disk<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, HoldDirFault>,
@@ -199,9 +201,9 @@ impl<D: Disk> HoldDir<D> {
         done
     }
 
-    /// Writes the first record, and as many more as fit into its file. Returns their number.
+    /// Writes the first record and as many more as fit into the same file. Returns how many.
     ///
-    /// A write that fails leaves the end where it was, and the next one goes there.
+    /// A failed write does not advance the offset, so the next write overwrites it.
     fn write<'r>(
         &mut self,
         records: impl IntoIterator<Item = &'r Record<'r>>,
@@ -241,7 +243,7 @@ impl<D: Disk> HoldDir<D> {
 
     fn begin_segment(&mut self, bytes_min: u64, taken_max: u64) -> Result<(), HoldDirFault> {
         let bytes = bytes_min.max(self.space.segment_bytes);
-        // Under load files fill faster than beats delete them.
+        // Under load, files fill faster than the 100 ms tick deletes them.
         if self.spare.is_none()
             && self.segments.front().is_some_and(|it| self.needed_bytes(it) == 0)
         {
@@ -255,7 +257,7 @@ impl<D: Disk> HoldDir<D> {
         if self.spare.is_none() && !self.space.take(bytes, taken_max) {
             return Err(HoldDirFault::Full);
         }
-        // Relaxed: only that no number is given twice matters.
+        // Relaxed: the number only has to be unique.
         let number = self.space.next_number.fetch_add(1, Ordering::Relaxed);
         match self.open_file(number) {
             Ok(file) => {
@@ -264,7 +266,7 @@ impl<D: Disk> HoldDir<D> {
                 Ok(())
             }
             Err(error) => {
-                // On a disk that stays full, each try would leave a file.
+                // Otherwise each retry on a full disk would leave a file behind.
                 let _ = self.disk.remove_if_there(&segment_name(number));
                 self.space.give(bytes);
                 Err(error.into())
@@ -285,7 +287,7 @@ impl<D: Disk> HoldDir<D> {
         Ok(file)
     }
 
-    /// Older records of a source are needed no more.
+    /// Returns the time before which a source's records are no longer needed.
     fn needed_since(&self, key: SourceKey) -> UnixMillis {
         let known = self.sources.get(&key);
         known.map_or(UnixMillis(i64::MAX), |known| known.needed_since(&self.space))
@@ -310,7 +312,7 @@ impl<D: Disk> HoldDir<D> {
                 self.write([&record], self.space.bytes_max)?;
             }
         }
-        // The segment may have been released meanwhile, and its place taken by a new one.
+        // The writes above may already have retired this segment.
         if self.segments[0].number == number { self.retire_oldest() } else { Ok(()) }
     }
 
@@ -340,8 +342,8 @@ impl<D: Disk> HoldDir<D> {
 }
 
 impl RecordedSource {
-    /// Records stay for `--hold-window`, to tell the next process what is stored. When room is short, only
-    /// those stay that came after the oldest held request.
+    /// Records are kept for `--hold-window`, so that the next process knows what is stored. When
+    /// space is low, they are kept only back to the oldest held request.
     fn needed_since(&self, space: &HoldDirSpace) -> UnixMillis {
         match (self.group.is_forgotten(), space.is_short()) {
             (true, _) => UnixMillis::MAX,
@@ -363,7 +365,7 @@ impl HoldSegment {
     }
 }
 
-// Relaxed everywhere: a lone count that guards no other data.
+// All accesses are relaxed: the counter guards no other data.
 impl HoldDirSpace {
     pub(super) fn new(
         bytes_max: u64,
@@ -373,7 +375,7 @@ impl HoldDirSpace {
     ) -> HoldDirSpace {
         HoldDirSpace {
             bytes_max,
-            // The open and the spare file of all cores take an eighth at most.
+            // The open and spare files of all writers take at most an eighth of the space.
             segment_bytes: HOLD_SEGMENT_BYTES.min(bytes_max / 16 / cores as u64),
             taken: AtomicU64::new(found.iter().map(|it| it.bytes).sum()),
             next_number: AtomicU64::new(found.back().map_or(1, |it| it.number + 1)),
@@ -381,12 +383,13 @@ impl HoldDirSpace {
         }
     }
 
-    /// Bytes of all files, with the room that the open ones will take.
+    /// Returns the size of all files, including the space reserved for open ones.
     pub fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Leaves room for records that are carried over: without it a full directory would stay so.
+    /// Returns the space for new records. One segment is reserved for compaction, without which a
+    /// full directory would stay full.
     fn bytes_for_new_records(&self) -> u64 {
         self.bytes_max - self.segment_bytes
     }

@@ -1,4 +1,4 @@
-//! The files of the journal, and its contact with the groups.
+//! The journal's files, and the conversion between records and group state.
 
 pub mod hold_dir;
 pub mod recovery;

@@ -1,7 +1,8 @@
-//! Reads `--hold-dir` at the start.
+//! Reads `--hold-dir` at startup.
 //!
-//! The newest files come first: they tell what was delivered, and that need not be kept in memory. A file is
-//! read up to its first record that is not whole. No file of an earlier process is written again.
+//! The newest files are read first: they show what was delivered, which then need not be loaded
+//! into memory. Each file is read up to its first incomplete record. Nothing is appended to the
+//! files of an earlier process.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -39,11 +40,12 @@ pub struct OpenedHoldDir<D: Disk> {
     /// One for each writer.
     pub dirs: Vec<HoldDir<D>>,
     pub space: Arc<HoldDirSpace>,
-    /// The records that were found, in order and with their times. The ledgers must get them before any group is led.
+    /// The recovered records in order, with their times. Pass them to the ledgers before leading
+    /// any group.
     pub records: Vec<(Arc<GroupState>, Arc<SourceState>, Inherited, UnixMillis)>,
-    /// Number of held requests among them.
+    /// Number of held requests among the records.
     pub held: usize,
-    /// Damaged files and more, for the log.
+    /// Warnings to log, such as damaged files.
     pub warnings: Vec<String>,
 }
 
@@ -79,9 +81,9 @@ pub fn open<D: Disk + Clone>(
     let mut dirs: Vec<HoldDir<D>> = (0..settings.cores).map(new_dir).collect();
     records.sort_by_key(|record| record.sequence);
     let (all, mut taken, mut held) = (records.len(), Vec::new(), 0);
-    for FoundRecord { time, source: told, inherited, .. } in records {
-        if let Ok((seat, source)) = take_in(groups, &told, time, clock.now()) {
-            dirs[0].on_recorded(told.key(), &seat, time);
+    for FoundRecord { time, source: recorded, inherited, .. } in records {
+        if let Ok((seat, source)) = take_in(groups, &recorded, time, clock.now()) {
+            dirs[0].on_recorded(recorded.key(), &seat, time);
             held += usize::from(matches!(inherited, Inherited::Held(_)));
             taken.push((seat, source, inherited, time));
         }
@@ -97,9 +99,9 @@ pub fn open<D: Disk + Clone>(
 struct FoundRecords {
     segments: VecDeque<HoldSegment>,
     records: Vec<FoundRecord>,
-    /// The highest floor of each seat, by its number.
+    /// The highest `tracked_since` of each seat, by group and seat number.
     tracked_since_by_group: BTreeMap<(GroupName, Option<u16>), UnixMillis>,
-    /// One try of each sent request is enough.
+    /// The sent requests seen so far, to skip their retries.
     sent: BTreeSet<(SourceKey, u64)>,
     sent_bytes: usize,
     last_sequence: u64,
@@ -114,7 +116,8 @@ struct FoundRecord {
 }
 
 impl FoundRecords {
-    /// Only a file of a later release is an error. Any other fault must not keep all data from coming.
+    /// Reads one segment. Only a file of a newer release is an error; other problems become
+    /// warnings, so that they do not stop the proxy from starting.
     fn read(
         &mut self,
         disk: &mut impl Disk,
@@ -160,7 +163,7 @@ impl FoundRecords {
                 !is_old || seat.is_some_and(|seat| !seat.is_placed)
             }
             RecordKind::Sent if !self.sent.insert((source.key(), content.id)) => false,
-            // Old ones only tell what is stored of slow series.
+            // Old records get less memory: they only show what is stored of infrequent series.
             RecordKind::Sent | RecordKind::Answered => {
                 let has_room =
                     self.sent_bytes < settings.memory_bytes_max / if is_old { 4 } else { 1 };

@@ -1,4 +1,4 @@
-//! From the state of a source to a record, and from a record of another process back.
+//! Converts a source's state into a record, and another process's record back into state.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::ledger::io::driver::inherited::Inherited;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// The record of a request of a source in this seat. A file gives it its sequence.
+/// Builds the record of a request. The sequence number is assigned when it is written to a file.
 pub fn record_of<'r>(
     seat: &GroupState,
     source: &SourceState,
@@ -61,7 +61,7 @@ pub fn has_lone_source(seat: &GroupState) -> bool {
     seat.sources().all.len() < 2 && seat.seat_of.is_none() && seat.seats.is_empty()
 }
 
-/// Copies the request of a record into memory of its own. `None`: the record is about no request.
+/// Copies a record's request into owned memory. Returns `None` for records not about a request.
 pub fn inherited_of(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) -> Option<Inherited> {
     let RecordContent { kind, protocol, id, head, body, .. } = *content;
     let request =
@@ -77,19 +77,19 @@ pub fn inherited_of(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) ->
     })
 }
 
-/// Registers the source of a record, and notes what the record says of it.
+/// Registers the source of a record, and stores the record's summary of it.
 pub fn take_in(
     groups: &GroupRegistry,
-    told: &RecordSource,
+    recorded: &RecordSource,
     time: UnixMillis,
     now: Millis,
 ) -> Result<(Arc<GroupState>, Arc<SourceState>), RegistryFull> {
-    let (seat, source) = groups.attach(&told.group, &told.name, told.weight, told.address)?;
+    let (seat, source) = groups.attach(&recorded.group, &recorded.name, recorded.weight, recorded.address)?;
     source.on_remote_write();
     if source.newest_sample().is_none() {
-        source.set_clock_offset_ms(told.summary.clock_offset_ms);
+        source.set_clock_offset_ms(recorded.summary.clock_offset_ms);
     }
-    source.on_inherited(InheritedSource { summary: told.summary.clone(), time, taken_in: now });
+    source.on_inherited(InheritedSource { summary: recorded.summary.clone(), time, taken_in: now });
     source.detach();
     Ok((seat, source))
 }

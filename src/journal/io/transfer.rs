@@ -1,6 +1,7 @@
-//! Writes a batch of a [transfer](crate::ledger::io::driver::transfer) as records.
+//! Encodes a batch of a ledger [transfer](crate::ledger::io::driver::transfer) as records.
 //!
-//! A batch travels as copies do. It begins with a record for each source, by which the receiver tells it from those.
+//! A batch is sent the same way as journal copies. It starts with one record per source, by which
+//! the receiver recognises it as a transfer.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::ledger::io::driver::inherited::Inherited;
 use crate::ledger::io::driver::transfer::{TransferBatch, TransferredRequest};
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// `common_head` returns a request's head without the credentials of an endpoint.
+/// Encodes a batch. `common_head` must return a request's head without any endpoint's credentials.
 pub fn encode(
     (batch, reader): (&TransferBatch, &mut BodyReader),
     (groups, group): (&GroupRegistry, &Arc<GroupState>),
@@ -40,7 +41,7 @@ pub fn encode(
     }
     for it @ TransferredRequest { source, recorded, .. } in &batch.requests {
         let Some(inherited) = &it.write(reader) else { continue };
-        // No head of ours is unreadable.
+        // Never skips in practice: the heads that this proxy builds always parse.
         let Some(head) = inherited.request().and_then(&common_head) else { continue };
         match inherited {
             Inherited::Held(request) => put(source, RecordContent::held(request, &head), *recorded),

@@ -1,18 +1,18 @@
-//! The thread that does all I/O of `--hold-dir`, so that no event loop waits for a disk.
+//! The thread that does all I/O for `--hold-dir`, so that no event loop waits for a disk.
 //!
-//! Cores put records into one inbox, and the thread writes all that has gathered with one call. So the
-//! records keep their order, and a disk that takes 200 ms for a write still takes thousands a second.
+//! Cores push records into one inbox, and the thread writes everything pending in one call. This
+//! keeps records in order, and a disk that needs 200 ms per write still takes thousands a second.
 //!
-//! A standby is answered when its record is written. The promoted source waits for its record too, but
-//! only while the disk is quick: had its request reached the storage unrecorded, the process after a
-//! `kill -9` would store the standby's samples beside it.
+//! A standby is acknowledged once its record is written. The promoted source also waits for its
+//! record, but only while the disk is fast: if its request reached the storage unrecorded, the
+//! process after a `kill -9` would store the standby's samples as well.
 //!
-//! A write that hangs can't report itself, and cores keep time only by the beat. So the thread sets a timer
-//! before each write and clears it afterwards. A second thread wakes only if that timer runs out, marks the
-//! disk as slow, and wakes the cores. On a healthy disk it never runs.
+//! A hanging write cannot report itself, and cores check deadlines only every 100 ms. So the thread
+//! arms a timer around each write. If the timer fires, a second thread marks the disk as slow and
+//! wakes the cores. On a healthy disk that thread never runs.
 //!
-//! Nothing here takes a lock. The atomics are lone numbers and flags, accessed relaxed: the inbox and the
-//! tickets publish their own contents, and a thread is woken after a flag for it is set.
+//! Nothing here takes a lock. The atomics are independent and mostly relaxed: the inbox and the
+//! tickets synchronise their own contents, and a thread is woken after its flag is set.
 
 use std::io;
 use std::ops::Range;
@@ -43,24 +43,25 @@ use crate::runtime::clock::Clock;
 use crate::runtime::waker::CoreWaker;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// The cores' side of the thread.
+/// The handle through which cores submit records to the writer thread.
 #[derive(Debug)]
 pub struct HoldDirWriter {
     inbox: SegQueue<QueuedRecord>,
-    /// Memory of these records, and of those being written.
+    /// Memory used by the records in the inbox and those being written.
     bytes: AtomicUsize,
     thread: OnceLock<Thread>,
     is_stopping: AtomicBool,
     has_ended: AtomicBool,
     is_slow: AtomicBool,
-    /// Begin of the I/O that is under way. Like all times here it is in milliseconds, and 0 for none.
+    /// When the current I/O began. Like all times here it is in milliseconds, with 0 for none.
     busy_since: AtomicU64,
-    /// Time spent in slow I/O since the disk was last quick.
+    /// Time spent in slow I/O since the disk was last fast.
     slow_spent: AtomicU64,
     slow_until: AtomicU64,
     /// Cores that have waited for a record.
     cores: ArcSwap<Vec<Arc<CoreWaker>>>,
-    /// Unwritten records of [`QueuedRecord::is_acknowledged_early`], and when the last one was given up.
+    /// Number of unwritten records for which [`QueuedRecord::is_acknowledged_early`] holds, and
+    /// when such a record was last lost.
     early_records: AtomicUsize,
     early_record_lost: AtomicU64,
     /// The two parts of a [`FaultReport`].
@@ -78,19 +79,19 @@ pub struct WriterThread {
 /// How long a request waits for its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteWait {
-    /// Nobody waits, and the thread is not woken: the record goes with the next one, or within a beat.
+    /// No wait, and no wake-up: the record is written with the next record, or within 100 ms.
     None,
-    /// The request goes on without its record once the disk is slow.
+    /// The request waits only while the disk is fast.
     WhileQuick,
     /// The request is refused unless its record is written.
     UntilWritten,
 }
 
-/// Tells whether a record was written. The core that waits is woken when that is known.
+/// The outcome of writing a record. The waiting core is woken when it is known.
 #[derive(Clone, Debug, Default)]
 pub struct WriteTicket(Arc<OnceLock<bool>>);
 
-/// Faults since the last [`HoldDirWriter::take_report`].
+/// Errors since the last [`HoldDirWriter::take_report`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FaultReport {
     pub fault: Option<HoldDirFault>,
@@ -144,22 +145,24 @@ impl WriterThread {
         Ok(WriterThread { writer, ended })
     }
 
-    /// Writes the rest and unlocks the folder. Returns false if the disk has not done that within `timeout`.
+    /// Flushes the inbox and unlocks the directory. Returns false if that takes longer than
+    /// `timeout`.
     pub fn stop(self, timeout: Millis) -> bool {
         // Release: the thread that sees the flag finds all records in the inbox.
         self.writer.is_stopping.store(true, Ordering::Release);
         self.writer.wake();
-        // The thread sends nothing: its end closes the channel.
+        // The thread never sends: the channel closes when it exits.
         self.ended.recv_timeout(timeout.into()) != Err(RecvTimeoutError::Timeout)
     }
 }
 
 impl HoldDirWriter {
-    /// Hands a record to the thread. At the inbox's bound the ticket fails at once.
+    /// Queues a record for the thread. If the disk is slow and the inbox full, the ticket fails at
+    /// once.
     pub fn submit(&self, queued: QueuedRecord) -> WriteTicket {
         let (ticket, wait) = (queued.ticket.clone(), queued.wait);
         self.early_records.fetch_add(queued.is_acknowledged_early().into(), Ordering::Relaxed);
-        // While the disk is quick, each body in the inbox belongs to a request that waits for it.
+        // A fast disk needs no limit: each body in the inbox belongs to a request that is waiting.
         if self.is_slow() && !self.has_room(wait) {
             self.on_done(&queued, Err(HoldDirFault::Slow));
             return ticket;
@@ -179,7 +182,7 @@ impl HoldDirWriter {
         self.is_slow.load(Ordering::Relaxed)
     }
 
-    /// Counts a record as unwritten whose request waits no longer. The thread still writes it.
+    /// Counts a record as unwritten because its request timed out. The thread still writes it.
     pub fn on_timeout(&self, ticket: &WriteTicket) {
         self.settle(ticket, Err(HoldDirFault::Slow));
     }
@@ -189,9 +192,9 @@ impl HoldDirWriter {
         FaultReport { fault, unwritten: self.unwritten.swap(0, Ordering::Relaxed) }
     }
 
-    /// Returns whether the next process may miss held samples whose source has had its 204.
+    /// Returns whether the next process may miss held samples that were already acknowledged.
     pub fn lacks_acknowledged(&self) -> bool {
-        // Acquire: a record that is counted no more has left the time of its loss.
+        // Acquire: a lost record sets `early_record_lost` before it leaves this count.
         self.early_records.load(Ordering::Acquire) > 0 && self.is_slow()
             || self.time_since(&self.early_record_lost).is_some_and(|it| it < HOLD_WINDOW)
     }
@@ -217,7 +220,8 @@ impl HoldDirWriter {
         self.set_timer(Millis(1));
     }
 
-    /// Waits for a record that a request waits for, or until `due`. Returns false when the thread is to end.
+    /// Waits until woken or until `due`, then drains the inbox. Returns false when the thread
+    /// should exit.
     fn take_batch(&self, batch: &mut Vec<QueuedRecord>, due: Millis) -> bool {
         // Acquire: see `WriterThread::stop`.
         let is_stopping = self.is_stopping.load(Ordering::Acquire);
@@ -231,7 +235,7 @@ impl HoldDirWriter {
     fn write_batch<D: Disk>(&self, dir: &mut HoldDir<D>, batch: &mut Vec<QueuedRecord>) {
         let mut records: Vec<_> = batch.iter().map(|it| (it.record(), &it.group)).collect();
         let (results, was_quick) = self.timed(|| dir.append_all(&mut records));
-        // Only a write proves that the disk is quick again: a beat mostly does no I/O.
+        // Only a write proves that the disk is fast again: most 100 ms ticks do no I/O.
         let is_over = self.clock.now().0 >= self.slow_until.load(Ordering::Relaxed);
         if was_quick && is_over && results.iter().any(Result::is_ok) {
             self.slow_spent.store(0, Ordering::Relaxed);
@@ -249,7 +253,7 @@ impl HoldDirWriter {
         batch.clear();
     }
 
-    /// Runs `work` under the timer. Also returns whether it was quick.
+    /// Runs `work` with the timer armed. Also returns whether it finished quickly.
     fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, bool) {
         self.busy_since.store(self.clock.now().0, Ordering::Relaxed);
         self.set_timer(HOLD_QUICK_WRITE);
@@ -257,13 +261,13 @@ impl HoldDirWriter {
         self.set_timer(Millis(0));
         let took = self.busy_for();
         if self.is_named_slow() {
-            // Any other fault says more.
+            // Does not overwrite another error, which would be more informative.
             let _ = self.fault.push(HoldDirFault::Slow);
         }
         self.busy_since.store(0, Ordering::Relaxed);
         if took >= HOLD_QUICK_WRITE {
             self.slow_spent.fetch_add(took.0, Ordering::Relaxed);
-            // A hiccup is forgotten in a moment, and a disk that stalls again and again stays slow.
+            // A short stall is soon forgotten, but a disk that keeps stalling stays marked as slow.
             let until = self.clock.now().after(took.times(10).min(QUEUE_SLOW_FOR));
             self.slow_until.fetch_max(until.0, Ordering::Relaxed);
             self.mark_slow();
@@ -271,10 +275,10 @@ impl HoldDirWriter {
         (done, took < HOLD_QUICK_WRITE)
     }
 
-    /// The timer's thread.
+    /// Runs the watchdog thread, which marks the disk as slow when the timer fires.
     fn watch(&self) {
         loop {
-            // An interrupted read costs one look.
+            // An interrupted read only causes an extra check.
             let _ = rustix::io::read(&self.timer, &mut [0; 8]);
             if self.has_ended.load(Ordering::Relaxed) {
                 return;
@@ -304,7 +308,7 @@ impl HoldDirWriter {
     fn has_room(&self, wait: WriteWait) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         match wait {
-            // A standby keeps what is refused, so it leaves half to records that never come again.
+            // A standby retries when refused, so it leaves half for records that cannot be retried.
             WriteWait::UntilWritten => {
                 bytes < HOLD_INBOX_BYTES_MAX / 2 && self.busy_for() < HOLD_WRITE_DEADLINE
             }
@@ -313,7 +317,7 @@ impl HoldDirWriter {
     }
 
     fn time_since(&self, time: &AtomicU64) -> Option<Millis> {
-        // The clock is read first. A thread that is held up in between must not take a short write for a long one.
+        // Read the clock first, so that being preempted here cannot make a short write look long.
         let (now, time) = (self.clock.now(), time.load(Ordering::Relaxed));
         (time > 0).then(|| now.since(Millis(time)))
     }
@@ -338,10 +342,10 @@ impl HoldDirWriter {
         self.settle(&queued.ticket, result);
     }
 
-    /// The first result of a ticket counts.
+    /// Sets the ticket's result, unless it already has one.
     fn settle(&self, ticket: &WriteTicket, result: Result<(), HoldDirFault>) {
         let is_written = result.is_ok();
-        // Before the ticket is set: the request that sees it reports the fault.
+        // Store the error first: the request that sees the failed ticket reports it.
         result.err().into_iter().for_each(|fault| _ = self.fault.force_push(fault));
         ticket.0.get_or_init(|| {
             self.unwritten.fetch_add(u64::from(!is_written), Ordering::Relaxed);
@@ -351,14 +355,15 @@ impl HoldDirWriter {
 }
 
 impl WriteTicket {
-    /// `None`: the thread has not come to the record yet.
+    /// Returns whether the record was written, or `None` while it is pending.
     pub fn is_written(&self) -> Option<bool> {
         self.0.get().copied()
     }
 }
 
 impl QueuedRecord {
-    /// Shares the body with `request`, whose record this must be. Without one, the body is copied.
+    /// Shares the body with `request`, which must be the record's own. Without a request, copies
+    /// the body.
     pub fn new(
         record: &Record<'_>,
         request: Option<&WriteRequest>,
@@ -385,7 +390,7 @@ impl QueuedRecord {
         size_of::<QueuedRecord>() + self.head.len() + self.body.0.capacity()
     }
 
-    /// Returns whether this is a held request whose source gets its 204 whatever the disk does.
+    /// Returns whether this is a held request that is acknowledged even if the write fails.
     fn is_acknowledged_early(&self) -> bool {
         let kind = self.record.content.kind;
         self.wait == WriteWait::WhileQuick

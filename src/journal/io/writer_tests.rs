@@ -115,7 +115,8 @@ impl Rig {
         self.thread.writer.submit(QueuedRecord::new(&record, Some(&request), seat, waiter))
     }
 
-    /// Lets the disk go on, stops, and returns the first byte of each body that the next process finds.
+    /// Lets the disk go on, stops, and returns the first byte of each body that the next process
+    /// finds.
     fn finish(self) -> Vec<u8> {
         drop(self.gate);
         assert!(self.thread.stop(TIMEOUT));
