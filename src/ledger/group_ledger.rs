@@ -1,11 +1,12 @@
-//! The ledger of one group, as a machine: requests, answers and ticks go in, batches come out.
+//! The ledger of one group as a state machine: requests, responses and ticks in, batches out.
 //!
-//! The ledger sees no bodies. Its caller reads a request into [`Sample`]s, keeps the body until the request is
-//! released, and sends the samples that a [`Batch`] names. A batch is part of one request, so it has that
-//! sender's credentials, and is never larger than what the sender has sent.
+//! The ledger never sees request bodies. Its caller parses a request into [`Sample`]s, keeps the
+//! body until the request is released, and sends the samples that a [`Batch`] lists. A batch is
+//! part of a single request, so it uses that sender's credentials, and is never larger than the
+//! original.
 //!
-//! A series is looked at when something happens to it: a sample comes, or an answer. A tick looks only at
-//! requests, each of which knows the sources and the time that its samples wait for.
+//! A series is examined only when a sample or a response arrives for it. A tick examines only
+//! requests, each of which records the sources and the deadline that its samples wait for.
 
 mod admission;
 mod dispatch;
@@ -41,15 +42,15 @@ use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
 
-/// A series without a sample for so many minutes has ended: longer than the longest scrape interval.
+/// A series is forgotten after this long without a sample: more than the longest scrape interval.
 const FORGOTTEN_AFTER_MINUTES: u8 = 11;
 const MINUTE: Millis = Millis(60_000);
-/// One part of the table is searched for ended series after this time, and all of them in a minute.
+/// How often one part of the table is swept for ended series. A full sweep takes a minute.
 const SWEEP_EVERY: Millis = Millis(MINUTE.0 / PARTS as u64);
-/// A sample that is no further ahead of our clock is of the present, and one three times as far is not.
+/// A timestamp up to this far ahead of our clock is current; three times as far is in the future.
 const PRESENT_MS: i64 = 5_000;
-/// A request is made smaller once it has waited so long, and at most one of [`SPARSE_PARTS`] samples is left.
-/// By then those of a healthy standby are covered.
+/// A request is shrunk once it has waited this long, and at most one in [`SPARSE_PARTS`] samples is
+/// left. By then a healthy standby's samples are covered.
 const SPARSE_AFTER: Millis = Millis(20_000);
 const SPARSE_PARTS: usize = 16;
 
@@ -60,7 +61,7 @@ pub struct LedgerSettings {
     pub out_of_order: OutOfOrder,
 }
 
-/// The memory that is left for a group, from the most to the least.
+/// How much memory is left for a group, from most to least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
     Enough,
@@ -70,38 +71,38 @@ pub enum Room {
     Full,
 }
 
-/// The fate of a request that has come.
+/// The outcome of an incoming request.
 #[derive(Debug)]
 pub enum Admission {
-    /// The source gets the answer to `batch`, or 204 if there is none. The caller keeps the body until
-    /// [`GroupLedger::poll_released`] names the request.
+    /// The source gets the endpoints' response to `batch`, or 204 if there is no batch. The caller
+    /// keeps the body until [`GroupLedger::poll_released`] returns the request.
     Taken {
         request: RequestId,
         batch: Option<Batch>,
         /// Some samples wait, so the request has to be written to the journal.
         is_held: bool,
     },
-    /// The request would wait behind refused samples, or behind its own backlog. Its source gets 503, and keeps it.
+    /// 503: the request would queue behind samples that await a retry, or behind its own backlog.
     Behind,
-    /// Its source is a window ahead of the stored samples, and gets 503.
+    /// 503: the source is a hold window ahead of the stored samples.
     Ahead,
-    /// The group has no room for it. Its source gets 503.
+    /// 503: the group has no memory left for the request.
     Full,
 }
 
-/// Samples of one request that go to the endpoints now. It must come back to [`GroupLedger::on_answer`].
+/// Samples of one request to send now. Must be returned to [`GroupLedger::on_answer`].
 #[derive(Debug)]
 #[must_use]
 pub struct Batch {
     pub request: RequestId,
-    /// Places of the samples in their request, ascending.
+    /// Indices of the samples in their request, ascending.
     pub places: Vec<u32>,
     index: RequestIndex,
-    /// The whole request, if its source waits for the answer.
+    /// The original request, if its source is waiting for the response.
     forwarded: Option<Push>,
 }
 
-/// A request that has come, before the ledger takes its samples.
+/// Summary of an incoming request, made before its samples are added.
 #[derive(Clone, Copy, Debug)]
 struct Push {
     fingerprint: Fingerprint,
@@ -110,11 +111,11 @@ struct Push {
     tail: Option<Tail>,
 }
 
-/// The answer of all endpoints together.
+/// The combined response of all endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Stored,
-    /// 400 or 409: the storage has decided, and is not asked about these rounds again.
+    /// 400 or 409: the storage has refused the samples for good, and their rounds are not retried.
     Rejected,
     /// 401 or 403, after all credentials were tried. Another source's samples may take their place.
     Denied,
@@ -123,7 +124,7 @@ pub enum Answer {
         retry_after: Option<Millis>,
         quota: Quota,
     },
-    /// A 5xx, or no answer.
+    /// A 5xx, or no response.
     Failed {
         retry_after: Option<Millis>,
     },
@@ -132,9 +133,9 @@ pub enum Answer {
 /// The limit that a 429 is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Quota {
-    /// The number of series. Each retry would get the same answer.
+    /// A limit on the number of series. Every retry would get the same response.
     Series,
-    /// The rate, or one that the endpoint does not name.
+    /// A rate limit, or a limit that the endpoint does not name.
     Rate,
 }
 
@@ -145,18 +146,18 @@ impl Quota {
     }
 }
 
-/// The time for which held samples are tried again while the endpoints deny them. Their series wait meanwhile.
+/// How long held samples are retried while the endpoints deny them. Their series wait meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DenialTimeout {
-    /// A standby must not hold up a source whose credentials are good.
+    /// No retries: a standby must not hold up a source whose credentials are valid.
     None,
     /// A replica can fill in, but the promoted source's next request may bring a new token.
     UntilNextPush,
-    /// No replica can fill in.
+    /// The full timeout, because no replica can fill in.
     Full,
 }
 
-/// Names a sample, in whichever request it has come.
+/// Identifies a sample independently of the request that carried it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SampleName {
     source: Slot,
@@ -164,10 +165,11 @@ pub struct SampleName {
     time: i64,
 }
 
-/// A series that came with a standby's scrape, and that the promoted source does not have. Nobody else would end it.
+/// A series that a standby's scrape started and the promoted source lacks. No source would ever
+/// mark it stale.
 #[derive(Clone, Copy, Debug)]
 pub struct Orphan {
-    /// The request and the place of a sample that has the series' labels.
+    /// The request, and the index in it, of a sample that has the series' labels.
     pub request: RequestId,
     pub place: u32,
     source: Slot,
@@ -183,11 +185,11 @@ impl Orphan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// The sample or an older one of its series waits, or is on its way to the endpoints.
+    /// The sample, or an older one of its series, is waiting or in flight.
     Held,
-    /// It is the newest that the endpoints have of its series.
+    /// The sample is the newest stored one of its series.
     NewestStored,
-    /// It was not needed, or its series has gone on.
+    /// The sample was discarded, or a newer one has been stored.
     Gone,
 }
 
@@ -197,7 +199,8 @@ pub enum AlertState {
     /// The series has a stale marker, or nothing was stored.
     Ended,
     Open,
-    /// The promoted source does not know it, has pushed for two steps without it, and owes it a stale marker of this time.
+    /// The promoted source does not know the alert and has pushed for two intervals without it. The
+    /// series needs a stale marker with this timestamp.
     Abandoned(SourceId, UnixMillis),
 }
 
@@ -210,18 +213,18 @@ pub struct GroupLedger {
     /// There is room to remember ended series for a source that is behind or away.
     keeps_ended: bool,
     is_closing: bool,
-    /// The most sources that the election has known at once lately, and the last time that it has.
+    /// The recent maximum of sources known to the election, and when it was last reached.
     most_known: (usize, Millis),
     /// The time on the wall clock, as of the last tick.
     present: i64,
-    /// The end of the last time in which another process led.
+    /// When this process last became the leader.
     leads_since: Millis,
     /// The wall clock at `leads_since`. The other process may have stored any source's samples up to it.
     inherited_until: i64,
     table: SeriesTable,
     targets: Targets,
     counters: Counters,
-    /// The place in the last request of a counter that its source counts for itself.
+    /// Index, in the last request, of a counter whose total differs between replicas.
     own_counter: Option<u32>,
     sources: Sources,
     held: HeldRequests,
@@ -234,16 +237,16 @@ pub struct GroupLedger {
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
-    /// Number of batches of held samples that are under way.
+    /// Number of batches of held samples in flight.
     replays: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
-    /// See [`qualifies`].
+    /// Whether the fast path is enabled; see [`GroupLedger::without_shortcuts`].
     takes_shortcuts: bool,
 }
 
 impl GroupLedger {
-    /// Makes the ledger of a leader, before which nothing was stored.
+    /// Creates a leader's ledger, assuming that nothing has been stored yet.
     pub fn new(settings: LedgerSettings) -> GroupLedger {
         let (table, targets, sources, held, gaps, backoff) = Default::default();
         GroupLedger {
@@ -277,13 +280,13 @@ impl GroupLedger {
         }
     }
 
-    /// Makes a ledger that applies the whole rule to each sample, as the oracle of the other.
+    /// Creates a ledger without the fast path, as a test oracle for the normal one.
     pub fn without_shortcuts(settings: LedgerSettings) -> GroupLedger {
         GroupLedger { takes_shortcuts: false, ..GroupLedger::new(settings) }
     }
 
-    /// Takes all sources that the election knows, the best first. To be called at each change, and before a
-    /// source's first request.
+    /// Updates the ranks from all sources that the election knows, best first. Call this on every
+    /// change, and before a source's first request.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
         self.sources.on_election(ranked);
         self.held.set_ready_where(|_| true);
@@ -298,7 +301,8 @@ impl GroupLedger {
             && role == LedgerRole::Leads
         {
             (self.leads_since, self.inherited_until) = (now, self.present);
-            // A follower ranks the sources as their records come, which says nothing about whose scrapes were stored.
+            // A follower ranks sources as their records arrive, which does not show whose scrapes
+            // were stored.
             self.sources.iter_mut().for_each(|source| source.predecessor = None);
             self.held.set_ready_where(|_| true);
         }
@@ -312,15 +316,15 @@ impl GroupLedger {
         self.keeps_ended = keeps_ended;
     }
 
-    /// A ledger closes if the process ends with no place for its requests, or merging is turned off. Nobody would
-    /// bring what the promoted sources' samples wait for, so these go.
+    /// A ledger closes when the process stops with nowhere to keep its requests, or when merging is
+    /// turned off. The promoted sources' samples are then sent without waiting for other sources.
     pub fn set_closing(&mut self, is_closing: bool) {
         if !std::mem::replace(&mut self.is_closing, is_closing) && is_closing {
             self.held.set_ready_where(|_| true);
         }
     }
 
-    /// Others have stored samples up to the floor, or this process has without reading them.
+    /// Sets the time up to which samples were stored by another process, or forwarded unread.
     pub fn set_tracked_since(&mut self, tracked_since: TrackedSince) {
         self.tracked_since = tracked_since;
         self.sources.iter_mut().for_each(|source| source.first = None);
@@ -366,13 +370,14 @@ impl GroupLedger {
     /// Settles the waiting samples of a series that are covered by what the endpoints have acknowledged.
     fn drop_covered(&mut self, index: SeriesIndex, now: Millis) {
         while let Some(link) = self.table[index].held.some() {
-            // A time in the future must not cover the present for as long as it takes to come.
+            // A timestamp in the future must not cover all current samples until the clock reaches
+            // it.
             if self.held[link].time <= self.present + PRESENT_MS {
                 self.table[index].forget_after(self.present + 3 * PRESENT_MS);
             }
             let may_end = match self.held[link].state {
                 State::Waiting => true,
-                // The leader has chosen it, perhaps by an interval that a follower does not know yet.
+                // The leader chose this sample, perhaps using an interval that a follower lacks.
                 State::Refused(_) => {
                     self.role == LedgerRole::Follows
                         && self.table[index].stored().is_past(self.held.stamp(link))
@@ -386,7 +391,7 @@ impl GroupLedger {
         }
     }
 
-    /// Takes a sample out of its series, and counts its end. The process that leads counts it.
+    /// Unlinks and settles a sample, and counts the outcome. A follower leaves that to the leader.
     fn end(&mut self, link: Link, count: impl FnOnce(&mut SampleCounts)) {
         let HeldSample { series, state, .. } = self.held[link];
         let entry = &mut self.table[series];
@@ -404,7 +409,7 @@ impl GroupLedger {
         self.held.settle(link);
     }
 
-    /// Returns the samples of some requests that are older than `time`, and not in flight.
+    /// Returns the samples older than `time` that are not in flight, in the requests that match.
     fn waiting_before(&self, time: i64, is_meant: impl Fn(RequestId) -> bool) -> Vec<Link> {
         let mut waiting = Vec::new();
         for (request, held) in
@@ -417,12 +422,12 @@ impl GroupLedger {
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
             waiting.extend(places.map(|(place, _)| Link { request, place }));
         }
-        // The places of requests are reused, so only their ids give samples of one time a fixed order.
+        // Request indices are reused, so only the IDs order equal timestamps deterministically.
         waiting.sort_by_key(|link| (self.held[*link].time, self.held[link.request].id));
         waiting
     }
 
-    /// To be called several times a second.
+    /// Call this several times a second.
     pub fn on_tick(&mut self, now: Millis) {
         let has_passed = |(source, required_watermark): &(Slot, i64)| {
             self.sources[*source].has_passed(*required_watermark)
@@ -448,7 +453,7 @@ impl GroupLedger {
         let needed = self.stored_times_needed();
         let kept = MINUTE.times(FORGOTTEN_AFTER_MINUTES.into());
         self.gaps.forget_while(|noted, end| {
-            // A catch-up brings the gaps of hours within minutes, and they must not crowd out the series.
+            // A catch-up produces hours of gaps within minutes, which must not crowd out series.
             let is_old = !self.keeps_ended && end < self.present - kept.0 as i64;
             is_old || now.since(noted) > kept && !needed.contains(&end)
         });
@@ -459,7 +464,7 @@ impl GroupLedger {
                 series.held == Link::NONE && has_ended(series.minute) && !is_needed(series)
             });
             ended.iter().for_each(|index| self.counters.forget(*index));
-            // A held sample names its target.
+            // Held samples refer to their targets, so these must outlive them.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
                 self.targets.sweep(has_ended, |it| self.sources[it].rank != usize::MAX);
             }
@@ -467,8 +472,8 @@ impl GroupLedger {
         self.swept = due;
     }
 
-    /// Returns the times of last stored samples for which an ended series stays in the table. A backlog may still
-    /// bring its rounds, and would be stored a second time.
+    /// Returns the range of last stored timestamps for which an ended series stays in the table. A
+    /// backlog may still contain its rounds, which would otherwise be stored a second time.
     fn stored_times_needed(&self) -> std::ops::Range<i64> {
         let live = self.sources.live().filter_map(|it| self.sources[it].backlog.slowest_position());
         let from = match live.min() {
@@ -480,21 +485,22 @@ impl GroupLedger {
         from..self.present
     }
 
-    /// Returns whether a source is away that may come back with a backlog, and there is room to be ready for that.
+    /// Returns whether an absent source may return with a backlog, and there is enough memory to
+    /// keep ended series for it.
     pub fn awaits_return(&self) -> bool {
         let (most, _) = self.most_known;
         most > 1 && self.sources.live().count() < most && self.keeps_ended
     }
 
-    /// Returns a request whose samples have all ended, so that its body is not needed any more.
+    /// Returns a request whose samples are all settled, so that its body can be freed.
     pub fn poll_released(&mut self) -> Option<RequestId> {
         let (request, source) = self.held.poll_released()?;
         self.sources[source].held_requests -= 1;
         Some(request)
     }
 
-    /// Returns a request of which few samples are left. The caller may write a body of these alone, and then
-    /// calls [`GroupLedger::on_shrunk`].
+    /// Returns a request with few samples left, and their indices. The caller may re-encode the
+    /// body with only those samples, and then call [`GroupLedger::on_shrunk`].
     pub fn sparse_request(&self, now: Millis) -> Option<(RequestId, Vec<u32>)> {
         let mut old = self.held.iter().filter(|(_, it)| now.since(it.arrived) >= SPARSE_AFTER);
         let (_, request) = old.find(|(index, _)| self.held.is_sparse(*index, SPARSE_PARTS))?;
@@ -502,7 +508,7 @@ impl GroupLedger {
         Some((request.id, left.map(|(place, _)| place).collect()))
     }
 
-    /// The samples at these places are all that a request has now.
+    /// Reduces a request to the samples at these indices.
     pub fn on_shrunk(&mut self, request: RequestId, places: &[u32]) {
         let Some((request, _)) = self.held.iter().find(|(_, it)| it.id == request) else { return };
         for (place, old) in (0..).zip(places) {
@@ -513,11 +519,11 @@ impl GroupLedger {
             self.held.link(first, new);
         }
         self.held.truncate(request, places.len());
-        // The places are no longer those of the request that its sender may repeat.
+        // The indices no longer match the request that the sender may retry.
         self.held[request].throttled = None;
     }
 
-    /// Returns the census of a source that has just ended.
+    /// Returns a source's overlap count that has just finished.
     pub fn poll_overlap_count(
         &mut self,
         now: Millis,
@@ -532,14 +538,15 @@ impl GroupLedger {
         Some((source, overlap.renamed(|other| self.sources[other].id)))
     }
 
-    /// Returns the census of a source that is under way.
+    /// Returns a source's overlap count in progress.
     pub fn overlap(&self, source: SourceId) -> Option<OverlapCount<SourceId>> {
         let overlap = self.sources[self.sources.slot_of(source)?].overlap.as_ref()?;
         Some(overlap.renamed(|other| self.sources[other].id))
     }
 
-    /// Returns the series that need a stale marker of ours, by request and place. To be called before requests are
-    /// released. The caller writes the markers, and passes each list to [`GroupLedger::on_orphans`].
+    /// Returns the series that need a generated stale marker, grouped by request. Call this before
+    /// releasing requests. The caller writes the markers, and passes each list to
+    /// [`GroupLedger::on_orphans`].
     pub fn take_orphans(&mut self) -> Vec<Vec<Orphan>> {
         let mut orphans = std::mem::take(&mut self.orphans);
         for index in orphans.iter().map(|it| it.sample.series) {
@@ -555,7 +562,7 @@ impl GroupLedger {
         orphans.chunk_by(|one, next| one.request == next.request).map(Vec::from).collect()
     }
 
-    /// Returns whether the last that a source has sent of a series is a value.
+    /// Returns whether a source's latest sample of a series is a value, not a stale marker.
     pub fn sends(&self, source: SourceId, series: SeriesId) -> bool {
         let found = self.sources.slot_of(source).zip(self.table.find(series));
         found
@@ -568,8 +575,8 @@ impl GroupLedger {
         self.sources.slot_of(source).is_some_and(|it| self.sources[it].scrapes_since.is_some())
     }
 
-    /// Returns the live sources besides `own` that send a sample's series at its time, each with the time within which
-    /// it sends the series again.
+    /// Returns the live sources other than `own` that send the sample's series around its
+    /// timestamp, each with the time within which it will send the series again.
     pub fn other_senders(
         &self,
         own: SourceId,
@@ -588,7 +595,7 @@ impl GroupLedger {
         })
     }
 
-    /// Returns a source's sample of a series, at this time or else its newest.
+    /// Identifies a source's sample of a series at `time`, or its newest if `time` is `None`.
     pub fn find_sample(
         &self,
         source: SourceId,
@@ -600,7 +607,7 @@ impl GroupLedger {
         Some(SampleName { source, series, time })
     }
 
-    /// Returns whether a sample of this source may be waiting. Those that are on their way do not.
+    /// Returns whether a sample of this source may be waiting. Samples in flight do not count.
     pub fn has_waiting(&self, source: SourceId) -> bool {
         let slot = self.slot(source);
         self.held.iter().any(|(_, it)| it.source == slot && it.has_waited)
@@ -622,7 +629,8 @@ impl GroupLedger {
         }
     }
 
-    /// `silence` is the time since the promoted source has sent the series. Its rules may be written late.
+    /// Returns the state of an alert. `silence` is the time since the promoted source last sent the
+    /// series, which matters because rule results may be written late.
     pub fn alert_state(&self, series: SeriesId, silence: Millis) -> AlertState {
         let Some(series) = self.table.find(series).map(|index| &self.table[index]) else {
             return AlertState::Ended;
@@ -654,14 +662,14 @@ impl GroupLedger {
         }
     }
 
-    /// Returns the time before which nothing is held, and no promoted source has anything to bring.
+    /// Returns the low mark: no older sample is held, or still to come from a promoted source.
     pub fn low_mark(&self) -> Option<UnixMillis> {
         let watermarks =
             self.sources.promoted().filter_map(|it| self.sources[it].watermark()).min()?;
         Some(UnixMillis(self.held.iter().fold(watermarks, |low, (_, it)| low.min(it.oldest))))
     }
 
-    /// Returns whether all samples that have not ended are in flight for their sources.
+    /// Returns whether every unsettled sample is in flight, with its source awaiting the response.
     pub fn holds_nothing(&self) -> bool {
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         self.replays == 0 && !self.held.iter().any(|(_, it)| it.samples.iter().any(waits))
@@ -675,17 +683,17 @@ impl GroupLedger {
         self.held.last_id()
     }
 
-    /// Returns the oldest request of which samples may go, or are to be tried again.
+    /// Returns the oldest request with samples to send or retry.
     pub fn first_ready(&self) -> Option<RequestId> {
         self.held.first_ready()
     }
 
-    /// Returns whether the endpoints' last answer was a refusal.
+    /// Returns whether the endpoints' last response was a retryable error.
     pub fn is_failing(&self) -> bool {
         self.backoff.is_failing()
     }
 
-    /// Returns how long this batch is tried again if the endpoints answer 401, 403 or 404.
+    /// Returns how long this batch is retried if the endpoints respond with 401, 403 or 404.
     pub fn denial_timeout(&self, batch: &Batch) -> DenialTimeout {
         let source = self.held[batch.index].source;
         if !self.sources.has_undenied_replica(source) {
@@ -702,7 +710,7 @@ impl GroupLedger {
         self.sources.slot_of(source).map(|slot| self.sources[slot].counts)
     }
 
-    /// See [`HeldRequests::estimator`].
+    /// See [`HeldRequests::work_done`].
     pub fn work_done(&self) -> u64 {
         self.held.work_done()
     }
@@ -711,7 +719,7 @@ impl GroupLedger {
         self.table.series()
     }
 
-    /// Memory for knowing what is stored.
+    /// Returns the memory used to track what is stored.
     pub fn table_bytes(&self) -> usize {
         self.table.bytes() + self.targets.bytes() + self.counters.bytes() + self.gaps.bytes()
     }

@@ -550,7 +550,7 @@ fn a_series_that_has_ended_while_the_standby_was_away_is_not_stored_again_from_i
     assert_eq!(scene.counts(B).stored, 0);
 }
 
-/// Returns the steps for each sample that it takes to inherit so many rounds of one request each, and send them.
+/// Returns the work per sample to inherit and send this many rounds of one request each.
 fn work_of_backlog(rounds: i64) -> u64 {
     let (mut scene, now) = (Scene::empty(), Millis(0));
     let scrape = |second| Vec::from_iter((0..10).map(|it| sample(it, second)));
@@ -1121,8 +1121,8 @@ fn a_target_is_lacked_from_the_second_failed_scrape_until_the_next_good_one() {
     let kinds = [Kind::Value, Kind::Value, Kind::Value, Kind::Down, Kind::Down, Kind::Value];
     let counts: Vec<_> =
         (0..).zip(kinds).map(|(round, it)| scene.play_targets(round, Some(it))).collect();
-    let told: Vec<_> = counts.iter().map(|it| (it.reached, it.worst.len())).collect();
-    assert_eq!(told, [(2, 0), (2, 0), (2, 0), (1, 0), (1, 1), (2, 0)]);
+    let reported: Vec<_> = counts.iter().map(|it| (it.reached, it.worst.len())).collect();
+    assert_eq!(reported, [(2, 0), (2, 0), (2, 0), (1, 0), (1, 1), (2, 0)]);
     let odd = &counts[4].worst[0];
     assert_eq!((odd.lack, odd.since, odd.had_by), (Lack::Unreachable, 48_000, B));
 }

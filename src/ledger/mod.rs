@@ -2,54 +2,61 @@
 //!
 //! # The problem
 //!
-//! Two replicas scrape one target every 15 s, `a` at 0, 15, 30 and `b` at 4, 19, 34. The storage should get
-//! one sample a round, and each round that either has. If `a` fails to scrape at 15, only `b`'s 19 can fill
-//! that round, although `a` is alive and well otherwise. But if a pod comes at second 2, `b`'s 4 must not begin its
-//! series: the storage would show a state that neither replica has seen.
+//! Two replicas scrape one target every 15 s, `a` at 0, 15, 30 and `b` at 4, 19, 34. The storage
+//! should get one sample per scrape interval (a *round*), and every round that either replica has.
+//! If `a`'s scrape at 15 fails, only `b`'s sample at 19 can fill that round, although `a` is
+//! otherwise healthy. But if a pod appears at second 2, `b`'s sample at 4 must not start its
+//! series: next to `a`'s other series, the storage would show a state that neither replica has
+//! seen.
 //!
-//! # The way taken
+//! # The approach
 //!
-//! Each series remembers its newest sample that the endpoints have acknowledged, and its interval, the
-//! *step*. A sample is *covered* if a stored one of another source lies at most half a step before it, or a
-//! later one is stored. It *goes* if no live source may still bring one that belongs before it or in its
-//! place. Otherwise it *waits*. A standby's sample goes only on evidence that the better source has missed
-//! something: between two good scrapes of that source it is *passed*. [`rule`] has the details.
+//! For each series the ledger remembers the interval, and the newest sample that the endpoints have
+//! acknowledged. A new sample is *covered*, and discarded, if another source's stored sample lies
+//! at most half an interval before it, or if a later sample is stored. It is *sent* if no live
+//! source may still deliver an earlier sample, or a better one for the same round. Otherwise it is
+//! *held*. A standby's sample is sent only on evidence that the better (higher-ranked) source has
+//! missed something: between two good scrapes of that source it is skipped (*passed*). A sample is
+//! *settled* once it is stored, discarded or given up. [`rule`] has the details.
 //!
-//! A series holds a window's samples, or two beside old timestamps. In a longer outage the senders get 503 and keep the backlog.
+//! A series holds at most one `--hold-window` of samples, or two if old timestamps are involved. In
+//! a longer outage the senders get 503 and keep the backlog themselves.
 //!
-//! # Ways rejected
+//! # Rejected alternatives
 //!
-//! Acknowledging a standby for as long as the storage is down fills any memory, and then something acknowledged has
-//! to be dropped.
+//! Acknowledging a standby's requests for as long as the storage is down would exhaust any amount
+//! of memory, and acknowledged samples would then have to be dropped.
 //!
-//! Deciding about whole sources needs no table, but has to guess from pauses and rates whether the promoted
-//! source misses something. Storing all replicas is complete, and costs twice as much.
+//! Choosing between whole sources needs no series table, but has to guess from pauses and rates
+//! whether the promoted source is missing data. Storing all replicas is complete, but doubles the
+//! cost.
 //!
-//! Storing every sample that only a standby has puts a pod on two nodes, and mixes the results of two `topk`.
+//! Storing every sample that only a standby has would show one pod on two nodes, and mix the
+//! results of two `topk` rules.
 //!
 //! # Where to find what
 //!
 //! | question | file |
 //! | --- | --- |
 //! | How is the ledger driven? | [`group_ledger`] |
-//! | Which sample of a series goes next? | [`rule`] |
+//! | Which sample of a series is sent next? | [`rule`] |
 //! | Which scrapes has a source made? | [`state::scrapes`], [`state::targets`] |
-//! | Which counters does each replica count for itself? | [`state::counters`] |
+//! | Which counters have a different total on each replica? | [`state::counters`] |
 //! | What is known of a series, and how is it found? | [`state::series`], [`state::past`], [`state::table`] |
 //! | What is the interval of a series? | [`state::intervals`] |
-//! | How far has a source come? | [`state::sources`], [`state::watermark`], [`state::backlog`], [`state::clocks`] |
-//! | Where do samples wait? | [`state::held`], [`state::link`] |
+//! | How far has a source progressed? | [`state::sources`], [`state::watermark`], [`state::backlog`], [`state::clocks`] |
+//! | Where are samples held? | [`state::held`], [`state::link`] |
 //! | What follows a 5xx or a 429? | [`state::backoff`], [`state::retries`] |
-//! | When does a request stay with its sender? | `group_ledger/admission.rs`, [`io::memory`] |
-//! | How does another node go on? | [`group_ledger::transfer`], [`io::driver::transfer`] |
-//! | What becomes of a sample that comes late? | [`state::gaps`] |
+//! | When is a request refused with 503? | `group_ledger/admission.rs`, [`io::memory`] |
+//! | How does another node take over? | [`group_ledger::transfer`], [`io::driver::transfer`] |
+//! | What happens to a late sample? | [`state::gaps`] |
 //! | How are lost rounds counted? | `group_ledger/losses.rs` |
 //! | Which sources are replicas of each other? | [`state::overlap`], [`state::label_watch`] |
-//! | What do operators see of it? | [`reports::survey`], [`reports::timeline`], [`reports::counts`], [`reports::missed`] |
-//! | How do bodies, the election and the cores come in? | [`io`] |
+//! | What is reported to operators? | [`reports::survey`], [`reports::timeline`], [`reports::counts`], [`reports::missed`] |
+//! | How is it connected to request bodies, the election and the cores? | [`io`] |
 //!
-//! The files beside `io` are pure. `tests/simulations/ledger` drives them under the judge in `tests/judge`,
-//! and its `verdict.rs` lists the limits of the rule.
+//! Everything outside `io` is free of I/O. `tests/simulations/ledger` drives that code, and
+//! `tests/judge` checks the result; its `verdict.rs` lists the limits of the rule.
 
 pub mod group_ledger;
 #[cfg(test)]

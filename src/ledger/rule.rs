@@ -1,53 +1,61 @@
-//! The rule: which of the samples that a series holds goes next.
+//! The deduplication rule: decides which held sample of a series is sent next.
 //!
 //! # Rounds
 //!
-//! After a stored sample, the next *round* reaches from half a step to one and a half steps. It is one step
-//! wide, so each healthy source has one sample in it. The best source's sample in the round goes, and
-//! covers the others. If no source has one there is a gap, and the next round begins at the oldest sample.
+//! After a stored sample, the next *round* spans from half an interval to one and a half intervals
+//! later. It is one interval wide, so each healthy source has one sample in it. The best source's
+//! sample in the round is sent, and covers the others. If no source has a sample in it there is a
+//! gap, and the next round begins at the oldest held sample.
 //!
-//! The round is measured from the stored sample, and not from each waiting one. Replicas that scrape half a
-//! step apart would otherwise both be stored whenever jitter makes their distances longer than half a step.
+//! The round is measured from the stored sample, not from each held one. Otherwise two replicas
+//! that scrape half an interval apart would both be stored whenever jitter pushes their samples
+//! slightly further apart.
 //!
-//! A healthy pair needs no more than that, and `next_on_fast_path` answers it first: in the round after a value of the
-//! promoted source, that source's value goes and a standby's waits.
+//! A healthy pair needs nothing more, and `next_on_fast_path` handles that case first: in the round
+//! after a value from the promoted source, that source's value is sent and a standby's is held.
 //!
 //! # Scrapes
 //!
-//! Rounds alone would store a standby's sample wherever the promoted source has none, also where a series is absent
-//! on purpose. So a standby's sample that the rounds have chosen asks the [scrapes](crate::ledger::state::scrapes) of the better sources:
+//! Rounds alone would store a standby's sample wherever the promoted source has none, even where
+//! the series is absent on purpose. So a standby's sample that wins its round is checked against
+//! the [scrapes](crate::ledger::state::scrapes) of the *better* (higher-ranked) sources:
 //!
-//! | a better source | the sample | in |
+//! | if a better source | then the sample | see |
 //! |---|---|---|
-//! | has failed or left out a scrape beside it, was away, or was denied | goes with the rest of its scrape | `next_by_scrapes` |
-//! | has good scrapes on both sides, and has never sent the series or has ended it | is *passed* | `next_beside_scrape` |
-//! | has good scrapes on both sides, and has lost the series on the way | is *owed*, and goes | `owes` |
-//! | lacks a series that a filled scrape has begun | is passed, and the series gets a stale marker | `orphan_end` |
+//! | failed or skipped a neighbouring scrape, was away, or was denied (401, 403) | is sent with the rest of its scrape | `next_by_scrapes` |
+//! | has good scrapes before and after, and never sent the series or marked it stale | is skipped (*passed*) | `next_beside_scrape` |
+//! | has good scrapes before and after, but lost the sample in transit (*owes* it) | is sent | `owes` |
+//! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `orphan_end` |
 //!
-//! A stale marker of a good scrape ends its series on purpose. Any other gives way to a source that goes on (`goes_on`).
+//! A stale marker from a good scrape ends its series on purpose. Any other stale marker is
+//! discarded if another source continues the series (`goes_on`).
 //!
-//! The scrapes are those that a source has sent, and not the stored `up`. A stored one is known only after the endpoints'
-//! answer, so each stale marker would wait for a round trip, and a catch-up would take twice as many.
+//! The rule uses the scrapes that a source has sent, not the stored `up`. What is stored is known
+//! only after the endpoints respond, so each stale marker would wait for a round trip, and a
+//! catch-up would take twice as many round trips.
 //!
 //! # Waits
 //!
-//! A sample waits for each live source that may still bring
-//! * a better one in this round,
-//! * any one that would fill the gap before it,
-//! * or, if it is a stale marker, any one that shows that the series goes on.
+//! A sample waits for each live source that may still deliver
+//! * a better sample in the same round,
+//! * a sample that would fill the gap before it,
+//! * or, if it is a stale marker, a value that shows that the series continues.
 //!
 //! A standby's sample also waits until the scrapes of the better sources are known.
 //!
-//! The wait ends after `--hold-window`, unless the endpoints are the reason why the source is
-//! [behind](crate::ledger::state::backlog). A source that lags by more than that for other reasons is not awaited at all.
+//! The wait ends after `--hold-window`, unless the awaited source is
+//! [behind](crate::ledger::state::backlog) because of the endpoints. A source that lags by more
+//! than the window for other reasons is not awaited at all.
 //!
-//! # Beside the rule
+//! # Exceptions
 //!
-//! A [counter](crate::ledger::state::counters) that each source counts for itself is not filled. It stays with its *owner*, the source
-//! of its newest stored sample, until that has been away for a whole window.
+//! A [counter](crate::ledger::state::counters) with a different total on each replica is never
+//! filled. It stays with its *owner*, the source of its newest stored sample, until the owner has
+//! been away for a whole window.
 //!
-//! A sample that its series has gone past is covered, unless it is *late*: the first of a round in a gap. That goes at
-//! once where the endpoints can take it, and is counted as lost elsewhere. See also [`TrackedSince`].
+//! A sample that is older than the newest stored one is covered, unless it is *late*: the first to
+//! arrive for a round in a gap. A late sample is sent at once if the endpoints accept out-of-order
+//! samples, and is otherwise counted as lost. See also [`TrackedSince`].
 
 use crate::base::limits::SENDER_RETURN_MAX;
 use crate::base::out_of_order::OutOfOrder;
@@ -62,15 +70,15 @@ use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot, Source, Sources, requir
 use crate::ledger::state::targets::{Scope, Targets};
 use crate::wire::remote_write::samples::Kind;
 
-/// A better source's next sample is looked for among so many held ones: a window's, mostly.
+/// Held samples to search for a better source's next sample. Usually covers a whole hold window.
 const SEARCHED_MAX: usize = 256;
-/// A sample whose fate hangs on an `up` is looked at again after this. They are few.
+/// Recheck period for a sample that waits for an `up`. Few samples do, so this is cheap.
 const UP_ASKED_EVERY: Millis = Millis(1_000);
 
-/// An awaited source with the horizon that it has to pass, and the end of the wait.
+/// An awaited source with the watermark that it must pass, and the deadline of the wait.
 type Wait = ((Slot, i64), Millis);
 
-/// The round of a sample, seen from the newest stored value of its series.
+/// The round of a sample, relative to the newest stored value of its series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Round {
     Stored,
@@ -89,22 +97,24 @@ impl Round {
     }
 }
 
-/// A request of the promoted source or of its replica, while this node leads and nothing is refused.
+/// Fast-path parameters for a request from the promoted source or one of its replicas. Applies only
+/// while this node leads and no sample awaits a retry.
 #[derive(Clone, Copy, Debug)]
 pub struct FastPath {
     pub source: Slot,
     pub promoted: Slot,
-    /// Rounds that begin before this time may be of the source that was promoted before.
+    /// Rounds that begin before this time may belong to the previously promoted source.
     pub time_min: i64,
-    /// Later samples may be of a wrong clock.
+    /// Later timestamps may come from a wrong clock.
     pub time_max: i64,
-    /// Series with times of their own wait for any backlog.
+    /// Some source has a backlog, which series with their own timestamps must wait for.
     pub has_backlog: bool,
 }
 
 impl FastPath {
-    /// Returns the time of the newest stored sample and the pace, if the series is *steady*: that sample is a value
-    /// of the promoted source, and the interval is certain.
+    /// Returns the time of the newest stored sample and the interval, if the series qualifies for
+    /// the fast path: that sample is a value from the promoted source, and the interval is
+    /// confirmed.
     #[inline(always)]
     pub fn qualifies(self, series: &Series) -> Option<(i64, PackedInterval, Interval)> {
         let is_usual = |time: &i64| (self.time_min..=self.time_max).contains(time);
@@ -117,12 +127,12 @@ impl FastPath {
 
 /// The time up to which the storage may have samples that the ledger has never seen.
 ///
-/// A standby's sample below it is covered once the promoted source has reached its round in that series. Else a
-/// standby's backlog would be stored a second time.
+/// An older sample from a standby counts as covered once the promoted source has reached its round
+/// in that series. Otherwise a standby's backlog would be stored a second time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrackedSince {
     pub time: i64,
-    /// A source whose first sample is later has a hole, which others may fill.
+    /// A source whose first sample is later than this has a gap, which other sources may fill.
     pub whole_until: i64,
 }
 
@@ -130,27 +140,29 @@ impl TrackedSince {
     pub const NONE: TrackedSince = TrackedSince { time: -Stamp::TIME_MAX, whole_until: i64::MAX };
 }
 
-/// The part of this node in a group.
+/// This node's role for a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LedgerRole {
     Leads,
-    /// Another process sends, and tells this one what it has stored.
+    /// Another process sends the samples, and reports to this one what it has stored.
     Follows,
 }
 
-/// The next step of a series.
+/// The rule's decision for a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     Nothing,
-    /// With the pace by which the sample was chosen.
+    /// Send this sample. Carries the interval that was used to choose it.
     Goes(Link, PackedInterval),
-    /// A better source has scraped the sample's round without its series, or another source owns the series.
+    /// Skip this sample: a better source's good scrape of the round lacks the series, or another
+    /// source owns the series.
     Passed {
         link: Link,
-        /// The storage has the series open, and needs a stale marker of this time.
+        /// The series is still active in the storage, and needs a stale marker with this timestamp.
         ends: Option<i64>,
     },
-    /// The sample goes at `due`, or once the source has passed the horizon. A new sample may change that.
+    /// Hold this sample until `due`, or until the awaited source has passed the given watermark. A
+    /// new sample may change the decision.
     Waits {
         link: Link,
         awaited: Option<(Slot, i64)>,
@@ -158,12 +170,12 @@ pub enum Next {
     },
 }
 
-/// One series, and all that the rule looks at beside it.
+/// One series, with all the other state that the rule reads to decide about it.
 pub struct Rule<'r> {
     pub series: &'r Series,
-    /// The series' own, or what it will be when the samples in flight are acknowledged.
+    /// The series' stored state, or what it will be once the samples in flight are acknowledged.
     pub stored: Stored,
-    /// `None`: any source's samples may be stored.
+    /// The only source whose samples may be stored. `None`: any source's may.
     pub owner: Option<Slot>,
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
@@ -182,8 +194,8 @@ pub struct Rule<'r> {
 
 /// Rounds and scrapes.
 impl Rule<'_> {
-    /// Returns whether the endpoints have a sample that makes this waiting one needless. All before it
-    /// must be covered.
+    /// Returns whether a stored sample makes this held sample redundant. All earlier held samples
+    /// of the series must be covered.
     pub fn is_covered(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         let Some(newest) = self.stored.newest else {
@@ -195,7 +207,7 @@ impl Rule<'_> {
             return !self.is_sent_out_of_order(link, newest);
         }
         let is_owners = self.owner == Some(sample.source());
-        // The storage may have taken a value without saying so, before it denied that.
+        // The storage may have stored a value without acknowledging it, and then denied the retry.
         let has_ended = newest.is_marker() && !self.was_denied_after(sample.source(), newest);
         if sample.is_marker() && (has_ended || !is_owners && self.goes_on(link)) {
             return true;
@@ -207,7 +219,7 @@ impl Rule<'_> {
         self.sources[source].denied_until > Some(stored.time())
     }
 
-    /// Returns whether another source's stored value has the round of a sample.
+    /// Returns whether another source's stored value already occupies the sample's round.
     fn is_of_stored_round(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         let is_own = |it: Stamp| {
@@ -217,8 +229,8 @@ impl Rule<'_> {
             && self.round_of(sample.time(), self.interval(link)) == Some(Round::Stored)
     }
 
-    /// The rule's first lines. They decide about a steady series whose last sample is `link`, of a calm request, with
-    /// at most one of a standby before it. `None`: [`Rule::next`] decides.
+    /// Decides the common case: the series qualifies for the fast path, `link` is its last held
+    /// sample, and at most one standby sample precedes it. `None`: [`Rule::next`] must decide.
     #[inline(always)]
     pub fn next_on_fast_path(&self, link: Link, fast_path: FastPath, now: Millis) -> Option<Next> {
         let (stored, packed, interval) = fast_path.qualifies(self.series)?;
@@ -255,7 +267,7 @@ impl Rule<'_> {
         waits.then_some(Next::Waits { link, awaited: Some((fast_path.promoted, watermark)), due })
     }
 
-    /// Chooses among the samples from `first` on, none of which is in flight or refused.
+    /// Chooses among the held samples from `first` on. None may be in flight or awaiting a retry.
     pub fn next(&self, first: Link, now: Millis) -> Next {
         let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
         let Some(oldest) = needed.next() else { return Next::Nothing };
@@ -273,14 +285,15 @@ impl Rule<'_> {
         let holds =
             |it: &Next| !(self.is_closing && has_promoted) || matches!(it, Next::Passed { .. });
         let next = match by_rounds.filter(holds) {
-            // The promoted source must not wait behind a sample that its scrapes have passed, so then these are asked first.
+            // The promoted source must not wait behind a sample that its own scrapes rule out, so
+            // the scrapes are checked first if it has sent a later sample.
             Some(waits) if !has_promoted && kind != Kind::StaleMarker => Some(waits),
             waits => self.next_by_scrapes(link, now).filter(holds).or(waits),
         };
         next.unwrap_or(Next::Goes(link, self.packed_interval(oldest)))
     }
 
-    /// Returns the best sample in the round of the oldest that is needed, and its wait for other sources.
+    /// Returns the best sample in the round of `oldest`, and the wait for other sources, if any.
     fn choose(
         &self,
         oldest: Link,
@@ -313,7 +326,8 @@ impl Rule<'_> {
         (link, waits.or_else(|| self.waits_for_interval(link, interval, now)))
     }
 
-    /// Asks the scrapes about a chosen sample. `None`: no better source has its round, or one owes the series.
+    /// Checks a chosen sample against the better sources' scrapes. `None` means that it may be
+    /// sent: no better source has scraped its round, or one has lost the sample in transit.
     fn next_by_scrapes(&self, link: Link, now: Millis) -> Option<Next> {
         let (sample, passed) = (self.held.stamp(link), Next::Passed { link, ends: None });
         if self.owner.is_some() || self.held[link.request].is_own {
@@ -327,7 +341,8 @@ impl Rule<'_> {
         }
         for better in self.better_sources(link) {
             let next = self.next_sample_of(better, link);
-            // A gap in a series that the better source sends before and after is owed, whatever its scrapes say.
+            // If the better source sends the series before and after a gap, the sample was lost in
+            // transit, whatever its scrapes say.
             if next.is_some_and(|it| !it.is_marker())
                 && !self.has_own_times(link)
                 && self.owes(better, link, None)
@@ -351,7 +366,8 @@ impl Rule<'_> {
                 Presence::Unknown(source, until) => {
                     match self.waits_for_scrapes(link, (source, until), now) {
                         Some(waits) => return Some(waits),
-                        // The target has left the better source, and the sample's own has not gone on with it.
+                        // The better source has dropped the target, and the sample's source has not
+                        // continued the series beyond that point.
                         None if source != better && !self.has_gone_past(link, next) => {
                             return self.next_beside_scrape(link, (better, next), None, now);
                         }
@@ -360,7 +376,7 @@ impl Rule<'_> {
                 }
             }
         }
-        // A stale marker waits for its own `up`, unless it would go in either case.
+        // A stale marker waits for the `up` of its own scrape, unless it would be sent either way.
         let marker = Some(sample).filter(|it| it.is_marker())?;
         let Presence::Unknown(own, until) = self.scrape_of(link, marker) else { return None };
         let is_overruled = self.has_value_after(link, |_| true);
@@ -369,8 +385,9 @@ impl Rule<'_> {
         self.waits_for_scrapes(link, (own, until), now).or(is_overruled.then_some(passed))
     }
 
-    /// Returns whether a better source's stored stale marker is of a sample's round, and ends the series on purpose.
-    /// A rule runs between the scrapes of the target that it names, so those may not tell yet.
+    /// Returns whether a better source has ended the series on purpose, with a stored stale marker
+    /// in the sample's round. A recording rule runs between the scrapes of the target in its
+    /// labels, so those scrapes may not show this yet.
     fn has_ended_in_round(&self, link: Link, better: Slot) -> bool {
         self.stored.newest.zip(self.interval(link)).is_some_and(|(stored, interval)| {
             stored.source() == better
@@ -385,7 +402,8 @@ impl Rule<'_> {
         newest.zip(next).is_some_and(|(it, next)| !it.is_marker() && it.time() > next.time())
     }
 
-    /// Decides about a sample whose round a better source has scraped well. `next` is that one's next sample.
+    /// Decides about a sample in a round that a better source has scraped successfully. `next` is
+    /// that source's next sample of the series. `None`: the sample may be sent.
     fn next_beside_scrape(
         &self,
         link: Link,
@@ -397,16 +415,16 @@ impl Rule<'_> {
         let open = self.open_for(link, better);
         match next.filter(|it| it.time() <= self.answer_end(link)) {
             Some(next) if next.is_marker() => return Some(passed(None)),
-            // The ranks have changed since, and the rounds have chosen this sample before the other.
+            // The ranking has changed since, and the round has chosen this sample over `next`.
             Some(_) if self.sources[better].rank > self.sources[sample.source()].rank => {
                 return None;
             }
             Some(_) | None => {}
         }
         if !self.owes(better, link, resumed) {
-            // A series that a fill has begun is ended, unless the better source takes it up with its next scrape.
+            // End a series that a fill has started, unless the better source's next scrape has it.
             let interval_ms = self.interval(link).map_or(0, |it| it.ms);
-            // A fill in the round of the first good scrape has run over by one round already.
+            // A fill in the round of the first good scrape has already extended it by one round.
             let first = resumed.filter(|_| self.targets.has_up(self.held[link].scope));
             let has_run_over = open
                 .zip(first)
@@ -415,7 +433,8 @@ impl Rule<'_> {
                 !has_run_over && next.is_some_and(|it| it.time() <= sample.time() + interval_ms);
             let ends = open.and_then(|stored| self.orphan_end(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
-            // When the wait ends, a good `up` still decides. Other series of the source are no such evidence.
+            // After the wait a good `up` still counts as evidence. The source's other series do
+            // not.
             let is_known = next.is_some()
                 || self.is_opinion(link)
                 || self.targets.has_up(self.held[link].scope)
@@ -436,8 +455,8 @@ impl Rule<'_> {
         waits.flatten().or_else(|| (!is_missed()).then(|| passed(None)))
     }
 
-    /// Returns the stored value that a sample continues. An alert that another source than `better` has left open
-    /// rounds ago can only be ended.
+    /// Returns the stored value that a sample continues. An alert that a source other than `better`
+    /// left active several rounds ago cannot be continued, only ended.
     fn open_for(&self, link: Link, better: Slot) -> Option<Stamp> {
         let HeldSample { time, scope, kind, .. } = self.held[link];
         let is_left = |it: &Stamp| {
@@ -448,7 +467,8 @@ impl Rule<'_> {
         self.stored.newest.filter(|it| !it.is_marker() && !is_left(it))
     }
 
-    /// Returns whether a source has sent the series of a sample before it, and has not ended it.
+    /// Returns whether `source` should have delivered this round: it sent the series before the
+    /// sample, and has not marked it stale.
     fn owes(&self, source: Slot, link: Link, resumed: Option<i64>) -> bool {
         let Some(newest) = self.series.newest_of(source) else { return false };
         let is_open = self.open_for(link, source).is_some();
@@ -470,15 +490,16 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether a better source's sample before this one may have gone to another process.
+    /// Returns whether a better source's preceding sample may have been sent to another process.
     fn is_of_inherited_round(&self, link: Link) -> bool {
         let has_past = self.tracked_since.whole_until != TrackedSince::NONE.whole_until;
         let round = self.interval(link).filter(|_| has_past).map_or(0, |it| it.gap);
         self.held[link].time - round <= self.inherited_until
     }
 
-    /// Returns whether a source has sent a second value before `next`, the better source's. Each sees other samples
-    /// of a series with times of its own, but between two scrapes of one lies a scrape of the other.
+    /// Returns whether the sample's source has sent a second value before `next`, the better
+    /// source's next sample. Replicas see different samples of a series with its own timestamps,
+    /// but a healthy replica always scrapes once between two scrapes of the other.
     fn has_lapped(&self, link: Link, next: Option<Stamp>) -> bool {
         let (own, end) = (self.held[link.request].source, next.map_or(i64::MAX, Stamp::time));
         let gap = self.targets.interval(self.held[link].scope).unpack().map_or(0, |it| it.gap);
@@ -489,16 +510,17 @@ impl Rule<'_> {
                 .any(|it| it.source() == own && !it.is_marker() && it.time() < end)
     }
 
-    /// Returns the time of a stale marker for a series that a fill has left open, unless a better source sends it.
+    /// Returns the timestamp for a stale marker that ends a series which a fill has left active.
+    /// `None` if no marker is needed, as when a better source sends the series.
     fn orphan_end(&self, link: Link, stored: Stamp, resumed: Option<i64>) -> Option<i64> {
         let is_sent = self.better_sources(link).any(|it| self.owes(it, link, resumed));
         let scrape = resumed.filter(|it| *it > stored.time()).unwrap_or(self.held[link].time);
-        // The scrape's own sample may come after all, and needs its time.
+        // The scrape's own sample may still arrive, so leave its timestamp free.
         (!is_sent && !self.is_opinion(link) && self.interval(link).is_some())
             .then_some((scrape - 1).max(stored.time() + 1))
     }
 
-    /// Returns the live sources whose scrapes go before a sample's own, the best first.
+    /// Returns the live sources whose scrapes take precedence over the sample's source, best first.
     fn better_sources(&self, link: Link) -> impl Iterator<Item = Slot> {
         let (own, time) = (self.held[link.request].source, self.held[link].time);
         let preferred_source =
@@ -512,7 +534,8 @@ impl Rule<'_> {
             .chain(self.sources[own].replicas.iter().copied().filter(is_better))
     }
 
-    /// Says whether a better source has scraped the round of a sample, and has had its say at the endpoints.
+    /// Returns whether a better source has scraped the sample's round. The round counts as missed
+    /// if that source's samples were denied or lost.
     fn presence(&self, link: Link, better: Slot, next: Option<Stamp>) -> Presence {
         let (HeldSample { time, scope, .. }, source) = (self.held[link], &self.sources[better]);
         let half = self.interval(link).map_or(0, Interval::half);
@@ -534,16 +557,17 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether it says anything about a sample that a better source was there.
+    /// Returns whether a better source's good scrape shows that the series is absent on purpose.
     fn is_evidence(&self, link: Link, better: Slot) -> bool {
         let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
         let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
-        // A sender that scrapes nothing has one offset for all its samples, so the rounds tell what it owes.
+        // A sender that scrapes nothing has one time offset for all its samples, so the rounds
+        // alone show which are missing.
         let is_owed = scope == Scope::NO_TARGET
             && self.sources[better].scrapes_since.is_none()
             && is_sent(self.stored.newest)
             && is_sent(self.series.newest_of(better));
-        // A ruler's or a backfill's series may name a target that only the others scrape.
+        // A series from a ruler or a backfill may name a target that only other sources scrape.
         let is_replica = self.sources[sample.source()].shares_with.contains(&better)
             || self.targets.is_scraped_by(scope, sample.source());
         is_replica && !is_owed && !self.targets.is_of_stand_in(scope, sample)
@@ -551,18 +575,20 @@ impl Rule<'_> {
 
     fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
         let (sample, stored) = (self.held.stamp(link), self.stored.newest);
-        // A sample with a time of its own comes with a later scrape.
+        // A sample with its own timestamp arrives with a later scrape.
         let is_early =
             !self.series.estimator.is_scraped() && stored.is_some_and(|it| !it.is_marker());
-        // The last scrape before a hole covers its half round, as its `up` does. In a series that it has, the rounds
-        // see to that. Another standby's scrape may not be stored at all.
+        // The last scrape before a gap covers the following half interval, as its `up` does. For
+        // series that are in that scrape, the rounds already ensure this. Only the preferred source
+        // counts, because another standby's scrape may never be stored.
         let may_be_covered = !is_early
             && !next.is_some_and(Stamp::is_marker)
             && better == self.sources.preferred_source(sample.source(), sample.time());
         Question { sample, better, next, stored, may_be_covered, interval: self.interval(link) }
     }
 
-    /// Returns whether a stale marker gives way to another source's value. Only a better source overrules a good scrape.
+    /// Returns whether a stale marker is overruled because another source continues the series.
+    /// Only a better source can overrule the marker of a good scrape.
     fn goes_on(&self, link: Link) -> bool {
         match self.scrape_of(link, self.held.stamp(link)) {
             _ if self.held[link.request].is_own => false,
@@ -573,10 +599,11 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether one of some other sources has a value in the round that a stale marker would end.
+    /// Returns whether another source that matches `is_meant` has a value in the round that this
+    /// stale marker would end.
     fn has_value_after(&self, link: Link, is_meant: impl Fn(Slot) -> bool) -> bool {
         let (marker, interval) = (self.held.stamp(link), self.interval(link));
-        // A value that begins the series there says less against the marker than one that continues it.
+        // A value that starts the series is weaker evidence than one that continues it.
         let end = |follows_value| {
             interval.map_or(Stamp::TIME_MAX, |it| {
                 marker.time() + if follows_value { it.gap } else { it.half() }
@@ -584,7 +611,7 @@ impl Rule<'_> {
         };
         let is_value =
             |it: Stamp| it.source() != marker.source() && !it.is_marker() && is_meant(it.source());
-        // A value that the stored one has covered is held no more.
+        // Covered values are no longer held, so check each source's newest sample too.
         self.series
             .newest()
             .any(|it| is_value(it) && (marker.time()..=end(false)).contains(&it.time()))
@@ -594,7 +621,7 @@ impl Rule<'_> {
             })
     }
 
-    /// Returns whether each other source of the series has a stale marker in this one's round.
+    /// Returns whether every other source of the series has a stale marker in this marker's round.
     fn do_all_agree(&self, marker: Link) -> bool {
         let (own, time) = (self.held[marker.request].source, self.held[marker].time);
         let since = time - self.interval(marker).map_or(0, Interval::soonest);
@@ -604,7 +631,7 @@ impl Rule<'_> {
         self.others(own).all(agrees)
     }
 
-    /// Says whether a stale marker in the series of `link` is of a good scrape.
+    /// Returns whether a stale marker in the series of `link` comes from a good scrape.
     fn scrape_of(&self, link: Link, marker: Stamp) -> Presence {
         let source = &self.sources[marker.source()];
         let interval_ms = self.interval(link).map_or(0, |it| it.ms);
@@ -619,7 +646,8 @@ impl Rule<'_> {
             _ if !source.is_live => Presence::Missed,
             _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
             Presence::Unknown(_, until) if is_over(until) => Presence::Missed,
-            // In a backlog a new target's `up` may be far behind, and a rule may have the time of a failed scrape.
+            // In a backlog, a new target's `up` may lag far behind, and a rule's result may have
+            // the timestamp of a failed scrape.
             Presence::Scraped { .. } if may_get_up() => {
                 Presence::Unknown(marker.source(), marker.time())
             }
@@ -627,26 +655,26 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether a sample in the series of `link` is the promoted source's stale marker of a good scrape.
+    /// Returns whether `sample` is a stale marker from a good scrape of the promoted source.
     fn is_on_purpose(&self, link: Link, sample: Stamp) -> bool {
         sample.is_marker()
             && self.sources.preferred_source(sample.source(), sample.time()) == sample.source()
             && matches!(self.scrape_of(link, sample), Presence::Scraped { .. })
     }
 
-    /// Returns whether a held sample is a stale marker that goes whatever other sources have.
+    /// Returns whether a held sample is a stale marker that is sent regardless of other sources.
     fn ends_on_purpose(&self, link: Link) -> bool {
         self.held[link.request].is_own || self.is_on_purpose(link, self.held.stamp(link))
     }
 
-    /// Like [`Rule::ends_on_purpose`], and also true while the marker's `up` has not come.
+    /// Like [`Rule::ends_on_purpose`], but also true while the marker's `up` has not arrived.
     fn may_end_on_purpose(&self, link: Link) -> bool {
         self.held[link.request].is_own
             || self.better_sources(link).next().is_none()
                 && self.scrape_of(link, self.held.stamp(link)) != Presence::Missed
     }
 
-    /// Returns whether a round before a sample is missing, and not on purpose.
+    /// Returns whether a round before the sample is missing unintentionally.
     fn leaves_gap(&self, link: Link, interval: Interval) -> bool {
         let (HeldSample { time, scope, follows_value, .. }, own) =
             (self.held[link], self.held[link.request].source);
@@ -657,7 +685,7 @@ impl Rule<'_> {
         };
         let is_meant = || match (stored.is_marker(), stored.source() == own) {
             (false, true) => self.has_own_times(link) && is_whole(),
-            // An alert that another source has left open begins anew.
+            // An alert that another source has left active starts afresh.
             (false, false) => scope == Scope::ALERT && !follows_value && is_whole(),
             (true, _) if follows_value => false,
             (true, true) => {
@@ -672,7 +700,7 @@ impl Rule<'_> {
         Some(Round::of(time, self.stored.value_time?, interval?))
     }
 
-    /// Returns the end of the round of the oldest value that is needed.
+    /// Returns the end of the round that contains `oldest`, the oldest uncovered value.
     fn round_end(&self, oldest: i64, interval: Option<Interval>) -> i64 {
         let Some(interval) = interval else { return Stamp::TIME_MAX };
         let stored =
@@ -680,7 +708,7 @@ impl Rule<'_> {
         stored.map_or(oldest + interval.half(), |time| time + interval.gap)
     }
 
-    /// Returns the time up to which a better source's sample takes the place of this one.
+    /// Returns the latest time at which a better source's sample would replace this one.
     fn answer_end(&self, link: Link) -> i64 {
         let (HeldSample { time, kind, .. }, interval) = (self.held[link], self.interval(link));
         match kind {
@@ -689,11 +717,12 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns a source's first sample from `link` on. In a backlog that is far away, and its newest stands for it.
+    /// Returns a source's first sample from `link` on. In a backlog that sample is too far away to
+    /// search for, and the source's newest sample is returned instead.
     fn next_sample_of(&self, source: Slot, link: Link) -> Option<Stamp> {
         let newest =
             self.series.newest_of(source).filter(|it| it.time() >= self.held[link].time)?;
-        // A stale marker that has ended takes no sample's place.
+        // A stale marker that is already settled replaces no sample.
         let may_be_held = || !newest.is_marker() || self.near(link).count() == SHORT_CHAIN_MAX;
         self.near(link).find(|it| it.source() == source).or_else(|| may_be_held().then_some(newest))
     }
@@ -702,7 +731,8 @@ impl Rule<'_> {
         self.held.chain(link).take(SHORT_CHAIN_MAX).map(|it| self.held.stamp(it))
     }
 
-    /// Returns whether a sample is of an alert, or of a group in which all series are treated like alerts.
+    /// Returns whether a sample belongs to an alert, or its source's series are all treated like
+    /// alerts. For these, the preferred source is authoritative on whether the series exists.
     fn is_opinion(&self, link: Link) -> bool {
         self.held[link].scope == Scope::ALERT
             || self.sources[self.held[link.request].source].is_authoritative
@@ -712,7 +742,8 @@ impl Rule<'_> {
         !self.series.estimator.is_scraped() && self.targets.has_up(self.held[link].scope)
     }
 
-    /// The interval may have changed while the sample has waited. The shorter one loses no round.
+    /// Returns the shorter of the series' current interval and its interval when the sample
+    /// arrived. The interval may have changed meanwhile, and the shorter one loses no round.
     pub fn interval(&self, link: Link) -> Option<Interval> {
         self.packed_interval(link).unpack()
     }
@@ -725,24 +756,25 @@ impl Rule<'_> {
             .unwrap_or_else(|| self.targets.interval(scope))
     }
 
-    /// Returns the owner of the series, unless a sample is its own.
+    /// Returns the owner of the series, unless the sample comes from that owner.
     fn other_owner(&self, link: Link) -> Option<Slot> {
         self.owner.filter(|it| *it != self.held[link.request].source)
     }
 
-    /// Returns whether another source owns the series, and has gone past a sample.
+    /// Returns whether another source owns the series, and has sent a sample at least as new.
     fn is_passed_by_owner(&self, link: Link) -> bool {
         let owner = self.other_owner(link).filter(|it| !self.sources[*it].is_denied);
         let newest = owner.and_then(|it| self.series.newest_of(it));
         newest.is_some_and(|it| it.time() >= self.held[link].time)
     }
 
-    /// Returns the fate of a sample whose series another source owns. `None`: its source takes the series over.
+    /// Decides about a sample whose series another source owns. `None`: the sample's source takes
+    /// the series over.
     fn next_beside_owner(&self, link: Link, now: Millis) -> Option<Next> {
         // The next process will not know the owner either.
         let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
         let (own, interval) = (self.held[link.request].source, self.interval(link));
-        // A source is refused once it is a window ahead of this sample, so the round before has to do.
+        // A source gets 503 once it is a window ahead of this sample, so stop one round earlier.
         let window = lead_max(self.series, self.hold_window) - interval.map_or(0, |it| it.gap);
         let end = self.stored.newest?.time().saturating_add(window);
         let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
@@ -761,7 +793,7 @@ impl Rule<'_> {
         match wait {
             Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
             None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
-            // The series has ended for both, and a last value would be a jump.
+            // The series has ended on both sources, and one last value would make the counter jump.
             None => Some(Next::Passed { link, ends: None }),
         }
     }
@@ -778,9 +810,9 @@ impl Rule<'_> {
     ) -> Option<Wait> {
         let (sample, is_down) = (self.held.stamp(link), self.held[link].kind == Kind::Down);
         let (own, interval_ms) = (sample.source(), interval.map_or(0, |interval| interval.ms));
-        // A source that has taken a series over does not wait each round for one that has stopped sending it.
+        // After taking a series over, do not wait each round for a source that stopped sending it.
         let has_taken_over = self.stored.newest.is_some_and(|it| it.is_value_of(own));
-        // A source that is behind has not stopped.
+        // A source that merely lags has not stopped sending the series.
         let is_recent = |last: Stamp| {
             let reached =
                 self.sources[last.source()].watermark().unwrap_or(i64::MAX).min(sample.time());
@@ -796,7 +828,7 @@ impl Rule<'_> {
         let is_better = |other| is_down || self.sources.rank_at(other, round_begin) < rank;
         let gap_end =
             interval.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
-        // While the sources come back, one shard may have a hole that the source's first request had not.
+        // While sources reconnect, one shard may have a gap that the first request did not show.
         let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
         let own_hole =
             Some(sample.time()).filter(|it| is_return && *it > self.tracked_since.whole_until);
@@ -826,7 +858,7 @@ impl Rule<'_> {
             });
             wait(other, until).filter(|_| !has_spoken)
         };
-        // Without known rounds, any backlog may have the series' beginning or fill a gap.
+        // Until the rounds are known, any backlog may contain the series' start or fill a gap.
         let has_rounds = self.stored.newest.is_some()
             && self.series.estimator.is_confirmed()
             && !self.has_own_times(link);
@@ -841,7 +873,8 @@ impl Rule<'_> {
 
     /// Returns the latest time of a sample that would fill the gap before this one.
     fn gap_end(&self, link: Link, interval: Interval) -> i64 {
-        // A failed `up` waits for the whole round after the stored one, and the series must follow the same scrape.
+        // A failed `up` waits for the whole round after the stored one, and the target's other
+        // series must be filled from the same scrape.
         let stored = self.stored.value_time.filter(|_| self.targets.has_up(self.held[link].scope));
         let time = self.held[link].time;
         stored.map_or(i64::MIN, |it| (it + interval.gap).min(time - 1)).max(time - interval.half())
@@ -871,7 +904,8 @@ impl Rule<'_> {
             .next()
     }
 
-    /// Without a step it is unknown whether another source's sample is of the stored one's round.
+    /// Waits for the interval to be known. Without it, there is no telling whether another source's
+    /// sample is in the same round as the stored one.
     fn waits_for_interval(
         &self,
         link: Link,
@@ -884,7 +918,8 @@ impl Rule<'_> {
         (stored != own && may_tell && now < due).then_some(Next::Waits { link, awaited: None, due })
     }
 
-    /// Waits until it is known that a better source has not restarted, and lost the series with its backlog.
+    /// Waits until it is clear that a better source has not restarted and lost the series along
+    /// with its backlog.
     fn waits_for_restart(
         &self,
         link: Link,
@@ -906,7 +941,7 @@ impl Rule<'_> {
         Some(Next::Waits { link, awaited: Some(awaited), due })
     }
 
-    /// Returns whether a source that has no later sample of the series will bring none for the round of this one.
+    /// Returns whether a source's watermark shows that it will send no sample for this round.
     fn has_passed_round(&self, link: Link, source: Slot) -> bool {
         let (half, interval_ms) = self.interval(link).map_or((0, 0), |it| (it.half(), it.ms));
         self.sources[source].has_passed(self.watermark(
@@ -916,7 +951,8 @@ impl Rule<'_> {
         ))
     }
 
-    /// Waits for a sample that a better source owes, or for its stale marker. That comes two rounds after a reload.
+    /// Waits for a better source's missing sample, or for its stale marker, which arrives two
+    /// rounds after a configuration reload.
     fn waits_for_owed(
         &self,
         link: Link,
@@ -930,7 +966,8 @@ impl Rule<'_> {
             return None;
         }
         self.waits_for_scrapes(link, (better, time + 2 * interval_ms), now).or_else(|| {
-            // The front says nothing about a rule with a `query_offset` between two of its evaluations.
+            // The watermark says nothing about a rule with a `query_offset` between two
+            // evaluations.
             let may_have_offset = !self.series.estimator.is_scraped()
                 && !self.sources[better].backlog.has_piled_up(time);
             let due = self.held[link.request]
@@ -940,7 +977,8 @@ impl Rule<'_> {
         })
     }
 
-    /// Waits for the `up` of a better standby, whose scrape would fill the round that `owing` lacks.
+    /// Waits for the `up` of a better standby, whose scrape would fill the round that `owing`
+    /// lacks.
     fn waits_for_rival(&self, link: Link, owing: Slot, now: Millis) -> Option<Next> {
         let has_up = self.targets.has_up(self.held[link].scope);
         self.better_sources(link).filter(|it| has_up && *it != owing).find_map(|rival| {
@@ -953,7 +991,7 @@ impl Rule<'_> {
         })
     }
 
-    /// Waits until all shards of a source have passed a time.
+    /// Waits until all remote-write shards of a source have passed `until`.
     fn waits_for_scrapes(
         &self,
         link: Link,
@@ -968,17 +1006,17 @@ impl Rule<'_> {
             let due = source.all_shards_due(watermark).filter(|due| now < *due)?;
             return Some(Next::Waits { link, awaited: None, due });
         }
-        // Slow scrapes take longer than a window to tell.
-        let told = self.held[link.request]
+        // With a long scrape interval, the evidence takes more than a window to arrive.
+        let evidence_due = self.held[link.request]
             .arrived
             .max(self.leads_since)
             .after(Millis(3 * interval_ms.unsigned_abs()));
-        let due = self.due(link, interval).max(told);
+        let due = self.due(link, interval).max(evidence_due);
         let end =
             self.wait_for(link, (slot, required_watermark), due, now).filter(|_| source.is_live)?;
-        // The wait for a backlog can last for hours, and ends soon after that source goes on.
-        // Only the promoted source's own samples are in a hurry. Its marker behind this sample gets
-        // its `up` with the next batch.
+        // The wait for a backlog can last hours, and must end soon after that source resumes. Only
+        // the promoted source's samples are urgent. If its stale marker is queued behind this
+        // sample, the marker's `up` arrives with the next batch.
         let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
         let is_new_marker = |it: Link| {
             self.held[it].kind == Kind::StaleMarker
@@ -995,14 +1033,14 @@ impl Rule<'_> {
         Some(Next::Waits { link, awaited: Some((slot, watermark)), due })
     }
 
-    /// Returns the time that a source's front has to pass for a `required_watermark` of a sample. The source's old timestamps
-    /// hold up only the samples that are as old.
+    /// Adjusts `required_watermark` for the source's old timestamps, so that they delay only
+    /// samples that are equally old.
     #[inline(always)]
     fn watermark(&self, link: Link, source: Slot, required_watermark: i64) -> i64 {
         let watermark = required_watermark - self.sources[source].old_timestamps_ms();
         match self.age_ms(link, source) {
             0 => watermark,
-            // Further on the source would be refused for this series' sake.
+            // Any further ahead, and the source would get 503 because of this series.
             age => {
                 let gap = self.series.estimator.interval().unpack().map_or(0, |it| it.gap);
                 let lead = lead_max(self.series, self.hold_window) - gap;
@@ -1029,7 +1067,8 @@ impl Rule<'_> {
             .after(interval_ms.max(self.hold_window))
     }
 
-    /// The live sources that share this one's seat, or have sent the series. Some come twice.
+    /// Returns the other live sources that share the seat of `own`, or have sent the series. May
+    /// contain duplicates.
     fn others(&self, own: Slot) -> impl Iterator<Item = Slot> {
         let senders = self.series.newest().map(Stamp::source);
         let senders = senders.filter(move |other| *other != own && self.sources[*other].is_live);
@@ -1050,7 +1089,8 @@ impl Rule<'_> {
         Some(((source, watermark), self.wait_for(link, (source, required_watermark), due, now)?))
     }
 
-    /// Returns the end of the wait for a source that has not passed the horizon. `None`: it is over, or in vain.
+    /// Returns the deadline of the wait for a source that has not passed the required watermark.
+    /// `None`: the wait is over, or pointless.
     fn wait_for(
         &self,
         link: Link,
@@ -1059,32 +1099,34 @@ impl Rule<'_> {
         now: Millis,
     ) -> Option<Millis> {
         let Source { backlog, newest, .. } = &self.sources[source];
-        // A source that is far behind the present may be the one that this series is being stored from.
+        // Compare with the stored sample, not the clock: a source that lags far behind the present
+        // may be the one that this series is being stored from.
         let is_far_behind = |stored: Stamp| {
             stored.time() > *newest && stored.time().abs_diff(*newest) > self.hold_window.0
         };
         if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
             return None;
         }
-        // A source that is further ahead is refused for this series' sake, and the series must not wait for it.
-        // Samples before one that goes in this batch are about to end.
+        // A source further ahead gets 503 because of this series, so the series must not wait for
+        // it to get there. Samples before one that is sent in this batch are about to be settled.
         let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
         let oldest = self.held[oldest.unwrap_or(link)].time;
         let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
-        // A rule with a `query_offset` comes in requests of a later position.
+        // Results of a rule with a `query_offset` arrive in requests with a later position.
         let age = self.age_ms(link, source);
         let until = required_watermark.saturating_add(age).min(window_end);
         Some(due).filter(|due| now < *due).or_else(|| backlog.awaited_until(until, now))
     }
 }
 
-/// Samples that their series has gone past, or that are older than the ledger.
+/// Samples that are older than the newest stored one, or older than the ledger.
 impl Rule<'_> {
-    /// Returns whether a sample goes although it is no newer than `newest`, the stored one.
+    /// Returns whether a sample is sent although it is no newer than `newest`, the stored one.
     fn is_sent_out_of_order(&self, link: Link, newest: Stamp) -> bool {
-        // The storage decides about a source's own older samples, as it would without this program.
-        // Samples held for another leader have come in order, and that leader has passed them.
-        // A retry may bring samples that another source had covered or passed at the first try.
+        // The storage decides about a source's own out-of-order samples, as it would without the
+        // proxy. Two cases do not count as such: samples held for another leader arrived in order,
+        // and that leader skipped them; and a retry may contain samples that were covered or passed
+        // on the first attempt.
         let (sample, request) = (self.held.stamp(link), &self.held[link.request]);
         let is_last = newest.source() == sample.source()
             && request.arrived >= self.leads_since
@@ -1099,7 +1141,7 @@ impl Rule<'_> {
             && self.role == LedgerRole::Leads
     }
 
-    /// Returns the fate of a sample that is not covered, although the series has gone past it.
+    /// Decides about a sample that is older than the newest stored one, but not covered.
     fn next_if_late(&self, link: Link, now: Millis) -> Next {
         match self.late_round(link).filter(|_| !self.held[link].is_backfill) {
             Some(Presence::Unknown(own, until)) => {
@@ -1110,12 +1152,12 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether a value that the series has gone past is the first of a round in a gap.
+    /// Returns whether an out-of-order value is the first to arrive for a round in a gap.
     pub fn is_late(&self, link: Link) -> bool {
         self.late_round(link) == Some(Presence::Missed)
     }
 
-    /// Says whether the storage has missed the round of such a value. `None`: it has not.
+    /// Returns whether the storage lacks the round of an out-of-order value. `None`: it does not.
     fn late_round(&self, link: Link) -> Option<Presence> {
         let (sample, interval) = (self.held[link], self.interval(link)?);
         let newest = self.stored.newest.filter(|it| sample.time < it.time())?;
@@ -1126,7 +1168,7 @@ impl Rule<'_> {
             && !self.is_passed_by_owner(link)
             && !self.is_opinion(link)
             && self.stored.filled.is_none_or(is_after);
-        // The gap before the marker of a failed scrape has no end yet.
+        // The gap before the stale marker of a failed scrape is still open-ended.
         let is_in_open_gap =
             || self.stored.value_time.is_some_and(is_after) && !self.is_on_purpose(link, newest);
         let is_last = sample.time + interval.ms > newest.time();
@@ -1145,7 +1187,8 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns the wait for the `up` that tells whether the promoted source's stored marker ends the series on purpose.
+    /// Returns the wait for the `up` that shows whether the promoted source's stored stale marker
+    /// ends the series on purpose.
     fn awaited_up(&self, link: Link, stored: Stamp) -> Option<Presence> {
         let is_promoted =
             self.sources.preferred_source(stored.source(), stored.time()) == stored.source();
@@ -1153,7 +1196,7 @@ impl Rule<'_> {
         scrape.filter(|it| matches!(it, Presence::Unknown(..)))
     }
 
-    /// Returns whether a sample that is stored now ends a gap, or lies in one.
+    /// Returns whether a newly stored sample ends a gap, or lies inside one.
     pub fn may_border_gap(&self, link: Link, interval: Interval) -> bool {
         let sample = self.held.stamp(link);
         match self.stored.value_time.is_some_and(|it| sample.time() <= it) {
@@ -1165,7 +1208,8 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns the time of the first stored sample, if the storage may lack the round of a value well before it.
+    /// Returns the time of the series' first stored sample, if this value is well before it and the
+    /// storage may lack the value's round.
     pub fn first_stored_after(&self, link: Link, interval: Interval) -> Option<i64> {
         let HeldSample { time, scope, .. } = self.held[link];
         let first = self.series.known_since().unwrap_or(self.stored.newest?.time());
@@ -1182,15 +1226,15 @@ impl Rule<'_> {
         may_lack.then_some(first)
     }
 
-    /// Returns whether a sample is of a round before all that the ledger knows of its series.
+    /// Returns whether a sample's round precedes the first stored sample that the ledger knows of.
     fn is_before_first(&self, link: Link) -> bool {
         let half = self.interval(link).map_or(0, Interval::half);
         let is_before = |since: i64| self.held[link].time + half < since;
         self.series.known_since().map_or(self.series.stored().newest.is_some(), is_before)
     }
 
-    /// Returns whether a sample of a series without a stored one is a standby's, and of a round that the
-    /// promoted source may have delivered before the ledger began.
+    /// Returns whether the promoted source may have delivered the round of this standby sample
+    /// before tracking began. Applies only to series without a stored sample.
     fn is_untracked(&self, link: Link) -> bool {
         let (own, time) = (self.held[link.request].source, self.held[link].time);
         if self.stored.newest.is_some()
@@ -1207,7 +1251,7 @@ impl Rule<'_> {
     fn is_untracked_and_sent(&self, link: Link) -> bool {
         self.is_untracked(link) && {
             let promoted = self.sources[self.held[link.request].source].replicas[0];
-            // A sample that has ended without being stored, as after a 401, covers nothing.
+            // A sample that was settled without being stored, as after a 401, covers nothing.
             let sent = self.series.newest_of(promoted).map(Stamp::time);
             // The promoted source sends in order, so it can't have delivered a round that it has not reached.
             let round = self.held[link].time - self.interval(link).map_or(0, Interval::half);
@@ -1215,7 +1259,8 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns the first sample of a source that has come with a hole behind the floor.
+    /// Returns the time of a source's first sample, if there is a gap between `tracked_since` and
+    /// it.
     fn hole_until(&self, source: Slot) -> Option<i64> {
         self.sources[source].first.filter(|first| *first > self.tracked_since.whole_until)
     }

@@ -1,18 +1,18 @@
-//! Decides whether a request is taken, or stays with its sender.
+//! Admission control: decides whether a request is accepted, or refused with 503.
 //!
-//! Each sender has a WAL or a queue on disk that is made for a backlog, so the ledger takes on none. It answers 503
-//! instead, and never has to drop a sample that it has acknowledged.
+//! Each sender has a WAL or an on-disk queue that is designed for a backlog, so the ledger does not
+//! keep one. It responds with 503 instead, and never has to drop an acknowledged sample.
 //!
 //! | a request is refused as | if |
 //! |---|---|
-//! | [`Admission::Behind`] | it is the promoted source's, and would wait behind samples that the endpoints have refused |
-//! | [`Admission::Behind`] | its source catches up, has many requests held, and among them the round before |
+//! | [`Admission::Behind`] | it is the promoted source's, and would queue behind samples that await a retry |
+//! | [`Admission::Behind`] | its source is catching up and has many held requests, including the previous round |
 //! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series |
-//! | [`Admission::Ahead`] | it is a standby's and that far ahead of any held request, and the endpoints have taken nothing for as long |
-//! | [`Admission::Full`] | the group has its share of the memory, and nobody needs the request to get on |
+//! | [`Admission::Ahead`] | it is a standby's and that far ahead of any held request, and the endpoints have accepted nothing for as long |
+//! | [`Admission::Full`] | the group has used its share of memory, and no held sample waits for the request |
 //!
-//! A request that held samples wait for is refused only while the endpoints are the obstacle. So a catch-up is a
-//! merge of ordered streams, and two sources never wait for each other.
+//! A request that held samples wait for is refused only while the endpoints are the bottleneck. So
+//! a catch-up is a merge of ordered streams, and two sources never wait for each other.
 
 use super::{Admission, GroupLedger, Room, time_of};
 use crate::base::limits::{
@@ -27,7 +27,7 @@ use crate::ledger::state::sources::Slot;
 use crate::ledger::state::trail::Trail;
 use crate::wire::remote_write::samples::Sample;
 
-/// The position of a request is the median of so many of its series.
+/// Series to sample for a request's position, which is their median.
 const POSITION_PROBES: usize = 15;
 
 /// The obstacles that the new samples of a request would meet in their series.
@@ -43,7 +43,7 @@ struct Obstacles {
     /// A round is missing before the sample.
     gap: bool,
     unknown_series: bool,
-    /// A held sample may wait for the request to show its series' interval.
+    /// A held sample may be waiting for this request to reveal its series' interval.
     unknown_interval: bool,
 }
 
@@ -60,10 +60,11 @@ impl GroupLedger {
         let is_promoted = leads && self.sources.is_promoted(source);
         let may_be_behind = is_promoted && (self.refused > 0 || self.backoff.is_refusing(now));
         let may_be_ahead = self.held.oldest_position().saturating_add(self.window_ms()) < position;
-        // A source that comes back in an outage finds series that hold nothing.
+        // A source that returns during an outage may find no held samples in its own series.
         let is_down =
             self.refused > 0 && self.backoff.failing_for(now) >= Some(self.settings.hold_window);
-        // A catch-up that piles up takes the memory that the merge needs, and more work than forwarding.
+        // Holding a catch-up's requests uses memory that the merge needs, and costs more than
+        // forwarding them.
         let may_pile_up = leads
             && !self.backoff.is_failing()
             && self.sources[source].held_requests > OWN_REQUESTS_IN_FLIGHT_MAX
@@ -72,7 +73,7 @@ impl GroupLedger {
             return None;
         }
         let holds_watermark = self.sources[source].awaited_up_to >= Some(oldest);
-        // Samples wait for the source's oldest timestamps, so those say how far ahead such a request is.
+        // Held samples wait for this request's oldest timestamps, so measure its lead by those.
         let reached = match holds_watermark && !self.is_sending() {
             true => oldest.max(position.saturating_sub(self.window_ms())),
             false => position,
@@ -92,7 +93,7 @@ impl GroupLedger {
         }
     }
 
-    /// Returns whether a request would take memory for longer than the endpoints need to answer.
+    /// Returns whether a request would occupy memory for longer than the endpoints take to respond.
     fn would_hold(&self, source: Slot, position: i64, met: Obstacles, now: Millis) -> bool {
         let is_ahead = !self.is_furthest_behind(source, position, now);
         met.own_samples > 0
@@ -125,7 +126,8 @@ impl GroupLedger {
         let (mut met, mut trail) = (Obstacles::default(), Trail::default());
         let (is_refusing, is_promoted) =
             (self.backoff.is_refusing(now), self.sources.is_promoted(source));
-        // The sender has gone on after a 429, so it has dropped that request. The ledger has tried for long enough.
+        // The sender has moved on after a 429, so it has dropped that request, and the ledger has
+        // retried it for long enough.
         let gives_up = self.role == LedgerRole::Leads
             && !self.sources[source].retries.repeats_throttled()
             && self.backoff.throttled_for(now) >= Some(THROTTLED_WAIT_MAX);
@@ -140,7 +142,7 @@ impl GroupLedger {
             };
             let (time, sent) = (time_of(sample), self.table[index].newest_of(source));
             met.refused |= is_refusing && self.table[index].flight.is_under_way();
-            // A retry takes the place of its first try.
+            // A retry replaces its first attempt.
             if sent.is_some_and(|it| time <= it.time()) {
                 continue;
             }
@@ -156,7 +158,8 @@ impl GroupLedger {
                 continue;
             };
             met.refused |= series.flight.has_refused();
-            // Only the promoted source's sample can show that a backlog below the floor is covered.
+            // Only the promoted source's sample can show that backlog older than `tracked_since` is
+            // covered.
             let is_awaited =
                 is_promoted && stored.newest.is_none() && oldest <= self.tracked_since.time;
             met.window |=
@@ -167,7 +170,7 @@ impl GroupLedger {
         met
     }
 
-    /// Gives up the throttled request of this source that stands before a series, if its sender has had the 429.
+    /// Gives up this source's throttled request that blocks a series, if the sender got the 429.
     fn give_up_dropped(&mut self, index: SeriesIndex, source: Slot, now: Millis) {
         let Some(link) = self.first_refused(index, self.table[index].held) else { return };
         let request = &self.held[link.request];
@@ -185,7 +188,7 @@ impl GroupLedger {
 
     /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
     fn lead_max(&self, series: &Series) -> i64 {
-        // A follower may learn only from the leader's low mark what is stored, and that is late.
+        // A follower may learn what is stored only from the leader's low mark, which lags.
         let late = if self.role == LedgerRole::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
         lead_max(series, self.settings.hold_window).saturating_add(late)
     }
@@ -199,13 +202,15 @@ impl GroupLedger {
         })
     }
 
-    /// Returns the time that the shard of a request had reached before it. The request's samples lie in `span`.
+    /// Returns a request's position: the time that its shard had reached before sending it. `span`
+    /// is the range of the request's timestamps.
     pub(super) fn position_of(&self, source: Slot, samples: &[Sample], span: (i64, i64)) -> i64 {
         let (oldest, newest) = span;
         if newest.abs_diff(oldest) <= SENDER_LAG_MAX.0 {
             return oldest;
         }
-        // One request may have hours of a small sender's backlog, so a sample's own time would be too late.
+        // One request may contain hours of a small sender's backlog, so the samples' own timestamps
+        // would overestimate the position.
         let reached = |sample: &Sample| {
             self.newest_sent(source, sample).map_or(oldest, |it| it.min(time_of(sample)))
         };
@@ -215,7 +220,7 @@ impl GroupLedger {
         times[times.len() / 2].max(oldest)
     }
 
-    /// Returns the time of the newest sample that the ledger has taken from a source, of this sample's series.
+    /// Returns the timestamp of the source's newest accepted sample in this sample's series.
     pub(super) fn newest_sent(&self, source: Slot, sample: &Sample) -> Option<i64> {
         Some(self.table[self.table.find(sample.series)?].newest_of(source)?.time())
     }

@@ -1,4 +1,4 @@
-//! Puts the samples that may go into batches, and takes in the endpoints' answers to them.
+//! Builds batches of the samples that may be sent, and handles the endpoints' responses.
 
 use super::{Answer, Batch, GroupLedger, Push, Quota, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
@@ -7,8 +7,8 @@ use crate::ledger::rule::{LedgerRole, Next};
 use crate::ledger::state::held::{HeldRequest, HeldSample, RetryCause, State};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 
-/// One call looks at about so many samples. After an election a whole backlog is ready, and other groups
-/// must not wait for that.
+/// Roughly the number of samples that one poll may visit. After an election a whole backlog is
+/// ready, and must not stall other groups.
 const POLLED_WORK_MAX: u64 = 10_000;
 
 impl GroupLedger {
@@ -17,7 +17,8 @@ impl GroupLedger {
         self.role == LedgerRole::Leads && !self.backoff.is_paused(now) && self.held.has_ready()
     }
 
-    /// Returns the next batch of held samples. To be called after each input and each tick, while some are due.
+    /// Returns the next batch of held samples. Call this after each input and tick, for as long as
+    /// [`GroupLedger::has_due`] is true.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
         let steps_max = self.held.work_done() + POLLED_WORK_MAX;
         while self.has_due(now) && self.held.work_done() < steps_max {
@@ -44,15 +45,16 @@ impl GroupLedger {
         None
     }
 
-    /// Returns a series of this request that has a batch under way. Sent piece by piece, each round of a backlog
-    /// would take more requests than the one before.
+    /// Returns a series of this request that has a batch in flight. If such requests were sent in
+    /// pieces, each round of a backlog would need more requests than the previous one.
     fn series_under_way(&self, index: RequestIndex) -> Option<SeriesIndex> {
         let samples = self.held[index].samples.iter().inspect(|_| self.held.count_work(1));
         let mut series = samples.filter(|it| it.state != State::Settled).map(|it| it.series);
         series.find(|it| self.table[*it].flight.is_under_way())
     }
 
-    /// Returns the first refused sample of a series from `first` on. None lies before that.
+    /// Returns the first sample from `first` on that awaits a retry. There must be none before
+    /// `first`.
     pub(super) fn first_refused(&mut self, index: SeriesIndex, first: Link) -> Option<Link> {
         let flight = &mut self.table[index].flight;
         if !flight.has_refused() {
@@ -65,8 +67,8 @@ impl GroupLedger {
         refused
     }
 
-    /// Sets all samples of a pinned request in flight that may go now, beside those at `places`, and notes what
-    /// the others wait for.
+    /// Builds a batch from `places` and all other samples of a pinned request that may be sent now,
+    /// and records what the remaining samples wait for.
     pub(super) fn batch_of(
         &mut self,
         index: RequestIndex,
@@ -80,11 +82,11 @@ impl GroupLedger {
         (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
         let (count, fast_path) = (request.samples.len(), self.fast_path(index));
         self.held.count_work(count);
-        // A small sender's backlog has many rounds of few series in one request, and one look serves them all.
+        // A small sender's backlog has many rounds of a few series per request: visit each once.
         let mut seen = Vec::new();
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
-            // A covered sample may be the one that another source's has waited for.
+            // Include covered samples: another source's sample may have been waiting for them.
             if state != State::InFlight
                 && series != SeriesIndex::NONE
                 && self.table[series].held != Link::NONE
@@ -110,8 +112,8 @@ impl GroupLedger {
         Some(Batch { request: self.held[index].id, places, index, forwarded: None })
     }
 
-    /// Applies the rule to a series. Samples that may go join `batch` if they are of its request; any other
-    /// request becomes ready.
+    /// Applies the rule to a series. Samples that may be sent join `batch` if they belong to its
+    /// request; otherwise their request is marked ready.
     fn advance(
         &mut self,
         index: SeriesIndex,
@@ -146,7 +148,8 @@ impl GroupLedger {
                     goes = true;
                 }
                 (Next::Goes(link, _), _) => break self.held.set_ready(link.request),
-                // The answer may change that, so the sample stays. It must not hold up the rest of the request.
+                // The response may change this decision, so keep the sample, but do not let it
+                // block the rest of the request.
                 (Next::Passed { link, ends }, _) if goes => {
                     let rule = self.rule(index, stored);
                     if ends.is_some()
@@ -182,8 +185,8 @@ impl GroupLedger {
             Some(push) => self.on_source_answered(request, push, answer, now),
             None => self.replays -= 1,
         }
-        // At a limit of series no retry helps, and the known series are stored. The group goes on if the promoted
-        // source would, writing directly.
+        // At a series limit retries do not help, and the known series are stored. Move on if the
+        // promoted source would do so when writing directly.
         let promoted = self.sources.promoted_beside(source).unwrap_or(source);
         let is_final = match answer {
             Answer::Stored | Answer::Rejected | Answer::Denied => true,
@@ -243,7 +246,7 @@ impl GroupLedger {
         self.held.unpin(request);
     }
 
-    /// The source of a request gets the endpoints' answer.
+    /// Updates the source's state when the endpoints' response is passed on to it.
     fn on_source_answered(
         &mut self,
         index: RequestIndex,
@@ -279,7 +282,8 @@ impl GroupLedger {
         self.on_delayed(slot, position, now);
     }
 
-    /// Ends refused samples of a request as their sender has. The storage may have them, so they cover their rounds.
+    /// Gives up throttled samples, as their sender has. The storage may have them, so they still
+    /// cover their rounds.
     pub(super) fn give_up_throttled(&mut self, request: RequestIndex, places: &[u32], now: Millis) {
         self.note_given_up(request, places);
         let mut links: Vec<_> = places.iter().map(|&place| Link { request, place }).collect();
@@ -296,7 +300,7 @@ impl GroupLedger {
         }
     }
 
-    /// Looks at series whose samples have ended, or were refused.
+    /// Re-examines series whose samples were just settled or marked for a retry.
     fn go_on_with(&mut self, series: Vec<SeriesIndex>, now: Millis) {
         for index in series {
             self.table[index].minute = minute_of(now);

@@ -1,8 +1,9 @@
-//! Bookkeeping for [steady](FastPath::qualifies) series, which nearly all are.
+//! The fast path for series that [qualify](FastPath::qualifies), which nearly all do.
 //!
-//! Such a series holds two samples at most, so nothing has to be searched. Each function here does the work of another in
-//! a quarter of the time, or changes nothing and returns false. The simulation and a fuzz target run each ledger beside
-//! one [without these and the rule's first lines](GroupLedger::without_shortcuts), and both must do the same.
+//! Such a series holds at most two samples, so no search is needed. Each function here does the
+//! work of a general one in a quarter of the time, or changes nothing and returns false. The
+//! simulation and a fuzz target check that a ledger
+//! [without the fast path](GroupLedger::without_shortcuts) behaves identically.
 
 use super::{GroupLedger, PRESENT_MS};
 use crate::base::time::Millis;
@@ -14,8 +15,8 @@ use crate::ledger::state::series::{Flight, Stamp};
 use crate::wire::remote_write::samples::Kind;
 
 impl GroupLedger {
-    /// Returns `None` unless this node leads, nothing is refused, and a request's source is the best one or
-    /// its replica.
+    /// Returns `None` unless this node leads, no sample awaits a retry, and the request comes from
+    /// the best source or one of its replicas.
     pub(super) fn fast_path(&self, request: RequestIndex) -> Option<FastPath> {
         let (source, oldest) = (self.held[request].source, self.held[request].oldest);
         let best = self.sources.preferred_source(source, oldest);
@@ -38,7 +39,7 @@ impl GroupLedger {
         })
     }
 
-    /// Does the work of `link_sample`. A sample that may be covered joins `early`.
+    /// Fast path of `link_sample`. Adds a sample that may already be covered to `early`.
     #[inline(always)]
     pub(super) fn link_on_fast_path(
         &mut self,
@@ -81,7 +82,7 @@ impl GroupLedger {
         true
     }
 
-    /// Does the work of `drop_covered` for an early sample, unless its series has got another since.
+    /// Fast path of `drop_covered` for a sample in `early`, if it is its series' only held sample.
     #[inline(always)]
     pub(super) fn drop_on_fast_path(&mut self, fast_path: FastPath, link: Link) -> bool {
         let HeldSample { series, next, state, .. } = self.held[link];
@@ -95,7 +96,8 @@ impl GroupLedger {
         is_alone
     }
 
-    /// Does the work of `advance` for the series of a sample, if the rule's first lines decide about it.
+    /// Fast path of `advance`, for a sample that
+    /// [`next_on_fast_path`](crate::ledger::rule::Rule::next_on_fast_path) can decide.
     #[inline(always)]
     pub(super) fn advance_on_fast_path(
         &mut self,
@@ -124,8 +126,8 @@ impl GroupLedger {
         true
     }
 
-    /// Does the work of `on_answer` for a sample of the best source that is stored, and the last of its chain.
-    /// The caller counts it.
+    /// Fast path of `on_answer`, for a stored sample of the best source that is last in its chain.
+    /// The caller counts the sample.
     #[inline(always)]
     pub(super) fn store_on_fast_path(
         &mut self,

@@ -1,7 +1,7 @@
-//! Takes in what another process has sent and stored: the leader, or the one before a restart.
+//! Applies what another process has sent and stored: the leader, or this node before a restart.
 //!
-//! The other process' held requests come by [`GroupLedger::on_acknowledged`]. Once this process leads, it sends
-//! whatever these inputs have not covered.
+//! The other process's held requests arrive through [`GroupLedger::on_acknowledged`]. Once this
+//! process leads, it sends whatever these inputs have not covered.
 
 use super::intake::Via;
 use super::{GroupLedger, time_of};
@@ -14,8 +14,9 @@ use crate::ledger::state::series::Stamp;
 use crate::wire::remote_write::samples::Sample;
 
 impl GroupLedger {
-    /// The endpoints may have these samples. Unless that becomes known, they go again, and no others in their
-    /// place. The caller keeps the body until the request is released.
+    /// Records samples that another process has sent. Unless they are confirmed as stored, they are
+    /// retried, and no other samples replace them. The caller keeps the body until the request is
+    /// released.
     pub fn on_sent_elsewhere(
         &mut self,
         source: SourceId,
@@ -24,7 +25,7 @@ impl GroupLedger {
     ) -> RequestId {
         let (request, _, mut series) =
             self.link_request(self.slot(source), samples, (None, Via::Sent), now);
-        // A leader would send again whatever is in doubt, so it first drops what it has covered itself.
+        // A leader would resend all samples in doubt, so first drop those that it has covered.
         if self.role == LedgerRole::Leads {
             series.drain(..).for_each(|series| self.drop_covered(series, now));
         }
@@ -39,7 +40,7 @@ impl GroupLedger {
         id
     }
 
-    /// The endpoints have answered these samples for good.
+    /// Records samples for which another process got a final response.
     pub fn on_stored_elsewhere(&mut self, source: SourceId, samples: &[Sample], now: Millis) {
         let Some(source) = self.sources.slot_of(source) else { return };
         for sample in samples {
@@ -51,10 +52,11 @@ impl GroupLedger {
         }
     }
 
-    /// All older samples have ended at the other process, of the requests that it had by then.
+    /// Settles all samples older than `before` in the requests that the other process `had`,
+    /// because that process has settled them.
     pub fn on_settled_elsewhere(&mut self, before: UnixMillis, had: impl Fn(RequestId) -> bool) {
         for link in self.waiting_before(before.0, had) {
-            // A sample that was sent keeps its round, also against one that has come later.
+            // A sample that was sent keeps its round, even against one that arrived later.
             if self.held[link].state.is_refused() {
                 self.table[self.held[link].series].on_stored_elsewhere(self.held.stamp(link));
             }

@@ -1,4 +1,4 @@
-//! The ledger's answers to operators. Nothing here decides about a sample.
+//! Queries for operators. Nothing here affects what happens to a sample.
 
 use std::collections::BTreeMap;
 
@@ -26,12 +26,12 @@ pub struct SeriesFacts {
     /// The newest sample of each source.
     pub sent: Vec<SampleFacts>,
     pub stored: Option<SampleFacts>,
-    /// The samples that have not ended, the oldest first.
+    /// The unsettled samples, oldest first.
     pub waiting: Vec<SampleFacts>,
     pub awaited: Awaited,
 }
 
-/// The party that the oldest waiting sample waits for.
+/// Identifies what the oldest held sample of a series is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
     Nobody,
@@ -43,24 +43,24 @@ pub enum Awaited {
 }
 
 impl GroupLedger {
-    /// To be called once a second.
+    /// Advances the survey and returns its results. Call this once a second.
     pub fn survey(&mut self) -> &BTreeMap<SourceId, SourceSurvey> {
         self.survey.advance(&self.table, &mut self.targets, &self.sources);
         &self.survey.sources
     }
 
-    /// Returns the state of the last [survey](GroupLedger::survey).
+    /// Returns the filled scrapes as of the last [survey](GroupLedger::survey).
     pub fn filled_scrapes(&self) -> &FilledScrapes {
         &self.survey.filled
     }
 
-    /// Returns the places of the last request's samples whose targets need a name.
+    /// Returns the indices of the last request's samples whose targets need a name.
     pub fn take_unnamed(&mut self) -> Vec<(u32, Scope)> {
         self.unnamed.sort_unstable_by_key(|(place, _)| *place);
         std::mem::take(&mut self.unnamed)
     }
 
-    /// Returns the place of a counter in the last request that its source counts for itself.
+    /// Returns the index, in the last request, of a counter whose total differs between replicas.
     pub fn take_own_counter(&mut self) -> Option<u32> {
         self.own_counter.take()
     }
@@ -69,7 +69,7 @@ impl GroupLedger {
         self.targets.set_name(target, name);
     }
 
-    /// Returns the samples that were given up since the last call. To be called before requests are released.
+    /// Returns the samples given up since the last call. Call this before releasing requests.
     pub fn take_missed(&mut self) -> ListedMisses {
         std::mem::take(&mut self.missed)
     }

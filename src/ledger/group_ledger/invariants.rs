@@ -1,4 +1,4 @@
-//! The conditions that hold between two calls of a ledger. Simulations and fuzzers check them.
+//! Invariants that hold between calls to a ledger. Simulations and fuzzers check them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +27,10 @@ impl GroupLedger {
         }
     }
 
-    /// Returns the number of a series' held samples.
+    /// Checks a series' chain of held samples, and returns its length.
     fn assert_chain(&self, index: SeriesIndex) -> usize {
         let series = &self.table[index];
-        // Unlike `HeldRequests::chain`, this counts as no work.
+        // Unlike `HeldRequests::chain`, this does not add to `work_done`.
         let links = std::iter::successors(series.held.some(), |link| self.held[*link].next.some());
         let samples = Vec::from_iter(links.map(|link| self.held[link]));
         assert!(samples.is_sorted_by_key(|it| it.time), "a series holds its samples in order");

@@ -1,7 +1,8 @@
-//! Ends the samples that are not sent, and counts the rounds that are lost by that.
+//! Settles the samples that are not sent, and counts the rounds that are lost as a result.
 //!
-//! A lost round closes its part of the [gap](crate::ledger::state::gaps) as a stored one would. So it counts once, however
-//! many replicas and retries bring it. The count may be off by a round at each end of a gap.
+//! A lost round closes its part of the [gap](crate::ledger::state::gaps), as a stored round would.
+//! So it is counted once, however many replicas and retries deliver it. The count may be off by a
+//! round at each end of a gap.
 
 use super::{GroupLedger, Orphan};
 use crate::base::time::Millis;
@@ -12,7 +13,7 @@ use crate::ledger::state::link::{Link, SeriesIndex};
 use crate::wire::remote_write::samples::Kind;
 
 impl GroupLedger {
-    /// Ends a sample that the rule does not need, or that the endpoints can't take any more.
+    /// Settles a sample that is redundant, or too late for the endpoints to accept.
     pub(super) fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
         let rule = self.rule(series, self.table[series].stored());
@@ -20,7 +21,7 @@ impl GroupLedger {
         let Some(interval) = rule.interval(link).filter(|_| may_be_lost) else {
             return self.end(link, |counts| counts.covered += 1);
         };
-        // The round of a stale marker is still open to a sample behind it.
+        // A later sample may still fill the round of a stale marker.
         if rule.is_late(link)
             && rule.stored.newest.is_some_and(|it| time + interval.half() < it.time())
         {
@@ -39,7 +40,7 @@ impl GroupLedger {
         self.end(link, |counts| counts.covered += 1);
     }
 
-    /// Notes the gap before a value, or the part of a gap that it fills.
+    /// Records the gap before a value, or the part of a gap that the value fills.
     pub(super) fn close_round(
         &mut self,
         series: SeriesIndex,
@@ -56,7 +57,8 @@ impl GroupLedger {
         }
     }
 
-    /// Ends a sample whose scrape has given way to a better one. Its series may need a stale marker at `ends`.
+    /// Settles a sample that is skipped in favour of a better scrape. Its series may need a stale
+    /// marker at `ends`.
     pub(super) fn on_passed(&mut self, link: Link, ends: Option<i64>) {
         if let Some(time) = ends {
             let sample = HeldSample { time, kind: Kind::StaleMarker, ..self.held[link] };

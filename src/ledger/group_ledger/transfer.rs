@@ -1,11 +1,12 @@
-//! Gives the table and the held samples to another node, and takes in those of another.
+//! Exports the series table and held samples to another node, and imports another node's.
 //!
 //! ```text
-//! chunk: hash probe 16 | is last 1 | floor 16 | most sources 2 | since then 8 | entries
+//! chunk: hash probe 16 | is last 1 | tracked since 16 | most sources 2 | age of that 8 | entries
 //! entry: identity 16 | see `Series::export`
 //! ```
 //!
-//! Entries go in the order of the table, which is that of a scrape, so the next leader finds them as quickly.
+//! Entries are sent in table order, which is scrape order, so look-ups are as fast on the next
+//! leader.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -25,19 +26,19 @@ const HEAD_BYTES: usize = 43;
 const ENTRY_BYTES: usize = size_of::<SeriesId>() + EXPORTED_BYTES;
 const CHUNK_ENTRIES: usize = COPIES_BATCH_BYTES / ENTRY_BYTES;
 
-/// A table on its way to another node.
+/// A table export in progress.
 #[derive(Debug)]
 pub struct TableExport {
     upper_halves: Vec<u64>,
     exported: usize,
 }
 
-/// The samples of a request that have not ended.
+/// The unsettled samples of a request.
 #[derive(Debug)]
 pub struct Unsettled {
     pub request: RequestId,
     pub has_waiting: bool,
-    /// The places of the samples that the endpoints may have stored.
+    /// The indices of the samples that the endpoints may have stored.
     pub in_doubt: Vec<u32>,
 }
 
@@ -47,7 +48,8 @@ impl GroupLedger {
         TableExport { upper_halves: self.table.upper_halves(), exported: 0 }
     }
 
-    /// Returns the next chunk, and whether it is the last. `probe` is an identity that shows whether two nodes hash alike.
+    /// Returns the next chunk, and whether it is the last. `probe` is the hash of a fixed series,
+    /// which shows whether both nodes hash alike.
     pub fn export(
         &self,
         export: &mut TableExport,
@@ -73,8 +75,8 @@ impl GroupLedger {
         (chunk, is_last)
     }
 
-    /// Takes in a chunk of a node that has these slots for these sources, unless it hashes otherwise. The last chunk
-    /// gives that node's floor, above which this table now knows everything.
+    /// Imports a chunk, unless the other node hashes differently. `sources` maps that node's slots.
+    /// For the last chunk, returns that node's `tracked_since`, after which this table is complete.
     pub fn import(
         &mut self,
         chunk: &[u8],
@@ -114,7 +116,7 @@ impl GroupLedger {
         is_last.then_some(tracked_since)
     }
 
-    /// Returns the requests that `is_meant` names, the oldest first.
+    /// Returns the unsettled samples of the requests that match, oldest request first.
     pub fn unsettled(&self, is_meant: impl Fn(RequestId) -> bool) -> Vec<Unsettled> {
         let of = |held: &HeldRequest| {
             let places = (0..).zip(&held.samples);
@@ -132,7 +134,7 @@ impl GroupLedger {
         all
     }
 
-    /// These samples come through another node, and their source may also push them to this one.
+    /// Records that these samples came through another node, and may also arrive directly.
     pub fn expect_duplicates(&mut self, source: SourceId, samples: &[Sample]) {
         let (slot, newest) = (self.slot(source), samples.iter().map(time_of).max());
         let until = &mut self.sources[slot].duplicates_until;

@@ -1,8 +1,8 @@
 //! Stale markers for the alerts that the promoted source no longer has.
 //!
-//! A Prometheus that has restarted, or has just been promoted, never marks an alert as stale that it does not
-//! know. The storage would show it as firing for five more minutes, beside the same alert as pending. So the
-//! labels of alerts are kept, and theirs alone.
+//! A Prometheus that has restarted, or has just been promoted, never marks an alert as stale that
+//! it does not know. The storage would show it as firing for five more minutes, next to the same
+//! alert as pending. Writing the marker needs the labels, so these are kept, for alerts only.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use crate::wire::remote_write::samples::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Series of alerts in one group. Further ones get no marker of ours.
+/// Alert series tracked per group. Further ones get no generated stale marker.
 const ALERTS_MAX: usize = 100_000;
 /// Markers in one request: as many as a Prometheus sends.
 const MARKERS_MAX: usize = 2_000;
-/// Memory of an alert beside its labels.
+/// Memory per alert, excluding its labels.
 const ALERT_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
 pub struct Alerts {
-    /// Each with the time at which a promoted source has sent it last.
+    /// Each alert's labels, and when a promoted source last sent it.
     all: BTreeMap<SeriesId, (LabelSet, Millis)>,
-    /// An empty request with the head of a promoted source's last one that had alerts.
+    /// An empty request with the headers of a promoted source's last request that had alerts.
     pub template: Option<WriteRequest>,
     bytes: usize,
 }
 
-/// A marker that a source owes.
+/// A stale marker to generate on behalf of a source.
 pub struct OwedMarker<'a> {
     pub series: SeriesId,
     pub labels: &'a LabelSet,
@@ -61,7 +61,8 @@ impl Alerts {
         }
     }
 
-    /// Forgets the alerts that have ended, and returns the markers that one source owes.
+    /// Forgets the alerts that have ended, and returns the stale markers to generate for one
+    /// source.
     pub fn poll_owed(
         &mut self,
         ledger: &GroupLedger,

@@ -1,4 +1,5 @@
-//! Reads the body of a request into samples, and writes a part of one. Each thread that does so has one reader.
+//! Parses request bodies into samples, and re-encodes parts of them. Each thread has its own
+//! reader.
 
 use std::sync::Arc;
 
@@ -16,10 +17,10 @@ use crate::wire::remote_write::series_labels::each_series;
 use crate::wire::remote_write::snappy::BlockEncoder;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Memory for an edited message that is kept between two requests: more than for 2000 samples.
+/// Largest edit buffer that is kept between requests: more than enough for 2000 samples.
 const EDITED_BYTES_KEPT_MAX: usize = 4 << 20;
 
-/// The contents of a request that is made from another.
+/// The contents of an outgoing request, relative to the incoming request that it is made from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     Whole,
@@ -27,15 +28,15 @@ pub enum Content {
     StaleMarkers(StaleMarkers),
 }
 
-/// Stale markers of this program's own, each with its time.
+/// Stale markers that the proxy generates, each with its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StaleMarkers {
-    /// For the series of the samples at these places, which ascend.
+    /// For the series of the samples at these indices, in ascending order.
     OfSamples(Vec<(u32, UnixMillis)>),
     OfLabels(Vec<(LabelSet, UnixMillis)>),
 }
 
-/// The points of a request that go out.
+/// The samples, exemplars and metadata of a request that are sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
     pub samples: Vec<u32>,
@@ -43,10 +44,10 @@ pub struct Part {
     pub has_metadata: bool,
 }
 
-/// The message of a request without its replica labels, so that its body is not decoded a second time.
+/// A request's decompressed message without replica labels, kept to avoid decoding it twice.
 #[derive(Debug)]
 pub enum Message {
-    /// The message lies in the decoder until the next request, and needs these edits.
+    /// The message stays in the decoder until the next request, and still needs these edits.
     InDecoder(Decoded, Vec<Edit>),
     Whole(Vec<u8>),
 }
@@ -55,7 +56,7 @@ pub enum Message {
 #[derive(Debug)]
 pub struct Opened {
     pub message: Message,
-    /// `None`: the samples can't be read, or nobody has tried yet.
+    /// `None`: the samples can't be parsed, or have not been parsed yet.
     pub reading: Option<Reading>,
 }
 
@@ -82,7 +83,7 @@ impl Content {
 }
 
 impl StaleMarkers {
-    /// Returns the markers at these places.
+    /// Returns the markers at these indices.
     pub fn part(&self, places: &[u32]) -> StaleMarkers {
         let places = places.iter().map(|place| *place as usize);
         match self {
@@ -126,7 +127,8 @@ impl BodyReader {
         self
     }
 
-    /// Runs `work` under the limit for new requests. Held ones may have come under a higher one, before a reload.
+    /// Runs `work` under the size limit for new requests. Held requests may have been accepted
+    /// under a higher limit, before a reload.
     pub fn limited<T>(&mut self, bytes_max: usize, work: impl FnOnce(&mut BodyReader) -> T) -> T {
         let for_held = std::mem::replace(&mut self.decoded_bytes_max, bytes_max);
         let result = work(self);
@@ -149,7 +151,7 @@ impl BodyReader {
                 Ok((Opened { message, reading: Some(reading) }, tallies))
             }
             Err(error) if labels.is_empty() => Err(error),
-            // The labels are taken out of a request with faulty samples too.
+            // Replica labels are stripped even from a request with malformed samples.
             Ok(_) | Err(_) => {
                 let (stripped, reading) =
                     (labels.strip(protocol, message)?, read.ok().map(|it| it.0));
@@ -192,7 +194,7 @@ impl BodyReader {
         }
     }
 
-    /// Returns the request as it goes out.
+    /// Builds the outgoing request with the given content.
     pub fn write(
         &mut self,
         request: &WriteRequest,
@@ -204,7 +206,7 @@ impl BodyReader {
             Content::Part(part) => self.write_points(request, message, Some(part)),
             Content::StaleMarkers(markers) => {
                 let (labels, times) = (self.labels(request, content)?, markers.times());
-                // Two places in one series entry would get one marker.
+                // Two samples in the same series entry would yield only one marker.
                 if labels.len() != times.len() {
                     return Err(BodyError::TooManySamples);
                 }
@@ -219,7 +221,7 @@ impl BodyReader {
         written
     }
 
-    /// Returns the labels of each series entry in the request as it would go out.
+    /// Returns the labels of each series entry that the outgoing request would contain.
     pub fn labels(
         &mut self,
         request: &WriteRequest,
@@ -247,7 +249,7 @@ impl BodyReader {
         Ok(all)
     }
 
-    /// `None` for the part stands for all points.
+    /// Encodes `part` of the request, or all of it if `part` is `None`.
     fn write_points(
         &mut self,
         request: &WriteRequest,

@@ -50,7 +50,8 @@ impl LedgerContext {
     }
 }
 
-/// One reading of both clocks. A ledger reads none itself, so that a simulation can drive it.
+/// The current time on the monotonic and the wall clock. A ledger never reads a clock itself, so
+/// that a simulation can drive it.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     pub now: Millis,
@@ -58,7 +59,7 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Returns an earlier moment on the wall clock.
+    /// Converts an earlier monotonic time to wall-clock time.
     pub fn unix_at(self, then: Millis) -> UnixMillis {
         self.unix_now.before(self.now.since(then))
     }

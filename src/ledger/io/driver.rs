@@ -1,7 +1,8 @@
-//! The ledger of one group with the bodies of its requests: says which part of which request goes out.
+//! Drives one group's ledger: keeps the request bodies, and decides which parts of them are sent.
 //!
-//! Points that are no samples follow their source. Metadata goes with a promoted source's request, and a standby's
-//! is dropped. Exemplars follow their samples. A standby's body that can't be read is kept for a failover.
+//! Metadata is forwarded with the promoted source's requests, and dropped from a standby's.
+//! Exemplars follow their samples. A standby's body that can't be parsed is kept in case of a
+//! failover.
 
 #[cfg(test)]
 mod follower_tests;
@@ -50,10 +51,10 @@ use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::{Alias, Reading, Sample};
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Pause before a body that can't be read is tried again.
+/// Delay before an unparsable body is retried.
 const UNREAD_RETRY: Millis = Millis(1_000);
 
-/// Rejected requests that are remembered: a sender repeats one for each of its shards.
+/// Rejected requests to remember: a sender may be retrying one per shard.
 const REJECTED_MAX: usize = 256;
 
 /// The state of a ledger that other threads read without its lock.
@@ -67,12 +68,12 @@ pub struct Published {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LedgerStatus {
     pub series: usize,
-    /// Memory for knowing what is stored.
+    /// Memory used to track what is stored.
     pub table_bytes: usize,
     pub held_bytes: usize,
     /// Arrival of the oldest held request.
     pub held_since: Option<Millis>,
-    /// Begin of the time that the table knows. `None`: requests are forwarded unread.
+    /// Since when requests have been parsed and tracked. `None`: they are forwarded unread.
     pub reads_since: Option<Millis>,
     pub counts: BTreeMap<SourceId, SampleCounts>,
     /// The live sources, while this node leads the group and reads its requests.
@@ -81,31 +82,31 @@ pub struct LedgerStatus {
     pub filled: Arc<FilledScrapes>,
     pub timeline: Arc<Timeline>,
     pub handovers: Vec<HandoverUnderWay>,
-    /// The endpoints' last answer was a refusal.
+    /// The endpoints' last response was a retryable error.
     pub is_failing: bool,
 }
 
-/// The fate of a request that has come.
+/// The outcome of an incoming request.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "the large one is the usual one, and lives on the stack"
 )]
 pub enum Intake {
-    /// The source gets the answer to `outgoing`, or 204 if there is none. The request has to be written to the
-    /// journal before, if it is held.
+    /// The source gets the endpoints' response to `outgoing`, or 204 if there is none. A held
+    /// request must be written to the journal first.
     Taken { outgoing: Option<Outgoing>, is_held: bool },
-    /// The request would wait behind samples that the endpoints have refused, or behind its own backlog.
+    /// The request would queue behind samples that await a retry, or behind its own backlog.
     Behind,
     /// The request's source is a window ahead of the stored samples.
     Ahead,
     /// The group has no room for the request.
     Full,
-    /// The held requests are on their way to another node, and this one would be left behind.
+    /// The held requests are being transferred to another node, and this one would be left behind.
     Moving,
 }
 
-/// The way on which a request has come from its source.
+/// How a request reached this node from its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
     Usual,
@@ -113,26 +114,27 @@ pub enum Path {
     ThroughMirror,
 }
 
-/// Another node that has a held request.
+/// The other node, if any, that also has a held request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AlsoAt {
     Nobody,
-    /// Its source pushes it to the leader too.
+    /// The source pushes the request to the leader too.
     Mirror,
     Node(Peer),
 }
 
-/// The party that a request comes from.
+/// The kind of sender that a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pusher {
     Promoted,
-    /// On a follower all sources are.
+    /// On a follower, every source counts as a standby.
     Standby,
     /// Another process has acknowledged the request.
     OtherProcess,
 }
 
-/// A request, or a part of one, that goes to the endpoints. It must come back to [`LedgerDriver::on_answer`].
+/// A request, or part of one, to send to the endpoints. Must be returned to
+/// [`LedgerDriver::on_answer`].
 #[derive(Debug)]
 #[must_use]
 pub struct Outgoing {
@@ -145,12 +147,12 @@ pub struct Outgoing {
 
 #[derive(Debug)]
 enum Ticket {
-    /// The source waits for the answer.
+    /// The source is waiting for the response.
     Forwarded(Option<Batch>),
     Held(Batch),
-    /// Exemplars that have waited are tried once.
+    /// Held exemplars, which are never retried.
     Exemplars,
-    /// The first of the bodies that can't be read.
+    /// The first of the unparsable bodies.
     Unread,
 }
 
@@ -158,12 +160,12 @@ enum Ticket {
 struct HeldBody {
     source: Arc<SourceState>,
     request: WriteRequest,
-    /// These are held in place of the request's own samples, and are written when they go.
+    /// Generated stale markers, held instead of the request's own samples and encoded when sent.
     markers: Option<Arc<StaleMarkers>>,
     arrived: Millis,
     /// The request's arrival on the wall clock, at this process or an earlier one.
     recorded: UnixMillis,
-    /// The number of its samples, if it has nothing else.
+    /// The number of samples, if the request has no exemplars or metadata.
     only_samples: Option<usize>,
     also_at: AlsoAt,
 }
@@ -173,26 +175,27 @@ struct HeldBody {
 struct Transfers {
     current: Option<Transfer>,
     is_sending: bool,
-    /// The last transfer to this leader has failed then.
+    /// The leader to which the last transfer failed, and when.
     failed: Option<(Peer, Millis)>,
-    /// The node stops, and its requests must not stay behind.
+    /// The node is shutting down, and must hand over its held requests.
     is_draining: bool,
-    /// The floor of a leader whose whole table has come, and when.
+    /// The `tracked_since` of a leader whose whole table has arrived, and the arrival time.
     tracked_since: Option<(TrackedSince, Millis)>,
-    /// The last time at which a leader's table has come.
+    /// When a chunk of a leader's table last arrived.
     table_came: Option<Millis>,
-    /// Since then a transfer of the lead waits for the endpoints' answers.
+    /// Since when a leadership transfer has been waiting for the endpoints' responses.
     waits_since: Option<Millis>,
 }
 
 #[derive(Debug)]
 struct Transfer {
     to: Peer,
-    /// `None`: the receiver leads already.
+    /// `None`: the receiver is already the leader.
     lead: Option<Arc<LeadTransfer>>,
     sources: Vec<(Arc<SourceState>, Option<Slot>)>,
     table: Option<TableExport>,
-    /// Each with the places of the samples in doubt, if it stands for those.
+    /// Bodies still to send. With indices, an entry stands for just those samples, which are in
+    /// doubt.
     unsent: VecDeque<(HeldBody, Option<Vec<u32>>)>,
     requests: Vec<RequestId>,
 }
@@ -208,25 +211,25 @@ struct Reports {
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// The late and the throttled samples since the last report.
     losses: [Option<NotedLoss>; 2],
-    /// `None` until the list of losses has been told either.
+    /// Whether all sources are silent, as last reported to the loss list. `None` before that.
     is_silent: Option<bool>,
 }
 
 #[derive(Debug)]
 struct NotedLoss {
     loss: Loss,
-    /// One of its samples.
+    /// One of the lost samples, as an example.
     example: Option<(WriteRequest, Content)>,
 }
 
 pub struct LedgerDriver {
-    /// The first seat.
+    /// The group's first seat.
     group: Arc<GroupState>,
     context: Arc<LedgerContext>,
     published: Arc<Published>,
     ledger: GroupLedger,
     ranking: Ranking,
-    /// The views that the ranking was made from.
+    /// The epochs of the views that the ranking was built from.
     epochs: Vec<(GroupId, Epoch)>,
     clocks: Clocks,
     labels: LabelWatch,
@@ -239,25 +242,25 @@ pub struct LedgerDriver {
     bodies: BTreeMap<RequestId, HeldBody>,
     exemplars: Exemplars,
     unread: VecDeque<HeldBody>,
-    /// The time of the next try of the first of them; the greatest while it is under way.
+    /// When the first unparsable body is next tried; the maximum while it is in flight.
     unread_due: Millis,
-    /// Requests that another process has sent, by their digests, until it tells their answer.
+    /// Requests that another process has sent, by digest, until it reports the response.
     sent_elsewhere: BTreeMap<u64, (SourceId, Vec<Sample>, Millis)>,
     /// Digests of forwarded requests that an endpoint has rejected, and when.
     rejected: VecDeque<(u128, Millis)>,
-    /// The requests of the held batches that are under way.
+    /// The requests whose batches of held samples are in flight.
     in_flight: Vec<RequestId>,
     /// Memory of all bodies and lists above, and the last sum that was reported.
     body_bytes: usize,
     reported: MemoryUse,
     reads_since: Option<Millis>,
     alone_since: Option<Millis>,
-    /// The next time for the work that is done once a second.
+    /// When the once-a-second work is next due.
     next_second: Millis,
-    /// A request has come since the ranking has changed.
+    /// A request has arrived since the ranking last changed.
     is_ranking_confirmed: bool,
     is_stopping: bool,
-    /// The number of [`Outgoing`] requests that have not come back.
+    /// The number of [`Outgoing`] requests that await a response.
     unanswered: usize,
     transfers: Transfers,
 }
@@ -271,7 +274,7 @@ impl LedgerDriver {
         let settings =
             LedgerSettings { hold_window: HOLD_WINDOW, out_of_order: OutOfOrder::Refused };
         let mut ledger = GroupLedger::new(settings);
-        // Records of an earlier process come before the first look at the election.
+        // Records of an earlier process are replayed before the election is first consulted.
         ledger.set_role(LedgerRole::Follows, Millis(0));
         LedgerDriver {
             group,
@@ -307,8 +310,8 @@ impl LedgerDriver {
         }
     }
 
-    /// Returns the places of a request's samples that get their [replica label back](super::shard_series), and its
-    /// value. The caller adds it before [`LedgerDriver::on_request`].
+    /// Returns the indices of the samples that get their [replica label back](super::shard_series),
+    /// and the label's value. The caller adds the label before [`LedgerDriver::on_request`].
     pub fn shard_label(
         &mut self,
         source: &SourceState,
@@ -326,7 +329,8 @@ impl LedgerDriver {
         Some((places, value))
     }
 
-    /// Takes a request of a source in this seat. `reading` is `None` if its body can't be read.
+    /// Handles a request from a source in this seat. `reading` is `None` if the body can't be
+    /// parsed.
     pub fn on_request(
         &mut self,
         (seat, source): (&GroupState, &Arc<SourceState>),
@@ -355,8 +359,8 @@ impl LedgerDriver {
         if !is_promoted && reading.is_none() && self.room() >= Room::Short {
             return Intake::Full;
         }
-        // Rejected rounds count as stored. But a sender that tries again after a 4xx has its reasons, and one of
-        // several endpoints may still lack them.
+        // Rejected rounds count as stored, so a retry after a 4xx would look covered. Forward it
+        // unread instead: one of several endpoints may still lack the samples.
         let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
         let pusher = if is_promoted { Pusher::Promoted } else { Pusher::Standby };
         let is_mirrored =
@@ -418,7 +422,7 @@ impl LedgerDriver {
         let samples = batch.as_ref().map_or(&[][..], |batch| &batch.places);
         let (entries, has_metadata) =
             (reading.exemplar_series.len(), reading.has_metadata && is_promoted);
-        // Exemplars are not worth a refusal, so without room none waits.
+        // Exemplars are not worth a 503, so none are held when memory is short.
         let may_wait = entries > 0
             && self.room() == Room::Enough
             && (!is_promoted || self.ledger.has_waiting(source.id));
@@ -480,12 +484,12 @@ impl LedgerDriver {
         }
     }
 
-    /// Returns whether samples are to be sent that wait for no source any more.
+    /// Returns whether there are samples to send that no longer wait for any source.
     pub fn has_unsent(&self) -> bool {
         self.ledger.role() != LedgerRole::Follows && self.ledger.first_ready().is_some()
     }
 
-    /// Returns the next request of this program's own. Only the group's home core asks.
+    /// Returns the next request to send from held data. Only the group's home core calls this.
     pub fn poll_outgoing(&mut self, at: Moment) -> Option<Outgoing> {
         self.may_send(at.now).then_some(())?;
         let outgoing = self.poll_held(at.now).or_else(|| self.poll_others(at.now));
@@ -494,7 +498,8 @@ impl LedgerDriver {
         outgoing
     }
 
-    /// Returns whether [`LedgerDriver::poll_outgoing`] has more to look at. One call does a bounded part of that.
+    /// Returns whether [`LedgerDriver::poll_outgoing`], which does bounded work per call, has more
+    /// to do.
     pub fn has_due(&self, now: Millis) -> bool {
         self.ledger.has_due(now) && self.may_send(now)
     }
@@ -525,7 +530,7 @@ impl LedgerDriver {
         Some(outgoing)
     }
 
-    /// Returns the first body that can't be read whose source is promoted now.
+    /// Returns the first unparsable body whose source is now promoted.
     fn first_unread(&self) -> Option<usize> {
         let leads = self.ledger.role() != LedgerRole::Follows;
         self.unread.iter().position(|body| leads && self.ranking.is_best(body.source.id))
@@ -571,7 +576,7 @@ impl LedgerDriver {
         self.release();
     }
 
-    /// Frees the bodies whose samples have all ended, and reports the memory.
+    /// Frees the bodies whose samples are all settled, and updates the memory accounting.
     fn release(&mut self) {
         self.mark_orphans();
         self.note_missed();
@@ -594,7 +599,7 @@ impl LedgerDriver {
         assert!(self.in_flight.len() <= self.unanswered, "each batch awaits its answer");
     }
 
-    /// See [`GroupLedger::estimator`].
+    /// See [`GroupLedger::work_done`].
     pub fn work_done(&self) -> u64 {
         self.ledger.work_done()
     }
@@ -627,14 +632,15 @@ impl HeldBody {
         HeldBody { source, request, markers: None, arrived, recorded, only_samples: None, also_at }
     }
 
-    /// Returns the request's arrival, to compare with a leader's low mark. `None`: the leader may never have got it.
+    /// Returns the request's arrival time, to compare with a leader's low mark. `None`: the leader
+    /// may never have received the request.
     fn recorded_for_leader(&self) -> Option<UnixMillis> {
         let is_unheard =
             self.also_at == AlsoAt::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
         (!is_unheard).then_some(self.recorded)
     }
 
-    /// Returns the content of a request with the samples at these places.
+    /// Returns the content of an outgoing request with the samples at these indices.
     fn content(&self, places: &[u32]) -> Content {
         let is_whole = self.markers.is_none() && self.only_samples == Some(places.len());
         if is_whole { Content::Whole } else { self.part(places) }

@@ -1,8 +1,10 @@
-//! Exemplars that come in series entries of their own, as Prometheus sends them, and wait for their samples.
+//! Holds exemplars until their samples are stored. Prometheus sends them in separate series
+//! entries.
 //!
-//! Such an exemplar belongs to the last sample of its series that its source has sent before. It goes when that sample
-//! is stored, and is dropped with it. A storage refuses an exemplar that is older than its series' last, so they go
-//! in the order in which their samples were stored, one request at a time.
+//! Such an exemplar belongs to the last sample of its series that its source sent before it. It is
+//! sent when that sample is stored, and discarded if that sample is. A storage refuses an exemplar
+//! that is older than the last one of its series, so exemplars are sent in the order in which their
+//! samples were stored, one request at a time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,12 +15,12 @@ use crate::ledger::group_ledger::{Batch, Fate, GroupLedger, SampleName};
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Memory of a waiting exemplar, with the unused room in the map.
+/// Memory per waiting exemplar, including spare capacity in the map.
 const EXEMPLAR_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
 pub struct Exemplars {
-    /// The requests by their numbers, each with the count of its entries that have not gone or ended.
+    /// The requests by number, each with the count of its entries not yet sent or discarded.
     requests: BTreeMap<u64, (Arc<SourceState>, WriteRequest, usize)>,
     /// The request and the index of the entries that wait for each sample.
     waiting: BTreeMap<SampleName, Vec<(u64, u32)>>,
@@ -29,8 +31,8 @@ pub struct Exemplars {
 }
 
 impl Exemplars {
-    /// Sorts the exemplars of a request that the ledger has taken, of which `batch` goes now. Returns the indices of
-    /// those that go with it.
+    /// Handles the exemplars of an accepted request, of which `batch` is sent now. Returns the
+    /// indices of the exemplars to send with it.
     pub fn on_request(
         &mut self,
         (source, request, reading): (&Arc<SourceState>, &WriteRequest, &Reading),
@@ -61,7 +63,7 @@ impl Exemplars {
         at_once
     }
 
-    /// The endpoints have stored the samples of a batch.
+    /// Marks the exemplars of a stored batch as due.
     pub fn on_stored(&mut self, batch: &Batch, ledger: &GroupLedger) {
         if self.waiting.is_empty() {
             return;
@@ -73,7 +75,7 @@ impl Exemplars {
         self.due.extend(entries.chunk_by(|one, next| one.0 == next.0).map(of_request));
     }
 
-    /// Returns a request with its source, and the indices of its entries that go now.
+    /// Returns a request with its source, and the indices of its entries to send now.
     pub fn poll_due(&mut self) -> Option<(Arc<SourceState>, WriteRequest, Vec<u32>)> {
         let (number, indices) = (!self.is_under_way).then(|| self.due.pop_front())??;
         let (source, request, _) = self.requests.get(&number)?.clone();
@@ -82,7 +84,7 @@ impl Exemplars {
         Some((source, request, indices))
     }
 
-    /// Drops the exemplars of samples that have ended unsent. A node that does not lead sends none.
+    /// Discards the exemplars of samples that were never sent, and all due ones on a follower.
     pub fn drop_needless(&mut self, ledger: &GroupLedger, leads: bool) {
         let mut ended = Vec::new();
         self.waiting.retain(|sample, entries| {
@@ -111,7 +113,7 @@ impl Exemplars {
     }
 }
 
-/// Returns the sample of each entry with exemplars, and its place if it is of the same request.
+/// Returns the sample that each exemplar entry belongs to, with its index if it is in this request.
 fn samples_before(
     source: SourceId,
     reading: &Reading,

@@ -1,7 +1,7 @@
-//! Changes of the promoted source, as operators see them: one log line with what each has bridged.
+//! Reports each change of the promoted source (a hand-over) in one log line, with its cost.
 //!
-//! For the ledger a failover is nothing special, and nothing here has a part in its decisions. A hand-over
-//! lasts until none of the requests that were held at its begin has anything left that may go.
+//! The ledger needs no special handling for a failover, and nothing here affects its decisions. A
+//! hand-over lasts until no request that was held at its start has anything left to send.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::ledger::io::history::{HandoverCost, HandoverRecord};
 use crate::ledger::state::held::RequestId;
 use crate::runtime::metrics::{Counter, Counters};
 
-/// A hand-over that has not ended.
+/// A hand-over in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandoverUnderWay {
     pub seat: GroupId,
-    /// Names of the source before and of the new one: both may be forgotten before the end.
+    /// Names of the old and the new source. Copied, because both may be forgotten before the end.
     pub from: String,
     pub to: String,
     pub began: Millis,
@@ -31,7 +31,7 @@ struct Watched {
     under_way: HandoverUnderWay,
     group: GroupName,
     handover: Handover,
-    /// The newest request that was held at its begin.
+    /// The newest request that was held when the hand-over started.
     last: RequestId,
     stored_before: Option<UnixMillis>,
     covered_before: u64,
@@ -45,7 +45,7 @@ pub struct Handovers {
 }
 
 impl Handovers {
-    /// Begins to watch the hand-overs that the views of these seats name, if they are new.
+    /// Starts tracking any new hand-overs in the views of these seats.
     pub fn on_seats(
         &mut self,
         seats: &[Arc<GroupState>],
@@ -67,7 +67,8 @@ impl Handovers {
             };
             let has_common_series =
                 from.zip(to).and_then(|(from, to)| have_common_series(from, to));
-            // While an endpoint is down none ends, and one for each seat is enough.
+            // No hand-over finishes while an endpoint is down, so keep only the latest for each
+            // seat.
             self.watched.retain(|it| it.under_way.seat != seat.id || !ledger.is_failing());
             self.watched.push(Watched {
                 under_way: HandoverUnderWay {
@@ -86,7 +87,7 @@ impl Handovers {
         }
     }
 
-    /// The endpoints have answered so many samples of a held request. `None`: it can't be read.
+    /// Records the response to `samples` samples of a held request. `None`: an unparsable request.
     pub fn on_answer(&mut self, request: Option<RequestId>, samples: u64, answer: Answer) {
         let is_its = |it: &&mut Watched| request.is_none_or(|request| request <= it.last);
         let Some(Watched { cost, .. }) = self.watched.iter_mut().find(is_its) else { return };
@@ -123,7 +124,7 @@ impl Handovers {
         }
     }
 
-    /// Another node leads now, and begins its own.
+    /// Drops all hand-overs: another node leads now, and tracks its own.
     pub fn on_lead_lost(&mut self) {
         self.watched.clear();
     }

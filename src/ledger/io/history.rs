@@ -10,11 +10,11 @@ use crate::election::group_view::Cause;
 use crate::election::source::GroupName;
 use crate::runtime::copy_on_write::CopyOnWrite;
 
-/// One hand-over, after its end.
+/// A finished hand-over.
 #[derive(Clone, Debug)]
 pub struct HandoverRecord {
     pub group: GroupName,
-    /// Name of the source before.
+    /// Name of the previously promoted source.
     pub from: String,
     /// Name of the new source.
     pub to: String,
@@ -24,7 +24,8 @@ pub struct HandoverRecord {
 }
 
 impl HandoverRecord {
-    /// Says that the two sources are no replicas of each other, if the hand-over has shown it.
+    /// Returns a warning if the hand-over showed that the two sources are not replicas of each
+    /// other.
     pub fn mismatch(&self) -> Option<String> {
         let HandoverRecord { from, to, cost, .. } = self;
         (cost.has_common_series == Some(false)).then(|| {
@@ -53,11 +54,11 @@ impl fmt::Display for HandoverRecord {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HandoverCost {
-    /// Time from the newest sample stored before it to the newest one stored at its end.
+    /// Time from the newest stored sample before the hand-over to the newest one at its end.
     pub bridged: Millis,
-    /// Number of requests that were sent on.
+    /// Number of held requests that were sent.
     pub bodies: u64,
-    /// Held samples and histograms that were sent on.
+    /// Held samples and histograms that were sent.
     pub replayed: u64,
     /// Samples and histograms of the new source that were covered meanwhile.
     pub skipped: u64,
@@ -69,7 +70,7 @@ pub struct HandoverCost {
     pub duration: Millis,
     /// The highest memory use of the group, in bytes.
     pub peak_bytes: usize,
-    /// False: the two sources have no series in common, so they are no replicas. `None`: not known.
+    /// False if the two sources share no series, and so are not replicas. `None`: unknown.
     pub has_common_series: Option<bool>,
 }
 
@@ -89,12 +90,12 @@ impl fmt::Display for HandoverCost {
     }
 }
 
-/// The last [`HANDOVERS_REMEMBERED_MAX`].
+/// The last [`HANDOVERS_REMEMBERED_MAX`] hand-overs.
 #[derive(Debug, Default)]
 pub struct HandoverHistory(CopyOnWrite<VecDeque<Arc<HandoverRecord>>>);
 
 impl HandoverHistory {
-    /// The oldest record makes room.
+    /// Adds a record, evicting the oldest if the history is full.
     pub fn add(&self, record: HandoverRecord) {
         let record = Arc::new(record);
         self.0.update(|records| {
@@ -105,7 +106,7 @@ impl HandoverHistory {
         });
     }
 
-    /// The oldest first.
+    /// Returns all records, oldest first.
     pub fn all(&self) -> Vec<HandoverRecord> {
         self.0.load().iter().map(|it| HandoverRecord::clone(it)).collect()
     }

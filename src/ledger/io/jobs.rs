@@ -1,7 +1,7 @@
-//! Work on bodies that a ledger hands out, so that nothing is decoded or encoded while it is borrowed.
+//! Decoding and encoding jobs that a ledger hands out, so that they run without its lock.
 //!
-//! The group's home core asks for jobs after each tick. The ledger goes on while a job runs, so a result may be out
-//! of date when it comes back.
+//! The group's home core polls for jobs after each tick. The ledger keeps working while a job runs,
+//! so a result may be out of date when it is returned.
 
 use std::collections::VecDeque;
 
@@ -13,9 +13,10 @@ use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::LabelSet;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Bodies that are made smaller after one tick. Each takes a quarter of a millisecond.
+/// Bodies to shrink per tick. Each takes a quarter of a millisecond.
 const SHRUNK_PER_TICK_MAX: usize = 16;
-/// Each job that waits keeps a body. A name that finds no room is asked for again with the next scrape.
+/// Bounds the queued label look-ups, since each keeps a body alive. A look-up that does not fit is
+/// requested again with the next scrape.
 const NAMINGS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -24,7 +25,7 @@ pub struct Jobs {
     shrinks_left: usize,
 }
 
-/// It must be run, and come back to its ledger.
+/// Work on one request body. The caller must run it and return the result to the ledger.
 #[derive(Debug)]
 #[must_use]
 pub struct BodyJob {
@@ -35,7 +36,7 @@ pub struct BodyJob {
 
 #[derive(Debug)]
 enum Purpose {
-    /// Writes the few samples that are left of a request, at these places, into a body of their own.
+    /// Re-encodes the few remaining samples of a request, at these indices, as a smaller body.
     Shrink(RequestId, Vec<u32>),
     Name(Named),
 }
@@ -62,7 +63,8 @@ impl Jobs {
         self.shrinks_left = SHRUNK_PER_TICK_MAX;
     }
 
-    /// Asks for the labels of these samples. A loss never comes again, and there are two a second at most.
+    /// Queues a look-up of these samples' labels. Losses bypass the limit: they are not requested
+    /// again, and there are at most two a second.
     pub fn name(&mut self, named: Named, request: &WriteRequest, content: Content) {
         if self.namings.len() < NAMINGS_MAX || matches!(named, Named::Loss(_)) {
             let (request, purpose) = (request.clone(), Purpose::Name(named));
@@ -70,7 +72,8 @@ impl Jobs {
         }
     }
 
-    /// `sparse` returns a request of which few samples are left, with their places and as the content of a body.
+    /// Returns the next job. `sparse` returns a request with few samples left, their indices, and
+    /// the content of the shrunk body.
     pub fn poll(
         &mut self,
         sparse: impl FnOnce() -> Option<(RequestId, Vec<u32>, WriteRequest, Content)>,
@@ -94,7 +97,7 @@ impl BodyJob {
             Purpose::Shrink(id, places) => {
                 DoneJob::Shrunk(id, places, reader.write(&request, None, &content).ok())
             }
-            // The body was read when it came. Should it fail now, a report lacks a name.
+            // The body was parsed on arrival. If that fails now, a report merely lacks a name.
             Purpose::Name(named) => {
                 DoneJob::Named(named, reader.labels(&request, &content).unwrap_or_default())
             }

@@ -1,11 +1,13 @@
 //! The [label cache](crate::wire::remote_write::label_cache) of the process, which all cores use without a lock.
 //!
-//! A sender's requests come over any of its connections, so a cache on each core would hold every series on every
-//! core. Here entries are appended once and never change. They lie in the order in which their series first came,
-//! which is the order of later scrapes too, so the index is needed only where a request turns to another target.
+//! A sender's requests arrive over any of its connections, so per-core caches would each hold every
+//! series. In this table, entries are appended once and never change. They are stored in the order
+//! in which their series first arrived, which is also the order of later scrapes, so the index is
+//! needed only where a request moves on to another target.
 //!
-//! Nothing is removed. A table that is full or an hour old is replaced by an empty one of the size that is needed,
-//! and each series is parsed once more. The table takes at most half of what the ledgers leave of `--hold-memory`.
+//! Nothing is removed. A table that is full or an hour old is replaced by an empty one of the
+//! required size, and each series is parsed again. The table uses at most half of the
+//! `--hold-memory` that the ledgers leave free.
 //!
 //! An entry is checked by 61 bits of its key, and found in the index by 20 to 32 others.
 
@@ -21,11 +23,11 @@ use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelKey, PRE
 use crate::wire::remote_write::samples::{Role, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
-/// Ended series are forgotten after this time, and a new order of the others is learned.
+/// How often the table is replaced, to forget ended series and learn the current order.
 const RENEWED_EVERY: Millis = Millis(60 * 60_000);
 /// Entries that are allocated together: 64 KiB.
 const CHUNK_ENTRIES: usize = 2048;
-/// A reader reserves so many entries at once, so that those of two cores don't alternate.
+/// Entries that a reader reserves at once, so that those of two cores don't interleave.
 const RUN_ENTRIES: usize = 128;
 const ENTRIES_MIN: usize = 4 * CHUNK_ENTRIES;
 /// A slot of the index has an entry's number in these bits, and a tag in the others.
@@ -47,7 +49,7 @@ struct Table {
     chunks: Box<[OnceLock<Box<[Entry]>>]>,
     /// Open-addressed, and at most two thirds full. 0 is a free slot.
     index: Box<[AtomicU32]>,
-    /// The number of entries that readers have asked for. It goes on rising when the table is full.
+    /// The number of entries that readers have asked for. Keeps rising when the table is full.
     wanted: AtomicUsize,
 }
 
@@ -60,7 +62,7 @@ struct Entry {
     target: AtomicU64,
 }
 
-/// One reader's place in the table, from request to request.
+/// One reader's position in the table, kept between requests.
 #[derive(Debug, Default)]
 pub struct Cursor {
     generation: u64,
@@ -89,7 +91,8 @@ impl LabelTable {
         OpenTable { table, cursor }
     }
 
-    /// Replaces the table if that is due. Only one thread may call this, and no event loop: it writes a whole index.
+    /// Replaces the table if necessary. Only one thread may call this, and not an event loop,
+    /// because it initialises a whole index.
     pub fn on_tick(&self, free_bytes: usize, now: Millis) {
         let table = self.0.load();
         let bytes_max = free_bytes / 2;
@@ -128,7 +131,7 @@ impl Table {
     }
 
     fn wanted(&self) -> usize {
-        // Relaxed: a lone count.
+        // Relaxed: a counter that guards no other data.
         self.wanted.load(Ordering::Relaxed)
     }
 
@@ -213,7 +216,8 @@ impl LabelCache for OpenTable<'_> {
             first
         });
         let Some(chunk) = table.chunks.get(number / CHUNK_ENTRIES) else { return };
-        // The chunk's first reader allocates it. Any other would wait for that, and leaves its series to the next scrape.
+        // The reader with the chunk's first entry allocates it. Other readers do not block on that,
+        // and leave their series uncached until the next scrape.
         let entries = match number % CHUNK_ENTRIES {
             0 => Some(chunk.get_or_init(|| (0..CHUNK_ENTRIES).map(|_| Entry::default()).collect())),
             _ => chunk.get(),
@@ -228,7 +232,7 @@ impl LabelCache for OpenTable<'_> {
     }
 }
 
-/// Is never 0, and leaves the bits of the role free.
+/// Returns a key's check value, which is never 0 and leaves the role bits free.
 #[inline(always)]
 fn check_of(LabelKey(key): LabelKey) -> u64 {
     (key as u64 ^ (key >> 64) as u64) & !ROLE_MASK | (ROLE_MASK + 1)
@@ -238,7 +242,7 @@ fn tag_of(LabelKey(key): LabelKey) -> u32 {
     (key >> 64) as u32 >> NUMBER_BITS
 }
 
-/// Returns no entry's number for a free slot.
+/// Returns the entry number in a slot, or an out-of-range number for a free slot.
 fn number_in(slot: u32) -> usize {
     (slot as usize % (1 << NUMBER_BITS)).wrapping_sub(1)
 }

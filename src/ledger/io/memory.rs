@@ -1,16 +1,17 @@
 //! The memory of all ledgers and their held requests, `--hold-memory`, and each group's share of it.
 //!
-//! A group may hold a multiple of what is still free, as the ports of a switch share its buffer. One group in an
-//! outage then stops at four fifths, and the group that holds the most is always the first to be refused. Equal
-//! shares would need a list of all groups, and leave most of the memory unused.
+//! A group may hold a multiple of the memory that is still free, as the ports of a network switch
+//! share its buffer. A single group in an outage then stops at four fifths, and the group that
+//! holds the most is always refused first. Equal shares would need a list of all groups, and would
+//! leave most of the memory unused.
 //!
-//! All accesses are relaxed: these are lone numbers that guard no other data.
+//! All accesses are relaxed: these counters guard no other data.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::ledger::group_ledger::Room;
 
-/// A group may hold so many times the free memory.
+/// A group may hold this many times the free memory.
 const SHARE_OF_FREE: usize = 4;
 
 #[derive(Debug)]
@@ -23,7 +24,7 @@ pub struct HoldMemory {
 /// The bytes that one ledger takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUse {
-    /// For knowing what is stored.
+    /// Memory used to track what is stored.
     pub table: usize,
     pub held: usize,
 }
@@ -47,11 +48,11 @@ impl HoldMemory {
         self.tables.load(Ordering::Relaxed) + self.held.load(Ordering::Relaxed)
     }
 
-    /// Returns the room of a group that takes this much.
+    /// Returns how much room is left for a group that uses `own`.
     pub fn room_for(&self, own: MemoryUse) -> Room {
         let budget = self.budget();
         match budget.saturating_sub(self.taken()) {
-            // Held requests go away by themselves, and must not keep new series out of the tables meanwhile.
+            // Held requests drain on their own, and must not keep new series out of the tables.
             0 if self.tables.load(Ordering::Relaxed) >= budget / 4 * 3 => Room::Full,
             free if own.held / SHARE_OF_FREE >= free => Room::Short,
             _ => Room::Enough,
@@ -68,17 +69,19 @@ impl HoldMemory {
         self.taken() / SHARE_OF_FREE >= self.budget().saturating_sub(self.taken())
     }
 
-    /// Copies may take more than a leader's share, so that all of them fit. The rest is for the groups led here.
+    /// Returns whether copies from other leaders fit. They may exceed a leader's share, so that all
+    /// of them fit; the rest is reserved for the groups that this node leads.
     pub fn has_room_for_copies(&self) -> bool {
         self.taken() / (4 * SHARE_OF_FREE) < self.budget().saturating_sub(self.taken())
     }
 
-    /// A transfer brings acknowledged requests that nobody else may have, up to another node's whole memory.
+    /// Returns whether a transfer fits. It may exceed the budget by another node's whole memory,
+    /// because it may carry the only copy of acknowledged requests.
     pub fn has_room_for_transfers(&self) -> bool {
         self.taken() / 2 < self.budget()
     }
 
-    /// A ledger took `before`, and takes `after` now.
+    /// Records that a ledger's memory use has changed from `before` to `after`.
     pub fn change(&self, before: MemoryUse, after: MemoryUse) {
         let changes =
             [(&self.tables, before.table, after.table), (&self.held, before.held, after.held)];

@@ -1,16 +1,16 @@
-//! The ledger between bodies, the election and the cores.
+//! Connects the ledger to request bodies, the election and the cores.
 //!
-//! * [`registry`]: the ledger of each group behind its lock, and what others read without it.
-//! * [`driver`]: keeps the bodies, and says which parts of which go out.
-//! * [`body_reader`]: reads a body into samples, and writes a part of one. [`label_table`] spares it the labels.
-//! * [`jobs`]: work on bodies, which is done while the ledger is free.
-//! * [`ranking`]: the election's sources as the ledger ranks them; [`placement`]: seats by its counts.
-//! * [`handovers`], [`history`]: a change of the promoted source as operators see it.
+//! * [`registry`]: each group's ledger behind its lock, and the state that is read without the lock.
+//! * [`driver`]: keeps the request bodies, and decides which parts of them are sent.
+//! * [`body_reader`]: parses and re-encodes bodies. [`label_table`] caches the parsed labels.
+//! * [`jobs`]: work on bodies that runs outside the ledger's lock.
+//! * [`ranking`]: ranks the election's sources; [`placement`]: assigns seats by shared series.
+//! * [`handovers`], [`history`]: report changes of the promoted source to operators.
 //! * [`alerts`]: stale markers for alerts that the promoted source no longer has.
-//! * [`exemplars`]: those that wait for their samples.
+//! * [`exemplars`]: exemplars that wait for their samples to be stored.
 //! * [`shard_series`]: results of one rule in several shards, which get their replica label back.
 //! * [`searches`]: the series that operators ask about.
-//! * [`context`]: all that the ledgers of a process share, as their [`memory`].
+//! * [`context`]: state shared by all ledgers of a process, such as their [`memory`] budget.
 
 pub mod alerts;
 pub mod body_reader;

@@ -1,7 +1,9 @@
-//! Gives each source its seat by the ledger's [census](crate::ledger::state::overlap), and notes what is odd about it.
+//! Assigns each source to a seat by its [overlap](crate::ledger::state::overlap) with the others,
+//! and warns about likely misconfigurations.
 //!
-//! A source that sends the series of a promoted one is a replica of it, and belongs to its seat. One that
-//! sends others gets a seat of its own. Sources of two seats do not wait for each other, so in doubt they stay in one.
+//! A source that sends the same series as a promoted source is its replica, and joins its seat. A
+//! source that sends other series gets a seat of its own. Sources in different seats do not wait
+//! for each other, so in doubt they stay in one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,29 +25,29 @@ use crate::ledger::state::overlap::OverlapCount;
 use crate::runtime::log::Log;
 use crate::wire::remote_write::samples::LabelSet;
 
-/// The part of a standby's series that the promoted source may lack without a note.
+/// The percentage of a standby's series that the promoted source may lack without a warning.
 const MISSING_PERCENT_MAX: usize = 20;
-/// A counter that a source counts for itself is named for so long after its last sample: some slow scrapes.
+/// How long a per-replica counter stays in the status after its last sample: a few slow scrapes.
 const OWN_COUNTER_SHOWN: Millis = Millis(300_000);
-/// A note is logged when its source has had none for so long.
+/// A warning is logged only if its source has had none for this long.
 const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
 
 #[derive(Debug, Default)]
 pub struct Placement {
-    /// The last whole census of each source.
+    /// The last complete overlap count of each source.
     overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
-    /// A later census of refused requests alone. It can keep two sources together, and decides nothing else.
+    /// A later count of only refused requests. It can keep two sources together, but nothing else.
     of_refused: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
-    /// A counter that each source counts for itself, and when it last had any.
+    /// For each source, an example of a per-replica counter, and when one was last seen.
     pub own_counters: BTreeMap<SourceId, (String, Millis)>,
-    /// The sources of which a note was logged, and when they had one last.
+    /// The sources for which a warning was logged, and when they last had one.
     logged: BTreeMap<SourceId, Millis>,
 }
 
 impl Placement {
-    /// Takes a source's census, and moves the source if this node leads.
+    /// Records a source's overlap count, and moves the source to the right seat if this node leads.
     pub fn on_overlap_count(
         &mut self,
         id: SourceId,
@@ -73,9 +75,10 @@ impl Placement {
         let mut others =
             replicas.map(|(_, it)| it.id).filter(|it| *it != id && ranking.is_live(*it));
         source.on_overlap_count(others.any(lacks));
-        // A promoted source that this process has not heard yet has no series in common with anybody.
+        // A promoted source that has not pushed to this process yet seems to share no series.
         let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
-        // One that has just come back, or is refused, may show what the whole censuses have missed.
+        // A source that has just returned, or is being refused, may show overlap that the complete
+        // counts have missed.
         let is_undecided = |other: SourceId| {
             let running = ledger.overlap(other);
             let unfinished = running.iter().chain(self.of_refused.get(&other));
@@ -83,7 +86,7 @@ impl Placement {
             self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
                 && so_far >= Some(REPLICA_PERCENT_MIN)
         };
-        // While the endpoints fail, a source repeats its first requests, which show few of its series.
+        // While the endpoints fail, a source retries its first requests, which show few series.
         let is_held_up =
             |other: SourceId| ledger.is_failing() && !self.overlap_counts.contains_key(&other);
         let can_compare = promoted.is_none_or(|(_, it)| {
@@ -99,12 +102,13 @@ impl Placement {
         Some(self.overlap_counts.get(&source)?.percent_with(other))
     }
 
-    /// Returns the part of the smaller source's series that is common.
+    /// Returns the percentage of the smaller source's series that both sources send.
     pub fn likeness(&self, one: SourceId, other: SourceId) -> Option<usize> {
         self.percent(one, other).max(self.percent(other, one))
     }
 
-    /// `None`: there is no room for another seat, or that seat has just been forgotten.
+    /// Moves a source to the seat that matches it best. `None`: there is no room for another seat,
+    /// or the seat has just been forgotten.
     fn place(
         &self,
         own: &Arc<GroupState>,
@@ -116,7 +120,7 @@ impl Placement {
         let alike = groups.seats_of(group).into_iter().filter_map(|seat| {
             let promoted = seat.view().promoted.filter(|it| it.source != source.id)?;
             let percent = self.likeness(source.id, promoted.source)?;
-            // When two seats become one, the earlier stays.
+            // When two seats merge, the older one remains.
             let is_alike = match is_promoted {
                 true => percent >= JOINED_PERCENT_MIN && seat.id < own.id,
                 false => percent >= REPLICA_PERCENT_MIN,
@@ -143,7 +147,7 @@ impl Placement {
         Some(())
     }
 
-    /// Publishes what is odd about the sources of each seat, and forgets those that are gone.
+    /// Publishes the warnings about each seat's sources, and forgets sources that are gone.
     pub fn publish_notes(
         &mut self,
         seats: &[Arc<GroupState>],
@@ -199,7 +203,7 @@ impl Placement {
             return Some(ReplicaNote::labels(own, other, differing));
         }
         let missing = 100 - self.percent(standby.id, promoted.id)?;
-        // Agents that share out their targets each lack some of the others'.
+        // Agents that divide targets among themselves each lack some of the others' series.
         let is_one_sided = self.percent(promoted.id, standby.id)? >= 100 - MISSING_PERCENT_MAX;
         let example = self.missing.get(&standby.id).map(LabelSet::describe).unwrap_or_default();
         (missing > MISSING_PERCENT_MAX && is_one_sided)

@@ -1,8 +1,8 @@
-//! Ranks the sources of all seats of a group for its ledger: the promoted ones, then by weight and seniority.
+//! Ranks the sources of all seats of a group: promoted sources first, then by weight and seniority.
 //!
-//! After a time in which no source was heard, the first to come back may have a hole, and another one the
-//! samples of it. So as many sources as there were are awaited for a while, also ones that this process has
-//! never heard: a stand-in takes their place in the ranking.
+//! After all sources were silent, the first to return may have a gap that another can fill. So the
+//! previous number of sources is awaited for a while, including sources that this process has never
+//! seen: a stand-in represents them in the ranking.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ const STAND_IN: SourceId = SourceId(u64::MAX);
 pub struct Ranking {
     /// The best first.
     pub ranked: Vec<RankedSource>,
-    /// Seat and state of each ranked source, but for the stand-in.
+    /// Seat and state of each ranked source, except the stand-in.
     pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
     /// The number of sources that are expected back, and since when.
     expected: Option<(usize, Millis)>,
-    /// The most sources that this process has known, or was told of.
+    /// The largest number of sources that this process has seen, or another node has reported.
     most_sources: usize,
     was_led: bool,
 }
 
 impl Ranking {
-    /// Reads the election again, and returns whether the ranks have changed. `seats` begins with the group.
-    /// `pushing` may have left its seat just now.
+    /// Re-reads the election, and returns whether the ranks have changed. `seats[0]` is the group.
+    /// `pushing` is the source of the current request, which may have just left its seat.
     pub fn update(
         &mut self,
         seats: &[Arc<GroupState>],
@@ -68,15 +68,15 @@ impl Ranking {
         let mut ranked: Vec<RankedSource> = self.sources.iter().map(rank).collect();
         let live = ranked.iter().filter(|it| it.is_live).count();
         let is_led = live > 0 && group.view().role == NodeRole::Leader;
-        let told = group.progress().map(|it| it.sources);
-        self.most_sources = self.most_sources.max(told.unwrap_or(0)).max(self.sources.len());
+        let reported = group.progress().map(|it| it.sources);
+        self.most_sources = self.most_sources.max(reported.unwrap_or(0)).max(self.sources.len());
         if is_led && !self.was_led {
-            // The last leader may have told nothing, and have heard a source that this node has forgotten.
-            self.expected = Some((told.unwrap_or(self.most_sources), now));
+            // The previous leader may have reported nothing, yet known a source forgotten here.
+            self.expected = Some((reported.unwrap_or(self.most_sources), now));
         }
         self.was_led = is_led;
         self.expected.take_if(|(count, since)| {
-            // A source that this node knows from an earlier lead counts as live for a moment, and is not back.
+            // A source known from an earlier term looks live for a moment, but is not back yet.
             let is_back = |(seat, source): &&(Arc<GroupState>, Arc<SourceState>)| {
                 seat.view().is_promoted(source.id) || source.presence().last_heard >= *since
             };
@@ -110,7 +110,7 @@ impl Ranking {
         live.next().is_none_or(|best| best.id == source || best.id == STAND_IN)
     }
 
-    /// Returns the number of live sources, with those that are expected back.
+    /// Returns the number of live sources, including those that are expected back.
     pub fn live(&self) -> usize {
         let live = || self.ranked.iter().filter(|it| it.is_live).count();
         self.expected.map_or_else(live, |(count, _)| count)

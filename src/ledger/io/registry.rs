@@ -1,12 +1,12 @@
-//! The ledger of each group, as all threads reach it.
+//! The ledgers of all groups, shared between threads.
 //!
-//! A body is decoded, read and written on the core that has received it. Only the list of its samples goes
-//! into the ledger, which has one writer at a time. A core that finds it taken serves other connections meanwhile,
-//! see [`CoreLock`]. Sending each list to a core that owns the ledger would cost a request four wake-ups, also
-//! when the ledger is free.
+//! A body is decoded, parsed and re-encoded on the core that received it. Only the list of its
+//! samples enters the ledger, which has one writer at a time. A core that finds the ledger locked
+//! serves other connections meanwhile; see [`CoreLock`]. Sending each list to a core that owns the
+//! ledger would cost four wake-ups per request, even without contention.
 //!
-//! Each group has a home core, which ticks its ledger, runs its jobs and sends what has waited. The admin listener
-//! reads the status of the last tick.
+//! Each group has a home core, which ticks its ledger, runs its jobs and sends its held samples.
+//! The admin listener reads the status of the last tick.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ use crate::runtime::core_lock::CoreLock;
 use crate::runtime::metrics::Counters;
 use crate::wire::remote_write::samples::Alias;
 
-/// The ledgers of all groups that have had remote write. All seats of a group share one.
+/// The ledgers of all groups that have received remote write. All seats of a group share one.
 pub struct LedgerRegistry {
     pub context: Arc<LedgerContext>,
     all: ArcSwap<BTreeMap<GroupId, Arc<LedgerHandle>>>,
 }
 
 pub struct LedgerHandle {
-    /// The first seat.
+    /// The group's first seat.
     pub group: Arc<GroupState>,
     published: Arc<Published>,
     pub ledger: CoreLock<LedgerDriver>,
@@ -42,7 +42,7 @@ impl LedgerRegistry {
         LedgerRegistry { context: Arc::new(context), all: ArcSwap::default() }
     }
 
-    /// Returns the ledger of a seat's group, which is made if it is new.
+    /// Returns the ledger of a seat's group, creating it if necessary.
     pub fn of(&self, seat: &Arc<GroupState>) -> Arc<LedgerHandle> {
         let group = self.context.groups.first_seat(seat);
         loop {
@@ -70,7 +70,7 @@ impl LedgerRegistry {
         all.get(&group.id).map(|it| it.published.status.load_full()).unwrap_or_default()
     }
 
-    /// The cores have ended: lists the last losses.
+    /// Reports the remaining losses after the cores have stopped.
     pub fn on_stopped(&self, at: Moment) {
         let mut reader = self.context.body_reader(self.context.settings.load().decoded_bytes_max);
         for shared in self.all().values() {
@@ -92,7 +92,7 @@ impl LedgerRegistry {
 }
 
 impl LedgerHandle {
-    /// Runs all jobs that are due. Not for event loops.
+    /// Runs all jobs that are due. Blocks, so it must not run on an event loop.
     pub fn run_jobs(&self, reader: &mut BodyReader, counters: &Counters, now: Millis) {
         let poll_job = || self.ledger.lock_blocking().poll_job(now);
         while let Some(job) = poll_job() {
@@ -103,7 +103,8 @@ impl LedgerHandle {
 
     /// True while the group's only source is forwarded unread.
     pub fn is_unread(&self) -> bool {
-        // Relaxed: a request that sees it late lies below the floor, or is read for nothing.
+        // Relaxed: after a stale read, the request is older than `tracked_since`, or is parsed
+        // needlessly.
         self.published.is_unread.load(Ordering::Relaxed)
     }
 

@@ -1,8 +1,9 @@
-//! Searches for the series that an operator asks about, in the requests that pass.
+//! Searches passing requests for the series that an operator asks about.
 //!
-//! The ledger knows a series by a hash of all its labels, and an operator knows three of fifteen. Keeping
-//! all labels would take ten times the memory. So while somebody asks, each request is decoded once more and
-//! compared, and the series is found with its next scrape.
+//! The ledger knows a series only by a hash of all its labels, while an operator typically knows
+//! three of fifteen. Keeping all labels would take ten times the memory. So while a search is
+//! active, each request is decoded once more and matched, and the series is found at its next
+//! scrape.
 
 use std::sync::Arc;
 
@@ -20,13 +21,13 @@ use crate::wire::remote_write::selector::Selector;
 use crate::wire::remote_write::series_labels::{Label, each_series};
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Searches at one time. They share one pass over each request.
+/// Concurrent searches. They share one pass over each request.
 const SEARCHES_MAX: usize = 8;
 /// Series that one search finds.
 pub const FOUND_MAX: usize = 10;
-/// A longer series is not kept.
+/// Series with more label bytes than this are not kept.
 const FOUND_BYTES_MAX: usize = 64 << 10;
-/// A search ends when nobody has asked about it for so long. Page and terminal ask each second.
+/// A search ends if it is not polled for this long. The page and the terminal poll every second.
 const ABANDONED_AFTER: Millis = Millis(5_000);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +71,8 @@ struct Progress {
 pub struct Searches(ArcSwap<Vec<Arc<Search>>>);
 
 impl Searches {
-    /// Begins a search, or keeps it alive. Returns its finds, and whether it goes on. `None`: there are too many.
+    /// Starts a search, or keeps it alive. Returns its results, and whether it is still running.
+    /// `None`: there are too many searches.
     pub fn ask(&self, question: &Question, now: Millis) -> Option<(Vec<Found>, bool)> {
         self.forget_abandoned(now);
         self.0.rcu(|all| {
@@ -86,7 +88,7 @@ impl Searches {
         Some((found, search.goes_on(now)))
     }
 
-    /// Returns whether requests have to be shown to [`Searches::on_request`].
+    /// Returns whether requests have to be passed to [`Searches::on_request`].
     #[inline]
     pub fn is_any(&self) -> bool {
         !self.0.load().is_empty()
@@ -141,7 +143,7 @@ impl Search {
         let place_in =
             |all: &[Found]| all.iter().position(|it| it.labels == labels && it.group == *group);
         let fits = |all: &[Found]| all.len() < FOUND_MAX && labels.bytes() <= FOUND_BYTES_MAX;
-        // A wide selector matches every series, and those beyond the bound must cost no copy.
+        // A broad selector matches every series, so avoid the copy once the results are full.
         let before = &self.progress.load().found;
         if !fits(before) && place_in(before).is_none() {
             return;

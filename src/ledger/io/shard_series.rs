@@ -1,11 +1,13 @@
-//! Series that several shards send, each with a result of its own.
+//! Handles series that several Prometheus shards send, each with a different value.
 //!
-//! The prometheus-operator gives all shards the same rules, and no label of the shard. `count by (job) (up)` is then 5
-//! in one shard and 7 in the other, and only the replica label tells the two apart. Without it one would cover the
-//! other. So one shard keeps the series, and each other one gets the label back before the ledger takes its request.
+//! The prometheus-operator gives all shards the same rules, and no shard label.
+//! `count by (job) (up)` is then 5 in one shard and 7 in the other, and only the replica label
+//! distinguishes the two. Without it, one would cover the other. So one shard keeps the series as
+//! it is, and the others get the label back before the ledger sees their requests.
 //!
-//! The value of the label is the seat's least source name, for all of its replicas: a failover does not begin a new
-//! series. The seat with the least name of all goes without, so that a restart of this process changes nothing.
+//! The label's value is the alphabetically first source name in the seat, for all of its replicas,
+//! so a failover does not start a new series. The seat with the first name overall gets no label,
+//! so a restart of this process changes nothing.
 //!
 //! Agents that scrape each target twice share series too, and those must be stored once. Such agents have `up` series
 //! in common, and shards have none.
@@ -21,11 +23,12 @@ use crate::ledger::io::ranking::Ranking;
 use crate::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
-/// Entries of a group. The rules of a large Kubernetes give some thousand series without an `instance`.
+/// Entries per group. The rules of a large Kubernetes cluster produce a few thousand series without
+/// an `instance`.
 const ENTRIES_MAX: usize = 500_000;
-/// Memory of an entry, with the unused room in the map.
+/// Memory per entry, including spare capacity in the map.
 const ENTRY_BYTES: usize = 96;
-/// A series that a seat has not sent for so long has ended.
+/// A series counts as ended once a seat has not sent it for this long.
 const ENDED_AFTER: Millis = Millis(SCRAPE_INTERVAL_MAX.0 + 60_000);
 /// The time between two searches for entries that have ended.
 const SWEEP_EVERY: Millis = Millis(60_000);
@@ -35,25 +38,25 @@ pub struct ShardSeries {
     seats: BTreeMap<GroupId, LabelledSeat>,
     /// Series that another source sends too: the time of the first such sample, and the arrival of the last.
     overlaps: HashMap<(SourceId, SeriesId), (UnixMillis, Millis)>,
-    /// Two sources, the lesser first, and the time until which they count as having a target in common.
+    /// Until when each sorted pair of sources counts as having a target in common.
     common_targets: BTreeMap<[SourceId; 2], Millis>,
     next_sweep: Millis,
 }
 
-/// A seat that has series with the label.
+/// A seat in which some series get the replica label back.
 #[derive(Debug)]
 pub struct LabelledSeat {
     pub value: String,
-    /// The least source name of a seat that has sent the same series.
+    /// The first source name of another seat that has sent the same series.
     pub beside: String,
     pub example: Option<String>,
-    /// Without the label, each with the arrival of its last sample.
+    /// The series' IDs without the label, each with the arrival time of its last sample.
     series: HashMap<SeriesId, Millis>,
 }
 
 impl ShardSeries {
-    /// Returns the places of the samples whose series get the label, and their seat. To be called before the ledger
-    /// takes the request. The source's clock is `ahead_ms` ahead.
+    /// Returns the indices of the samples whose series get the label, and their seat. Call this
+    /// before the ledger sees the request. The source's clock is `ahead_ms` ahead.
     pub fn on_request(
         &mut self,
         (source, samples, ahead_ms): (&SourceState, &[Sample], i64),
@@ -97,7 +100,8 @@ impl ShardSeries {
         (!places.is_empty()).then_some((places, seat))
     }
 
-    /// Another source sends the series of a sample too. Returns whether the series has the label from now on.
+    /// Records that `other` also sends the sample's series. Returns whether the series gets the
+    /// label from now on.
     fn on_overlap(
         &mut self,
         (source, sample): (&SourceState, &Sample),
@@ -167,7 +171,7 @@ fn pair(one: SourceId, other: SourceId) -> [SourceId; 2] {
     [one.min(other), one.max(other)]
 }
 
-/// Returns the seat of a source, and the least name in it. `None`: the source has no seat yet.
+/// Returns a source's seat, and the first source name in it. `None`: the source has no seat yet.
 fn least_name(source: SourceId, ranking: &Ranking) -> Option<(GroupId, &str)> {
     let (seat, _) = ranking.find(source).filter(|(_, it)| it.is_placed())?;
     let own = ranking.sources.iter().filter(|(at, it)| at.id == seat.id && it.is_placed());

@@ -1,6 +1,6 @@
-//! The ends that samples have come to, by source.
+//! Counts of samples by outcome, per source and per group.
 
-/// A sample that its source sends again is counted once while it is held.
+/// The outcomes of one source's samples. A sample that is resent while held is counted once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SampleCounts {
     pub stored: u64,
@@ -9,11 +9,12 @@ pub struct SampleCounts {
     pub covered: u64,
     pub rejected: u64,
     pub denied: u64,
-    /// The only sample of a round in a gap, which the endpoints can't take any more.
+    /// Samples that would have filled a gap, but arrived too late for the endpoints to accept.
     pub late: u64,
-    /// Given up after a 429, as its sender does. The storage may have kept it.
+    /// Samples given up after a 429, as their sender does. The storage may have kept them.
     pub throttled: u64,
-    /// The first sample of a round before all that the ledger has stored of the series. The storage may have it.
+    /// Samples for rounds before the first that the ledger stored of their series, one per round.
+    /// The storage may have those rounds.
     pub before_first: u64,
 }
 
@@ -32,10 +33,10 @@ impl SampleCounts {
     }
 }
 
-/// The samples of all sources of a group, also of forgotten ones, while this node has led it.
+/// Totals over all sources of a group, including forgotten ones, while this node was its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupCounts {
-    /// Samples that still wait count when they end.
+    /// Held samples are counted once they are settled.
     pub received: u64,
     pub stored: u64,
     pub covered: u64,

@@ -2,7 +2,8 @@
 
 use crate::ledger::state::held::RequestId;
 
-/// The misses that the list of losses has. The storage may have the rounds of the others.
+/// Given-up samples that appear in the list of losses. For other causes, the storage may have the
+/// round.
 #[derive(Debug, Default)]
 pub struct ListedMisses {
     pub late: Missed,
@@ -13,9 +14,9 @@ pub struct ListedMisses {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missed {
     pub samples: u64,
-    /// The times of the oldest and the newest.
+    /// The oldest and the newest timestamp.
     pub span: Option<(i64, i64)>,
-    /// The request and the place of one of them.
+    /// The request and index of one such sample.
     pub example: Option<(RequestId, u32)>,
 }
 

@@ -1,7 +1,7 @@
 //! The series and targets of each source, and the targets that one replica has and another lacks.
 //!
-//! The survey is for operators, and decides about no sample. It costs a request nothing: it reads the table
-//! and the targets once a second, a large table piece by piece.
+//! The survey is for operators, and affects no sample. It adds no cost to requests: it reads the
+//! table and the targets once a second, a large table incrementally.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +14,19 @@ use crate::ledger::state::table::SeriesTable;
 use crate::ledger::state::targets::{Target, Targets};
 use crate::wire::remote_write::samples::Kind;
 
-/// The odd targets of a source that are named.
+/// Problem targets that are listed by name for each source.
 const WORST_MAX: usize = 5;
-/// The targets with filled scrapes that are named.
+/// Targets with filled scrapes that are listed by name.
 pub const FILLED_NAMED_MAX: usize = 10;
-/// A large table is counted in so many steps, and a small one at so many entries a step.
+/// A large table is counted in this many increments, each of at least [`COUNTED_AT_ONCE_MIN`]
+/// entries.
 const COUNT_STEPS: usize = 30;
 const COUNTED_AT_ONCE_MIN: usize = 256;
-/// So many targets take about a millisecond. More are looked at less often.
+/// This many targets take about a millisecond. With more, the targets are surveyed less often.
 const TARGETS_PER_STEP: usize = 20_000;
-/// Fills in so many of the last 16 minutes are no single mishap.
+/// Fills in this many of the last 16 minutes indicate a recurring problem.
 const FILLED_MINUTES_MIN: u32 = 3;
-/// Stands in for a step that is not known yet: Prometheus' default interval.
+/// Assumed while a series' interval is unknown: Prometheus' default.
 const UNKNOWN_INTERVAL_MS: i64 = 60_000;
 
 /// The findings about one live source.
@@ -44,9 +45,9 @@ pub struct SeriesCount {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetCount {
-    /// Targets that the source scrapes well.
+    /// Targets that the source scrapes successfully.
     pub reached: usize,
-    /// The number of targets with each [`Lack`], in their order.
+    /// The number of targets with each [`Lack`], in the order of its variants.
     pub lacking: [usize; 3],
     pub worst: Vec<OddTarget>,
 }
@@ -56,7 +57,7 @@ pub struct TargetCount {
 pub enum Lack {
     /// The source's last two scrapes have failed.
     Unreachable,
-    /// The source has not tried for two rounds.
+    /// The source has not attempted a scrape for two rounds.
     Absent,
     /// The source has the target now, but a standby has to fill in again and again.
     Unsteady,
@@ -75,9 +76,9 @@ pub struct OddTarget {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilledScrapes {
     pub count: u64,
-    /// The number of their targets that have not ended.
+    /// The number of current targets with such scrapes.
     pub targets: usize,
-    /// The targets with the most of them, in that order.
+    /// The targets with the most filled scrapes, in descending order.
     pub most: Vec<FilledTarget>,
 }
 
@@ -93,15 +94,15 @@ pub struct FilledTarget {
 pub struct Survey {
     pub sources: BTreeMap<SourceId, SourceSurvey>,
     pub filled: FilledScrapes,
-    /// The entries of the table that the count under way has seen, and its sums by slot.
+    /// Table entries visited by the count in progress; `counts` has its sums by slot.
     counted: usize,
     counts: Vec<SeriesCount>,
-    /// Steps since the targets were looked at.
+    /// Calls of `advance` since the targets were last surveyed.
     rested: usize,
 }
 
 impl Survey {
-    /// To be called once a second.
+    /// Does the next increment of the survey. Call this once a second.
     pub fn advance(&mut self, table: &SeriesTable, targets: &mut Targets, sources: &Sources) {
         let live: Vec<Slot> =
             sources.live().filter(|it| sources[*it].watermark().is_some()).collect();
@@ -147,7 +148,7 @@ impl Survey {
     }
 }
 
-/// Returns whether a live source may still bring the round after a sample of this time.
+/// Returns whether a source is live, and may still deliver the round after `time`.
 fn is_current(sources: &Sources, source: Slot, time: i64, interval_ms: i64) -> bool {
     sources[source].is_live
         && !sources[source].has_passed(required_watermark(time + 2 * interval_ms, interval_ms))
@@ -183,7 +184,7 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
     count
 }
 
-/// Returns the stretch of good scrapes that a source is in.
+/// Returns the source's current stretch of good scrapes.
 fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<Stretch> {
     let (log, interval_ms) =
         (scrapes.log(source)?, scrapes.interval().map_or(UNKNOWN_INTERVAL_MS, |it| it.ms));

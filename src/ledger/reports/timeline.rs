@@ -4,7 +4,8 @@ use crate::base::time::{Millis, UnixMillis};
 
 pub const CELL: Millis = Millis(30_000);
 pub const CELLS: usize = 120;
-/// Replicas that get a new name at each restart would add a row each time. The one that ended first makes room.
+/// Bounds the rows, since replicas may get a new name at each restart. The row that has been
+/// inactive longest is evicted.
 const ROWS_MAX: usize = 8;
 
 /// The most notable thing that a source did in a cell.
@@ -20,7 +21,7 @@ pub enum Activity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     pub source: String,
-    /// The number of the last of `cells`.
+    /// The cell number of the last element of `cells`.
     last: i64,
     cells: [Activity; CELLS],
 }

@@ -1,42 +1,46 @@
-//! The backlog of a source: whether it is behind because of the endpoints, or by itself.
+//! Tracks whether a source is behind because of the endpoints, or for reasons of its own.
 //!
-//! After an hour's outage a standby has an hour of samples in its WAL, and they may fill an hour that the
-//! promoted source has lost. The wait for that standby must outlast `--hold-window`. A standby on a slow line is
-//! an hour behind too, and waiting for it would only delay the promoted source.
+//! After an hour's outage a standby has an hour of samples in its WAL, which may fill an hour that
+//! the promoted source has lost. The wait for that standby must outlast `--hold-window`. A standby
+//! on a slow link can be an hour behind too, but waiting for it would only delay the promoted
+//! source.
 //!
-//! A request's *position* is the time that its shard has reached. Unlike its oldest sample, it is not moved by a few
-//! old timestamps.
+//! A request's *position* is the time that its remote-write shard has reached. Unlike the request's
+//! oldest sample, it is not affected by a few old timestamps.
 
 use std::collections::VecDeque;
 
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::Millis;
 
-/// Each shard of a source pushes within this time, also after the longest pause of a vmagent.
+/// Every shard of a source pushes within this time, even after vmagent's longest backoff.
 const SHARDS_PUSH_WITHIN: Millis = Millis(60_000);
 
 #[derive(Debug, Default)]
 pub struct Backlog {
-    /// The earliest position in the span before this one, and in this one with its begin.
+    /// The earliest position in the previous period, and the current period's start and earliest
+    /// one.
     slowest: (Option<i64>, Option<(Millis, i64)>),
-    /// The wall clock at the last delay. Older samples have piled up behind it.
+    /// Wall-clock time of the last delay. Older samples count as backlog.
     piled_until: Option<i64>,
-    /// The positions of delayed requests, each with the end of the wait that it earns. Both ascend.
+    /// The deadline of the wait for each delayed request, and its position. Both ascend.
     delays: VecDeque<(Millis, i64)>,
-    /// Since then all of the source's samples have been older than the window, and nothing has delayed it.
+    /// Since when all of the source's samples have been older than the window, without any delay
+    /// caused by the endpoints.
     lags_since: Option<Millis>,
-    /// The source was told to try again, and has been neither heard nor lost since.
+    /// The source was asked to retry, and has neither pushed nor been declared lost since.
     is_due_back: bool,
 }
 
 impl Backlog {
-    /// A request was refused because the endpoints fail or are catching up. It is awaited until `due`.
+    /// Records a request that was refused because the endpoints are failing or catching up. Its
+    /// retry is awaited until `due`.
     pub fn on_delayed(&mut self, position: i64, present: i64, due: Millis) {
         (self.piled_until, self.is_due_back) = (Some(present), true);
         self.await_next(position, due);
     }
 
-    /// A request has brought new samples. If it is of the backlog, the next one is awaited until `due`.
+    /// Records a request with new samples. If it is backlog, the next is awaited until `due`.
     pub fn on_progress(&mut self, position: i64, due: Millis, now: Millis) {
         self.slowest = match self.slowest {
             (before, Some((began, slowest))) if now.since(began) < SHARDS_PUSH_WITHIN => {
@@ -68,7 +72,8 @@ impl Backlog {
         self.lags_since = None;
     }
 
-    /// A request has come. `is_late`: even the source's newest sample is older than the window.
+    /// Records a request. `is_late` means that even the source's newest sample is older than the
+    /// window.
     pub fn on_request(&mut self, is_late: bool, now: Millis) {
         while self.delays.front().is_some_and(|(due, _)| *due <= now) {
             self.delays.pop_front();
@@ -82,17 +87,18 @@ impl Backlog {
         (self.lags_since, self.is_due_back) = (None, false);
     }
 
-    /// Returns the end of the wait for samples up to `time`, if the endpoints have kept the source from sending them.
+    /// Returns the deadline for samples up to `time`, if the endpoints have kept the source from
+    /// sending them.
     pub fn awaited_until(&self, time: i64, now: Millis) -> Option<Millis> {
         let earlier = self.delays.partition_point(|(_, position)| *position <= time);
         let (due, _) = *self.delays.get(earlier.checked_sub(1)?)?;
-        // The election may take longer than a window to lose a source that hangs.
+        // The election may take longer than a window to declare a hanging source lost.
         Some(due)
             .filter(|due| now < *due)
             .or(self.is_due_back.then(|| now.after(SENDER_BACKOFF_MAX)))
     }
 
-    /// Returns false if the source is not awaited for any time.
+    /// Returns false if [`Backlog::awaited_until`] would return `None` for every time.
     pub fn may_be_awaited(&self) -> bool {
         !self.delays.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The pause of a group's own requests after the endpoints have refused one, and the length of a throttling.
+//! Backoff for sending a group's held samples after a 5xx or 429, and how long errors have lasted.
 
 use crate::base::limits::{REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX, RETRY_AFTER_MAX};
 use crate::base::time::Millis;
@@ -7,9 +7,9 @@ use crate::base::time::Millis;
 pub struct Backoff {
     pause: Millis,
     paused_until: Millis,
-    /// The first refusal since the endpoints have last taken a request.
+    /// Time of the first error since the endpoints last accepted a request.
     failing_since: Option<Millis>,
-    /// The first 429 of those in a row, and the time until which a further one belongs to that row.
+    /// Time of the first 429 in a streak, and the time until which another 429 extends the streak.
     throttled: Option<(Millis, Millis)>,
 }
 
@@ -18,12 +18,12 @@ impl Backoff {
         now < self.paused_until
     }
 
-    /// Returns whether the endpoints' last answer was a refusal.
+    /// Returns whether the endpoints' last response was a retryable error.
     pub fn is_failing(&self) -> bool {
         self.failing_since.is_some()
     }
 
-    /// Returns the time for which the endpoints have refused each request.
+    /// Returns how long every request to the endpoints has been failing.
     pub fn failing_for(&self, now: Millis) -> Option<Millis> {
         self.failing_since.map(|since| now.since(since))
     }
@@ -53,12 +53,13 @@ impl Backoff {
     }
 
     pub fn on_throttled(&mut self, retry_after: Option<Millis>, now: Millis) {
-        // A sender that drops its requests keeps no pause, and its 429s must not put off the held ones for ever.
+        // A sender that drops throttled requests does not back off, and its 429s must not postpone
+        // the held requests forever.
         if !self.is_paused(now) || self.throttled_for(now).is_none() {
             self.on_refused(retry_after, now);
         }
         let since = now.since(self.throttled_for(now).unwrap_or_default());
-        // Some requests are taken at any limit, so one of those does not end the row.
+        // Some requests get through any rate limit, so a single success does not end the streak.
         self.throttled = Some((since, self.paused_until.after(REPLAY_BACKOFF_MAX.times(2))));
     }
 }

@@ -1,9 +1,9 @@
-//! The time that is taken off the samples of each source before the ledger compares them.
+//! Clock skew correction: the offset subtracted from each source's timestamps before comparison.
 //!
-//! Only a clock that is ahead is corrected: one that is behind looks like a backlog. The offset that the
-//! election reads wavers by the wait of a batch, and each change would shift the source's rounds. So a
-//! correction stays until it is far off, and sources that are about as far ahead share one. That also keeps
-//! replicas in step when it is our own clock that is behind.
+//! Only a clock that is ahead is corrected: one that is behind looks like a backlog. The offset
+//! that the election measures varies with the sender's batching delay, and each change would shift
+//! the source's rounds. So a correction is kept until it is far off, and sources with similar
+//! offsets share one. That also keeps replicas aligned when it is our own clock that is behind.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::election::source::SourceId;
 pub struct Clocks(BTreeMap<SourceId, i64>);
 
 impl Clocks {
-    /// Returns the milliseconds to take off, given the source's latest offset.
+    /// Returns the milliseconds to subtract, given the source's latest measured offset.
     pub fn on_offset(&mut self, source: SourceId, offset_ms: Option<i64>) -> i64 {
         let Some(offset_ms) = offset_ms.map(|it| it.max(0)) else { return self.ahead_ms(source) };
         let mut known = [self.ahead_ms(source), 0].into_iter().chain(self.0.values().copied());

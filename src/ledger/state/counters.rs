@@ -1,26 +1,27 @@
-//! Counters that each replica counts for itself, told by their values.
+//! Detects counters that have a different total on each replica, by comparing their values.
 //!
-//! Two servers that scrape themselves as `localhost:9090` send one series with two totals, 270 and 5370. One filled
-//! sample would add the difference to `increase()`. The samples of a true common counter interleave: each is within a
-//! round's rise of the other source's. So a series whose sources are many rises apart, in several rounds in a row, stays
-//! with one source, see the [rule](crate::ledger::rule).
+//! Two servers that scrape themselves as `localhost:9090` send one series with two totals, 270 and
+//! 5370. One filled sample would add the difference to `increase()`. The samples of a counter that
+//! really is shared interleave: each is within one round's increase of the other source's. So if
+//! the sources are many increases apart for several rounds in a row, the series stays with one
+//! source; see the [rule](crate::ledger::rule).
 //!
-//! The comparison needs no order and no history: one source's last value, and how much that has lately risen.
+//! The comparison needs no ordering or history, only one source's last value and recent increase.
 
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::{Series, Stamp};
 use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot};
 use crate::wire::remote_write::samples::RoughValue;
 
-/// Two values of one counter are at most so many rises further apart than their times explain. A rule or a cache
-/// lags by a few rounds.
+/// Two values of a shared counter differ by at most this many increases more than their timestamps
+/// explain. A recording rule or a cache may lag by a few rounds.
 const RISES_APART_MAX: f64 = 8.0;
-/// One source sees a burst or a reset first, and the other in the next round.
+/// Rounds in a row in which the values must differ: one source sees a burst or reset a round early.
 const ROUNDS_APART_MIN: u8 = 3;
 
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// By the chunks of the table, and as far as these have counters.
+    /// Indexed like the chunks of the series table, and grown only as far as the last counter.
     chunks: Vec<Vec<Counter>>,
     entries: usize,
 }
@@ -30,16 +31,18 @@ struct Counter {
     /// The source whose values the others are compared with, and its last value.
     reference: u16,
     value: RoughValue,
-    /// The exponent of its recent rises, as in an `f32`. After a burst it falls by one with each rise.
+    /// The `f32` exponent of the recent increases. After a burst it decays by one per increase.
     rise: u8,
-    /// Twice the number of rounds in a row in which the sources were apart, and 1 if the last value is compared.
+    /// Twice the number of consecutive rounds in which the sources differed, plus 1 if the last
+    /// value has been compared.
     half_rounds: u8,
 }
 
 const _: () = assert!(size_of::<Counter>() == 8);
 
 impl Counters {
-    /// Takes a value before its series does. Returns whether it shows that its source counts for itself.
+    /// Records a value; call this before updating the series. Returns whether the value shows that
+    /// its source has its own total.
     #[inline(always)]
     pub fn on_value(
         &mut self,
@@ -82,7 +85,7 @@ impl Counters {
         &mut chunk[place]
     }
 
-    /// The table has forgotten a series, and will use its index again.
+    /// Resets the entry of a series that the table has removed, since the index will be reused.
     pub fn forget(&mut self, index: SeriesIndex) {
         let chunk = self.chunks.get_mut(index.chunk());
         if let Some(counter) = chunk.and_then(|it| it.get_mut(index.place_in_chunk())) {
@@ -90,7 +93,7 @@ impl Counters {
         }
     }
 
-    /// Returns whether each source counts this series for itself.
+    /// Returns whether each source has its own total for this series.
     #[inline(always)]
     pub fn are_apart(&self, index: SeriesIndex) -> bool {
         let chunk = self.chunks.get(index.chunk());
@@ -106,7 +109,8 @@ impl Counter {
     #[inline(always)]
     fn on_next(&mut self, value: RoughValue) {
         let rise = value.get() - std::mem::replace(&mut self.value, value).get();
-        // A gauge with a counter's name falls. So does a counter whose server has restarted, and that stays apart.
+        // A decrease suggests a gauge named like a counter. A restart causes one too, so a counter
+        // already known to differ between the sources keeps that state.
         let may_be_gauge = rise < 0.0 && !self.is_apart();
         if rise > 0.0 || may_be_gauge {
             let exponent = ((rise.abs() as f32).to_bits() >> 23) as u8;
@@ -115,7 +119,7 @@ impl Counter {
         self.half_rounds = if may_be_gauge { 0 } else { self.half_rounds & !1 };
     }
 
-    /// Takes another source's value, so many rounds before or after the last of the reference.
+    /// Compares another source's value, taken `rounds` rounds before or after the reference value.
     #[inline(always)]
     fn compare(&mut self, value: RoughValue, rounds: f64) {
         let rise = 2.0 * f64::from(f32::from_bits(u32::from(self.rise) << 23));

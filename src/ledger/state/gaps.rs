@@ -1,7 +1,8 @@
-//! Recent stretches in which nothing of a series was stored.
+//! Recent time ranges in which no sample of a series was stored.
 //!
-//! A sample that is older than the stored one is nearly always covered. But it may be the only one of a
-//! round that nobody waited for any more, as when its source was lost. Only these gaps tell the two apart.
+//! A sample that is older than the stored one is nearly always covered. But it may be the only
+//! sample for a round that was no longer awaited, for example because its source was lost. Only the
+//! recorded gaps distinguish the two cases.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,24 +11,25 @@ use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Stamp;
 
-/// An outage of all sources leaves a gap in each series of a usual group. Beyond, the oldest are forgotten.
+/// Room for a gap in every series of a typical group, as after an outage of all sources. Beyond
+/// this, the oldest gaps are evicted.
 const GAPS_MAX: usize = 2_000_000;
-/// Memory of a gap in both collections, with the unused room in them.
+/// Memory per gap in both collections, including spare capacity.
 const GAP_BYTES: usize = 80;
-/// Lies before any sample.
+/// Start of a gap that has no stored sample before it; earlier than any timestamp.
 const NO_BEGIN: i64 = -2 * Stamp::TIME_MAX;
 
 #[derive(Debug, Default)]
 pub struct Gaps {
-    /// The time of the stored sample before each gap, by the series and the time of the one after it.
+    /// The start of each gap, keyed by series and end. Both are times of stored samples.
     begins: BTreeMap<(SeriesIndex, i64), i64>,
-    /// The keys of `begins`, the oldest first. Some are filled by now.
+    /// The keys of `begins`, oldest first. Some of these gaps have since been filled.
     order: VecDeque<(Millis, SeriesIndex, i64)>,
 }
 
 impl Gaps {
-    /// Two samples of a series were stored one after the other. A gap that has ended at a stale marker between them
-    /// becomes a part of theirs.
+    /// Records the gap, if any, between two consecutively stored samples. It absorbs a gap that
+    /// ended at a stale marker between them.
     pub fn on_stored(
         &mut self,
         series: SeriesIndex,
@@ -55,7 +57,7 @@ impl Gaps {
         (time - begin > interval.half() && end - time > interval.half()).then_some([begin, end])
     }
 
-    /// Notes the time before a series' first stored sample as a gap, unless that has been done.
+    /// Records the time before a series' first stored sample as a gap, unless already recorded.
     pub fn open_before(
         &mut self,
         series: SeriesIndex,
@@ -69,7 +71,7 @@ impl Gaps {
         }
     }
 
-    /// A late sample is stored, or counted as lost.
+    /// Splits a gap at a late sample that was stored, or counted as lost.
     pub fn fill(&mut self, series: SeriesIndex, time: i64, interval: Interval, now: Millis) {
         if let Some([begin, end]) = self.around(series, time, interval) {
             self.begins.remove(&(series, end));
@@ -78,8 +80,8 @@ impl Gaps {
         }
     }
 
-    /// Forgets the oldest gaps, while `is_due` says so of the time at which one was noted and of its end. A gap must
-    /// not outlive its series' entry.
+    /// Evicts the oldest gaps while `is_due(recorded_at, end)` is true. A gap must not outlive its
+    /// series' table entry.
     pub fn forget_while(&mut self, is_due: impl Fn(Millis, i64) -> bool) {
         while self.order.front().is_some_and(|(noted, _, end)| is_due(*noted, *end)) {
             self.forget_oldest();

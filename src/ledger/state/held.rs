@@ -1,8 +1,8 @@
-//! Requests of which a sample is not settled yet.
+//! Held requests: those with at least one unsettled sample.
 //!
-//! Each sample lies with its request, in 32 bytes. The unsettled samples of a series are linked in the order
-//! of their times, whichever request they came in. So a series finds what waits without a table of its own,
-//! and a request is freed in one piece.
+//! Each sample is kept with its request, in 32 bytes. The unsettled samples of a series form a
+//! linked list (a *chain*) in timestamp order, across requests. So a series needs no collection of
+//! its own, and a request is freed in one piece.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,15 +16,15 @@ use crate::ledger::state::sources::Slot;
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
 
-/// In a longer chain each source's place is remembered, so that a backlog is taken in without a walk along it.
+/// Longer chains keep a cursor per source, so that inserting a backlog does not walk the chain.
 pub const SHORT_CHAIN_MAX: usize = 8;
-/// Memory of such a place, with the unused room in the map.
+/// Memory per cursor, including spare capacity in the map.
 const CURSOR_BYTES: usize = 32;
-/// A request waits for so many batches in a row before it goes piece by piece. Without a bound, each answer would
-/// visit a whole backlog.
+/// How often in a row a request may be deferred before it is sent in pieces. Without a bound, each
+/// response would cause a scan of the whole backlog.
 const DEFERRALS_MAX: u8 = 8;
 
-/// Number of a request in one ledger. Never used twice.
+/// Identifies a request within one ledger. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(u64);
 
@@ -32,12 +32,13 @@ pub struct RequestId(u64);
 pub enum State {
     Waiting,
     InFlight,
-    /// The endpoints may have stored it without saying so. It goes again, and no other in its place.
+    /// Awaits a retry. The endpoints may have stored the sample without acknowledging it, so no
+    /// other source's sample may replace it.
     Refused(RetryCause),
     Settled,
 }
 
-/// The endpoints' last answer to a sample that goes again.
+/// Why a sample must be retried: a 429, or a 5xx or no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryCause {
     Throttled,
@@ -55,18 +56,18 @@ pub struct HeldSample {
     pub time: i64,
     pub next: Link,
     pub series: SeriesIndex,
-    /// The pace of the series when the sample came. Once it has gone, the one by which it was chosen.
-    /// Unknown if the step was not confirmed then.
+    /// The series' interval when the sample arrived; once sent, the interval used to choose it.
+    /// Unknown if the interval was not confirmed at that time.
     pub interval: PackedInterval,
     pub scope: Scope,
     pub kind: Kind,
     pub state: State,
-    /// The source has sent the sample out of order, and no other source has filled its round. Or the sample
-    /// was given up after a 429, and has come again.
+    /// The source sent the sample out of order, and no other source has filled its round. Also set
+    /// if the sample was given up after a 429 and the sender has retried it.
     pub is_backfill: bool,
-    /// Its source's sample before it was a value, so the series has gone on there in between.
+    /// The source's previous sample was a value, so the series was continuous at that source.
     pub follows_value: bool,
-    /// The rule has seen it and chosen a newer sample, so it fills no gap.
+    /// The rule has chosen a newer sample over this one, so it cannot fill a gap.
     pub is_passed_over: bool,
 }
 
@@ -78,35 +79,37 @@ pub struct HeldRequest {
     pub source: Slot,
     pub arrived: Millis,
     pub samples: Vec<HeldSample>,
-    /// Number of samples that are not settled, and of [pins](HeldRequests::pin).
+    /// Number of unsettled samples plus [pins](HeldRequests::pin).
     unsettled: usize,
-    /// The oldest of its samples.
+    /// Timestamp of the oldest sample.
     pub oldest: i64,
-    /// The oldest of those that have the time of a scrape.
+    /// Timestamp of the oldest sample that carries the time of a scrape.
     pub oldest_scraped: Option<i64>,
-    /// The time that its source's scrapes had reached when it came. Older samples have old timestamps.
+    /// The time that the source's scrapes had reached on arrival. Earlier samples count as having
+    /// old timestamps.
     pub reached: i64,
     /// See [`backlog`](crate::ledger::state::backlog).
     pub position: i64,
-    /// Its source has got a 429 for it, so it is not acknowledged, and may come again.
+    /// Set if the source got a 429 for this request: it is unacknowledged, and may be retried.
     pub throttled: Option<Fingerprint>,
     deferrals: u8,
     /// The source has sent these samples before.
     pub is_retry: bool,
-    /// This program has made it: its stale markers end series that no source will end.
+    /// The proxy generated this request: its stale markers end series that no source will end.
     pub is_own: bool,
-    /// Some of its samples have not gone at once.
+    /// Some samples could not be sent immediately.
     pub has_waited: bool,
-    /// The source has got a 5xx, and is expected to retry the request until then.
+    /// The source got a 5xx, and is expected to retry the request by this time.
     pub retried_until: Millis,
-    /// The sources that its samples wait for, each with the earliest [horizon](crate::ledger::state::sources::required_watermark).
+    /// The sources that the samples wait for, each with the earliest
+    /// [required watermark](crate::ledger::state::sources::required_watermark).
     pub awaited: Vec<(Slot, i64)>,
-    /// A sample has waited long enough then.
+    /// The earliest deadline of any waiting sample.
     pub due: Millis,
 }
 
 impl HeldRequest {
-    /// A sample waits until `due`, or until the source has passed the horizon.
+    /// Records that a sample waits until `due`, or until the awaited source passes the watermark.
     pub fn on_waiting(&mut self, awaited: Option<(Slot, i64)>, due: Millis) {
         self.due = self.due.min(due);
         let Some((source, required_watermark)) = awaited else { return };
@@ -117,7 +120,8 @@ impl HeldRequest {
     }
 }
 
-/// A source's new samples may take turns with old ones: its retries, or those that another process has sent.
+/// Each source has two cursors, because its new samples may alternate with old ones: retries, or
+/// samples that another process has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cursor {
     Newer,
@@ -128,13 +132,14 @@ enum Cursor {
 pub struct HeldRequests {
     all: Vec<Option<HeldRequest>>,
     free: Vec<RequestIndex>,
-    /// Requests of which a sample may go, the oldest first.
+    /// Requests that may have a sample to send, oldest first.
     ready: BTreeMap<RequestId, RequestIndex>,
-    /// Ready requests that wait for the answer about one of their series, so that they go in one piece.
+    /// Ready requests that wait for an in-flight batch of one of their series, so that they can be
+    /// sent in one piece.
     deferred: BTreeMap<(SeriesIndex, RequestId), RequestIndex>,
-    /// The place in a long chain at which a source's sample was last looked for.
+    /// Where the last search for a source's sample ended in a long chain.
     cursors: BTreeMap<(SeriesIndex, Slot, Cursor), Link>,
-    /// No request has an earlier position. `None`: none has come since the last count.
+    /// Lower bound on the positions of all requests. `None`: none has arrived since the last scan.
     oldest_position: Option<i64>,
     /// See [`HeldRequests::work_done`].
     work_done: Cell<u64>,
@@ -144,7 +149,7 @@ pub struct HeldRequests {
 }
 
 impl HeldRequests {
-    /// Begins to take in a request of so many samples. It is pinned.
+    /// Adds an empty, pinned request with capacity for `samples` samples.
     pub fn add(&mut self, source: Slot, samples: usize, arrived: Millis) -> RequestIndex {
         self.next_id += 1;
         self.bytes += size_of::<HeldRequest>() + samples * size_of::<HeldSample>();
@@ -185,12 +190,12 @@ impl HeldRequests {
         Link { request, place: held.samples.len() as u32 - 1 }
     }
 
-    /// Keeps a request until [`HeldRequests::unpin`], even if all of its samples end.
+    /// Keeps a request until [`HeldRequests::unpin`], even if all of its samples are settled.
     pub fn pin(&mut self, request: RequestIndex) {
         self[request].unsettled += 1;
     }
 
-    /// Ends a sample that is not linked any more. The last one releases its request.
+    /// Settles an unlinked sample. Settling the last one releases the request.
     #[inline(always)]
     pub fn settle(&mut self, link: Link) {
         debug_assert!(self[link].state != State::Settled, "a sample ends once");
@@ -218,7 +223,7 @@ impl HeldRequests {
         }
     }
 
-    /// Adds a sample that is not held, so that the places of the later ones are right.
+    /// Adds a placeholder for a sample that is not held, so that later samples keep their indices.
     pub fn push_settled(&mut self, request: RequestIndex, sample: HeldSample) {
         self[request].samples.push(HeldSample { state: State::Settled, ..sample });
     }
@@ -235,7 +240,7 @@ impl HeldRequests {
         })
     }
 
-    /// Returns the number of visits to samples so far. It must grow with the traffic, and not with what is held.
+    /// Returns the number of sample visits so far. It must scale with traffic, not with held data.
     pub fn work_done(&self) -> u64 {
         self.work_done.get()
     }
@@ -250,7 +255,7 @@ impl HeldRequests {
         self.oldest_position = Some(self.oldest_position().min(position));
     }
 
-    /// Returns a time that no request's position lies before.
+    /// Returns a lower bound on the positions of all requests.
     pub fn oldest_position(&self) -> i64 {
         self.oldest_position.unwrap_or(i64::MAX)
     }
@@ -278,7 +283,7 @@ impl HeldRequests {
         of_its_time.find(|other| self.stamp(*other) == stamp)
     }
 
-    /// Puts a sample into the chain that begins at `first`, behind all that are not newer.
+    /// Inserts a sample into the chain at `first`, after all samples that are not newer.
     pub fn link(&mut self, first: &mut Link, link: Link) {
         let place = match self.last_before(*first, self[link].time + 1, self[link.request].source) {
             Some(before) => &mut self[before].next,
@@ -306,7 +311,8 @@ impl HeldRequests {
         }
     }
 
-    /// Returns whether at most one sample in `parts` is left of a request, and nothing pins it.
+    /// Returns whether a request is unpinned, and at most one in `parts` of its samples still
+    /// waits.
     pub fn is_sparse(&self, index: RequestIndex, parts: usize) -> bool {
         let HeldRequest { samples, unsettled, .. } = &self[index];
         let waiting = || {
@@ -316,7 +322,7 @@ impl HeldRequests {
         unsettled * parts <= samples.len() && waiting() == *unsettled
     }
 
-    /// Moves a sample that is not linked to the place of a settled one.
+    /// Moves an unlinked sample to the index of a settled one.
     pub fn relocate(&mut self, from: Link, to: Link) {
         self[from.request].samples.swap(from.place as usize, to.place as usize);
     }
@@ -328,7 +334,7 @@ impl HeldRequests {
         self[index].samples.shrink_to_fit();
     }
 
-    /// The rule has chosen a sample, and none of those from `first` up to it that are newer than `stored`.
+    /// Marks the samples from `first` up to `chosen` as passed over, if newer than `stored`.
     pub fn pass_over(&mut self, mut first: Link, chosen: Link, stored: Option<Stamp>) {
         while first != chosen {
             let sample = &mut self[first];
@@ -363,7 +369,7 @@ impl HeldRequests {
         !self.ready.is_empty()
     }
 
-    /// Lets a request wait for the answer about the series `blocker`, if there is one. Returns whether it waits.
+    /// Defers a request until the in-flight batch of `blocker` is answered. Returns whether it did.
     pub fn defer(&mut self, index: RequestIndex, blocker: Option<SeriesIndex>) -> bool {
         let blocker = blocker.filter(|_| self[index].deferrals < DEFERRALS_MAX);
         self[index].deferrals = blocker.map_or(0, |_| self[index].deferrals + 1);
@@ -371,7 +377,7 @@ impl HeldRequests {
         blocker.is_some()
     }
 
-    /// The samples at these places of a request have been answered.
+    /// Resumes the requests that were deferred behind these samples, which have now been answered.
     pub fn resume_deferred(&mut self, request: RequestIndex, places: &[u32]) {
         for &place in places {
             if self.deferred.is_empty() {
@@ -397,7 +403,7 @@ impl HeldRequests {
         self.deferred.keys().map(|(_, id)| id).chain(self.ready.keys().next()).min().copied()
     }
 
-    /// Returns the number of the newest request.
+    /// Returns the ID of the newest request.
     pub fn last_id(&self) -> RequestId {
         RequestId(self.next_id)
     }

@@ -1,46 +1,48 @@
-//! The interval of a series, from the distances between two samples of one source.
+//! Estimates a series' interval from the distances between consecutive samples of one source.
 //!
-//! The step is the shortest of the last four distances. A step that is too short stores a round twice, and
-//! one that is too long loses a round. A source that has stood still scrapes once off its tick, so a shorter distance
-//! counts only as the third in a row.
+//! The interval is the shortest of the last four distances. An estimate that is too short stores a
+//! round twice, and one that is too long loses a round. A source that has stalled scrapes once off
+//! schedule, so a shorter distance counts only when it is the third in a row.
 //!
-//! Missed scrapes make distances multiples of the step, so multiples raise it only as four equal ones. Even those may be
-//! of missed scrapes, so a step that was raised in this way gives way at once to a distance that it is a multiple of.
+//! Missed scrapes produce multiples of the interval, so multiples raise the estimate only if four
+//! in a row are equal. Even those may be missed scrapes, so an estimate raised in this way drops
+//! back as soon as a distance divides it.
 //!
-//! A series whose samples have the times of a target's scrapes takes the interval of that `up`. Any other series of
-//! the target has *times of its own*, as cAdvisor's samples and the results of rules do.
+//! A series whose timestamps match its target's scrapes uses the interval of that `up`. Any other
+//! series of the target has its *own timestamps*, as cAdvisor's samples and rule results do.
 
-/// Distances are kept in [`DISTANCE_BITS`] of this many milliseconds: up to 13 minutes. A whole number of seconds,
-/// and one and a half times that, are exact.
+/// The unit of distances, which have [`DISTANCE_BITS`] bits: up to 13 minutes. Whole seconds, and
+/// one and a half times those, are exact.
 const UNIT_MS: i64 = 25;
 const DISTANCE_BITS: usize = 15;
 const DISTANCE_MAX: u16 = (1 << DISTANCE_BITS) - 1;
 const DISTANCES: u64 = (1 << (4 * DISTANCE_BITS)) - 1;
-/// Times a distance, it gives four of them.
+/// Multiplying a distance by this copies it into all four fields.
 const EACH_DISTANCE: u64 = DISTANCES / DISTANCE_MAX as u64;
 
-/// A distance that is off a whole number of seconds by at most a hundredth is that number. Intervals are set in
-/// seconds, and the bounds of a round should not move with the jitter of the last scrapes.
+/// A distance within 1 % of a whole number of seconds is rounded to it. Intervals are configured in
+/// seconds, and the bounds of a round should not move with scrape jitter.
 const ALIGNED_PARTS: i64 = 100;
 
-/// A distance that is off by at most a tenth of the step is regular.
+/// A deviation of up to a tenth of the interval counts as jitter.
 const JITTER_PARTS: i64 = 10;
 
-/// So many shorter distances in a row are left out: both replicas may have stood still together.
+/// Consecutive shorter distances to ignore: both replicas may have stalled at the same time.
 const SHORT_IGNORED: u8 = 2;
-/// Stands in place of their number while multiples have raised the step, and each distance since has been one too.
+/// Special value of the count of shorter distances: multiples have raised the interval, and every
+/// distance since has been a multiple too.
 const RAISED: u8 = SHORT_IGNORED + 1;
-/// One sample may have the time of a scrape by chance.
+/// Timestamps that must match a scrape for a series to count as scraped. One may match by chance.
 const MATCHES_MIN: u8 = 2;
-/// A scraped series outlasts one sample that is off, as the zero before a new counter is.
+/// Lets a scraped series survive one mismatch, such as the zero inserted before a new counter.
 const MATCHES_MAX: u8 = MATCHES_MIN + 1;
 
-/// A span of time in 16 bits. Zero stands for one that is unknown.
+/// A duration in 16 bits. Zero means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Span(u16);
 
 impl Span {
-    /// Rounds a distance to the nearest span that is known.
+    /// Rounds a distance to the nearest nonzero span.
     #[inline(always)]
     fn of(ms: i64) -> Span {
         let ms = ms.clamp(UNIT_MS, i64::from(DISTANCE_MAX) * UNIT_MS);
@@ -72,7 +74,8 @@ pub struct Timing {
     pub target_interval: i64,
     /// `None`: the scrapes around that time are not known.
     pub is_of_scrape: Option<bool>,
-    /// The source has missed a scrape before its next sample, the series was absent, or not all samples have come here.
+    /// The distance to the next sample may span a gap: the source missed a scrape, the series was
+    /// absent, or not all samples reached this node.
     pub has_hole: bool,
 }
 
@@ -82,12 +85,13 @@ impl Timing {
         Timing { target_interval: 0, is_of_scrape: Some(true), has_hole: false };
 }
 
-/// Four distances, the newest in the lowest bits. Above them two bits count the samples that have matched a
-/// scrape, and two the shorter distances in a row.
+/// Packs the last four distances, the newest in the lowest bits. Above them, two bits count the
+/// samples that matched a scrape, and two count consecutive shorter distances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntervalEstimator(pub(in crate::ledger) u64);
 
-/// A cache of one call of [`IntervalEstimator::on_distance`]. The series of a target come in a row, and have the same past.
+/// Caches the last call of [`IntervalEstimator::on_distance`]. The series of a target arrive
+/// consecutively, and have the same history.
 #[derive(Debug, Default)]
 pub struct LastDistance {
     asked: (IntervalEstimator, i64, Timing),
@@ -95,7 +99,7 @@ pub struct LastDistance {
 }
 
 impl LastDistance {
-    /// Returns the steps after a distance, unless that changes the step.
+    /// Returns the estimator updated with a distance, or `None` if that would change the interval.
     #[inline(always)]
     pub fn same_interval(
         &mut self,
@@ -115,7 +119,7 @@ impl LastDistance {
     }
 }
 
-/// The measures by which the rule judges the samples of a series, in milliseconds.
+/// The interval of a series and its gap threshold, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
     pub ms: i64,
@@ -124,7 +128,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// Two samples that are no further apart belong to one round.
+    /// Two samples at most this far apart belong to the same round.
     pub fn half(self) -> i64 {
         self.ms / 2
     }
@@ -135,7 +139,7 @@ impl Interval {
     }
 }
 
-/// A [`Interval`] that may be unknown, in 16 bits.
+/// An [`Interval`] that may be unknown, in 16 bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PackedInterval(Span);
 
@@ -149,19 +153,19 @@ impl PackedInterval {
         self.0.ms().map(|shortest| Interval { ms: shortest, gap: shortest + shortest / 2 })
     }
 
-    /// Returns whether the step is a whole number of seconds.
+    /// Returns whether the interval is a whole number of seconds.
     pub(in crate::ledger) fn is_whole(self) -> bool {
         self.0.is_whole()
     }
 
-    /// Returns the shorter one, as far as they are known.
+    /// Returns the shorter interval, ignoring an unknown one.
     pub fn min(self, other: PackedInterval) -> PackedInterval {
         PackedInterval(self.0.min_known(other.0))
     }
 }
 
 impl IntervalEstimator {
-    /// Takes the distance from a sample with this timing to its source's next one.
+    /// Records the distance from a sample with this timing to its source's next sample.
     #[inline(always)]
     pub fn on_distance(
         &mut self,
@@ -181,14 +185,15 @@ impl IntervalEstimator {
             ms
         };
         let (new, shortest) = (Span::of(ms), self.shortest());
-        // A step of several scrapes may be whole by chance.
+        // An estimate that spans several scrapes may be a whole number of seconds by chance.
         let is_long =
             target_interval > 0 && shortest.ms().is_some_and(|it| 2 * it > 3 * target_interval);
-        // So may a distance in a series with uneven times.
+        // So may a distance in a series with irregular timestamps.
         let is_even = new.is_whole() && (shortest.is_whole() || !self.is_confirmed());
         let is_odd = !new.is_whole() && shortest.is_whole() && !is_long
             || !is_even && 2 * ms < target_interval;
-        // A step far below the target's may be of an odd sample, as the zero before a new counter is.
+        // An estimate far below the target's interval may stem from an outlier, such as the zero
+        // inserted before a new counter.
         let may_miss = shortest.ms().is_some_and(|it| {
             2 * it >= target_interval || shortest.is_whole() && ms > target_interval
         });
@@ -207,14 +212,14 @@ impl IntervalEstimator {
             _ if self.shorts() == RAISED && new.is_whole() && shortest.0.is_multiple_of(new.0) => {
                 (if new == shortest { RAISED } else { 0 }, self.with(new))
             }
-            // A young step may span missed scrapes, so only an odd distance leaves it as it is.
+            // An unconfirmed estimate may span missed scrapes, so it ignores only odd distances.
             _ if new < shortest
                 && (self.is_confirmed() || is_odd)
                 && (self.shorts_in_row() < SHORT_IGNORED || is_odd && 2 * ms < target_interval) =>
             {
                 ((self.shorts_in_row() + 1).min(SHORT_IGNORED), self.0)
             }
-            // The first distance was of a scrape off its tick.
+            // The first distance came from a scrape that was off schedule.
             _ if new.is_whole() && !shortest.is_whole() && self.distances()[1].0 == 0 => {
                 (0, u64::from(new.0))
             }
@@ -230,15 +235,16 @@ impl IntervalEstimator {
         self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
     }
 
-    /// Returns whether missed scrapes can't explain a longer distance. They make it a multiple of the step, unless the
-    /// times are uneven, and those seldom repeat a distance.
+    /// Returns whether missed scrapes can't explain a longer distance. They produce multiples of
+    /// the interval, unless the timestamps are irregular, and then a distance seldom repeats.
     fn is_refuted_by(self, new: Span) -> bool {
         new.is_whole()
             && !new.0.is_multiple_of(self.shortest().0)
             && (!self.is_confirmed() || self.distances().contains(&new))
     }
 
-    /// Returns the distances with a new one in place of the oldest. The step stays while missed scrapes explain them.
+    /// Returns the distances with `new` replacing the oldest. Keeps the interval as long as missed
+    /// scrapes explain the other distances.
     #[inline(always)]
     fn with(self, new: Span) -> u64 {
         let ([.., oldest], shifted) =
@@ -277,39 +283,40 @@ impl IntervalEstimator {
         self.distances().into_iter().fold(Span::default(), Span::min_known)
     }
 
-    /// Returns whether the samples have the times of their target's scrapes.
+    /// Returns whether the samples carry the timestamps of their target's scrapes.
     #[inline(always)]
     pub fn is_scraped(&self) -> bool {
         self.matches() >= MATCHES_MIN
     }
 
-    /// Returns whether all four distances are known. Fewer may each span a missed scrape.
+    /// Returns whether all four distances are known. With fewer, each might span a missed scrape.
     #[inline(always)]
     pub fn is_confirmed(&self) -> bool {
         self.distances()[3].0 > 0
     }
 
-    /// Returns whether each distance is a whole number of steps, so that a long one proves missed scrapes. The times
-    /// of cAdvisor's samples and of vmagent's stale markers are of no scrape.
+    /// Returns whether every distance is a multiple of the interval, so that a long one proves
+    /// missed scrapes. The timestamps of cAdvisor's samples and vmagent's stale markers match no
+    /// scrape.
     pub fn is_exact(&self) -> bool {
         let shortest = self.shortest().0;
         shortest > 0 && self.distances().iter().all(|it| it.0 % shortest == 0)
     }
 
-    /// Returns a pace to be kept with a sample: none while the step may still turn out shorter.
+    /// Returns the interval to keep with a sample: unknown while it may still turn out shorter.
     #[inline(always)]
     pub fn lasting(&self, interval: PackedInterval) -> PackedInterval {
         if self.is_confirmed() { interval } else { PackedInterval::default() }
     }
 
-    /// Returns the pace that was kept with a sample, or else the present one.
+    /// Returns the interval that was kept with a sample, or else the current estimate.
     #[inline(always)]
     pub fn interval_or(&self, kept: PackedInterval) -> Option<Interval> {
         kept.unpack().or_else(|| self.interval().unpack())
     }
 
-    /// Returns whether the distances take turns, as those of two senders with one interval do. A federation
-    /// that leaves out every third sample makes them multiples.
+    /// Returns whether two distances alternate, as when two senders with the same interval share a
+    /// source. Multiples do not count: federation that skips every third sample produces those.
     pub fn is_alternating(&self) -> bool {
         let [Some(a), Some(b), Some(c), Some(d)] = self.distances().map(Span::ms) else {
             return false;
@@ -375,12 +382,13 @@ mod tests {
         let shortest =
             |distances: &[i64]| interval_after(&[&[2_000; 4], distances].concat()).map(|it| it.ms);
         assert_eq!(shortest(&[4_000, 4_000, 4_000, 4_000, 4_000, 2_000]), Some(2_000));
-        // A scrape off its tick, by half a step.
+        // A scrape that is off schedule by half an interval.
         assert_eq!(shortest(&[1_000]), Some(2_000));
         assert_eq!(shortest(&[4_000, 4_000, 4_000, 4_000, 6_000, 2_000]), Some(4_000));
     }
 
-    /// Returns the step of a series with times of its own. A negative distance spans a hole in its target's scrapes.
+    /// Returns the interval of a series with its own timestamps. A negative distance spans a gap in
+    /// the scrapes of its target.
     fn interval_beside(target_interval: i64, distances: &[i64]) -> Option<i64> {
         let mut estimator = IntervalEstimator::default();
         for ms in distances {

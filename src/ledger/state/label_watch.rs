@@ -1,12 +1,13 @@
-//! Finds labels that tell senders apart although nobody has named them in `--replica-labels`.
+//! Detects replica labels that are not listed in `--replica-labels`.
 //!
 //! Two replicas with `replica="a"` and `replica="b"` have no series in common, so the ledger would
-//! take them for shards. The watch keeps a few example series of each source, puts the other
-//! source's value in, and asks the ledger whether that source sends the result. If so, an [`Alias`]
-//! gives both series one identity.
+//! take them for shards. The watch keeps a few example series of each source, substitutes the other
+//! source's label value, and asks the ledger whether that source sends the resulting series. If so,
+//! an [`Alias`] gives both series one identity.
 //!
-//! The machines of a fleet also send the same series but for one label, such as `host`. So a label counts only if
-//! something else speaks for replicas: common targets, different weights, or the label's name.
+//! The machines of a fleet also send series that differ in only one label, such as `host`. So a
+//! label counts only with further evidence of replicas: common targets, different weights, or the
+//! label's name.
 //!
 //! The first request must be enough to find a pair, and four examples can mislead: two shards may
 //! both scrape themselves. So a pair is checked again as long as both sources push, and dissolved
@@ -20,55 +21,55 @@ use crate::election::source::SourceId;
 use crate::wire::remote_write::samples::{Alias, Kind, LabelSet, Reading};
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
 
-/// Requests of a source whose examples are kept: 64 series, enough to tell nine tenths from a half.
+/// Requests per source whose examples are kept: 64 series, enough to distinguish 90 % from 50 %.
 const REQUESTS_MAX: usize = 16;
 
-/// Requests that tell whether several senders share a source: three scrapes of two.
+/// Requests needed to detect several senders behind one source: three scrapes from each of two.
 const REQUESTS_MIN: usize = 6;
 
-/// After its first requests, a source gives examples from so many requests in each [`WINDOW`].
+/// After a source's first requests, examples are taken from this many requests per [`WINDOW`].
 const WINDOW_REQUESTS_MAX: usize = 4;
 
 /// No scrape interval is a small multiple of this, so the same sender does not always come first.
 const WINDOW: Millis = Millis(1_700);
 
-/// Pause between two studies of a source after its first requests. A study hashes some hundred
+/// Time between two analyses of a source after its first requests. Each hashes a few hundred
 /// series.
 const STUDY_INTERVAL: Millis = Millis(10_000);
 
 /// A pair is checked only while both sources push: the ledger forgets the series of a silent one.
 const SILENCE_MAX: Millis = Millis(60_000);
 
-/// Sources that one study compares with, which bounds its time in a group of many shards.
+/// Sources that one analysis compares with, which bounds its time in a group of many shards.
 const COMPARED_MAX: usize = 64;
 
-/// Labels in which two replicas may differ. More than a few tell targets apart.
+/// Labels in which two replicas may differ. More than a few suggest different targets.
 const DIFFERENCES_MAX: usize = 8;
 
 /// Larger examples are not kept, which bounds the memory of a source.
 const EXAMPLE_BYTES_MAX: usize = 4096;
 
-/// Values of a label under which a source sends the same series, if it is several replicas: more
-/// tell hosts apart.
+/// Most values that a replica label can have within one source. More suggest a host label.
 const REPLICAS_MAX: usize = 3;
 
-/// Labels that tell targets apart, and never replicas: a source may have only one target.
+/// Labels that identify targets and never replicas, even if a source has only one target.
 const TARGET_LABELS: [&[u8]; 3] = [b"__name__", b"instance", b"job"];
 
-/// All usual names of replica labels have this in them: `__replica__`, `prometheus_replica`, `rule_replica`.
+/// Substring of all common replica label names: `__replica__`, `prometheus_replica`,
+/// `rule_replica`.
 const USUAL_NAME: &[u8] = b"replica";
 
-/// External labels of servers that are one of several pairs: Mimir asks for the first one, and the
-/// prometheus-operator sets the second one to namespace and name of its `Prometheus` object.
+/// External labels that distinguish HA pairs: Mimir requires the first, and the prometheus-operator
+/// sets the second to the namespace and name of its `Prometheus` object.
 const PAIR_LABELS: [&str; 2] = ["cluster", "prometheus"];
 
 type Text = Box<[u8]>;
 
-/// The label findings of one group.
+/// Replica label detection for one group.
 #[derive(Debug, Default)]
 pub struct LabelWatch {
     sources: BTreeMap<SourceId, WatchedSource>,
-    /// Number of sources that were ever heard.
+    /// Number of sources seen so far.
     heard: u64,
     pairs: Vec<Pair>,
     aliases: Vec<Alias>,
@@ -76,20 +77,19 @@ pub struct LabelWatch {
 
 pub struct WatchContext<'c> {
     pub hasher: &'c SeriesHasher,
-    /// True if the ledger knows that a source sends a series. It has taken in the current request
-    /// already.
+    /// True if the ledger knows that a source sends a series. Includes the current request.
     pub sends: &'c dyn Fn(SourceId, SeriesId) -> bool,
     /// True if the operator has given two sources different weights.
     pub differ_in_weight: &'c dyn Fn([SourceId; 2]) -> bool,
-    /// The operator has named the replica labels, so all other labels count.
+    /// The operator has configured the replica labels, so no other label is treated as one.
     pub has_replica_labels: bool,
     pub now: Millis,
 }
 
-/// Two sources that send the same series but for some labels.
+/// Two sources that send the same series except for some labels.
 #[derive(Clone, Debug)]
 struct Pair {
-    /// The source that was heard first, and the other.
+    /// The source that was seen first, then the other.
     sources: [SourceId; 2],
     differences: Vec<Difference>,
 }
@@ -124,8 +124,8 @@ impl LabelWatch {
         }
     }
 
-    /// Forgets sources. An alias stays while a source has its value, so that source keeps its
-    /// identities.
+    /// Forgets sources. An alias stays while any source has its value, so that the series of that
+    /// source keep their identities.
     pub fn retain(&mut self, is_known: impl Fn(SourceId) -> bool) {
         self.sources.retain(|source, _| is_known(*source));
         self.pairs.retain(|pair| pair.sources.into_iter().all(&is_known));
@@ -139,19 +139,18 @@ impl LabelWatch {
         &self.aliases
     }
 
-    /// Names of the labels without which two sources send the same series.
+    /// Returns the labels that are the only difference between the series of two sources.
     pub fn differing_labels(&self, one: SourceId, other: SourceId) -> Vec<String> {
         let differences = self.pair(one, other).into_iter().flat_map(|pair| &pair.differences);
         differences.map(|it| String::from_utf8_lossy(&it.name).into_owned()).collect()
     }
 
-    /// True if the source is one of two that differ in a label that nobody has named.
+    /// True if the source differs from another by a replica label that is not configured.
     pub fn has_unnamed_label(&self, source: SourceId) -> bool {
         self.pairs.iter().any(|pair| pair.sources.contains(&source))
     }
 
-    /// A note if the labels show that several senders are behind the source, which is called
-    /// `name`.
+    /// Returns a warning if the labels show that several senders share the source called `name`.
     pub fn oddity(&self, source: SourceId, name: &str) -> Option<ReplicaNote> {
         let watched = self.sources.get(&source)?;
         let shared = || Some(ReplicaNote::shared(name, watched.repeating_label.clone()?));
@@ -171,8 +170,7 @@ impl LabelWatch {
             let mut sources = [source, other];
             sources.sort_by_key(|source| self.sources[source].seniority);
             let all = differences(sources.map(|source| &self.sources[&source]));
-            // In few examples a target's label looks constant too, so each label is tried alone
-            // first.
+            // With few examples a target label looks constant too, so try each label alone first.
             let together = Some(&all[..]).filter(|all| all.len() > 1);
             let mut tried = all.chunks(1).chain(together);
             if let Some(found) = tried.find(|it| self.is_pair(sources, it, context)) {
@@ -182,8 +180,8 @@ impl LabelWatch {
         }
     }
 
-    /// True if half of one source's last examples, with the other's values put in, are the other's
-    /// series.
+    /// True if the other source sends half of one source's latest examples, once its label values
+    /// are substituted.
     fn is_pair(
         &self,
         sources: [SourceId; 2],
@@ -199,7 +197,7 @@ impl LabelWatch {
                 let [real, twin] = [&[][..], &changes]
                     .map(|it| identity(example, it, &self.aliases, context.hasher));
                 let sends = |side: usize, series| (context.sends)(sources[side], series);
-                // A source that sends both series shows that the label tells series apart.
+                // If one source sends both series, the label distinguishes series, not replicas.
                 let is_apart = real != twin && (sends(own, twin) || sends(other, real));
                 let has_target = !value_of(example, b"instance").is_empty();
                 sends(other, twin) && !is_apart && (are_meant || has_target)
@@ -236,8 +234,8 @@ impl LabelWatch {
         self.pairs = pairs;
     }
 
-    /// True while each source keeps to its own values, and a quarter of one's series are common, as
-    /// in a seat.
+    /// True while each source keeps its own label values, and a quarter of one source's series are
+    /// shared, as is required within a seat.
     fn holds(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
         let watched = pair.sources.map(|source| &self.sources[&source]);
         let keeps_values = |(own, other): (usize, usize)| {
@@ -263,28 +261,28 @@ impl LabelWatch {
 
 #[derive(Debug, Default)]
 struct WatchedSource {
-    /// Lower for a source that was heard earlier.
+    /// Lower for a source that was seen earlier.
     seniority: u64,
-    /// The examples of the last requests that were looked at, the newest at the end.
+    /// The examples from the last sampled requests, newest last.
     requests: VecDeque<Vec<LabelSet>>,
     heard_at: Millis,
     studied_at: Millis,
-    /// The beginning of the current [`WINDOW`], and the requests that were looked at in it.
+    /// The start of the current [`WINDOW`], and the number of requests sampled in it.
     window: (Millis, usize),
     /// Labels with one value in three quarters of the examples. A scraped series may have another
     /// value.
     constants: Vec<(Text, Text)>,
-    /// For each of the [`PAIR_LABELS`]: a request has had several values, so targets or exporters
-    /// set it.
+    /// For each of the [`PAIR_LABELS`]: one request had several values, so targets or exporters set
+    /// the label.
     was_mixed: [bool; PAIR_LABELS.len()],
-    /// Whole requests differ in this one of the [`PAIR_LABELS`].
+    /// The one of the [`PAIR_LABELS`] whose value alternates from request to request.
     pair_label: Option<&'static str>,
     /// The source sends each series under several values of this label.
     repeating_label: Option<String>,
 }
 
 impl WatchedSource {
-    /// Keeps the examples of some requests. True if a study is due.
+    /// Keeps the examples of a sample of the requests. Returns true if an analysis is due.
     fn on_request(&mut self, reading: &Reading, now: Millis) -> bool {
         self.heard_at = now;
         if now.since(self.window.0) >= WINDOW {
@@ -319,10 +317,11 @@ impl WatchedSource {
         is_due
     }
 
-    /// `sends_with` tells whether this source sends an example with one label changed.
+    /// Analyses the examples. `sends_with` returns whether this source also sends an example with
+    /// one label changed.
     fn study(&mut self, sends_with: impl Fn(&LabelSet, (&[u8], &[u8])) -> bool) {
         let mut counts: BTreeMap<(&[u8], &[u8]), usize> = BTreeMap::new();
-        // A series that comes again says nothing new about its labels.
+        // A repeated series says nothing new about its labels.
         let series: HashSet<&LabelSet> = self.examples().collect();
         for label in series.iter().copied().flat_map(LabelSet::iter) {
             *counts.entry(label).or_default() += 1;
@@ -337,7 +336,7 @@ impl WatchedSource {
         let repeating = names.into_iter().find(|name| self.repeats_in(name, &sends_with));
         self.repeating_label = repeating.map(|name| String::from_utf8_lossy(name).into_owned());
         self.constants = constants;
-        // A request with one example can't be seen to be mixed.
+        // A request with a single example can't show mixed values.
         let can_tell = examples >= 2 * self.requests.len();
         let mut labels =
             PAIR_LABELS.into_iter().zip(self.was_mixed).filter(|(_, it)| can_tell && !it);
@@ -345,7 +344,7 @@ impl WatchedSource {
             labels.find_map(|(label, _)| self.alternating(label.as_bytes()).map(|_| label));
     }
 
-    /// True if nearly all series come under 2 or 3 values of a label: probably a replica label.
+    /// True if nearly all series repeat under 2 or 3 values of a label: probably a replica label.
     fn repeats_in(
         &self,
         name: &[u8],
@@ -356,15 +355,15 @@ impl WatchedSource {
         };
         let comes_again = |example: &LabelSet| {
             let mut others = values.iter().filter(|value| **value != value_of(example, name));
-            // Without `instance`, the label may be all that tells two targets apart.
+            // Without `instance`, the label may be all that distinguishes two targets.
             !value_of(example, b"instance").is_empty()
                 && others.any(|it| sends_with(example, (name, it)))
         };
         percent(self.examples(), comes_again) >= 90
     }
 
-    /// The values of a label, if whole requests have one each and the values take turns. One server
-    /// mixes its series in a request, and a reload changes a value only once.
+    /// Returns a label's values, if each request has a single value and the values alternate. A
+    /// single server mixes its series within a request, and a reload changes a value only once.
     fn alternating(&self, name: &[u8]) -> Option<Vec<&[u8]>> {
         let values = self.requests.iter().map(|examples| only_value(examples, name));
         let mut values: Vec<&[u8]> = values.collect::<Option<_>>()?;
@@ -395,7 +394,7 @@ impl WatchedSource {
 
 /// Labels that are constant in both sources, with a value that the other source never shows.
 fn differences(sources: [&WatchedSource; 2]) -> Vec<Difference> {
-    // In one series each label is constant, also the one that tells it from its neighbour.
+    // With a single series every label looks constant, even one that distinguishes series.
     if sources.iter().all(|it| it.examples().all(|example| Some(example) == it.examples().next())) {
         return Vec::new();
     }
@@ -411,7 +410,7 @@ fn differences(sources: [&WatchedSource; 2]) -> Vec<Difference> {
             .then(|| Difference { name: name.clone(), values: values.map(Text::from) })
     };
     let mut all: Vec<Difference> = names.into_iter().filter_map(difference).collect();
-    // A label that both have is the likelier one.
+    // A label that both sources have is the likelier replica label.
     all.sort_by_key(|it| it.values.iter().any(|value| value.is_empty()));
     all.truncate(DIFFERENCES_MAX);
     all

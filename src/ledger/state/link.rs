@@ -1,14 +1,14 @@
-//! Names of series, of held requests and of their samples, by which they refer to each other.
+//! Indices by which series, held requests and their samples refer to each other.
 
-/// Place of an entry in the table. It may be used again once its series is forgotten.
+/// Index of an entry in the series table. May be reused once the series is forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesIndex(pub(in crate::ledger) u32);
 
-/// Place of a request among the held ones. It is used again once the request is released.
+/// Index of a held request. Reused once the request is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestIndex(pub(in crate::ledger) u32);
 
-/// A sample, by its request and its place in it.
+/// Identifies a held sample by its request and its index in that request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub request: RequestIndex,

@@ -1,18 +1,18 @@
-//! Counts how many of a source's samples are of series that other sources send too.
+//! Counts how many of a source's samples belong to series that other sources also send.
 //!
-//! A census lasts one scrape round, and the next one follows at once. A series counts from its second
-//! sample on: by then a replica has had its turn. The result ranks sources, names things for
-//! operators, and tells whose series without a target follow whom.
+//! Each count lasts one scrape round, and the next starts immediately. A series counts from its
+//! second sample on: by then a replica has scraped it too. The result is used to rank sources, to
+//! warn operators, and to decide which source a series without a target follows.
 
 use crate::base::time::Millis;
 use crate::ledger::state::intervals::Interval;
 
-/// Each shard of a sender has had its turn after this.
+/// Long enough for every shard of a sender to push.
 const LASTS_MIN: Millis = Millis(6_000);
 /// A few slow series must not put off the result.
 const LASTS_MAX: Millis = Millis(60_000);
 
-/// Counts of one source. `S` names the others.
+/// The overlap of one source with the others. `S` is the type that identifies a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlapCount<S> {
     began: Millis,
@@ -20,9 +20,10 @@ pub struct OverlapCount<S> {
     common: Vec<(S, u64)>,
     /// Samples that look as if two senders had scraped their series.
     twice: u64,
-    /// The shortest and the longest step.
+    /// The shortest and the longest interval seen.
     intervals_ms: [i64; 2],
-    /// Some samples were taken. A refused request comes again and again, and shows few of its source's series.
+    /// Some samples were accepted. A refused request is retried again and again, and shows only a
+    /// few of its source's series.
     pub has_taken: bool,
 }
 
@@ -39,7 +40,7 @@ impl<S: Copy + Eq> OverlapCount<S> {
         }
     }
 
-    /// Counts a sample of a series that the `others` send too, as `weight` samples.
+    /// Counts a sample, `weight` times, of a series that the `others` also send.
     pub fn on_sample(&mut self, interval: Interval, others: impl Iterator<Item = S>, weight: u64) {
         self.samples += weight;
         self.intervals_ms =
@@ -81,7 +82,7 @@ impl<S: Copy + Eq> OverlapCount<S> {
         Millis(self.intervals_ms[0].unsigned_abs())
     }
 
-    /// Gives the other sources other names.
+    /// Converts the identifiers of the other sources.
     pub fn renamed<T>(&self, name: impl Fn(S) -> T) -> OverlapCount<T> {
         let OverlapCount { began, samples, twice, intervals_ms, has_taken, .. } = *self;
         let common = self.common.iter().map(|(other, count)| (name(*other), *count)).collect();

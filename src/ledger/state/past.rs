@@ -1,7 +1,7 @@
-//! The stored samples of a series before its newest one, summed up in 48 bits.
+//! A 48-bit summary of a series' stored samples before the newest one.
 //!
-//! The times are distances back from the newest sample, exact to the millisecond. Rounded ones would decide
-//! differently about a sample that lies half an interval from a stored one.
+//! Times are offsets back from the newest sample, exact to the millisecond. Rounding would change
+//! the decision about a sample that lies half an interval from a stored one.
 
 /// Up to 34 minutes: longer than a series without samples is kept.
 const VALUE_BITS: u32 = 21;
@@ -22,7 +22,7 @@ pub struct Past {
 pub struct PackedPast(pub(in crate::ledger) [u8; 6]);
 
 impl Past {
-    /// A distance that is too long becomes the longest that fits.
+    /// Offsets that do not fit are clamped.
     #[inline(always)]
     pub fn pack(self) -> PackedPast {
         let fitted = |ms: i64, bits: u32| ms.min((1 << bits) - 1);

@@ -1,39 +1,42 @@
-//! The refused requests that a source has yet to repeat.
+//! Tracks the refused requests that a source has yet to retry.
 //!
-//! A shard sends nothing else until its request is taken. A refused request that never comes again therefore
-//! shows that the source has restarted, and has lost the samples that waited behind it. Another shard may have
-//! brought `up` for those rounds, so their lack must not count as [meant](crate::ledger::rule#scrapes).
+//! A shard sends nothing else until its request is accepted. So a refused request that is never
+//! retried shows that the source has restarted, and has lost the samples queued behind it. Another
+//! shard may have delivered `up` for those rounds, so the absence of those samples must not count
+//! as [intentional](crate::ledger::rule#scrapes).
 //!
-//! After a 429 vmagent repeats a request, and Prometheus drops it by default. A source shows which kind it is.
+//! After a 429, vmagent retries a request, while Prometheus drops it by default. The behaviour of
+//! each source is learned by observation.
 
 use std::collections::VecDeque;
 
 use crate::base::time::Millis;
 
-/// More shards than a sender has. Further refusals are not followed.
+/// More than any sender has shards. Further refused requests are not tracked.
 const OWED_MAX: usize = 4096;
-/// A throttled request that has not come again after this time is dropped. A vmagent pauses for a minute at most.
+/// A throttled request that is not retried within this time counts as dropped. vmagent backs off
+/// for a minute at most.
 const REPEATED_WITHIN: Millis = Millis(75_000);
 
-/// Recognises a request when it comes again.
+/// Identifies a request across retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     pub oldest: i64,
-    /// A part of the first sample's series, and its time. No other request has that sample.
+    /// Part of the first sample's series ID, and its timestamp. No other request has that sample.
     pub first: (u64, i64),
 }
 
-/// A request that has got a 429.
+/// A request that was answered with 429.
 #[derive(Debug)]
 struct Throttled {
     request: Fingerprint,
-    /// A retry would have come by then.
+    /// Deadline for the retry.
     due: Millis,
     is_repeated: bool,
     given_up: Places,
 }
 
-/// A set of places in a request.
+/// A bit set of sample indices in a request.
 #[derive(Clone, Debug, Default)]
 pub struct Places(Vec<u64>);
 
@@ -54,11 +57,11 @@ impl Places {
 
 #[derive(Debug, Default)]
 pub struct Retries {
-    /// Every sender repeats a request after a 5xx.
+    /// Requests that the source is expected to retry, as every sender does after a 5xx.
     owed: Vec<Fingerprint>,
     throttled: VecDeque<Throttled>,
     repeats_throttled: bool,
-    /// The source's newest sample at the time when a retry was last found to stay out.
+    /// Timestamp of the source's newest sample when an expected retry was last found missing.
     pub lost_until: Option<i64>,
 }
 
@@ -69,7 +72,7 @@ impl Retries {
         }
     }
 
-    /// The source has got a 429, and is asked to pause until `resumes`.
+    /// Records that the source got a 429, and was asked to back off until `resumes`.
     pub fn on_throttled(&mut self, request: Fingerprint, resumes: Millis) {
         let given_up = self.given_up(request).unwrap_or_default();
         self.on_decided(request);
@@ -83,7 +86,7 @@ impl Retries {
         }
     }
 
-    /// The ledger has given up the samples at these places of a throttled request.
+    /// Records that the ledger has given up these samples of a throttled request.
     pub fn on_given_up(&mut self, request: Fingerprint, places: impl Iterator<Item = u32>) {
         if let Some(throttled) = self.throttled.iter_mut().rfind(|it| it.request == request) {
             places.for_each(|place| throttled.given_up.add(place));
@@ -100,22 +103,23 @@ impl Retries {
         }
     }
 
-    /// Returns the samples of a request that the ledger has given up at an earlier try.
+    /// Returns the samples of a request that the ledger gave up on an earlier attempt.
     pub fn given_up(&self, request: Fingerprint) -> Option<Places> {
         self.throttled.iter().find(|it| it.request == request).map(|it| it.given_up.clone())
     }
 
-    /// The storage has decided about the samples of a request. After a 401 it has not.
+    /// Records that the storage has stored or rejected a request. A 401 is no such decision.
     pub fn on_decided(&mut self, request: Fingerprint) {
         self.throttled.retain(|it| it.request != request);
     }
 
-    /// Returns whether the source was last seen to send a request again after a 429.
+    /// Returns whether the source retries after a 429, as last observed.
     pub fn repeats_throttled(&self) -> bool {
         self.repeats_throttled
     }
 
-    /// The source's recent samples lie between these two times.
+    /// Stops expecting retries older than the source's watermark, and records their samples as
+    /// lost.
     pub fn on_watermark(&mut self, watermark: i64, newest: i64) {
         if self.oldest_owed().is_some_and(|oldest| oldest < watermark) {
             self.lost_until = Some(newest);
@@ -123,7 +127,7 @@ impl Retries {
         self.owed.retain(|owed| owed.oldest >= watermark);
     }
 
-    /// Returns the oldest sample of the requests that the source will repeat if it lives.
+    /// Returns the oldest timestamp among the requests that the source is expected to retry.
     pub fn oldest_owed(&self) -> Option<i64> {
         self.owed.iter().map(|owed| owed.oldest).min()
     }

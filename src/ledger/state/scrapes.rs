@@ -1,9 +1,9 @@
-//! The scrapes of one target by each source, as its `up` tells them.
+//! Each source's scrape history for one target, derived from `up`.
 //!
-//! A source's good scrapes are kept as *stretches* in which none is missing. A healthy source has a single one, so
-//! the log answers for a backlog of hours as it does for the last round.
+//! A source's good scrapes are kept as *stretches*: runs in which no scrape is missing. A healthy
+//! source has a single stretch, so the log covers a backlog of hours as easily as the last round.
 //!
-//! Series without an `up` have a log too. Each of their values counts as a good scrape there.
+//! Series without an `up` have a log too, in which each value counts as a good scrape.
 
 use crate::ledger::state::intervals::{Interval, IntervalEstimator};
 use crate::ledger::state::link::SeriesIndex;
@@ -11,24 +11,24 @@ use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot};
 use crate::wire::remote_write::samples::Kind;
 
-/// A source with more holes forgets its oldest stretch, and counts as away in that time.
+/// With more gaps than this, the oldest stretch is evicted, and its scrapes count as missed.
 const STRETCHES_MAX: usize = 16;
-/// A series' shard is seldom further from the shard of its `up` than so many scrapes.
+/// Scrapes remembered exactly. A series' shard is seldom further than this from that of its `up`.
 const RECENT_MAX: usize = 4;
 
-/// Says whether a source has scraped a target well in some round.
+/// Whether a source has scraped a target successfully in a given round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// `resumed` is the first good scrape after the source's last hole, if it has had one.
+    /// `resumed` is the first good scrape after the source's last gap, if it has had one.
     Scraped {
         resumed: Option<i64>,
     },
     Missed,
-    /// The answer comes with a later `up` of this source, or when it has passed this time.
+    /// Not known until this source sends a later `up`, or passes this time.
     Unknown(Slot, i64),
 }
 
-/// The question whether a better source has the round of a standby's sample.
+/// Parameters for asking whether a better source has scraped the round of a standby's sample.
 #[derive(Clone, Copy, Debug)]
 pub struct Question {
     pub sample: Stamp,
@@ -37,9 +37,9 @@ pub struct Question {
     pub next: Option<Stamp>,
     /// The newest stored sample of the series.
     pub stored: Option<Stamp>,
-    /// A good scrape shortly before the sample has its round.
+    /// Whether a good scrape shortly before the sample counts for its round.
     pub may_be_covered: bool,
-    /// The pace of the series, for a target whose own is unknown.
+    /// The series' interval, used if the target's is unknown.
     pub interval: Option<Interval>,
 }
 
@@ -68,8 +68,9 @@ pub struct ScrapeLog {
     stretches: Vec<Stretch>,
     /// The newest first.
     recent: [(i64, Kind); RECENT_MAX],
-    /// Without an `up`: the last stale marker that came less than a round after a value, and has none of its own time.
-    /// A failed scrape so soon after one off its tick leaves no hole in the stretch.
+    /// For targets without `up`: the last stale marker that came less than a round after a value,
+    /// with no value at the same timestamp. It marks a failed scrape that follows an off-schedule
+    /// one too closely to leave a gap in the stretch.
     early_marker: Option<i64>,
 }
 
@@ -86,13 +87,15 @@ impl Scrapes {
         self.logs.iter().find(|it| it.source == source)
     }
 
-    /// Replicas may get a new name at each restart. Returns how many logs are left.
+    /// Drops the logs of unknown sources, since replicas may get a new name at each restart.
+    /// Returns how many logs are left.
     pub fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
         self.logs.retain(|it| is_known(it.source));
         self.logs.len()
     }
 
-    /// Takes a scrape whose series has these steps. Returns whether it ends a stretch by its `kind`.
+    /// Records a scrape, given its series' `estimator`. Returns whether it is a failure or a stale
+    /// marker that ends a stretch.
     pub fn on_scrape(
         &mut self,
         source: Slot,
@@ -122,7 +125,7 @@ impl Scrapes {
         false
     }
 
-    /// Takes a stale marker of a target without `up`.
+    /// Records a stale marker of a target without `up`.
     pub fn on_marker(&mut self, marker: Stamp) {
         let (time, soonest) = (marker.time(), self.interval().map_or(i64::MAX, Interval::soonest));
         let Some(log) = self.logs.iter_mut().find(|it| it.source == marker.source()) else {
@@ -134,12 +137,12 @@ impl Scrapes {
         }
     }
 
-    /// Says whether a better source has scraped the round of a sample well.
+    /// Returns whether a better source has successfully scraped the round of a sample.
     pub fn presence(&self, question: Question) -> Presence {
         let (own, interval) =
             (self.log(question.sample.source()), self.interval().or(question.interval));
         let (time, age_max) = (question.sample.time(), interval.map_or(0, |it| 2 * it.gap));
-        // A first scrape brings samples with older times of their own.
+        // A target's first scrape may contain samples with older timestamps of their own.
         let time = own
             .filter(|it| it.is_in_first_life())
             .map(|it| it.began)
@@ -153,7 +156,7 @@ impl Scrapes {
                 false => Presence::Unknown(question.better, time + interval.map_or(0, |it| it.ms)),
             };
         };
-        // Nobody has scraped twice, so both are in their first round.
+        // No source has scraped twice yet, so both are in their first round.
         let Some(interval) = interval else {
             return log.stretch_where(|_| true).unwrap_or(Presence::Missed);
         };
@@ -161,7 +164,7 @@ impl Scrapes {
             true => question.interval.unwrap_or(interval).half().min(interval.half()),
             false => 0,
         };
-        // A scrape that a fill has covered is not stored, and covers nothing itself.
+        // A scrape that a fill has covered is not stored, so it covers nothing itself.
         let filled = question.stored.filter(|_| is_taken_over).map(|it| it.time() + covered);
         let end = |it: Stretch| it.last + if Some(it.last) > filled { covered } else { 0 };
         if let Some(found) = log.stretch_where(|it| (it.first..=end(it)).contains(&time)) {
@@ -170,8 +173,9 @@ impl Scrapes {
         let is_open = question.stored.is_some_and(|it| {
             !it.is_marker() && (it.source() != question.better || !log.is_in_first_life())
         });
-        // Two sources discover a target at the same moment, and scrape it up to a round apart.
-        // Not so a standby that has had it for longer, and whose failed scrape has ended the series.
+        // Two sources discover a target at the same moment, and scrape it up to a round apart. That
+        // does not apply if the standby has had it for longer, and its failed scrape ended the
+        // series.
         let was_there = question.stored.is_some_and(Stamp::is_marker)
             && own.is_some_and(|it| {
                 it.began < log.began - interval.gap && it.newest().1 == Kind::Value
@@ -194,7 +198,8 @@ impl Scrapes {
             {
                 in_last()
             }
-            // The target has left the better source. The standby's last round counts only if it goes on.
+            // The better source has dropped the target. The standby's last round counts only if the
+            // standby keeps scraping the target.
             Kind::StaleMarker if is_next(newest) => {
                 match own.map(|it| (it.newest(), it.last_good())) {
                     Some(((_, Kind::StaleMarker), good)) if good <= Some(newest) => in_last(),
@@ -202,7 +207,7 @@ impl Scrapes {
                     Some(_) | None => Presence::Unknown(question.sample.source(), known_at),
                 }
             }
-            // Without an `up`, any shard may still bring a value that closes the hole.
+            // Without an `up`, any shard may still deliver a value that closes the gap.
             _ if self.up == SeriesIndex::NONE && !is_taken_over => {
                 Presence::Unknown(question.better, time + interval.ms)
             }
@@ -217,17 +222,20 @@ impl Scrapes {
         }
     }
 
-    /// Says whether a stale marker is of a good scrape, if no recent one has its very time.
+    /// Returns whether a stale marker comes from a good scrape, when no recent scrape has exactly
+    /// its timestamp.
     pub fn presence_at(&self, marker: Stamp, series: IntervalEstimator) -> Presence {
         let (source, time) = (marker.source(), marker.time());
         let Some(log) = self.log(source) else { return Presence::Missed };
         let interval = self.interval().or(series.interval().unpack());
         let (jitter, gap) = interval.map_or((0, 0), |it| (it.ms - it.soonest(), it.gap));
-        // Without an `up`, only a value of the same time shows a good scrape. Any shard may still bring one.
+        // Without an `up`, only a value with the same timestamp proves a good scrape, and any shard
+        // may still deliver one.
         if self.up == SeriesIndex::NONE && (log.remembers(time) || log.early_marker == Some(time)) {
             return Presence::Unknown(source, time);
         }
-        // A rule ends a series at any moment. Only at the next tick could that be a failed scrape.
+        // A rule may end a series at any time. Only when the next scrape is due could the marker
+        // come from a failed scrape.
         let is_rule = self.up != SeriesIndex::NONE && !series.is_scraped();
         let after = interval.filter(|_| is_rule).map_or(1, Interval::soonest);
         let found = log.stretch_where(|it| (it.first..it.last + after).contains(&time));
@@ -240,8 +248,8 @@ impl Scrapes {
         })
     }
 
-    /// Returns whether a source has missed no scrape between two times. `None`: it has had no good one since,
-    /// or that time is forgotten.
+    /// Returns whether a source has missed no scrape between two times. `None`: it has had no good
+    /// scrape since `from`, or that part of the log has been evicted.
     pub fn is_whole(&self, source: Slot, [from, to]: [i64; 2], interval: Interval) -> Option<bool> {
         let (log, interval) = (self.log(source)?, self.interval().unwrap_or(interval));
         log.last_good().filter(|last| *last >= from - interval.gap)?;
@@ -249,7 +257,7 @@ impl Scrapes {
             return None;
         }
         Some(log.stretches.iter().enumerate().any(|(place, it)| {
-            // A first scrape brings samples with older times of their own.
+            // A target's first scrape may contain samples with older timestamps of their own.
             let first =
                 it.first - if place == 0 && it.first == log.began { 2 * interval.gap } else { 0 };
             // The last `up` may still wait in another shard.
@@ -281,7 +289,7 @@ impl ScrapeLog {
         kind != Kind::Value && kind_before == Kind::Value
     }
 
-    /// Takes a good scrape that a later one has overtaken, in another shard or request.
+    /// Records a good scrape that arrives after a later one, through another shard or request.
     fn mend(&mut self, time: i64, interval: Interval) {
         if let Some(place) =
             self.recent.iter().position(|it| it.0 <= time).filter(|it| self.recent[*it].0 < time)
@@ -302,12 +310,12 @@ impl ScrapeLog {
         self.recent[0]
     }
 
-    /// Returns false once the target has left the source and has come back.
+    /// Returns false once the source has dropped the target and discovered it again.
     fn is_in_first_life(&self) -> bool {
         self.stretches.first().is_none_or(|it| it.first >= self.began)
     }
 
-    /// Returns false if the source has sent nothing but the end of the target.
+    /// Returns false if the source has sent only the target's final stale marker.
     fn has_scraped(&self) -> bool {
         self.newest() != (self.began, Kind::StaleMarker)
     }
@@ -320,7 +328,7 @@ impl ScrapeLog {
         self.last_stretch().map(|it| it.last)
     }
 
-    /// Returns how much of the time between two others lies in stretches.
+    /// Returns how many milliseconds between `from` and `to` lie in stretches.
     pub fn good_ms(&self, [from, to]: [i64; 2]) -> i64 {
         self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
     }

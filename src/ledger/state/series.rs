@@ -52,13 +52,13 @@ impl Stamp {
     }
 }
 
-/// The end of a series at the endpoints.
+/// The newest samples of a series that the endpoints have stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
     pub newest: Option<Stamp>,
-    /// Time of the newest sample that is no stale marker.
+    /// Time of the newest sample that is not a stale marker.
     pub value_time: Option<i64>,
-    /// Time of the last late sample in the batch that is being put together.
+    /// Time of the last late sample in the batch being built.
     pub filled: Option<i64>,
 }
 
@@ -71,13 +71,14 @@ impl Stored {
         }
     }
 
-    /// Returns whether the series has gone past a sample.
+    /// Returns whether the newest stored sample is at least as new as `sample`.
     pub fn is_past(self, sample: Stamp) -> bool {
         self.newest.is_some_and(|newest| sample.time() <= newest.time())
     }
 }
 
-/// Sources whose newest sample a series remembers. Any further one is awaited until its front has passed.
+/// Sources whose newest sample a series remembers. Any further source is awaited until its
+/// watermark has passed.
 const SENDERS_MAX: usize = 3;
 /// Length of [`Series::export`].
 pub const EXPORTED_BYTES: usize = (1 + SENDERS_MAX) * size_of::<Stamp>()
@@ -93,25 +94,26 @@ pub struct Series {
     pub held: Link,
     newest: [Stamp; SENDERS_MAX],
     pub estimator: IntervalEstimator,
-    /// The minute of the last sample or answer, wrapping.
+    /// The minute of the last sample or response, wrapping.
     pub minute: u8,
     past: PackedPast,
     pub flight: Flight,
 }
 
-/// Sums up the states of a series' held samples, so that nobody has to walk along them.
+/// Summarises the states of a series' held samples, to avoid walking their chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flight(u8);
 
 impl Flight {
     pub const IDLE: Flight = Flight(0);
     const UNDER_WAY: u8 = 0x80;
-    /// Set only while one batch is put together.
+    /// Set only while a batch is being built.
     const VISITED: u8 = 0x40;
-    /// The other bits count the refused samples. At this number they stop, and stand for "some".
+    /// The remaining bits count samples awaiting a retry. The count sticks at this value:
+    /// "unknown".
     const MANY_REFUSED: u8 = 0x3f;
 
-    /// Returns whether a batch with samples of the series is under way.
+    /// Returns whether a batch with samples of the series is in flight.
     pub fn is_under_way(self) -> bool {
         self.0 & Flight::UNDER_WAY != 0
     }
@@ -124,7 +126,7 @@ impl Flight {
         self.0 &= !Flight::UNDER_WAY;
     }
 
-    /// Returns false if the series was marked already.
+    /// Returns false if the series was already marked.
     pub fn mark_visited(&mut self) -> bool {
         let is_new = self.0 & Flight::VISITED == 0;
         self.0 |= Flight::VISITED;
@@ -148,7 +150,7 @@ impl Flight {
         self.0 -= u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
     }
 
-    /// The series is known to have no refused sample left.
+    /// Resets the count, once it is known that no sample awaits a retry.
     pub fn clear_refused(&mut self) {
         self.0 &= !Flight::MANY_REFUSED;
     }
@@ -200,7 +202,7 @@ impl Series {
         self.stored.some().filter(|it| it.is_value_of(source)).map(Stamp::time)
     }
 
-    /// The endpoints have acknowledged a sample. A late one leaves the newest as it is.
+    /// Records an acknowledged sample. A late sample does not replace the newest.
     #[inline(always)]
     pub fn on_stored(&mut self, sample: Stamp) {
         let Some(newest) = self.stored.some() else { return self.stored = sample };
@@ -217,26 +219,26 @@ impl Series {
         self.past = past.pack();
     }
 
-    /// A late value is counted as lost, and no other sample of its round will be.
+    /// Records a late value as lost, so that no other sample of its round is counted as lost too.
     pub fn on_lost(&mut self, time: i64) {
         self.on_stored(Stamp::new(time, self.stored.source(), Kind::Value));
     }
 
-    /// The endpoints have acknowledged a sample to another process.
+    /// Records a sample that the endpoints have acknowledged to another process.
     pub fn on_stored_elsewhere(&mut self, sample: Stamp) {
         self.on_stored(sample);
         self.past = Past { is_mixed: true, ..self.past.unpack() }.pack();
     }
 
-    /// Appends what another node needs to go on with the series.
+    /// Appends the state that another node needs to take over the series.
     pub fn export(&self, out: &mut Vec<u8>) {
         [self.stored].iter().chain(&self.newest).for_each(|stamp| out.put_i64(stamp.0));
         out.put_u64(self.estimator.0);
         out.put_slice(&self.past.0);
     }
 
-    /// Takes in the bytes of [`Series::export`], where they are newer. `slot_here` translates the other node's
-    /// sources; `unknown` stands for those that it has forgotten.
+    /// Merges the output of [`Series::export`], where it is newer. `slot_here` translates the other
+    /// node's slots; `unknown` replaces sources that it has forgotten.
     pub fn import(
         &mut self,
         bytes: &[u8; EXPORTED_BYTES],
@@ -278,7 +280,7 @@ impl Series {
         self.stored().value_time.map(|_| self.stored.time() - self.past.unpack().known)
     }
 
-    /// The newest samples of the sources that are remembered.
+    /// Returns the newest sample of each remembered source.
     pub fn newest(&self) -> impl Iterator<Item = Stamp> {
         self.newest.into_iter().filter_map(Stamp::some)
     }
@@ -299,8 +301,8 @@ impl Series {
         self.newest().find(|newest| newest.source() == source)
     }
 
-    /// Does the work of [`Series::on_sample`] for a value that is the newest of all, follows a value, and leaves the
-    /// step as it is. Returns false for any other.
+    /// Fast path of [`Series::on_sample`], for a value that is the newest of all, follows a value,
+    /// and leaves the interval unchanged. Returns false, and changes nothing, for any other sample.
     #[inline(always)]
     pub fn on_usual(&mut self, sample: Stamp, timing: Timing, last: &mut LastDistance) -> bool {
         let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
@@ -316,8 +318,9 @@ impl Series {
         true
     }
 
-    /// A source has sent a sample. `rank` orders the sources, the best first. Returns the sample's own interval if
-    /// it is of a backlog that the series has gone past: that says nothing about the present one.
+    /// Records a sample from a source. `rank` orders the sources, best first. For backlog that is
+    /// older than the stored sample, returns the sample's own interval, which says nothing about
+    /// the current one.
     pub fn on_sample(
         &mut self,
         sample: Stamp,
@@ -334,10 +337,10 @@ impl Series {
             let has_marker = was_absent || sample.is_marker();
             let is_past = self.stored.time() >= sample.time() + distance;
             match self.estimator.interval().unpack() {
-                // A scrape loop that was replaced writes its markers at the tick at which the new one scrapes.
+                // A replaced scrape loop writes its stale markers just when the new loop scrapes.
                 Some(interval)
                     if has_marker && distance <= (interval.ms - interval.soonest()).min(1_000) => {}
-                // Intervals are whole seconds, unlike the distance after a scrape off its tick.
+                // Intervals are whole seconds, unlike the distance after an off-schedule scrape.
                 Some(_) if is_past && self.estimator.is_confirmed() => {
                     return Some(distance).filter(|it| PackedInterval::of(*it).is_whole());
                 }
@@ -349,7 +352,7 @@ impl Series {
             }
             return None;
         }
-        // The sources that have stopped sending the series make room first, and then the worst.
+        // Evict a source that has stopped sending the series, or else the lowest-ranked one.
         let recent = sample.time()
             - self.estimator.interval().unpack().map_or(0, |interval| 2 * interval.gap);
         let dispensability = |it: Stamp| (it == Stamp::NONE, it.time() < recent, rank(it.source()));

@@ -1,7 +1,8 @@
-//! The sources of a group: their ranks, as the election gives them, and how far each has come.
+//! The sources of a group: their ranks from the election, and their progress.
 //!
-//! A source that lacks a series says nothing about it. Its [front](crate::ledger::state::watermark) says it instead: once everything that it
-//! pushes is much newer than a round, it will not bring a sample of that round any more.
+//! A source sends nothing about a series that it lacks, so the absence is inferred from its
+//! [watermark](crate::ledger::state::watermark): once everything that it pushes is much newer than
+//! a round, it will deliver no more samples for that round.
 
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
@@ -11,7 +12,7 @@ use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::retries::Retries;
 use crate::ledger::state::watermark::{Tail, Watermark};
 
-/// A sender keeps a sample for 5 s before it sends a batch that is not full.
+/// A sender waits 5 s before it sends a partial batch; this adds a margin.
 pub const BATCH_WAIT_MS: i64 = 6_000;
 /// Prometheus' default `scrape_timeout`. A sample has the time at which its scrape began.
 const SCRAPE_MS_MAX: i64 = 10_000;
@@ -20,23 +21,24 @@ const SCRAPE_MS_MAX: i64 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RankedSource {
     pub id: SourceId,
-    /// Sources with one number are replicas of each other.
+    /// Sources with the same seat number are replicas of each other.
     pub seat: u32,
     pub is_live: bool,
-    /// Its samples fill only gaps in series that the promoted source sends before and after.
+    /// The preferred source is authoritative for this source's series: its samples only fill gaps
+    /// in series that the promoted source sends both before and after.
     pub is_authoritative: bool,
 }
 
-/// Number of a source in one ledger, of 15 bits.
+/// The 15-bit index of a source in one ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(pub u16);
 
-/// No source of the election has this number.
+/// An ID that the election never assigns.
 const UNKNOWN: SourceId = SourceId(u64::MAX - 1);
 
 const SLOTS_MAX: usize = 1 << 15;
-/// So many slots of forgotten sources stay unused. Two replicas that come back with a backlog would otherwise
-/// swap slots, and the distance between their samples would count as the step.
+/// Slots of forgotten sources that are kept unused. Two replicas that return with a backlog could
+/// otherwise swap slots, and the distance between their samples would be taken for the interval.
 const SLOTS_RESTING: usize = 16;
 
 #[derive(Debug)]
@@ -44,53 +46,56 @@ pub struct Source {
     pub id: SourceId,
     seat: u32,
     pub is_authoritative: bool,
-    /// The last answer for good to its samples was 401 or 403.
+    /// The last final response to this source's samples was 401 or 403.
     pub is_denied: bool,
     /// The time of its newest sample that was denied.
     pub denied_until: Option<i64>,
     /// 0 is the best. `usize::MAX`: the election has forgotten the source.
     pub rank: usize,
     pub is_live: bool,
-    /// The live sources of its seat, without itself.
+    /// The other live sources in the same seat, best first.
     pub replicas: Vec<Slot>,
-    /// The sources that have had most of its series in some census.
+    /// The sources that have shared most of this source's series in some overlap count.
     pub shares_with: Vec<Slot>,
-    /// The front of all its samples, and that of the ones with the times of scrapes. Old timestamps hold up only
-    /// the first.
+    /// Watermarks of all samples (`oldest`), and of those with scrape timestamps (`scraped`). Old
+    /// timestamps hold back only the first.
     oldest: Watermark,
     pub scraped: Watermark,
     pub retries: Retries,
     pub backlog: Backlog,
     /// The latest [`required_watermark`] that a held sample waits for this source to pass, as of the last tick.
     pub awaited_up_to: Option<i64>,
-    /// The oldest sample of its first request since this node leads, and the newest of all.
+    /// Oldest timestamp in the first request since this node became leader; `newest` is the newest
+    /// timestamp of any request.
     pub first: Option<i64>,
     pub newest: i64,
-    /// Like `newest`, but a time in the future counts as the present in which it came.
+    /// Like `newest`, but a timestamp in the future is clamped to about its arrival time.
     pub reached: i64,
-    /// The arrival of that sample.
+    /// When the sample at `reached` arrived.
     pub reached_at: Millis,
     /// The newest timestamp at the end of an accepted request. Unlike `newest`, a refused one does not move it.
     pub taken_until: i64,
-    /// Its newest sample that has gone to the endpoints, in any series.
+    /// The newest timestamp of this source that was sent to the endpoints, in any series.
     pub sent_until: i64,
-    /// The oldest sample of its first request since it was lost.
+    /// The oldest timestamp in the first request after the source was lost.
     pub back_since: Option<i64>,
-    /// Its first scrape, or the newest after a missed one. It has not restarted since. `None`: it scrapes nothing.
+    /// Time of the first scrape, or of the latest one that followed a missed scrape. The source has
+    /// not restarted since. `None`: it scrapes nothing.
     pub scrapes_since: Option<i64>,
-    /// Its samples up to this time have come through another node. They may come again, and are no backfill.
+    /// Samples up to this time came through another node. If they arrive again, they are duplicates
+    /// and not backfill.
     pub duplicates_until: i64,
     /// The source that was promoted before this one, and its newest sample at the change.
     pub predecessor: Option<(Slot, i64)>,
-    /// The census under way.
+    /// The overlap count in progress.
     pub overlap: Option<OverlapCount<Slot>>,
     pub held_requests: usize,
     pub counts: SampleCounts,
 }
 
 impl Source {
-    /// A request has come. `is_followed` takes the last sample of an earlier request, and says whether the source has
-    /// sent a newer one of that series since.
+    /// Records a request. `is_followed` is given the last sample of an earlier request, and returns
+    /// whether the source has since sent a newer sample of that series.
     pub fn on_push(
         &mut self,
         oldest: i64,
@@ -98,7 +103,7 @@ impl Source {
         is_followed: impl Fn(Tail) -> bool,
         now: Millis,
     ) {
-        // A shard that has not been heard lately may be behind: after a pause, or if it has a request to repeat.
+        // A shard that has been silent may be behind: after a pause, or with a request to retry.
         let (is_back, owed) = (self.oldest.are_all_shards_back(now), self.retries.oldest_owed());
         let is_over = |time, tail| is_back && owed.is_none_or(|it| it > time) && is_followed(tail);
         self.oldest.forget(now, is_over);
@@ -107,7 +112,8 @@ impl Source {
         self.on_heard(oldest);
     }
 
-    /// The source waits for the answer to a request with these oldest samples: of all, and of the scraped ones.
+    /// Records that the source awaits the response to a request. The arguments are the request's
+    /// oldest timestamp, and its oldest scrape timestamp.
     pub fn on_forwarded(&mut self, oldest: i64, scraped: Option<i64>) {
         self.oldest.on_forwarded(oldest);
         scraped.into_iter().for_each(|it| self.scraped.on_forwarded(it));
@@ -130,18 +136,20 @@ impl Source {
         self.retries.on_watermark(self.oldest.time(), self.reached);
     }
 
-    /// Returns the oldest sample that the source has pushed lately, or waits for.
+    /// Returns the oldest timestamp in the source's recent or unanswered requests.
     pub fn watermark(&self) -> Option<i64> {
         (self.oldest.time() != i64::MIN).then_some(self.oldest.time())
     }
 
-    /// Returns by how much old timestamps hold the front back, as those of a rule with a `query_offset` do.
+    /// Returns how far old timestamps, as from a rule with a `query_offset`, hold the watermark
+    /// back.
     pub fn old_timestamps_ms(&self) -> i64 {
         self.scrapes_since
             .map_or(0, |_| self.scraped.time().max(self.oldest.time()) - self.oldest.time())
     }
 
-    /// Returns whether the source will bring no sample from before the time that [`required_watermark`] was given.
+    /// Returns whether the watermark has passed a [`required_watermark`], so that the source will
+    /// send no more samples up to the time that it was computed for.
     pub fn has_passed(&self, required_watermark: i64) -> bool {
         self.oldest.time() > required_watermark
     }
@@ -152,7 +160,7 @@ impl Source {
     }
 }
 
-/// Returns the time that all of a source's pushes must be newer than, before it counts as past `time`.
+/// Returns the watermark that a source must pass before it can have no more samples up to `time`.
 pub fn required_watermark(time: i64, interval_ms: i64) -> i64 {
     time.saturating_add(BATCH_WAIT_MS + interval_ms.min(SCRAPE_MS_MAX))
 }
@@ -161,7 +169,7 @@ pub fn required_watermark(time: i64, interval_ms: i64) -> i64 {
 pub struct Sources(Vec<Source>);
 
 impl Sources {
-    /// Takes all sources that the election knows, the best first.
+    /// Updates the ranks from all sources that the election knows, best first.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
         let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
         let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
@@ -194,7 +202,7 @@ impl Sources {
         }
     }
 
-    /// Series may still name the slot's last source, so the slot that has rested longest is taken.
+    /// Series may still refer to a slot's previous source, so the longest-unused slot is reused.
     fn add(&mut self, id: SourceId) -> Slot {
         let (replicas, shares_with, counts) = Default::default();
         let source = Source {
@@ -283,8 +291,8 @@ impl Sources {
         self.promoted_in(self[slot].seat)
     }
 
-    /// Returns whether another live source of the seat in which this one is, or was, may have good credentials.
-    /// A source that is only expected may never come.
+    /// Returns whether another live source in this source's current or last seat may have valid
+    /// credentials. A source that is only expected does not count: it may never appear.
     pub fn has_undenied_replica(&self, slot: Slot) -> bool {
         let mut others = self.live().filter(|it| *it != slot).map(|it| &self[it]);
         others.any(|it| it.seat == self[slot].seat && it.watermark().is_some() && !it.is_denied)
@@ -301,7 +309,8 @@ impl Sources {
         others.filter_map(until).max().unwrap_or(i64::MIN)
     }
 
-    /// Returns the source that speaks for this one's seat about a time: the one that was promoted then.
+    /// Returns the source whose data is preferred in this source's seat at `time`: the one that was
+    /// promoted then.
     pub fn preferred_source(&self, slot: Slot, time: i64) -> Slot {
         let promoted = if self.is_promoted(slot) { slot } else { self[slot].replicas[0] };
         match self[promoted].predecessor {
@@ -310,8 +319,9 @@ impl Sources {
         }
     }
 
-    /// Orders the sources for a sample of this time, the best first. A promotion does not change the order of older
-    /// samples: some shards have stored those scrapes already, and the others have to follow.
+    /// Returns a source's rank for a sample at `time`; lower is better. A promotion does not affect
+    /// older samples: some shards have already stored those scrapes, and the others must match
+    /// them.
     pub fn rank_at(&self, slot: Slot, time: i64) -> usize {
         let was_promoted = !self.is_promoted(slot) && self.preferred_source(slot, time) == slot;
         if was_promoted { 0 } else { self[slot].rank.saturating_add(1) }

@@ -1,13 +1,13 @@
-//! Finds the entry of a series by its identity.
+//! The series table: finds the entry of a series by its identity hash.
 //!
-//! Entries never move, so a held sample names its series in 32 bits. They lie in the order in which their
-//! series first came, which is the order of every later scrape too.
+//! Entries never move, so a held sample refers to its series with 32 bits. They are stored in the
+//! order in which their series first arrived, which is also the order of every later scrape.
 //!
-//! The index has 256 parts that grow by themselves. With 20 million series a part has 80 000, and is
-//! rebuilt in about a millisecond without a look at any entry.
+//! The index has 256 parts that grow independently. With 20 million series a part has 80 000, and
+//! is rebuilt in about a millisecond without reading any entry.
 //!
-//! 104 bits of an identity count: 8 choose the part, 32 lie in the index and 64 in the entry. Among
-//! 20 million series, two share them with a chance of 1 in 10^17.
+//! 104 bits of the hash are used: 8 choose the part, 32 are kept in the index and 64 in the entry.
+//! Among 20 million series, the chance of a collision is 1 in 10^17.
 
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
@@ -15,9 +15,9 @@ use crate::ledger::state::trail::Trail;
 use crate::wire::remote_write::series::SeriesId;
 
 pub const PARTS: usize = 256;
-/// Look-ups whose cache misses overlap.
+/// Look-ups to prefetch together, so that their cache misses overlap.
 pub const PREFETCHED_MAX: usize = 32;
-/// No upper half of an identity, of which 40 bits count.
+/// Marks a free entry in [`SeriesTable::upper_halves`]. Real values use only 40 bits.
 pub const FREE: u64 = u64::MAX;
 /// Entries that are allocated together: 256 KiB.
 const CHUNK_ENTRIES: usize = 4096;
@@ -26,7 +26,7 @@ impl SeriesIndex {
     /// Stands for a series that the table had no room for.
     pub const NONE: SeriesIndex = SeriesIndex(u32::MAX);
 
-    /// Returns the number of the chunk in which the entry lies. The series of a target mostly share one.
+    /// Returns the number of the entry's chunk. The series of a target mostly share a chunk.
     #[inline(always)]
     pub fn chunk(self) -> usize {
         self.0 as usize / CHUNK_ENTRIES
@@ -78,15 +78,16 @@ impl SeriesTable {
             .map(|place| place.entry)
     }
 
-    /// Returns the series' entry if it lies on the trail. The 64 bits of the key are enough for these few candidates.
+    /// Returns the series' entry if `trail` predicts it. The 64-bit key suffices for so few
+    /// candidates.
     #[inline(always)]
     pub fn guess(&self, trail: &mut Trail, id: SeriesId) -> Option<SeriesIndex> {
         let key = split(id).2;
         trail.guess(|place| (self.entry(place)?.key == key).then_some(SeriesIndex(place as u32)))
     }
 
-    /// Brings the places of these series in the index into the cache, and then their entries. Without a branch
-    /// between them, their misses overlap.
+    /// Prefetches the index slots of these series, and then their entries. The loads have no branch
+    /// between them, so their cache misses overlap.
     pub fn prefetch(&self, ids: impl Iterator<Item = SeriesId>) {
         let mut entries = [SeriesIndex::NONE; PREFETCHED_MAX];
         for (entry, (part, tag, _)) in entries.iter_mut().zip(ids.map(split)) {
@@ -112,7 +113,7 @@ impl SeriesTable {
         let (part, tag, key) = split(id);
         let entry = self.free.pop().unwrap_or_else(|| {
             if self.chunks.last().is_none_or(|chunk| chunk.len() == CHUNK_ENTRIES) {
-                // Only the first chunk begins small: most groups are.
+                // Only the first chunk starts small, because most groups are small.
                 self.chunks.push(Vec::with_capacity(self.chunks.len().min(1) * CHUNK_ENTRIES));
             }
             let last = self.chunks.len() - 1;
@@ -144,7 +145,7 @@ impl SeriesTable {
         &self.free[self.free.len() - ended.len()..]
     }
 
-    /// Makes a part anew, half full.
+    /// Rebuilds a part so that it is half full.
     fn rebuild(&mut self, part: usize, places: Vec<Place>) {
         let mut rebuilt = Part { places: vec![EMPTY; 2 * places.len() + 4].into(), used: 0 };
         places.into_iter().for_each(|place| rebuilt.insert(place));
@@ -152,7 +153,7 @@ impl SeriesTable {
         self.index_bytes -= size_of_val(&*std::mem::replace(&mut self.parts[part], rebuilt).places);
     }
 
-    /// Returns the entries from this number on, free ones too.
+    /// Returns the entries from this number on, including free ones.
     pub fn entries_from(&self, number: usize) -> impl Iterator<Item = &Series> {
         let mut chunks = self.chunks.iter().skip(number / CHUNK_ENTRIES);
         let first = chunks.next().and_then(|chunk| chunk.get(number % CHUNK_ENTRIES..));
@@ -197,7 +198,7 @@ impl std::ops::IndexMut<SeriesIndex> for SeriesTable {
 }
 
 impl Part {
-    /// The tag alone gives the first place, for a table of any size.
+    /// Returns where probing starts. It depends only on the tag and the table's size.
     fn home(&self, tag: u32) -> usize {
         ((u64::from(tag) * self.places.len() as u64) >> 32) as usize
     }

@@ -1,11 +1,13 @@
 //! The targets of a group, each with its [scrapes](crate::ledger::state::scrapes).
 //!
-//! A target is a `job` and an `instance`. It may have several `up`, as a kubelet has one for each path, and nothing
-//! says which of them a series belongs to. So a source has a target's round only if it has it for each `up`.
+//! A target is a `job` and an `instance`. It may have several `up` series (a kubelet has one per
+//! path), and nothing says which of them another series belongs to. So a source counts as having
+//! scraped a round only if it has that round for every `up`.
 //!
-//! Series without a target, as the results of rules, share one log. It tells when each source was there at all.
+//! Series without a target, such as rule results, share one log. It shows when each source was
+//! running at all.
 //!
-//! A target also keeps what the [survey](crate::ledger::reports::survey) tells operators: fills, and its name.
+//! A target also keeps its name and its fills, for the [survey](crate::ledger::reports::survey).
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,33 +24,36 @@ use crate::wire::remote_write::samples::{Kind, TargetId};
 const TARGET_BYTES: usize = 512;
 /// Memory of each further `up` or source of a target.
 const LOG_BYTES: usize = 160;
-/// With so many `up`, `job` and `instance` name no single target. Its series are then filled one by one.
+/// With this many `up` series, `job` and `instance` no longer identify one target. Its series are
+/// then filled individually.
 const UPS_MAX: usize = 8;
-/// Scrapes are remembered by their time for series whose labels name no target or another one, as a Pushgateway's do.
+/// Scrapes remembered by timestamp, for series whose labels name no target or a different one, as a
+/// Pushgateway's do.
 const REMEMBERED_MAX: usize = 1024;
-/// Targets of a group that have a name. Only odd ones get one, and further ones are counted without.
+/// Target names kept per group. Only targets with problems get one; the rest are just counted.
 const NAMES_MAX: usize = 10_000;
 /// Memory of a name, at most.
 const NAME_BYTES_MAX: usize = 200;
 
-/// The place of a sample's target.
+/// The index of a sample's target, or a special value for alerts and series without a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope(u32);
 
 impl Scope {
     pub const NO_TARGET: Scope = Scope(u32::MAX);
-    /// Alerts are opinions, and a mixture of two is wrong.
+    /// Each replica evaluates alerts for itself, and mixing two replicas' alerts gives wrong
+    /// results.
     pub const ALERT: Scope = Scope(u32::MAX - 1);
 }
 
-/// The samples of a target that a standby has filled in lately.
+/// Recent fills of a target's samples from a standby.
 #[derive(Clone, Copy, Debug)]
 pub struct Fills {
-    /// The promoted source that lacked them.
+    /// The promoted source that lacked the samples.
     pub lacked_by: Slot,
-    /// A bit for each minute with a fill. The lowest is the present one.
+    /// One bit for each minute with a fill. The lowest bit is the current minute.
     pub minutes: u16,
-    /// The time of the first.
+    /// The timestamp of the first fill.
     pub since: i64,
 }
 
@@ -60,13 +65,13 @@ pub struct Target {
     /// The number of good scrapes that a standby has filled in, and the time of the last.
     pub filled_scrapes: Option<(u32, i64)>,
     pub name: Option<Arc<str>>,
-    /// An operator may ask for it, so it needs a name.
+    /// The target may appear in a report, so it needs a name.
     pub is_odd: bool,
     /// The minute of its last sample, wrapping.
     minute: u8,
 }
 
-/// A sample's target, the sample, and its source's sample before it.
+/// A sample's target, the sample, and the previous sample from the same source.
 type Times = (Scope, Stamp, Option<Stamp>);
 
 #[derive(Debug, Default)]
@@ -76,7 +81,7 @@ pub struct Targets {
     free: Vec<Scope>,
     /// Stands for all series without a target.
     no_target: Target,
-    /// The first failed scrape of each stretch of failures, of any target.
+    /// The first failed scrape of each run of failures, across all targets.
     failures: VecDeque<Stamp>,
     /// A standby's good scrapes of targets that the promoted source did not reach.
     stand_ins: VecDeque<Stamp>,
@@ -85,7 +90,8 @@ pub struct Targets {
     pub filled_scrapes: u64,
     /// Logs beyond those that [`TARGET_BYTES`] includes, at the last sweep.
     more_logs: usize,
-    /// The samples of a target come in a row, and mostly have the same times.
+    /// Caches the last look-up: a target's samples arrive consecutively, mostly with equal
+    /// timestamps.
     last: Option<((TargetId, u8), Scope)>,
     last_timing: Option<(Times, Timing)>,
 }
@@ -114,12 +120,12 @@ impl Target {
         scrapes.on_scrape(source, scrape, estimator)
     }
 
-    /// Returns how many are left.
+    /// Drops the logs of unknown sources, and returns how many logs are left.
     fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
         self.scrapes.iter_mut().map(|it| it.keep_logs(&is_known)).sum()
     }
 
-    /// Returns the shortest interval of its `up`.
+    /// Returns the shortest interval among the target's `up` series.
     fn interval(&self) -> PackedInterval {
         let ups = self.scrapes.iter().filter(|_| self.has_up());
         ups.fold(PackedInterval::default(), |all, one| all.min(one.estimator.interval()))
@@ -131,13 +137,13 @@ impl Target {
         let is_known = logs.clone().any(|(_, log)| log.remembers(before.time()));
         let interval = found.map_or_else(|| self.interval(), |(it, _)| it.estimator.interval());
         let is_whole = |it| self.is_whole(before.source(), [before.time(), time], it);
-        // A series that has left out two good scrapes is slower than its target.
+        // A series that is absent from two good scrapes has a longer interval than its target.
         let is_slow = |interval: Interval| {
             logs.clone().any(|(_, log)| log.good_ms([before.time(), time]) >= 2 * interval.ms)
         };
         let has_hole =
             interval.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
-        // The `up` of a scrape in a hole may have been lost.
+        // The `up` of a scrape in a gap may have been lost.
         let is_of_scrape = (found.is_some() || is_known && !has_hole).then_some(found.is_some());
         Timing { target_interval: interval.unpack().map_or(0, |it| it.ms), is_of_scrape, has_hole }
     }
@@ -172,7 +178,7 @@ impl Targets {
         self.all.get(scope.0 as usize).unwrap_or(&self.no_target)
     }
 
-    /// A source has sent a sample of `up`, whose series has taken it already.
+    /// Records a sample of `up`. Its series must already have been updated with it.
     pub fn on_up(
         &mut self,
         scope: Scope,
@@ -195,7 +201,7 @@ impl Targets {
         }
     }
 
-    /// A standby has sent an `up` of a good scrape.
+    /// Records a standby's good scrape, if the promoted source does not reach the target.
     pub fn on_standby_scrape(&mut self, scope: Scope, up: Stamp, promoted: Slot) {
         let is_reached =
             |it: &Scrapes| it.log(promoted).is_some_and(|it| it.newest().1 == Kind::Value);
@@ -205,7 +211,8 @@ impl Targets {
         }
     }
 
-    /// Takes a sample other than `up` before its series does, and says how the one before it was timed.
+    /// Records a sample other than `up`; call this before updating its series. Returns how the
+    /// source's previous sample relates to the target's scrapes.
     #[inline(always)]
     pub fn on_sample(&mut self, scope: Scope, sample: Stamp, series: &Series) -> Timing {
         let key = (scope, sample, series.newest_of(sample.source()));
@@ -221,7 +228,8 @@ impl Targets {
         if !target.has_up() && sample.is_marker() {
             target.scrapes.iter_mut().for_each(|it| it.on_marker(sample));
         } else if !target.has_up() {
-            // A slow series must not bridge a failed scrape of the target, nor an odd distance break good ones.
+            // A slow series must not hide a failed scrape, nor an outlier split a stretch of good
+            // ones.
             let is_certain = |it: IntervalEstimator| it.is_confirmed() && it.is_exact();
             let stays = |it: &&Scrapes| {
                 it.minute == target.minute
@@ -249,16 +257,16 @@ impl Targets {
         self.target(scope).interval()
     }
 
-    /// Returns whether a target is known to be scraped at this pace, with or without an `up`.
+    /// Returns whether a target is known to be scraped at this interval, with or without an `up`.
     pub fn has_interval(&self, scope: Scope, interval: PackedInterval) -> bool {
         let mut all = self.all.get(scope.0 as usize).into_iter().flat_map(|it| &it.scrapes);
         all.any(|it| it.estimator.is_confirmed() && it.estimator.interval() == interval)
     }
 
-    /// Says whether a better source has the round of a sample.
+    /// Returns whether a better source has scraped the round of a sample.
     pub fn presence(&self, scope: Scope, question: Question) -> Presence {
         let all = &self.target(scope).scrapes;
-        // A path that the standby does not reach either says nothing about its samples.
+        // Ignore an `up` that fails for the standby too: its samples cannot come from there.
         let counts = |it: &&Scrapes| {
             let own = it.log(question.sample.source());
             let gap = it.interval().map_or(0, |it| it.gap);
@@ -272,7 +280,7 @@ impl Targets {
         answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
     }
 
-    /// Says whether a stale marker is of a good scrape, and so ends its series on purpose.
+    /// Returns whether a stale marker comes from a good scrape, and so ends its series on purpose.
     pub fn presence_at(&self, scope: Scope, marker: Stamp, series: IntervalEstimator) -> Presence {
         let (source, time, all) = (marker.source(), marker.time(), &self.target(scope).scrapes);
         let kind = match scope {
@@ -299,12 +307,14 @@ impl Targets {
         self.has_up(scope) && logs.any(|it| it.last_good() >= Some(time))
     }
 
-    /// Returns whether a sample is a stale marker with the time of a failed scrape, which its labels do not name.
+    /// Returns whether a sample is a stale marker with the timestamp of a failed scrape, of a
+    /// target that its labels do not name.
     pub fn is_of_failure(&self, sample: Stamp, series: IntervalEstimator) -> bool {
         sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
     }
 
-    /// Returns whether a standby's value has the time of a scrape that the promoted source lacks, which its labels do not name.
+    /// Returns whether a standby's value has the timestamp of a scrape that the promoted source
+    /// lacks, of a target that its labels do not name.
     pub fn is_of_stand_in(&self, scope: Scope, sample: Stamp) -> bool {
         !self.has_up(scope) && self.stand_ins.contains(&sample)
     }
@@ -320,7 +330,7 @@ impl Targets {
         self.has_up(scope) && self.target(scope).scrapes.iter().any(|it| it.log(source).is_some())
     }
 
-    /// Returns whether a stale marker is of a scrape loop that has ended.
+    /// Returns whether a stale marker was written because the source has dropped the target.
     pub fn has_left_at(&self, scope: Scope, marker: Stamp) -> bool {
         let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(marker.source()));
         logs.any(|it| it.scrape_at(marker.time()) == Some(Kind::StaleMarker))
@@ -343,7 +353,7 @@ impl Targets {
         target.has_up() && target.scrapes[0].estimator.is_alternating()
     }
 
-    /// Returns whether a source's `up` comes after a scrape that was left out, as in a restart.
+    /// Returns whether a source's `up` follows a skipped scrape, as after a restart.
     pub fn follows_hole(&self, scope: Scope, up: SeriesIndex, sample: Stamp) -> bool {
         let scrapes = self.target(scope).scrapes.iter().find(|it| it.up == up);
         let known = scrapes.and_then(|it| it.log(sample.source()).zip(it.interval()));
@@ -352,7 +362,7 @@ impl Targets {
         })
     }
 
-    /// A standby's sample of this time was stored in place of the promoted source's.
+    /// Records that a standby's sample was stored in place of the promoted source's.
     pub fn on_filled(
         &mut self,
         scope: Scope,
@@ -382,13 +392,13 @@ impl Targets {
         }
     }
 
-    /// Returns all targets, and the empty places between them.
+    /// Returns all targets, including unused entries.
     pub fn iter_mut(&mut self) -> impl ExactSizeIterator<Item = &mut Target> {
         self.all.iter_mut()
     }
 
-    /// Forgets the targets for whose last minute `has_ended` returns true, and the scrapes of sources that are forgotten.
-    /// To be called once a minute.
+    /// Forgets targets whose last minute satisfies `has_ended`, and the scrapes of forgotten
+    /// sources. Call this once a minute.
     pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool, is_known: impl Fn(Slot) -> bool) {
         (self.last, self.last_timing, self.more_logs) = (None, None, 0);
         self.no_target.keep_logs(&is_known);
@@ -416,7 +426,7 @@ impl Targets {
     }
 }
 
-/// Returns the answer of two `up` together.
+/// Combines the results for two `up` series: missed wins over unknown, and unknown over scraped.
 fn weaker(one: Presence, other: Presence) -> Presence {
     match (one, other) {
         (Presence::Missed, _) | (_, Presence::Missed) => Presence::Missed,

@@ -1,21 +1,23 @@
-//! Guesses the place of a request's next series, in entries that lie in the order of an earlier scrape.
+//! Predicts the table entry of a request's next series, given entries in the order of an earlier
+//! scrape.
 //!
-//! A scrape repeats that order, but not exactly. Prometheus leaves out a sample of cAdvisor whose time has not moved,
-//! so each scrape lacks some series, and those that the first one lacked lie in a second run. A guess costs a
-//! comparison in a cache line that is at hand. An index costs a cache miss, and would be asked for every fifth sample.
+//! A scrape repeats that order, but not exactly. Prometheus omits a cAdvisor sample whose timestamp
+//! has not changed, so each scrape lacks some series, and those that the first scrape lacked form a
+//! second run of entries. A guess costs a comparison in a cache line that is already loaded. An
+//! index look-up costs a cache miss, and would be needed for every fifth sample.
 
-/// A guess passes over so many entries.
+/// Entries that a guess may skip.
 const SKIPPED_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trail {
-    /// The place behind the last series, and that in the run before.
+    /// The index after the last series found (`next`), and the same for the previous run (`left`).
     next: usize,
     left: usize,
 }
 
 impl Trail {
-    /// `look` returns the entry at a place if that is the wanted one.
+    /// Tries the likely indices. `look` returns the entry at an index if it is the wanted one.
     #[inline(always)]
     pub fn guess<T>(&mut self, look: impl Fn(usize) -> Option<T>) -> Option<T> {
         let Some(found) = look(self.next) else { return self.guess_nearby(look) };
@@ -37,7 +39,7 @@ impl Trail {
         Some(found)
     }
 
-    /// The series lies at this place, in another run.
+    /// Records that the series was found at this index, in another run.
     pub fn on_found(&mut self, place: usize) {
         (self.left, self.next) = (self.next, place + 1);
     }

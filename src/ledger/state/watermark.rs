@@ -1,31 +1,32 @@
-//! The earliest time that a source's requests have had lately.
+//! A source's watermark: the oldest timestamp in its recent requests.
 //!
-//! Nothing says which shard of a sender a request is from. So a request stands for its shard until each shard has had
-//! time to push again. In a catch-up that time would be the longest part of each window. There a request counts only
-//! until its last open series comes again, which shows that its shard has gone on.
+//! Nothing identifies the remote-write shard that a request comes from. So a request holds the
+//! watermark back until every shard has had time to push again. During a catch-up that delay would
+//! use up most of each window, so there a request counts only until its last active series arrives
+//! again, which shows that its shard has moved on.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
 use crate::ledger::state::link::SeriesIndex;
 
-/// Each shard that has something to send pushes within this time, after a batch's wait or a backoff.
+/// Every shard with data to send pushes within this time, including batching delay or backoff.
 const LATELY: Millis = Millis(10_000);
-/// Further requests of a backlog count for the whole time.
+/// Backlog requests tracked individually. Further ones count for the whole of [`LATELY`].
 const PILED_UP_MAX: usize = 4096;
 
-/// A series of a request that has [piled up](crate::ledger::state::backlog), and the time of its last sample there.
+/// A series in a [backlog](crate::ledger::state::backlog) request, and its last timestamp there.
 pub type Tail = (SeriesIndex, i64);
 
 #[derive(Debug)]
 pub struct Watermark {
-    /// The times of recent requests with their arrival, ascending in both.
+    /// The arrival time and oldest timestamp of recent requests. Both ascend.
     pushed: VecDeque<(Millis, i64)>,
-    /// The arrival of each recent request of a backlog, by its time.
+    /// The arrival time of each recent backlog request, keyed by its oldest timestamp.
     piled_up: BTreeMap<(i64, Tail), Millis>,
-    /// The time of each request that waits for its answer, and so holds up its shard.
+    /// The oldest timestamp of each unanswered request, which blocks its shard.
     unanswered: Vec<i64>,
-    /// The earliest of all three.
+    /// The watermark: the minimum over the three collections above.
     time: i64,
     /// The end of the last pause of more than [`LATELY`], and `time` before that.
     resumed: (Millis, i64),
@@ -64,7 +65,7 @@ impl Watermark {
         self.time = all.fold(time, |all, one| all.min(*one));
     }
 
-    /// Forgets the requests that count no more. The time moves with the next push.
+    /// Forgets requests that no longer count. The watermark moves only with the next push.
     pub fn forget(&mut self, now: Millis, is_over: impl Fn(i64, Tail) -> bool) {
         while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
             self.pushed.pop_front();
@@ -91,8 +92,8 @@ impl Watermark {
         now.since(self.resumed.0) >= LATELY
     }
 
-    /// Returns the time at which all shards have had their turn after a pause, unless the front had passed the
-    /// horizon before it. The first shard may be far ahead.
+    /// Returns the time by which all shards will have pushed after a pause, since the first shard
+    /// to resume may be far ahead. `None` if `required_watermark` was passed before the pause.
     pub fn all_shards_due(&self, required_watermark: i64) -> Option<Millis> {
         let (resumed, before) = self.resumed;
         (before <= required_watermark).then(|| resumed.after(LATELY))

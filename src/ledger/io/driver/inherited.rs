@@ -1,4 +1,4 @@
-//! Takes in the records of another process: the leader's copies, or the journal before a restart.
+//! Applies another process's records: copies from the leader, or the journal from before a restart.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::ledger::rule::LedgerRole;
 use crate::wire::remote_write::samples::{Reading, Sample};
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// One thing that another process has done with a request.
+/// A record of what another process did with a request.
 #[derive(Clone, Debug)]
 pub enum Inherited {
     Held(WriteRequest),
     Sent(WriteRequest),
-    /// The endpoints have answered the request with this [`WriteRequest::received_digest`] for good.
+    /// The request with this [`WriteRequest::received_digest`] got a final response.
     Answered(u64),
 }
 
@@ -29,9 +29,10 @@ impl Inherited {
 }
 
 impl LedgerDriver {
-    /// `reading` is that of the record's request, if it has one that can be read. The last records of a leader
-    /// may come after its lead has. Later ones are of a leader that was cut off, whose sources have come here.
-    /// For a record of an earlier process, the wall clock of `at` is the record's time.
+    /// Applies a record. `reading` is its parsed request, if any. For a record of an earlier
+    /// process, the wall clock in `at` is the record's time. A leader's last records may arrive
+    /// shortly after this node has taken over. Later ones are ignored: they come from a partitioned
+    /// leader whose sources now push here.
     pub fn on_inherited(
         &mut self,
         source: &Arc<SourceState>,
@@ -58,7 +59,7 @@ impl LedgerDriver {
     ) {
         self.add_to_ranking(source, at);
         let leads = self.ledger.role() != LedgerRole::Follows;
-        // At a start no leader is known, so the requests of `--hold-dir` count as nobody else's.
+        // No leader is known at startup, so no other node counts as having `--hold-dir`'s requests.
         let also_at = self.group.other_leader().map_or(AlsoAt::Nobody, AlsoAt::Node);
         let body = |request| HeldBody::of(source, request, also_at, at);
         match (inherited, reading) {
@@ -101,7 +102,7 @@ impl LedgerDriver {
         self.alerts.on_request(request, reading.alerts, true, at.now);
         self.body_bytes += size_of_val::<[Sample]>(&reading.samples);
         let sent = (source.id, reading.samples, at.now);
-        // There is no end to the tries of a request while an endpoint is down.
+        // While an endpoint is down, the same request may be sent any number of times.
         if let Some((_, before, _)) = self.sent_elsewhere.insert(request.received_digest(), sent) {
             self.body_bytes -= size_of_val::<[Sample]>(&before);
         }

@@ -22,7 +22,7 @@ const LATE_MESSAGE: &str = "they came after newer samples of their series were s
 const THROTTLED_MESSAGE: &str = "an endpoint answered 429, and their sender does not try again";
 
 impl LedgerDriver {
-    /// To be called once a second.
+    /// Updates the reports. Call this once a second.
     pub(super) fn report(&mut self, at: Moment) {
         let is_read = self.reads_since.is_some() && self.ledger.role() != LedgerRole::Follows;
         let none = BTreeMap::new();
@@ -38,7 +38,8 @@ impl LedgerDriver {
         self.report_losses(at.unix_now);
     }
 
-    /// The cores have ended: reports the losses of the last second. Their [jobs](crate::ledger::io::jobs) have to be run.
+    /// Reports the last second's losses after the cores have stopped. The caller must then run the
+    /// resulting [jobs](crate::ledger::io::jobs).
     pub fn on_stopped(&mut self, at: Moment) {
         self.report_losses(at.unix_now);
     }
@@ -94,7 +95,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Only the leader hears all sources of a group.
+    /// Reports when all sources fall silent or return. Only the leader sees all sources of a group.
     fn report_silence(&mut self, at: Moment) {
         let sources = || self.ranking.sources.iter().map(|(_, source)| source);
         let Some(heard) =
@@ -116,7 +117,7 @@ impl LedgerDriver {
         (text(&self.group.name.tenant), text(&self.group.name.group))
     }
 
-    /// Notes the samples that have just been given up, while their bodies are still there.
+    /// Records the samples that were just given up, while their bodies are still available.
     pub(super) fn note_missed(&mut self) {
         let ListedMisses { late, throttled } = self.ledger.take_missed();
         let listed = [
@@ -137,7 +138,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Names the odd targets whose `up` is in the request that has just come.
+    /// Queues a job to name the problem targets whose `up` is in the request that just arrived.
     pub(super) fn name_targets(&mut self, request: &WriteRequest) {
         let mut unnamed = self.ledger.take_unnamed();
         // A series entry may have several samples.
@@ -148,7 +149,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Notes that the source of the last request counts for itself, if that shows it.
+    /// Records it if the last request had a counter whose total differs between replicas.
     pub(super) fn name_own_counter(
         &mut self,
         source: SourceId,
@@ -164,7 +165,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Takes the labels that a report has asked for.
+    /// Receives the labels that a job has looked up for a report.
     pub(super) fn on_named(&mut self, named: Named, all: &[LabelSet], now: Millis) {
         let example = || all.first().map(LabelSet::describe);
         match named {

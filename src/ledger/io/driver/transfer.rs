@@ -1,15 +1,17 @@
-//! Transfers: gives another node what only this ledger has.
+//! Transfers state that only this ledger has to another node.
 //!
-//! Copies reach the next leader only while it runs, so a node that has just restarted lacks the table and the requests
-//! that were held before. A transfer sends them from the ledger itself, batch by batch.
+//! Copies reach the next leader only while it runs, so a node that has just restarted lacks the
+//! table and the requests that were held earlier. A transfer sends them from the ledger itself, in
+//! batches.
 //!
 //! | from | to | when | contents |
 //! |---|---|---|---|
-//! | the leader | its successor | at a planned stop, or for an operator | the table and all held requests |
-//! | a follower | the leader | it has led, has restarted, or finds a new leader | the requests that the leader may lack |
+//! | the leader | its successor | on a planned stop, or at an operator's request | the table and all held requests |
+//! | a follower | the leader | it was the leader, has restarted, or finds a new leader | the requests that the leader may lack |
 //! | a mirror | the leader | it stops, or the leader has just started or does not hear a source | the requests that it has acknowledged |
 //!
-//! The sender keeps everything, and the receiver drops what it has already. So a transfer may fail, or be repeated.
+//! The sender keeps everything, and the receiver discards duplicates. So a transfer can safely fail
+//! or be repeated.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -33,12 +35,12 @@ use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// One request to another node. Its result must come back to [`LedgerDriver::on_transferred`].
+/// One request to another node. Its result must be passed to [`LedgerDriver::on_transferred`].
 #[derive(Debug)]
 #[must_use]
 pub struct TransferBatch {
     pub to: SocketAddr,
-    /// At least one, with the slots by which the table names them.
+    /// The sources, each with the slot that identifies it in the table. Never empty.
     pub sources: Vec<(Arc<SourceState>, Option<Slot>)>,
     pub table: Option<Vec<u8>>,
     pub requests: Vec<TransferredRequest>,
@@ -47,16 +49,17 @@ pub struct TransferBatch {
 #[derive(Debug)]
 pub struct TransferredRequest {
     pub source: Arc<SourceState>,
-    /// Its arrival, by which the receiver drops what an earlier leader has ended.
+    /// The request's arrival time, by which the receiver discards what an earlier leader has
+    /// settled.
     pub recorded: UnixMillis,
     request: WriteRequest,
-    /// `None`: it goes as it is held.
+    /// `None`: the request is sent unchanged.
     content: Option<Content>,
     /// The endpoints may have stored its samples.
     is_in_doubt: bool,
 }
 
-/// This node gives the group away itself, and would lose what it is given.
+/// Error: this node is itself handing the group over, and would lose anything it received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moving;
 
@@ -72,19 +75,20 @@ impl TransferredRequest {
 }
 
 impl Transfers {
-    /// A leader that has not given up its lead by now has gone on, and its table is old.
+    /// Takes the transferred `tracked_since`, unless it has expired: a leader that has not stepped
+    /// down by then has kept running, and its table is out of date.
     pub(super) fn take_tracked_since(&mut self, now: Millis) -> Option<TrackedSince> {
         self.tracked_since.take().filter(|(_, came)| now.since(*came) < TRANSFER_MAX).map(|it| it.0)
     }
 }
 
 impl LedgerDriver {
-    /// The process ends, so a mirror gives the leader its held requests.
+    /// Starts the shutdown, during which a mirror transfers its held requests to the leader.
     pub fn on_draining(&mut self) {
         self.transfers.is_draining = true;
     }
 
-    /// Returns whether the leader may lack a held request, and has not failed to take it.
+    /// Returns whether the leader may lack a held request, unless the last transfer to it failed.
     pub fn has_untransferred(&self) -> bool {
         let has_failed = |leader: &Peer| self.transfers.failed.is_some_and(|it| it.0 == *leader);
         let leader = self.group.other_leader().filter(|it| !has_failed(it));
@@ -103,7 +107,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Returns the next batch for another node. Only the group's home core asks.
+    /// Returns the next batch for another node. Only the group's home core calls this.
     pub fn poll_transfer(&mut self, at: Moment) -> Option<TransferBatch> {
         if self.transfers.is_sending {
             return None;
@@ -129,7 +133,7 @@ impl LedgerDriver {
 
     fn begin_lead_transfer(&mut self, lead: Arc<LeadTransfer>, now: Millis) -> Option<Transfer> {
         lead.result.get().is_none().then_some(())?;
-        // A request without an answer is sent again by the next leader.
+        // Wait for responses first, or the next leader would resend the unanswered requests.
         let waited = now.since(*self.transfers.waits_since.get_or_insert(now));
         (self.unanswered == 0 || waited >= TRANSFER_STEP_MAX).then_some(())?;
         self.transfers.waits_since = None;
@@ -145,7 +149,7 @@ impl LedgerDriver {
         (self.ledger.role() == LedgerRole::Follows
             && !self.transfers.failed.is_some_and(is_paused))
         .then_some(())?;
-        // Before the look at the bodies: the cluster's thread may name another source meanwhile.
+        // Read this before the bodies: the cluster thread may flag another source meanwhile.
         let sources = self.ranking.sources.iter().map(|(_, source)| source);
         let unheard: Vec<_> = sources.filter(|it| it.mirror.reach() == Reach::OnlyHere).collect();
         if !self.bodies.values().any(|body| self.is_due_at(leader, body)) {
@@ -154,7 +158,8 @@ impl LedgerDriver {
         }
         let is_due =
             |request| self.bodies.get(&request).is_some_and(|it| self.is_due_at(leader, it));
-        // The leader sends samples in doubt whatever it has stored since, so they go as held ones.
+        // The leader would resend samples in doubt regardless of what it has stored since, so
+        // transfer them as held samples.
         let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };
         let due = self.ledger.unsettled(is_due).into_iter().map(as_held).collect();
         Some(self.transfer_of(leader, due, Vec::new()))
@@ -210,7 +215,7 @@ impl LedgerDriver {
         self.transfers.failed = None;
     }
 
-    /// The other node has taken the last batch, or has failed to for this reason.
+    /// Records the result of sending the last batch to the other node.
     pub fn on_transferred(&mut self, result: Result<(), String>, now: Millis) {
         self.transfers.is_sending = false;
         let Err(why) = result else { return };
@@ -220,7 +225,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Takes in a chunk of the leader's table, in which these sources have these slots.
+    /// Imports a chunk of the leader's table. `sources` maps the slots used in it.
     pub fn on_table(
         &mut self,
         chunk: &[u8],
@@ -239,7 +244,7 @@ impl LedgerDriver {
         Ok(())
     }
 
-    /// Takes in a request of another node's transfer. See [`LedgerDriver::on_inherited`].
+    /// Imports a request from another node's transfer. See [`LedgerDriver::on_inherited`].
     pub fn on_transferred_request(
         &mut self,
         source: &Arc<SourceState>,
@@ -254,13 +259,13 @@ impl LedgerDriver {
         let is_copied =
             |it: &HeldBody| inherited.request().is_some_and(|new| new.body() == it.request.body());
         let (leads, before) = (self.ledger.role() == LedgerRole::Leads, self.ledger.last_request());
-        // A leader expects duplicates of all that it inherits, and a follower only of a transfer.
+        // A leader expects duplicates of everything it inherits; a follower only of transfers.
         if let Some(reading) = reading.as_ref().filter(|_| !leads) {
             self.add_to_ranking(source, at);
             self.ledger.expect_duplicates(source.id, &reading.samples);
         }
         match inherited {
-            // A lone source has been forwarded for a whole window, so older samples are too late.
+            // A lone source has been forwarded unread for a whole window, so these are too late.
             _ if leads && self.reads_since.is_none() => {}
             Inherited::Sent(request) if leads => {
                 self.take_inherited(source, &Inherited::Held(request.clone()), reading, at);
@@ -280,7 +285,8 @@ impl LedgerDriver {
         Ok(())
     }
 
-    /// Nodes with another cluster key, or of a release with another hash, give this series another identity.
+    /// Hashes a fixed series. The result differs between nodes with different cluster keys or hash
+    /// functions.
     fn hash_probe(&self) -> SeriesId {
         self.context.hasher.of(&[(b"__name__", b"up"), (b"job", &[b'j'; 100])])
     }

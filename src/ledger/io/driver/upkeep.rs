@@ -1,4 +1,5 @@
-//! The ticks of a ledger: it follows the election and the lead, lets go of what is old, and publishes its state.
+//! Periodic work of a ledger: follows the election and leadership, expires old state, and publishes
+//! its status.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,7 @@ use crate::runtime::metrics::{Counter, Counters};
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 
 impl LedgerDriver {
-    /// To be called at every beat, by the group's home core.
+    /// Called on every 100 ms tick by the group's home core.
     pub fn on_tick(&mut self, counters: &Counters, at: Moment) {
         self.follow_election(None, at);
         self.follow_lead(at);
@@ -45,7 +46,7 @@ impl LedgerDriver {
         self.publish(at);
     }
 
-    /// The process ends: from now on the promoted sources' samples wait for nobody.
+    /// Called at shutdown: from now on the promoted sources' samples wait for no other source.
     pub fn on_stopping(&mut self) {
         self.is_stopping = true;
     }
@@ -101,8 +102,8 @@ impl LedgerDriver {
         self.ledger.set_role(role, at.now);
     }
 
-    /// Drops what the leader has ended. Its mark says nothing of old samples that have come since, nor of a source
-    /// that it does not hear.
+    /// Discards the samples that the leader has settled. Its low mark does not apply to old samples
+    /// that arrived later, nor to a source that does not reach the leader.
     fn follow_tracked_since(&mut self) {
         let tracked_since = self.group.marks.inherited_tracked_since.time();
         let had = |request| {
@@ -112,7 +113,8 @@ impl LedgerDriver {
         self.ledger.on_settled_elsewhere(tracked_since, had);
     }
 
-    /// Sets the floor: the storage may have anything up to the group's progress, or else up to now.
+    /// Starts tracking. The storage may have any sample up to the group's known progress, or else
+    /// up to now.
     fn begin_reading(&mut self, at: Moment) {
         let tracked_since = match self.group.progress() {
             Some(GroupProgress { newest, interval_max, .. }) => TrackedSince {
@@ -150,7 +152,7 @@ impl LedgerDriver {
         if self.ledger.role() == LedgerRole::Follows {
             return self.follow_tracked_since();
         }
-        // A reload has turned merging off, and the promoted sources' samples have gone.
+        // A reload has turned merging off, and the promoted sources' samples have been sent.
         if self.context.settings.load().merge == MergeMode::Off
             && self.ledger.first_ready().is_none()
         {
@@ -164,7 +166,7 @@ impl LedgerDriver {
 
     fn forget_old(&mut self, now: Millis) {
         let settings = self.context.settings.load();
-        // By then a promoted source that had not sent the same would be lost.
+        // By then a promoted source that had not sent the same data would have been declared lost.
         let window =
             settings.hold_window.max(settings.expiry.expiry_max.after(settings.tick.times(2)));
         if self.first_unread().is_none() && self.unread_due != Millis(u64::MAX) {
@@ -204,7 +206,8 @@ impl LedgerDriver {
     }
 
     fn stop_reading_if_alone(&mut self, now: Millis) {
-        // The other mirrors hold its requests, and have to hear which are stored.
+        // A mirror keeps reading: other mirrors hold the same requests, and must learn which are
+        // stored.
         let is_alone = self.ranking.ranked.len() == 1
             && !self.context.settings.load().is_mirror
             && !self.ledger.awaits_return();
@@ -214,7 +217,7 @@ impl LedgerDriver {
             let is_idle = self.ledger.holds_nothing() && self.unread.is_empty();
             self.published.is_unread.store(is_idle, Ordering::Relaxed);
         }
-        // Under load a request is always in flight, so the table goes a moment later.
+        // Under load a request is always in flight, so the table is freed a little later.
         if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
             (self.alerts, self.reads_since) = Default::default();
             if self.ledger.series() > 0 {
@@ -223,7 +226,7 @@ impl LedgerDriver {
         }
     }
 
-    /// Returns the next job. Only one at a time may be under way.
+    /// Returns the next job. Only one job may run at a time.
     pub fn poll_job(&mut self, now: Millis) -> Option<BodyJob> {
         self.jobs.poll(|| {
             let (id, places) = self.ledger.sparse_request(now)?;
@@ -253,7 +256,8 @@ impl LedgerDriver {
         }
     }
 
-    /// Holds stale markers for the series that only a filled scrape had, while their bodies are still there.
+    /// Holds stale markers for series that only a filled scrape had, while their bodies are
+    /// available.
     pub(super) fn mark_orphans(&mut self) {
         for orphans in self.ledger.take_orphans() {
             if let Some(body) = self.markers_of(&orphans) {
@@ -280,14 +284,15 @@ impl LedgerDriver {
         marks.recorded_since.set(since.min(at.unix_now.before(self.ledger.settings.hold_window)));
         let leads = self.ledger.role() != LedgerRole::Follows;
         let under_way = self.handovers.under_way();
-        // A forgotten group would take its losses with it.
+        // Keep the group until its losses are reported.
         let has_losses = self.reports.losses.iter().any(Option::is_some) || self.jobs.has_losses();
-        // Nobody else may have a follower's held requests while there is no leader, or the leader lacks them.
+        // A follower may have the only copy of a request while there is no leader, or the leader
+        // lacks it.
         let is_orphaned =
             matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
         let holds = held_since.is_some() && (leads || is_orphaned || self.has_untransferred())
             || leads && !under_way.is_empty();
-        // The last leader would have kept its table for silent sources, which this node has never heard.
+        // The previous leader would have kept its table for silent sources, unknown to this node.
         let remembered = self.context.settings.load().expiry.expiry_max;
         let has_table = self.transfers.table_came.is_some_and(|it| at.now.since(it) < remembered);
         self.group.set_holds_requests(holds || has_losses || leads && has_table);
@@ -328,7 +333,7 @@ impl LedgerDriver {
         let interval_max = interval.map(|it| it.times(2).after(SENDER_BATCH_WAIT_MAX));
         let interval_max =
             interval_max.or(before.map(|it| it.interval_max)).unwrap_or(Millis(u64::MAX));
-        // Sources that fall silent together are lost one by one, and all are expected back.
+        // Sources that fall silent together expire one by one, but all are expected back.
         let sources =
             match before.filter(|_| !self.is_ranking_confirmed && self.reads_since.is_some()) {
                 Some(before) => before.sources.max(self.ranking.live()),
