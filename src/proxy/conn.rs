@@ -1,4 +1,4 @@
-//! One connection of a source: read a request, resolve its source, decide its route, answer, again.
+//! One connection of a source. `serve_request` shows the whole way of a request.
 //!
 //! The head for the endpoint is written as soon as the source's head is parsed, so that the body
 //! can be read right behind it and leave in the same buffer.
@@ -7,10 +7,9 @@ mod answer;
 mod forward;
 mod merge;
 mod opening;
-mod refuse;
 mod relay;
 mod replicas;
-mod write_request;
+mod route;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -36,16 +35,15 @@ use crate::proxy::source_resolver::SourceResolver;
 use crate::proxy::source_stream::{BodyUse, BufferSize, ReadBuffer, ReadError, SourceStream};
 use crate::runtime::buffers::BudgetShare;
 use crate::runtime::clock::{DeadlineSlot, WaitKind};
-use crate::runtime::metrics::{Counter, RequestOutcome};
-use crate::upstream::conn::UpstreamConn;
-use crate::wire::http::answer::{AnswerHead, RequestMethod};
+use crate::runtime::metrics::Counter;
+use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room, is_worth_parsing};
 use crate::wire::http::reply::{self, Refusal};
-use crate::wire::http::rewrite::{HeadForm, LENGTH_LINE_BYTES_MAX, RELAY_LINES_BYTES_MAX};
+use crate::wire::http::rewrite::{HeadForm, LENGTH_LINE_BYTES_MAX};
 use crate::wire::remote_write::announcement::Announcement;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
-use crate::wire::remote_write::write_request::buffer_capacity;
+use crate::wire::remote_write::write_request::{WriteRequest, buffer_capacity};
 
 /// One connection and all it owns.
 struct SourceConn {
@@ -76,7 +74,6 @@ struct InboundRequest {
     persistence: Persistence,
     expects_continue: bool,
     body_use: BodyUse,
-    relay_room: RelayRoom,
     /// The endpoint that the written head is for, or the common form.
     form: HeadForm,
     announcement: Announcement,
@@ -88,14 +85,6 @@ enum HeadProgress {
     /// The head is whole, and its password has to be checked first.
     NeedsLogin(UnverifiedLogin),
     Complete(InboundRequest),
-}
-
-/// Room for a relay token before the body. Another node may turn out to lead while the body is
-/// read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RelayRoom {
-    NotNeeded,
-    Needed,
 }
 
 impl InboundRequest {
@@ -124,7 +113,8 @@ fn protocol_of(announcement: Announcement) -> Option<Protocol> {
     }
 }
 
-/// The place of a body that has been read.
+/// A body that has been read, and where its bytes are.
+#[derive(Default)]
 struct ReceivedBody {
     bytes: usize,
     /// Chunks, and bodies that had no room behind their head, have a buffer of their own. Other
@@ -134,29 +124,13 @@ struct ReceivedBody {
     may_be_kept: bool,
     share: Option<BudgetShare>,
     /// See [`WriteRequest::with_replica_labels`].
-    ///
-    /// [`WriteRequest::with_replica_labels`]: crate::wire::remote_write::write_request::WriteRequest::with_replica_labels
     replica_labels: Option<Arc<ReplicaLabels>>,
     /// See [`WriteRequest::received_digest`].
-    ///
-    /// [`WriteRequest::received_digest`]: crate::wire::remote_write::write_request::WriteRequest::received_digest
     digest: Option<u64>,
     /// The body without its sender's replica labels, if it has been decoded already.
     opened: Option<Opened>,
-}
-
-impl ReceivedBody {
-    fn in_place(bytes: usize) -> ReceivedBody {
-        ReceivedBody {
-            bytes,
-            gathered: None,
-            may_be_kept: false,
-            share: None,
-            replica_labels: None,
-            digest: None,
-            opened: None,
-        }
-    }
+    /// The request in a buffer of its own, once the body has been moved there.
+    owned: Option<WriteRequest>,
 }
 
 /// Why a request was not answered by the endpoint, the leader, or with our own 2xx.
@@ -171,15 +145,6 @@ impl From<Refusal> for RequestError {
     fn from(refusal: Refusal) -> RequestError {
         RequestError::Refused(refusal)
     }
-}
-
-/// Result of relaying a request to the node that leads.
-enum LeaderAnswer {
-    Answered(UpstreamConn, AnswerHead),
-    /// The node does not answer, or does not lead. The request may or may not be done.
-    Elsewhere,
-    /// The node is of an earlier release, and has not looked at the request.
-    WantsSnappy,
 }
 
 /// The next step of a connection after a request.
@@ -251,43 +216,6 @@ impl SourceConn {
             Ok(Persistence::Close) => NextStep::Linger,
             Err(RequestError::Gone) => NextStep::Close,
             Err(RequestError::Refused(refusal)) => self.refuse(refusal, &request).await,
-        }
-    }
-
-    /// Decides the route of a whole request, and follows it to the answer.
-    async fn follow_route(
-        &mut self,
-        request: &InboundRequest,
-        body: ReceivedBody,
-    ) -> Result<Persistence, RequestError> {
-        match (self.resolver.on_request(request.payload()), request.protocol()) {
-            // A 204 would lose its samples; after a 415 its source may say them in another way.
-            (Ok(RouteDecision::AnswerOnly), _)
-                if request.announcement == Announcement::UnknownWrite =>
-            {
-                Err(Refusal::UnknownWrite.into())
-            }
-            (Ok(RouteDecision::AnswerOnly), None | Some(Protocol::V1)) => {
-                self.count(Counter::Standby, Counter::StandbyBytes, body.bytes);
-                self.answer_accepted(request, None, RequestOutcome::Standby).await
-            }
-            (Ok(RouteDecision::Park), None) => Err(Refusal::NoLeader.into()),
-            // The source was promoted while its body was read away: it has the request still.
-            (Ok(_), _) if request.body_use == BodyUse::Skip => {
-                Err(Refusal::PromotionChanged.into())
-            }
-            (Ok(route), Some(protocol)) if body.replica_labels.is_some() => {
-                self.handle_write(request, body, protocol, route).await
-            }
-            (Ok(RouteDecision::Relay(to)), _) => self.relay(request, body, to).await,
-            (Ok(RouteDecision::Forward), Some(protocol)) if self.is_unread(request) => {
-                self.forward_unread(request, body, protocol).await
-            }
-            (Ok(route), Some(protocol)) => self.handle_write(request, body, protocol, route).await,
-            (Ok(RouteDecision::Forward), None) => self.forward_other(request, body).await,
-            // The promoted source has changed twice since it was looked at.
-            (Ok(_), None) => Err(Refusal::PromotionChanged.into()),
-            (Err(refusal), _) => Err(refusal.into()),
         }
     }
 
@@ -399,29 +327,21 @@ impl SourceConn {
         let announcement = Announcement::of(&head);
         let protocol = protocol_of(announcement);
         let config = self.core.config();
-        // A first guess, without effect: it tells how to read the body. `follow_route` decides.
-        let route = self.resolver.judge(payload_of(protocol, config.merge));
-        let relay_room = match route {
+        // This only predicts how to read the body. `follow_route` decides when all of it has come.
+        let likely_route = self.resolver.judge(payload_of(protocol, config.merge));
+        // The response to 2.0 has counts, and replica labels may name another source.
+        let is_needed = protocol == Some(Protocol::V2)
+            || protocol.is_some() && !config.identity_config.replica_labels.is_empty();
+        let (body_use, form) = match likely_route {
+            RouteDecision::AnswerOnly if !is_needed => (BodyUse::Skip, HeadForm::Common),
+            // The head is written again for whichever endpoint or node gets the request.
+            RouteDecision::Hold => (BodyUse::Keep, HeadForm::Common),
             RouteDecision::Relay(_) | RouteDecision::Elect | RouteDecision::Park
                 if config.relay.is_some() =>
             {
-                RelayRoom::Needed
+                (BodyUse::Keep, HeadForm::Common)
             }
-            _ => RelayRoom::NotNeeded,
-        };
-        // The answer to 2.0 has counts, and replica labels may name another source.
-        let is_needed = protocol == Some(Protocol::V2)
-            || protocol.is_some() && !config.identity_config.replica_labels.is_empty();
-        let body_use = match route {
-            RouteDecision::AnswerOnly if !is_needed => BodyUse::Skip,
-            _ => BodyUse::Keep,
-        };
-        let form = match (relay_room, route) {
-            // The head is written anew for the endpoint, or the node, that gets it in the end.
-            (RelayRoom::Needed, _) | (RelayRoom::NotNeeded, RouteDecision::Hold) => {
-                HeadForm::Common
-            }
-            (RelayRoom::NotNeeded, _) => config.head_form(&head, protocol),
+            _ => (BodyUse::Keep, config.head_form(&head, protocol)),
         };
         self.endpoint_head.clear();
         if body_use == BodyUse::Keep {
@@ -438,7 +358,6 @@ impl SourceConn {
             },
             expects_continue: head.expects_continue,
             body_use,
-            relay_room,
             form,
             announcement,
             began: self.core.nanos(),
@@ -462,18 +381,12 @@ impl SourceConn {
         if request.expects_continue && self.buffer.bytes().is_empty() {
             self.write(reply::CONTINUE).await?;
         }
-        // Before the body there is room for the endpoint's head, the Content-Length that replaces
-        // chunks, and a relay token.
-        let token_bytes = match request.relay_room {
-            RelayRoom::NotNeeded => 0,
-            RelayRoom::Needed => RELAY_LINES_BYTES_MAX,
-        };
-        let front = self.endpoint_head.len() + LENGTH_LINE_BYTES_MAX + token_bytes;
+        // Leave room before the body for the endpoint's head, with the length that replaces chunks.
+        let front = self.endpoint_head.len() + LENGTH_LINE_BYTES_MAX;
         let at_once = if self.has_sent_request { BUFFER_BYTES_TRUSTED } else { BUFFER_BYTES };
         let length = self.trusted_length(request);
-        let is_kept = request.protocol().is_some()
-            && request.relay_room == RelayRoom::NotNeeded
-            && !(self.is_unread(request) && request.config.only_endpoint().is_some());
+        let is_zero_copy = || matches!(request.form, HeadForm::Own(_)) && self.is_unread(request);
+        let is_kept = request.protocol().is_some() && !is_zero_copy();
         // A small one is copied: its own head and the room for the endpoint's would be kept with
         // it.
         let kept = length.filter(|bytes| is_kept && *bytes >= DIRECT_BYTES_MIN);
@@ -493,9 +406,7 @@ impl SourceConn {
                     gathered: Some(buffer),
                     may_be_kept: true,
                     share,
-                    replica_labels: None,
-                    digest: None,
-                    opened: None,
+                    ..ReceivedBody::default()
                 })
             }
             (Framing::Length(length), BodyUse::Keep, None) => {
@@ -505,13 +416,13 @@ impl SourceConn {
                 read.map(|()| {
                     // Used up at once: whatever becomes of it, the next request lies behind it.
                     self.buffer.consume(bytes);
-                    ReceivedBody::in_place(bytes)
+                    ReceivedBody { bytes, ..ReceivedBody::default() }
                 })
             }
             (Framing::Length(length), BodyUse::Skip, _) => {
                 let bytes = length as usize;
                 let read = self.buffer.skip_body(stream, slot, bytes).await;
-                read.map(|()| ReceivedBody::in_place(bytes))
+                read.map(|()| ReceivedBody { bytes, ..ReceivedBody::default() })
             }
             (Framing::Chunked, body_use, _) => {
                 let limits = (front, bytes_max);
@@ -519,11 +430,8 @@ impl SourceConn {
                 read.map(|chunked| ReceivedBody {
                     bytes: chunked.data_bytes,
                     gathered: Some(chunked.buffer),
-                    may_be_kept: false,
                     share: chunked.share,
-                    replica_labels: None,
-                    digest: None,
-                    opened: None,
+                    ..ReceivedBody::default()
                 })
             }
         };
@@ -552,9 +460,10 @@ impl SourceConn {
     }
 
     fn content<'b>(&'b self, body: &'b ReceivedBody) -> &'b [u8] {
-        match &body.gathered {
-            Some(gathered) => &gathered[gathered.len() - body.bytes..],
-            None => self.buffer.last_used(body.bytes),
+        match (&body.owned, &body.gathered) {
+            (Some(owned), _) => owned.body(),
+            (None, Some(gathered)) => &gathered[gathered.len() - body.bytes..],
+            (None, None) => self.buffer.last_used(body.bytes),
         }
     }
 

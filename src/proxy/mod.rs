@@ -3,7 +3,7 @@
 //! 1. [`acceptor`] assigns the connection to a core, and [`worker`] runs that core's loop.
 //! 2. [`conn`] reads a request from the [`source_stream`]. `read_body` refuses one that is too large.
 //! 3. [`source_resolver`] finds its source and decides its route.
-//! 4. `conn/write_request.rs` follows the route. On the leader, and on a mirror, `conn/merge.rs` reads the
+//! 4. `conn/route.rs` follows the route. On the leader, and on a mirror, `conn/merge.rs` reads the
 //!    body and asks the group's [`ledger`](crate::ledger) which samples go now. [`fan_out`] sends those to the
 //!    endpoints over [`upstream::delivery`](crate::upstream::delivery), and `queueing.rs` puts them into their
 //!    queues, which [`queue::io::sender`](crate::queue::io::sender) empties. Elsewhere the request is relayed

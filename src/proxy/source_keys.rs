@@ -24,7 +24,7 @@ pub fn on_request(
 }
 
 /// Remembers the credentials in a common head as its source's newest, and returns the source's key.
-pub fn on_head(core: &Core, seat: &GroupState, source: &SourceName, head: &[u8]) -> SourceKey {
+fn on_head(core: &Core, seat: &GroupState, source: &SourceName, head: &[u8]) -> SourceKey {
     let credentials = Credentials::of(head);
     let key = key_of(seat, source, head, &credentials);
     core.known_sources.on_request(key, credentials, core.just_now(), || {

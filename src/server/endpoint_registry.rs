@@ -22,7 +22,7 @@ use crate::upstream::conn::{ConfigVersion, EndpointId};
 use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LastError};
 use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::way_out::WayOut;
-use crate::wire::http::rewrite::{RELAY_LINES_BYTES_MAX, Route};
+use crate::wire::http::rewrite::Route;
 use crate::wire::http::url::Scheme;
 
 /// All endpoints since the start of the process.
@@ -222,10 +222,9 @@ fn is_same(was: &Setting, now: &Setting) -> bool {
 /// Returns how much longer than the source's a head for an endpoint can be. A head that outgrows
 /// this after a reload is written apart from the body.
 pub fn headroom(settings: &CoreSettings) -> usize {
-    let pass = settings.relay.as_ref().map_or(0, |_| RELAY_LINES_BYTES_MAX);
     let routes = settings.endpoints.all().iter().map(|endpoint| &*endpoint.route);
     let added = routes.chain([&settings.common_route]).map(Route::added_bytes_max).max();
-    added.unwrap_or_default() + pass
+    added.unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,23 +1,25 @@
-//! Answers on their way to the source: the endpoint's, the leader's, and our own 2xx.
+//! Answers on their way to the source: the endpoint's, the leader's, our own 2xx, and refusals.
 //!
 //! An answer that has come whole and says nothing about its connection is one write of the bytes as
 //! they came. Longer answers are copied piece by piece, never gathered.
 
-use monoio::buf::IoBuf;
+use monoio::buf::{IoBuf, IoBufMut as _};
 
-use crate::base::limits::{ANSWER_DEADLINE, BUFFER_BYTES};
+use crate::base::limits::{ANSWER_DEADLINE, BUFFER_BYTES, LINGER_DEADLINE};
 use crate::base::time::Millis;
 use crate::election::source_state::AnswerEffect;
-use crate::proxy::conn::{InboundRequest, RequestError, SourceConn};
+use crate::proxy::conn::{InboundRequest, NextStep, RequestError, SourceConn};
 use crate::runtime::clock::WaitKind;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange;
-use crate::wire::http::answer::{AnswerFraming, AnswerHead};
+use crate::wire::http::answer::{AnswerFraming, AnswerHead, RequestMethod};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{Persistence, Version};
-use crate::wire::http::reply;
+use crate::wire::http::reply::{self, MISDIRECTED, Refusal};
 use crate::wire::remote_write::points::Counts;
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Counters of a request and of its bytes, and the label of its duration.
 pub(super) type RequestCounters = (Counter, Counter, RequestOutcome);
@@ -66,6 +68,38 @@ impl SourceConn {
         self.core.on_answer(outcome, request.began);
         self.copy_answer(&answer, request.version, upstream).await?;
         Ok(persistence)
+    }
+
+    /// Passes on an endpoint's response to remote write. `None` means that the request was accepted
+    /// and the 204 is ours.
+    pub(super) async fn answer_forwarded(
+        &mut self,
+        (request, write): (&InboundRequest, &WriteRequest),
+        answer: Option<(UpstreamConn, AnswerHead)>,
+        counts: Option<Counts>,
+    ) -> Result<Persistence, RequestError> {
+        let body_bytes = write.body().len();
+        let Some((upstream, answer)) = answer else {
+            self.count(Counter::Forwarded, Counter::ForwardedBytes, body_bytes);
+            return self.answer_write((request, write), counts, RequestOutcome::Forwarded).await;
+        };
+        self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
+    }
+
+    /// Responds with 204. For remote write 2.0 it reads the `counts` from the body if they are not
+    /// given.
+    pub(super) async fn answer_write(
+        &mut self,
+        (request, write): (&InboundRequest, &WriteRequest),
+        counts: Option<Counts>,
+        outcome: RequestOutcome,
+    ) -> Result<Persistence, RequestError> {
+        let counts = match write.protocol() {
+            Protocol::V1 => None,
+            Protocol::V2 if counts.is_none() => self.core.counts_of(write).await,
+            Protocol::V2 => counts,
+        };
+        self.answer_accepted(request, counts, outcome).await
     }
 
     /// Answers that all of a request was taken. `counts` is what the answer to version 2 has to
@@ -252,5 +286,95 @@ fn make_chunk(bytes: &mut Vec<u8>, data_start: usize) {
         let size = format!("{data_bytes:x}\r\n");
         bytes.splice(data_start..data_start, size.bytes());
         bytes.extend_from_slice(b"\r\n");
+    }
+}
+
+/// Refusals, and the end of a connection.
+impl SourceConn {
+    /// Refuses a request that was read to its end.
+    pub(super) async fn refuse(&mut self, refusal: Refusal, request: &InboundRequest) -> NextStep {
+        self.resolver.on_answered(AnswerEffect::Retry);
+        if refusal.status().0 == 503 {
+            self.resolver.on_refused(refusal);
+        }
+        let persistence = match (request.persistence, refusal.persistence()) {
+            (Persistence::KeepAlive, Persistence::KeepAlive) => Persistence::KeepAlive,
+            (Persistence::Close, _) | (_, Persistence::Close) => Persistence::Close,
+        };
+        self.core.on_answer(request_outcome(refusal), request.began);
+        let written = self.write_refusal(refusal, request.method, persistence).await;
+        match (written, persistence) {
+            (Err(_), _) => NextStep::Close,
+            (Ok(()), Persistence::KeepAlive) if request.version == Version::Http11 => {
+                NextStep::Continue
+            }
+            (Ok(()), _) => NextStep::Linger,
+        }
+    }
+
+    /// Refuses a request whose end was not found: nothing behind it can be trusted.
+    pub(super) async fn refuse_unread(&mut self, error: RequestError) -> NextStep {
+        let RequestError::Refused(refusal) = error else { return NextStep::Close };
+        if refusal.status().0 == 503 {
+            // The source is alive and tries again when we say: it must not be taken for lost.
+            self.resolver.on_refused_unread();
+            self.resolver.on_refused(refusal);
+        }
+        match self.write_refusal(refusal, RequestMethod::Other, Persistence::Close).await {
+            Ok(()) => NextStep::Linger,
+            Err(_) => NextStep::Close,
+        }
+    }
+
+    async fn write_refusal(
+        &mut self,
+        refusal: Refusal,
+        method: RequestMethod,
+        persistence: Persistence,
+    ) -> Result<(), RequestError> {
+        let counter = match request_outcome(refusal) {
+            RequestOutcome::Failed => Counter::EndpointFailed,
+            _ if refusal.status().0 == MISDIRECTED => Counter::Misdirected,
+            RequestOutcome::Refused => Counter::Refused,
+            _ if refusal == Refusal::Unauthorized => Counter::Unauthorized,
+            _ => Counter::Malformed,
+        };
+        self.core.handle.counters.add(counter, 1);
+        let mut text = Vec::new();
+        let (retry_after_seconds, date) = (self.core.retry_after_seconds(), self.core.date.get());
+        refusal.append(method, persistence, retry_after_seconds, date, &mut text);
+        self.write(text).await
+    }
+
+    /// Ends the writing side, and reads away what the source still sends. Closing with unread bytes
+    /// would reset the connection, and our answer would be lost.
+    pub(super) async fn linger(&mut self) {
+        let due = self.core.now().after(LINGER_DEADLINE);
+        // With TLS this writes an alert, and a source that does not read would hold it up.
+        let ending = self.slot.within(due, WaitKind::Idle, self.stream.shutdown()).await;
+        if !matches!(ending, Ok(Ok(()))) {
+            return;
+        }
+        let mut buffer = Vec::with_capacity(4096);
+        // A source that sends fast enough is never waited for, so the loop looks at the time too.
+        while self.core.now() < due && !self.core.draining.get() {
+            let room = buffer.capacity();
+            let work = self.stream.read(buffer.slice_mut(..room));
+            match self.slot.within(due, WaitKind::Idle, work).await {
+                Ok((Ok(bytes), back)) if bytes > 0 => {
+                    buffer = back.into_inner();
+                    buffer.clear();
+                }
+                Ok(_) | Err(_) => return,
+            }
+        }
+    }
+}
+
+fn request_outcome(refusal: Refusal) -> RequestOutcome {
+    match refusal.status().0 {
+        502 | 504 => RequestOutcome::Failed,
+        503 | MISDIRECTED => RequestOutcome::Refused,
+        _ => RequestOutcome::Malformed,
     }
 }

@@ -1,16 +1,18 @@
-//! Requests that leave from the buffer they were read into, because nothing of them is kept.
+//! Requests that bypass the ledger: those of a group's only source, and all that are not remote
+//! write.
 //!
-//! The buffer is lent to the upstream connection by value. A timeout may lose it, so the beginning
-//! of the next request, if one lies behind the body, is copied before.
+//! Where possible they are sent from the buffer that they were read into. The buffer is lent to the
+//! upstream connection by value, and a timeout may lose it. So any bytes of the next request that
+//! lie behind the body are copied first.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::election::group_view::RouteDecision;
+use crate::base::limits::SAMPLE_EVERY;
+use crate::base::time::UnixMillis;
 use crate::proxy::conn::answer::FORWARDED;
-use crate::proxy::conn::write_request::WriteRequestHandler;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::refusal_of;
+use crate::proxy::fan_out::{self, EndpointResult, RetryOwner, refusal_of};
 use crate::runtime::buffers::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
@@ -18,21 +20,23 @@ use crate::upstream::delivery::Delivery;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::exchange::{OutgoingRequest, SendResult, log_taken};
 use crate::upstream::hop;
+use crate::upstream::recipient::Recipient;
 use crate::upstream::redirect;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, finish_head};
 use crate::wire::remote_write::announcement::Announcement;
 use crate::wire::remote_write::encoding::Encoding;
+use crate::wire::remote_write::points::first_timestamp;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 
-/// The buffer of a request that is on its way to the endpoint, or to another node.
-pub(super) struct LentBuffer {
+/// The buffer of a request that is on its way to the endpoint.
+struct LentBuffer {
     /// The endpoint's head, if there was no room for it before the body.
     head: Arc<Vec<u8>>,
-    pub(super) bytes: Arc<Vec<u8>>,
-    pub(super) range: Range<usize>,
+    bytes: Arc<Vec<u8>>,
+    range: Range<usize>,
     /// Number of bytes behind the body: the beginning of the next request.
     rest: usize,
     /// A copy of these bytes, should the buffer be lost to a timeout.
@@ -72,32 +76,69 @@ impl SourceConn {
         self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
     }
 
-    /// Sends remote write that goes past the ledger. To the only endpoint it leaves from where it was read.
+    /// Sends remote write to all endpoints without decoding it.
     pub(super) async fn forward_unread(
         &mut self,
         request: &InboundRequest,
-        body: ReceivedBody,
+        mut body: ReceivedBody,
         protocol: Protocol,
     ) -> Result<Persistence, RequestError> {
-        // A request in zstd may have to be written again in snappy, and one of 2.0 in 1.0. An operator's
-        // search needs a copy too.
-        let goes_as_it_is = |(id, _): &(EndpointId, _)| {
-            let Endpoint { history, is_trial, .. } = request.config.endpoints.of(*id);
-            let refusal = &history.version_2_unsupported;
-            !is_trial
-                && Encoding::of(self.content(&body)) == Encoding::Snappy
-                && (protocol == Protocol::V1 || !refusal.is_on(self.core.just_now()))
-                && !self.core.ledgers.context.searches.is_any()
-        };
-        let only = request.config.only_endpoint().filter(goes_as_it_is);
-        let Some((endpoint, _)) = only.filter(|(_, own)| request.form == HeadForm::Own(*own))
-        else {
-            return self.handle_write(request, body, protocol, RouteDecision::Forward).await;
-        };
-        if self.is_sampling_due() {
-            self.sample_unread(protocol, self.content(&body));
-        }
+        self.sample_progress(protocol, &body);
         self.core.handle.counters.add(Counter::DeliveredDropped, 1);
+        if let Some(endpoint) = self.endpoint_for_zero_copy(request, &body, protocol) {
+            return self.send_zero_copy(request, (body, protocol), endpoint).await;
+        }
+        let write = self.without_replica_labels(request, &mut body, protocol).await;
+        let SourceConn { core, resolver, slot, .. } = &*self;
+        let result = {
+            let _in_flight = resolver.in_flight();
+            fan_out::send(core, slot, resolver.group(), None, (&write, RetryOwner::Source)).await
+        };
+        self.answer_forwarded((request, &write), result.answer?, None).await
+    }
+
+    /// Reads the first timestamp of a request now and then, so that the status and the ledger know
+    /// how far its source has come.
+    fn sample_progress(&mut self, protocol: Protocol, body: &ReceivedBody) {
+        let now = self.core.just_now();
+        if now < self.next_sampling {
+            return;
+        }
+        self.next_sampling = now.after(SAMPLE_EVERY);
+        let (core, limit) = (&self.core, self.core.config().decoded_bytes_max);
+        if let Some(first) = first_timestamp(protocol, self.content(body), limit, &mut Vec::new()) {
+            let source = self.resolver.source();
+            source.on_sample(core.handle.index, UnixMillis(first), core.clock.unix_now());
+        }
+    }
+
+    /// Returns the only endpoint, if the request can go there straight from the read buffer. A copy
+    /// is needed to remove labels, to convert from zstd or from 2.0, and for an operator's search.
+    fn endpoint_for_zero_copy(
+        &self,
+        request: &InboundRequest,
+        body: &ReceivedBody,
+        protocol: Protocol,
+    ) -> Option<EndpointId> {
+        let (id, route) = request.config.only_endpoint()?;
+        let Endpoint { history, is_trial, .. } = request.config.endpoints.of(id);
+        let goes_unchanged = !is_trial
+            && request.form == HeadForm::Own(route)
+            && body.owned.is_none()
+            && body.replica_labels.is_none()
+            && Encoding::of(self.content(body)) == Encoding::Snappy
+            && (protocol == Protocol::V1
+                || !history.version_2_unsupported.is_on(self.core.just_now()))
+            && !self.core.ledgers.context.searches.is_any();
+        goes_unchanged.then_some(id)
+    }
+
+    async fn send_zero_copy(
+        &mut self,
+        request: &InboundRequest,
+        (body, protocol): (ReceivedBody, Protocol),
+        endpoint: EndpointId,
+    ) -> Result<Persistence, RequestError> {
         let body_bytes = body.bytes;
         let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
         let (core, sent_bytes) = (self.core.clone(), lent.range.len());
@@ -118,10 +159,29 @@ impl SourceConn {
         bytes.extend_from_slice(&lent.bytes[lent.range.clone()]);
         self.take_back(lent);
         let head_bytes = bytes.len() - body_bytes;
-        let copy = WriteRequest::new(bytes, head_bytes, protocol).with_form(request.form);
-        let handler = WriteRequestHandler::new(self, request, copy);
-        // Boxed: the usual way must not get longer for it.
-        Box::pin(handler.resume_forward(endpoint, sent)).await
+        let copy =
+            self.register(WriteRequest::new(bytes, head_bytes, protocol).with_form(request.form));
+        // Boxed to keep the future of the common case small.
+        Box::pin(self.resume_delivery((request, &copy), endpoint, sent)).await
+    }
+
+    /// Continues with a request that the endpoint did not accept at the first attempt.
+    async fn resume_delivery(
+        &mut self,
+        (request, write): (&InboundRequest, &WriteRequest),
+        id: EndpointId,
+        sent: SendResult,
+    ) -> Result<Persistence, RequestError> {
+        let SourceConn { core, resolver, slot, .. } = &*self;
+        let context = core.send_context(&request.config);
+        let may_send = || resolver.group().may_send(|| core.now());
+        let to = Recipient { context: &context, slot, id, may_send: &may_send };
+        let delivery = {
+            let _in_flight = resolver.in_flight();
+            Delivery::resume(write, to, sent).await
+        };
+        let result = EndpointResult::of(delivery, to, write, RetryOwner::Source).alone(core);
+        self.answer_forwarded((request, write), result.answer?, None).await
     }
 
     /// Makes a common head the endpoint's own. It then names the body's length, also where the body
@@ -162,7 +222,7 @@ impl SourceConn {
     }
 
     /// The request as it goes out, and its buffer, to be taken back after the answer.
-    pub(super) fn lend(
+    fn lend(
         &mut self,
         request: &InboundRequest,
         framing: Framing,
@@ -177,7 +237,7 @@ impl SourceConn {
     }
 
     /// Gives the connection its buffer back, or a new one if a timeout has lost it.
-    pub(super) fn take_back(&mut self, lent: LentBuffer) {
+    fn take_back(&mut self, lent: LentBuffer) {
         match (Arc::try_unwrap(lent.bytes), lent.is_connections) {
             (Ok(buffer), true) => self.buffer.restore(buffer, lent.rest),
             (Err(_), true) => self.buffer.replace(&lent.spare),

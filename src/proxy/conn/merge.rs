@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::{SAMPLE_EVERY, SENDER_LAG_MAX};
-use crate::base::time::UnixMillis;
+use crate::base::limits::SENDER_LAG_MAX;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
@@ -18,8 +17,7 @@ use crate::ledger::io::body_reader::{BodyReader, Content, Message, Opened};
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::{Intake, LedgerDriver, Outgoing, Path};
 use crate::ledger::io::registry::LedgerHandle;
-use crate::proxy::conn::write_request::WriteRequestHandler;
-use crate::proxy::conn::{RequestError, SourceConn};
+use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::CoreHandle;
 use crate::proxy::fan_out::{self, FanOutResult, RetryOwner, SourceAnswer};
 use crate::proxy::journaling;
@@ -30,7 +28,7 @@ use crate::upstream::exchange;
 use crate::wire::http::head::Persistence;
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::added_label::with_label;
-use crate::wire::remote_write::points::{Counts, first_timestamp};
+use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -71,37 +69,44 @@ struct Taken {
     request: WriteRequest,
 }
 
-impl WriteRequestHandler<'_> {
-    pub(super) async fn merge(&mut self) -> Result<Persistence, RequestError> {
-        let (core, in_flight) = (self.conn.core.clone(), self.conn.resolver.in_flight());
-        let path = self.conn.resolver.path();
+impl SourceConn {
+    /// Lets the ledger decide about each sample, sends those that go now, and responds.
+    pub(super) async fn merge(
+        &mut self,
+        inbound: &InboundRequest,
+        body: &mut ReceivedBody,
+        protocol: Protocol,
+    ) -> Result<Persistence, RequestError> {
+        let write = self.write_request(inbound, body, protocol);
+        let (core, in_flight) = (self.core.clone(), self.resolver.in_flight());
+        let path = self.resolver.path();
         // A body that is decoded already has waited before.
-        if self.opened.is_none() {
-            self.conn.wait_to_decode().await;
+        if body.opened.is_none() {
+            self.wait_to_decode().await;
         }
         let labels = core.config().identity_config.replica_labels.clone();
         let arrival = Arrival {
-            request: self.request.clone(),
+            request: write.clone(),
             path,
-            opened: self.opened.take(),
+            opened: body.opened.take(),
             written: None,
             shard_label: Some(labels).filter(|it| !it.is_empty()),
-            ledger: self.conn.resolver.ledger().clone(),
-            seat: self.conn.resolver.group().clone(),
-            source: self.conn.resolver.source().clone(),
+            ledger: self.resolver.ledger().clone(),
+            seat: self.resolver.group().clone(),
+            source: self.resolver.source().clone(),
             core: core.handle.clone(),
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
         };
         let Taken { goes, is_held, counts, request } = self.ask_ledger(arrival).await?;
-        let (seat, source) = (self.conn.resolver.group(), self.conn.resolver.source());
+        let (seat, source) = (self.resolver.group(), self.resolver.source());
         // The data of the promoted source goes on whatever a disk does.
-        let is_promoted = self.conn.resolver.is_promoted();
+        let is_promoted = self.resolver.is_promoted();
         let wait = if is_promoted { WriteWait::WhileQuick } else { WriteWait::UntilWritten };
         let recorded = (is_held && core.journal.is_on())
             .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
         let answer = match goes {
-            Some((outgoing, request)) => Some(self.send(outgoing, &request, is_held).await?),
+            Some((outgoing, request)) => Some(self.send_batch(outgoing, &request, is_held).await?),
             None => None,
         };
         match recorded {
@@ -116,18 +121,18 @@ impl WriteRequestHandler<'_> {
         }
         drop(in_flight);
         if let Some(answer) = answer {
-            return self.answer(answer, counts).await;
+            return self.answer_forwarded((inbound, &write), answer, counts).await;
         }
-        self.conn.count(Counter::Held, Counter::HeldBytes, self.request.body().len());
+        self.count(Counter::Held, Counter::HeldBytes, write.body().len());
         core.handle.counters.add(Counter::Covered, u64::from(!is_held));
-        self.accept(counts, if is_held { RequestOutcome::Held } else { RequestOutcome::Covered })
-            .await
+        let outcome = if is_held { RequestOutcome::Held } else { RequestOutcome::Covered };
+        self.answer_write((inbound, &write), counts, outcome).await
     }
 
     /// Reads the request, lets the ledger decide, and writes what goes.
     async fn ask_ledger(&self, arrival: Arrival) -> Result<Taken, Refusal> {
-        let SourceConn { core, resolver, .. } = &*self.conn;
-        let (place, shared) = (ReaderPlace::of(self.request.body()), resolver.ledger());
+        let SourceConn { core, resolver, .. } = self;
+        let (place, shared) = (ReaderPlace::of(arrival.request.body()), resolver.ledger());
         let mut arrival = core.with_reader(place, |reader| arrival.read(reader)).await;
         loop {
             // During a wait, the core's next request would take the place of this message in the decoder.
@@ -156,13 +161,13 @@ impl WriteRequestHandler<'_> {
     }
 
     /// Sends the samples that go now, and tells the ledger what has become of them.
-    async fn send(
+    async fn send_batch(
         &self,
         outgoing: Outgoing,
         request: &WriteRequest,
         is_held: bool,
     ) -> SourceAnswer {
-        let SourceConn { core, resolver, slot, .. } = &*self.conn;
+        let SourceConn { core, resolver, slot, .. } = self;
         let (seat, is_part) = (resolver.group(), outgoing.content != Content::Whole);
         core.handle.counters.add(Counter::Filtered, u64::from(is_part));
         // A lone source sends again whatever is not answered, and nobody holds what its requests cover.
@@ -173,7 +178,7 @@ impl WriteRequestHandler<'_> {
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
             fan_out::send(core, slot, seat, recorded_for, (request, RetryOwner::Ledger)).await;
-        self.conn.give_way_if_behind().await;
+        self.give_way_if_behind().await;
         core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
         match answer {
             // A 2xx to a part is no answer to the whole.
@@ -286,28 +291,6 @@ impl SourceConn {
         let in_time = self.core.clock.unix_now().before(SENDER_LAG_MAX);
         if self.resolver.newest_sample().is_some_and(|newest| newest < in_time) {
             self.core.deadlines.take_turn().await;
-        }
-    }
-
-    /// Returns whether a request that is forwarded unread is to be asked for its first timestamp.
-    pub(super) fn is_sampling_due(&mut self) -> bool {
-        let now = self.core.just_now();
-        let is_due = now >= self.next_sampling;
-        if is_due {
-            self.next_sampling = now.after(SAMPLE_EVERY);
-        }
-        is_due
-    }
-
-    /// Notes how far a source has come whose requests are not read: for the status, and for the ledger's floor.
-    pub(super) fn sample_unread(&self, protocol: Protocol, body: &[u8]) {
-        let (core, limit) = (&self.core, self.core.config().decoded_bytes_max);
-        if let Some(first) = first_timestamp(protocol, body, limit, &mut Vec::new()) {
-            self.resolver.source().on_sample(
-                core.handle.index,
-                UnixMillis(first),
-                core.clock.unix_now(),
-            );
         }
     }
 }

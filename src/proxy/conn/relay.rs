@@ -1,96 +1,110 @@
-//! Requests that go to the node that leads, from where they were read.
+//! Relays a request to the node that leads its group.
 //!
-//! During an upgrade that node may be of an earlier release, which takes zstd for no remote write. So
-//! a request in zstd says that it expects a node that can read it; another one refuses it, and gets
-//! snappy.
+//! During an upgrade the leader may be too old to read zstd. A request in zstd therefore carries an
+//! `Expect` header. An old node refuses that with 417, and then gets snappy.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 
-use crate::election::group_view::RouteDecision;
 use crate::proxy::conn::answer::RELAYED;
-use crate::proxy::conn::write_request::WriteRequestHandler;
-use crate::proxy::conn::{
-    InboundRequest, LeaderAnswer, ReceivedBody, RelayRoom, RequestError, SourceConn,
-};
-use crate::proxy::source_keys;
+use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::runtime::metrics::Counter;
+use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange::{self, OutgoingRequest, SendError};
+use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::{Refusal, is_misdirected};
-use crate::wire::http::rewrite::{add_relay_token, expect_zstd, finish_head};
+use crate::wire::http::rewrite::{HeadForm, add_relay_token, expect_zstd, finish_head};
 use crate::wire::remote_write::encoding::Encoding;
-use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Status of a node that can't read zstd: Expectation Failed.
+/// The status with which a node refuses zstd.
 const EXPECTATION_FAILED: u16 = 417;
 
+/// The result of relaying a request.
+enum LeaderAnswer {
+    Answered(UpstreamConn, AnswerHead),
+    /// The node does not respond, or does not lead. The request may or may not have taken effect.
+    Elsewhere,
+    /// The node can't read zstd, and has ignored the request.
+    WantsSnappy,
+}
+
 impl SourceConn {
-    /// Sends a request to the node that takes requests at `to`. If that node does not answer, or
-    /// does not lead, remote write is tried again for as long as a request may wait.
+    /// Sends a request to the node that listens at `to`, and passes its response on. Returns `None`
+    /// if that node does not respond, or does not lead.
     pub(super) async fn relay(
         &mut self,
         request: &InboundRequest,
-        body: ReceivedBody,
+        body: &mut ReceivedBody,
         to: SocketAddr,
-    ) -> Result<Persistence, RequestError> {
-        let token = self.resolver.own_relay_token();
-        let Some(token) = token.filter(|_| request.relay_room == RelayRoom::Needed) else {
-            // The leader has changed while the body came: no room was left for a token before it.
-            return match request.protocol() {
-                Some(protocol) => {
-                    self.handle_write(request, body, protocol, RouteDecision::Park).await
+    ) -> Result<Option<Persistence>, RequestError> {
+        let token = self.resolver.own_relay_token().ok_or(Refusal::NoLeader)?;
+        // The body stays in memory until the leader responds, so it keeps its share of the budget.
+        let _share = body.share.take();
+        loop {
+            let (mut bytes, content, encoding) = self.for_other_node(request, body, to).await?;
+            add_relay_token(request.persistence, &token, &mut bytes);
+            if encoding == Encoding::Zstd {
+                expect_zstd(&mut bytes);
+            }
+            bytes.extend_from_slice(
+                content.as_ref().map_or_else(|| self.content(body), WriteRequest::body),
+            );
+            let range = 0..bytes.len();
+            let outgoing = OutgoingRequest::whole(Arc::new(bytes), range, request.method);
+            match self.ask_leader(to, outgoing, encoding).await {
+                LeaderAnswer::Answered(upstream, answer) => {
+                    let answered =
+                        self.forward_answer(request, body.bytes, RELAYED, upstream, answer);
+                    return answered.await.map(Some);
                 }
-                None => Err(Refusal::NoLeader.into()),
-            };
-        };
-        if !request.config.queued.is_empty() {
-            // This node may have led before, and still have requests of the source in its queues.
-            let (seat, source) = (self.resolver.group(), self.resolver.source());
-            source_keys::on_head(&self.core, seat, &source.name, &self.endpoint_head);
-        }
-        let (plain_head, body_bytes) = (self.endpoint_head.clone(), body.bytes);
-        let (framing, persistence) = (request.framing, request.persistence);
-        add_relay_token(framing, persistence, &token, &mut self.endpoint_head);
-        let encoding = match request.protocol() {
-            Some(_) => Encoding::of(self.content(&body)),
-            None => Encoding::Snappy,
-        };
-        if encoding == Encoding::Zstd {
-            expect_zstd(request.framing, &mut self.endpoint_head);
-        }
-        let (outgoing, lent) = self.lend(request, request.framing, body);
-        let answered = match encoding == Encoding::Snappy || self.core.takes_zstd(to) {
-            true => self.ask_leader(to, outgoing, encoding).await,
-            false => LeaderAnswer::WantsSnappy,
-        };
-        let own = match (&answered, request.protocol()) {
-            (LeaderAnswer::Elsewhere | LeaderAnswer::WantsSnappy, Some(protocol)) => {
-                let body = &lent.bytes[lent.range.end - body_bytes..lent.range.end];
-                Some(self.copy_for_endpoint(plain_head, request.framing, body, protocol))
+                LeaderAnswer::Elsewhere => return Ok(None),
+                LeaderAnswer::WantsSnappy => {}
             }
-            (LeaderAnswer::Answered(..), _) | (_, None) => None,
-        };
-        self.take_back(lent);
-        let route = match answered {
-            LeaderAnswer::Answered(upstream, answer) => {
-                return self.forward_answer(request, body_bytes, RELAYED, upstream, answer).await;
-            }
-            LeaderAnswer::Elsewhere => RouteDecision::Park,
-            LeaderAnswer::WantsSnappy => RouteDecision::Relay(to),
-        };
-        match own {
-            Some(own) => WriteRequestHandler::new(self, request, own).run(route).await,
-            None => Err(Refusal::NoLeader.into()),
         }
+    }
+
+    /// Returns a head without any endpoint's own headers, which the leader adds itself. For remote
+    /// write it also returns the request, in an encoding that the node at `to` can read.
+    async fn for_other_node(
+        &mut self,
+        request: &InboundRequest,
+        body: &mut ReceivedBody,
+        to: SocketAddr,
+    ) -> Result<(Vec<u8>, Option<WriteRequest>, Encoding), Refusal> {
+        let Some(protocol) = request.protocol() else {
+            // This node led when the head was read, and has written it for its own endpoint.
+            if request.form != HeadForm::Common {
+                return Err(Refusal::NoLeader);
+            }
+            let mut head = self.endpoint_head.clone();
+            if request.framing == Framing::Chunked {
+                finish_head(body.bytes, &mut head);
+            }
+            return Ok((head, None, Encoding::Snappy));
+        };
+        let write = self.without_replica_labels(request, body, protocol).await;
+        let config = self.core.config();
+        let mut write = config.with_common_head(&write).map_err(Refusal::Head)?;
+        let mut encoding = write.encoding();
+        if encoding == Encoding::Zstd && !self.core.takes_zstd(to) {
+            // A body that can't be decoded goes as it is.
+            encoding = Encoding::Snappy;
+            if let Ok(in_snappy) = write.in_snappy(config.decoded_bytes_max) {
+                self.core.handle.counters.add(Counter::Reencoded, 1);
+                write = in_snappy;
+            }
+        }
+        Ok((write.head().to_vec(), Some(write), encoding))
     }
 
     /// Sends a request with its relay token, and waits for the head of the answer. `encoding` is
     /// the one that the node is expected to read.
-    pub(super) async fn ask_leader(
+    async fn ask_leader(
         &self,
         to: SocketAddr,
         outgoing: OutgoingRequest,
@@ -134,23 +148,5 @@ impl SourceConn {
             Poll::Pending
         })
         .await
-    }
-
-    /// Copies a request as it goes to the endpoint, should this node have to send it.
-    fn copy_for_endpoint(
-        &self,
-        mut head: Vec<u8>,
-        framing: Framing,
-        body: &[u8],
-        protocol: Protocol,
-    ) -> WriteRequest {
-        if framing == Framing::Chunked {
-            finish_head(body.len(), &mut head);
-        }
-        let mut bytes = Vec::with_capacity(head.len() + body.len());
-        bytes.extend_from_slice(&head);
-        bytes.extend_from_slice(body);
-        // A request that may be relayed has the common head, no endpoint's own.
-        WriteRequest::new(bytes, head.len(), protocol)
     }
 }

@@ -180,11 +180,9 @@ impl SourceConn {
         let body = ReceivedBody {
             bytes: block.len(),
             gathered: Some(block),
-            may_be_kept: false,
-            share: None,
-            replica_labels: None,
             digest: Some(digest),
             opened: Some(Opened { message: Message::Whole(message), reading: None }),
+            ..ReceivedBody::default()
         };
         self.follow_route(request, body).await
     }

@@ -14,7 +14,6 @@ use crate::wire::http::head::{
     COPIES_EXPECTATION, Framing, Head, HeadError, Persistence, ZSTD_EXPECTATION, header_room,
 };
 use crate::wire::http::target::TargetMapping;
-use crate::wire::seal::RELAY_TOKEN_BYTES_MAX;
 
 /// Changes to the head of every request to one endpoint. Made once per configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -140,33 +139,18 @@ pub fn finish_head(body_bytes: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-const CLOSE_LINE: &[u8] = b"Connection: close\r\n";
-
-/// Longest addition of [`add_relay_token`] and [`expect_zstd`]: the names, the longest token, the
-/// expectation, the end of the connection and the line ends.
-pub const RELAY_LINES_BYTES_MAX: usize = RELAY_TOKEN_HEADER.len()
-    + RELAY_TOKEN_BYTES_MAX
-    + b": \r\n".len()
-    + b"Expect: zstd\r\n".len()
-    + CLOSE_LINE.len();
-
-/// Adds the token of a relayed request to a head. A source whose connection ends with this request
-/// has no other: the leader must not take it for lost, so it is told.
-pub fn add_relay_token(
-    framing: Framing,
-    persistence: Persistence,
-    token: &[u8],
-    out: &mut Vec<u8>,
-) {
-    insert_line(framing, RELAY_TOKEN_HEADER.as_bytes(), token, out);
+/// Adds the token of a relayed request to a complete head. If the source closes its connection
+/// after this request, the head says so, or the leader would take the source for lost.
+pub fn add_relay_token(persistence: Persistence, token: &[u8], out: &mut Vec<u8>) {
+    insert_line(RELAY_TOKEN_HEADER.as_bytes(), token, out);
     if persistence == Persistence::Close {
-        insert_line(framing, b"Connection", b"close", out);
+        insert_line(b"Connection", b"close", out);
     }
 }
 
-/// Makes a relayed request one for nodes that can read zstd, see [`ZSTD_EXPECTATION`].
-pub fn expect_zstd(framing: Framing, out: &mut Vec<u8>) {
-    insert_line(framing, b"Expect", ZSTD_EXPECTATION, out);
+/// Marks a relayed request as one for nodes that can read zstd, see [`ZSTD_EXPECTATION`].
+pub fn expect_zstd(out: &mut Vec<u8>) {
+    insert_line(b"Expect", ZSTD_EXPECTATION, out);
 }
 
 /// The head of a request with copies for the next leader.
@@ -179,16 +163,11 @@ pub fn copies_head(token: &[u8], body_bytes: usize) -> Vec<u8> {
     head
 }
 
-/// Adds a line to a head: before the empty line, or before the length if that will follow.
-fn insert_line(framing: Framing, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
-    let is_whole = matches!(framing, Framing::Length(_));
-    if is_whole {
-        out.truncate(out.len() - b"\r\n".len());
-    }
+/// Adds a header to a complete head, before its empty line.
+fn insert_line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    out.truncate(out.len() - b"\r\n".len());
     append_line(name, value, out);
-    if is_whole {
-        out.extend_from_slice(b"\r\n");
-    }
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Tells whether a header is about one connection and not about the message. This includes
@@ -389,12 +368,12 @@ pub(super) mod tests {
             // Another node must not learn what is meant for the endpoint.
             let mut first = Vec::new();
             Route::common().append_head(&head, &mut first);
-            add_relay_token(head.framing, Persistence::KeepAlive, b"secret", &mut first);
-            expect_zstd(head.framing, &mut first);
-            assert!(String::from_utf8_lossy(&first).contains("\r\nX-Highlander-Pass: secret\r\n"));
             if head.framing == Framing::Chunked {
                 finish_head(3, &mut first);
             }
+            add_relay_token(Persistence::KeepAlive, b"secret", &mut first);
+            expect_zstd(&mut first);
+            assert!(String::from_utf8_lossy(&first).contains("\r\nX-Highlander-Pass: secret\r\n"));
             let mut room = header_room();
             let head = Head::parse(&first, &mut room).expect("good").expect("whole");
             let mut second = Vec::new();
@@ -411,11 +390,9 @@ pub(super) mod tests {
     #[test]
     fn the_leader_is_told_that_a_relayed_source_ends_its_connection() {
         let mut out = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n".to_vec();
-        let before = out.len();
-        let token = [b't'; RELAY_TOKEN_BYTES_MAX];
-        add_relay_token(Framing::Length(0), Persistence::Close, &token, &mut out);
-        expect_zstd(Framing::Length(0), &mut out);
-        assert_eq!(out.len() - before, RELAY_LINES_BYTES_MAX);
+        let token = [b't'; crate::wire::seal::RELAY_TOKEN_BYTES_MAX];
+        add_relay_token(Persistence::Close, &token, &mut out);
+        expect_zstd(&mut out);
         let mut room = header_room();
         let head = Head::parse(&out, &mut room).expect("good").expect("whole");
         assert_eq!((head.persistence, head.relay_token), (Persistence::Close, Some(&token[..])));
