@@ -10,7 +10,7 @@ use ring::{digest, hmac};
 
 use crate::base::secret::Secret;
 use crate::base::time::UnixMillis;
-use crate::wire::http::date::HttpDate;
+use crate::wire::http::date;
 use crate::wire::http::form;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -48,7 +48,7 @@ impl Signer {
         let (path, query) = (normal_path(path), normal_query(query));
         let mark = if query.is_empty() { "" } else { "?" };
         let mut head = format!("{method} {path}{mark}{query} HTTP/1.1\r\n").into_bytes();
-        let time = HttpDate::at(now).compact();
+        let time = date::compact(now);
         let token = self
             .keys
             .session_token

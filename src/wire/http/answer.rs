@@ -5,6 +5,8 @@
 
 use httparse::Header;
 
+use chrono::NaiveDateTime;
+
 use crate::base::limits::HEAD_BYTES_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::wire::http::head::{Persistence, Version, header_room};
@@ -295,9 +297,6 @@ fn header<'h>(head: &'h [u8], name: &[u8]) -> Option<&'h [u8]> {
     })
 }
 
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-
 /// Parses `Sun, 06 Nov 1994 08:49:37 GMT`, `Sunday, 06-Nov-94 08:49:37 GMT` or `Sun Nov  6 08:49:37
 /// 1994`.
 fn date(text: &str) -> Option<UnixMillis> {
@@ -307,35 +306,9 @@ fn date(text: &str) -> Option<UnixMillis> {
         [_, month, day, time, year] => (day, month, year, time),
         _ => return None,
     };
-    let month = MONTHS.iter().position(|name| *name == month)? as i64 + 1;
-    let day = number(day).filter(|day| (1..=31).contains(day))?;
-    let year = match (number(year)?, year.len()) {
-        // RFC 9110 reads two digits as a year that is not far in the future. Nobody sends them any
-        // more.
-        (short, 2) if short < 70 => short + 2000,
-        (short, 2) => short + 1900,
-        (year, _) => year,
-    };
-    let mut parts = time.split(':').map(number);
-    let mut part = |end: i64| parts.next().flatten().filter(|part| *part < end);
-    // A minute may have a leap second.
-    let (hours, minutes, seconds) = (part(24)?, part(60)?, part(61)?);
-    let days = days_since_1970(year, month, day);
-    Some(UnixMillis((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000))
-}
-
-fn number(text: &str) -> Option<i64> {
-    let digits = (1..=4).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits { text.parse().ok() } else { None }
-}
-
-/// Counts days in the Gregorian calendar. Years begin in March here, so that the leap day is the
-/// last one.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year
-        - 719_468
+    let format = if year.len() == 2 { "%d %b %y %T" } else { "%d %b %Y %T" };
+    let parsed = NaiveDateTime::parse_from_str(&format!("{day} {month} {year} {time}"), format);
+    Some(UnixMillis(parsed.ok()?.and_utc().timestamp_millis()))
 }
 
 /// Returns whether the error message of a 429 is about the number of series, so that no retry would help. Mimir and
