@@ -109,6 +109,7 @@ pub mod credentials;
 pub mod ctl;
 pub mod demo;
 pub mod election;
+pub mod http_client;
 pub mod journal;
 pub mod ledger;
 pub mod proxy;

@@ -1,4 +1,4 @@
-//! HTTP/1.1 between the demo's sender and endpoint: one message at a time, with a declared length.
+//! Reads the requests of the demo's endpoint: one at a time, with a declared length.
 //!
 //! This reader is lenient and slow on purpose, and shares no code with `wire::http`: the proxy's
 //! parser must not be checked against itself.
@@ -13,7 +13,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct HttpMessage {
-    /// Request line or status line.
+    /// The request line.
     pub first_line: String,
     /// Empty without a `Content-Length`.
     pub body: Vec<u8>,
@@ -49,11 +49,6 @@ impl HttpMessage {
         self.headers.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str())
     }
 
-    /// Status of an answer; `None` for a request.
-    pub fn status(&self) -> Option<u16> {
-        self.first_line.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()
-    }
-
     /// True if the connection ends with this message.
     pub fn closes(&self) -> bool {
         self.header("connection").is_some_and(|it| it.eq_ignore_ascii_case("close"))
@@ -74,19 +69,18 @@ mod tests {
     use super::*;
 
     const REQUEST: &[u8] = b"POST /x HTTP/1.1\r\nHost: a\r\nContent-Length:  3\r\n\r\nabc";
-    const ANSWER: &[u8] = b"HTTP/1.1 503 No\r\nRetry-After: 2\r\nConnection: Close\r\n\r\n";
+    const LAST: &[u8] = b"GET / HTTP/1.1\r\nConnection: Close\r\n\r\n";
 
     #[test]
     fn messages_follow_each_other_on_one_connection() {
-        let stream = [REQUEST, ANSWER].concat();
+        let stream = [REQUEST, LAST].concat();
         let mut rest = stream.as_slice();
         let request = HttpMessage::read(&mut rest).expect("well-formed").expect("there is one");
         assert_eq!(request.first_line, "POST /x HTTP/1.1");
         assert_eq!(request.body, b"abc");
-        assert_eq!((request.status(), request.closes()), (None, false));
-        let answer = HttpMessage::read(&mut rest).expect("well-formed").expect("there is one");
-        assert_eq!((answer.status(), answer.closes()), (Some(503), true));
-        assert_eq!(answer.header("retry-after"), Some("2"));
+        assert!(!request.closes());
+        let last = HttpMessage::read(&mut rest).expect("well-formed").expect("there is one");
+        assert!(last.closes());
         assert_eq!(HttpMessage::read(&mut rest).expect("no error at the end"), None);
     }
 

@@ -5,21 +5,26 @@
 //! for afterwards, with the timestamps at which they were due.
 
 use std::collections::VecDeque;
-use std::io::{BufReader, ErrorKind, Result, Write};
+use std::io::{ErrorKind, Result};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::clock::DemoClock;
-use super::http_message::HttpMessage;
+use crate::base::time::UnixMillis;
+use crate::http_client::{Connection, Response};
+use crate::wire::http::answer::retry_after;
+use crate::wire::http::head::Persistence;
 use crate::wire::remote_write::{snappy, v1};
 
 /// Longest wait for the proxy to connect, to take a request or to answer. A Prometheus waits for 30
 /// s, which is longer than the demo.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Far above the error messages of the proxy and of the demo's endpoint.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// `instance` of the target that the heaviest sender cannot reach.
+/// `instance` of the target that the sender with the highest weight cannot reach.
 pub const DISTANT_TARGET: &str = "distant-target";
 /// Series of the distant target, besides `up`.
 pub const DISTANT_SERIES: usize = 10;
@@ -171,7 +176,7 @@ struct SenderThread {
     profile: SenderProfile,
     plan: SenderPlan,
     control: Arc<SenderControl>,
-    connection: Option<BufReader<TcpStream>>,
+    connection: Option<Connection>,
     /// Scrapes without an acknowledgement: a write-ahead log in memory.
     backlog: VecDeque<Batch>,
     next_scrape_ms: i64,
@@ -243,7 +248,7 @@ impl SenderThread {
         }
         batch.attempts += 1;
         let answer = self.exchange(&batch);
-        if answer.as_ref().map_or(true, HttpMessage::closes) {
+        if !answer.as_ref().is_ok_and(|it| it.persistence == Persistence::KeepAlive) {
             self.connection = None;
         }
         match judge_answer(answer.ok().as_ref(), batch.attempts) {
@@ -256,24 +261,21 @@ impl SenderThread {
         }
     }
 
-    fn exchange(&mut self, batch: &Batch) -> Result<HttpMessage> {
+    fn exchange(&mut self, batch: &Batch) -> Result<Response> {
         let connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect()?,
         };
         let connection = self.connection.insert(connection);
         let head = request_head(&self.profile, self.plan.proxy, batch.body.len(), batch.attempts);
-        connection.get_mut().write_all(&[head.as_bytes(), &batch.body].concat())?;
-        HttpMessage::read(connection)?.ok_or(ErrorKind::UnexpectedEof.into())
+        let request = [head.as_bytes(), &batch.body].concat();
+        connection.send(&request, Instant::now() + TIMEOUT, ANSWER_BYTES_MAX)
     }
 
-    fn connect(&self) -> Result<BufReader<TcpStream>> {
-        let stream = TcpStream::connect_timeout(&self.plan.proxy, TIMEOUT)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
-        self.control.adopt(&stream)?;
-        Ok(BufReader::new(stream))
+    fn connect(&self) -> Result<Connection> {
+        let connection = Connection::open(&self.plan.proxy.to_string(), TIMEOUT)?;
+        self.control.adopt(connection.socket())?;
+        Ok(connection)
     }
 }
 
@@ -353,19 +355,18 @@ fn request_head(
 }
 
 /// Decides as a Prometheus does after so many attempts. `None` stands for a missing answer.
-fn judge_answer(answer: Option<&HttpMessage>, attempts: usize) -> PushOutcome {
+fn judge_answer(answer: Option<&Response>, attempts: usize) -> PushOutcome {
     let doublings = u32::try_from(attempts.saturating_sub(1)).unwrap_or(u32::MAX).min(16);
     let backoff_ms = (BACKOFF_MIN_MS << doublings).min(BACKOFF_MAX_MS);
-    match answer.map(|answer| (answer, answer.status())) {
-        Some((_, Some(200..=299))) => PushOutcome::Acknowledged,
-        Some((answer, Some(500..=599))) => {
-            let asked = answer.header("retry-after").and_then(|it| it.parse::<u32>().ok());
-            PushOutcome::RetryAfter(
-                backoff_ms.max(asked.map_or(0, |seconds| i64::from(seconds) * 1000)),
-            )
+    match answer {
+        Some(Response { status: 200..=299, .. }) => PushOutcome::Acknowledged,
+        Some(Response { status: 500..=599, head, .. }) => {
+            // The proxy names a number of seconds, never a date.
+            let asked_ms = retry_after(head, UnixMillis(0)).map_or(0, |it| it.0.cast_signed());
+            PushOutcome::RetryAfter(backoff_ms.max(asked_ms))
         }
-        Some((_, Some(_))) => PushOutcome::Failed,
-        Some((_, None)) | None => PushOutcome::RetryAfter(backoff_ms),
+        Some(_) => PushOutcome::Failed,
+        None => PushOutcome::RetryAfter(backoff_ms),
     }
 }
 
@@ -381,6 +382,7 @@ enum PushOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::http::answer::RequestMethod;
 
     #[test]
     fn scrapes_keep_their_phase_through_a_restart() {
@@ -402,8 +404,8 @@ mod tests {
         reaches_distant_target: false,
     };
 
-    fn answer(text: &str) -> HttpMessage {
-        HttpMessage::read(&mut text.as_bytes()).expect("well-formed").expect("there is one")
+    fn answer(text: &str) -> Option<Response> {
+        Response::read(&mut text.as_bytes(), RequestMethod::Other, ANSWER_BYTES_MAX).ok()
     }
 
     #[test]
@@ -447,7 +449,7 @@ mod tests {
             ("nonsense\r\n\r\n", PushOutcome::RetryAfter(30)),
         ];
         for (text, outcome) in cases {
-            assert_eq!(judge_answer(Some(&answer(text)), 1), outcome, "{text}");
+            assert_eq!(judge_answer(answer(text).as_ref(), 1), outcome, "{text}");
         }
         assert_eq!(judge_answer(None, 1), PushOutcome::RetryAfter(30));
     }

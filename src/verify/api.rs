@@ -1,24 +1,25 @@
 //! Reads raw samples over the query API that Prometheus, VictoriaMetrics, Mimir and Thanos have in common.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
-use ureq::Agent;
 
 use super::rounds::Sample;
 use crate::base::text::shortened;
-use crate::cluster::io::etcd_client::{EtcdTls, tls_config};
+use crate::http_client::{Connection, Response, request_head, tls_to};
 use crate::runtime::named_file;
+use crate::tls::ClientTls;
 use crate::wire::http::form;
 use crate::wire::http::url::{Scheme, Url, redacted};
 
 /// Some 700 000 samples, which take about 150 MB while they are read.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Prometheus' default limit for a query.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const MESSAGE_BYTES_MAX: usize = 400;
@@ -40,7 +41,9 @@ impl From<String> for QueryError {
 
 /// One server. Its headers may be secrets, so there is no `Debug`.
 pub struct QueryApi {
-    agent: Agent,
+    /// `host:port`.
+    address: String,
+    tls: Option<ClientTls>,
     url: Url,
     headers: Vec<(String, String)>,
 }
@@ -78,14 +81,11 @@ impl QueryApi {
             .trim_end_matches("/query")
             .trim_end_matches("/api/v1")
             .to_owned();
-        let mut agent =
-            Agent::config_builder().timeout_global(Some(TIMEOUT)).http_status_as_error(false);
-        if url.scheme == Scheme::Https {
-            let tls = EtcdTls { ca_file: ca_file.map(Into::into), certificate: None };
-            agent = agent.tls_config(tls_config(&tls).map_err(|error| error.to_string())?);
-        }
-        let agent = agent.max_redirects(0).proxy(None).user_agent("highlander").build().new_agent();
-        Ok(QueryApi { agent, url, headers })
+        let address = format!("{}:{}", url.host, url.port);
+        let tls =
+            (url.scheme == Scheme::Https).then(|| tls_to(&address, ca_file.map(Into::into), None));
+        let tls = tls.transpose().map_err(|error| error.to_string())?;
+        Ok(QueryApi { address, tls, url, headers })
     }
 
     /// Returns the series of a selector with their samples within `span`. NaN is left out: VictoriaMetrics shows a
@@ -137,6 +137,15 @@ impl QueryApi {
             .collect())
     }
 
+    fn get(&self, target: &str) -> io::Result<Response> {
+        let headers: Vec<_> =
+            self.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
+        let request = request_head(("GET", target), &self.url.authority, &headers, 0)?;
+        let mut connection =
+            Connection::open(&self.address, TIMEOUT)?.with_tls(self.tls.as_ref())?;
+        connection.send(&request, Instant::now() + TIMEOUT, ANSWER_BYTES_MAX)
+    }
+
     /// Returns the `data` of an answer.
     fn ask(&self, api: &str, fields: &[(&str, &str)]) -> Result<Value, QueryError> {
         let Url { scheme, authority, path, query, .. } = &self.url;
@@ -144,25 +153,17 @@ impl QueryApi {
         // VictoriaMetrics would answer from its cache, and Thanos and Mimir with a part, if a store is away.
         let fields =
             form::encode(&[fields, &[("nocache", "1"), ("partial_response", "false")]].concat());
-        let mut request = self
-            .agent
-            .get(format!("{place}?{fields}{}{query}", if query.is_empty() { "" } else { "&" }));
-        for (name, value) in &self.headers {
-            request = request.header(name, value);
-        }
-        let mut answer =
-            request.call().map_err(|error| format!("{place} can't be asked: {error}"))?;
-        let body = match answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec() {
-            Err(ureq::Error::BodyExceedsLimit(_)) => {
-                return Err(QueryError::TooLarge(format!(
-                    "{place} answers more than {} MiB",
-                    ANSWER_BYTES_MAX >> 20
-                )));
+        let separator = if query.is_empty() { "" } else { "&" };
+        let Response { status, body, .. } = match self
+            .get(&format!("{path}/api/v1/{api}?{fields}{separator}{query}"))
+        {
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+                let message = format!("{place} answers more than {} MiB", ANSWER_BYTES_MAX >> 20);
+                return Err(QueryError::TooLarge(message));
             }
-            read => read.map_err(|error| format!("the answer of {place} breaks off: {error}"))?,
+            response => response.map_err(|error| format!("{place} can't be asked: {error}"))?,
         };
-        let (status, mut json) =
-            (answer.status().as_u16(), serde_json::from_slice(&body).unwrap_or(Value::Null));
+        let mut json = serde_json::from_slice(&body).unwrap_or(Value::Null);
         if json["isPartial"] == true {
             return Err(format!("{place} answers only a part").into());
         }

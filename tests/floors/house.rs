@@ -11,11 +11,12 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 23] = [
+const ORDER: [&str; 24] = [
     "base",
     "wire",
     "runtime",
     "tls",
+    "http_client",
     "credentials",
     "upstream",
     "access",

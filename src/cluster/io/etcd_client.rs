@@ -1,21 +1,20 @@
 //! Client for one of several etcds, with a login and TLS if configured.
 //!
-//! The etcd that answered last is asked first: a lease needs no other balance. Each etcd may take
-//! its time, but only so long that the last one is still asked before a lease has ended.
+//! The member that responded last is tried first. The timeout for each is short enough that all of
+//! three members can be tried before a lease expires.
 
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use ureq::Agent;
-use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_MAX};
 use crate::base::time::Millis;
 use crate::cluster::etcd_api::{EtcdAnswer, EtcdAnswerError, LOGIN_PATH, login_request};
+use crate::http_client::{Connection, request_head, tls_to};
 use crate::runtime::clock::Clock;
-use crate::runtime::named_file;
+use crate::tls::ClientTls;
+use crate::wire::http::head::Persistence;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdConfig {
@@ -81,10 +80,14 @@ enum EtcdSession {
     Open,
 }
 
+struct EtcdHost {
+    address: String,
+    tls: Option<ClientTls>,
+    idle: Option<Connection>,
+}
+
 pub struct EtcdClient {
-    agent: Agent,
-    scheme: &'static str,
-    hosts: Vec<String>,
+    hosts: Vec<EtcdHost>,
     /// Index of the etcd that answered last.
     last_answered: usize,
     login: Option<EtcdLogin>,
@@ -99,20 +102,12 @@ impl EtcdClient {
         if config.hosts.is_empty() {
             return Err(io::Error::other("no etcd is named"));
         }
-        let mut agent = Agent::config_builder()
-            .timeout_global(Some(LEASE_REQUEST_MAX.into()))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            // Ignores proxies from the environment: they are meant for web pages.
-            .proxy(None)
-            .user_agent("highlander");
-        if let Some(tls) = &config.tls {
-            agent = agent.tls_config(tls_config(tls)?);
-        }
+        let host = |address: &String| {
+            let tls = config.tls.clone().map(|it| tls_to(address, it.ca_file, it.certificate));
+            Ok(EtcdHost { address: address.clone(), tls: tls.transpose()?, idle: None })
+        };
         Ok(EtcdClient {
-            agent: agent.build().new_agent(),
-            scheme: if config.tls.is_some() { "https" } else { "http" },
-            hosts: config.hosts.clone(),
+            hosts: config.hosts.iter().map(host).collect::<io::Result<_>>()?,
             last_answered: 0,
             login: config.login.clone(),
             session: None,
@@ -120,9 +115,9 @@ impl EtcdClient {
         })
     }
 
-    /// Posts `body` to one etcd after the other, while `go_on` says so, until one does the request.
-    /// Returns its answer and a moment before it was asked. After an error the request may have
-    /// been done all the same, even later.
+    /// Posts `body` to each member in turn until one succeeds, or `go_on` returns false. Returns the
+    /// response and the time just before the request was sent. A request that failed may still
+    /// take effect, even later.
     pub fn ask(
         &mut self,
         path: &str,
@@ -143,7 +138,7 @@ impl EtcdClient {
                 Err(HostError::Answer(EtcdAnswerError::LeaseGone)) => {
                     return Err(EtcdError::LeaseGone);
                 }
-                Err(error) => reasons.push(format!("{}: {error}", self.hosts[host])),
+                Err(error) => reasons.push(format!("{}: {error}", self.hosts[host].address)),
             }
         }
         Err(EtcdError::Failed(reasons.join("; ")))
@@ -159,7 +154,7 @@ impl EtcdClient {
         let had_session = self.session.is_some();
         self.log_in(host)?;
         let sent = self.clock.now();
-        match self.post(host, path, body, self.token()) {
+        match self.hosts[host].post(path, body, self.session.as_ref()) {
             Err(HostError::Answer(EtcdAnswerError::LoginNeeded)) if had_session => {}
             Err(HostError::Answer(EtcdAnswerError::LoginNeeded)) => {
                 self.session = None;
@@ -170,50 +165,49 @@ impl EtcdClient {
         self.session = None;
         self.log_in(host)?;
         let sent = self.clock.now();
-        Ok((sent, self.post(host, path, body, self.token())?))
-    }
-
-    fn token(&self) -> Option<&str> {
-        match &self.session {
-            Some(EtcdSession::Token(token)) => Some(token),
-            Some(EtcdSession::Open) | None => None,
-        }
+        Ok((sent, self.hosts[host].post(path, body, self.session.as_ref())?))
     }
 
     /// Logs in if there is a user and no session.
     fn log_in(&mut self, host: usize) -> Result<(), HostError> {
         let (None, Some(login)) = (&self.session, &self.login) else { return Ok(()) };
         let request = login_request(&login.user, &login.password);
-        self.session = Some(match self.post(host, LOGIN_PATH, &request, None) {
+        self.session = Some(match self.hosts[host].post(LOGIN_PATH, &request, None) {
             Ok(answer) => EtcdSession::Token(answer.token()?.to_owned()),
             Err(HostError::Answer(EtcdAnswerError::LoginOff)) => EtcdSession::Open,
             Err(error) => return Err(error),
         });
         Ok(())
     }
+}
 
+impl EtcdHost {
     fn post(
-        &self,
-        host: usize,
+        &mut self,
         path: &str,
         body: &[u8],
-        token: Option<&str>,
+        session: Option<&EtcdSession>,
     ) -> Result<EtcdAnswer, HostError> {
-        let url = format!("{}://{}{path}", self.scheme, self.hosts[host]);
-        let mut request = self.agent.post(url).content_type("application/json");
-        if let Some(token) = token {
-            request = request.header("Authorization", token);
+        let timeout = Duration::from(LEASE_REQUEST_MAX);
+        let (deadline, mut headers) =
+            (Instant::now() + timeout, vec![("Content-Type", "application/json")]);
+        if let Some(EtcdSession::Token(token)) = session {
+            headers.push(("Authorization", token));
         }
-        let mut answer = request.send(body)?;
-        let status = answer.status().as_u16();
-        let limit = LEASE_ANSWER_BYTES_MAX as u64;
-        let body = answer.body_mut().with_config().limit(limit).read_to_vec()?;
-        Ok(EtcdAnswer::read(status, &body)?)
+        let head = request_head(("POST", path), &self.address, &headers, body.len())?;
+        let mut connection = match self.idle.take().filter(Connection::is_reusable) {
+            Some(connection) => connection,
+            None => Connection::open(&self.address, timeout)?.with_tls(self.tls.as_ref())?,
+        };
+        let response =
+            connection.send(&[&head, body].concat(), deadline, LEASE_ANSWER_BYTES_MAX)?;
+        self.idle = Some(connection).filter(|_| response.persistence == Persistence::KeepAlive);
+        Ok(EtcdAnswer::read(response.status, &response.body)?)
     }
 }
 
 enum HostError {
-    Transport(ureq::Error),
+    Transport(io::Error),
     Answer(EtcdAnswerError),
 }
 
@@ -226,8 +220,8 @@ impl fmt::Display for HostError {
     }
 }
 
-impl From<ureq::Error> for HostError {
-    fn from(error: ureq::Error) -> HostError {
+impl From<io::Error> for HostError {
+    fn from(error: io::Error) -> HostError {
         HostError::Transport(error)
     }
 }
@@ -236,53 +230,4 @@ impl From<EtcdAnswerError> for HostError {
     fn from(error: EtcdAnswerError) -> HostError {
         HostError::Answer(error)
     }
-}
-
-pub fn tls_config(tls: &EtcdTls) -> io::Result<TlsConfig> {
-    let roots = match &tls.ca_file {
-        Some(file) => certificates(file)?,
-        None => system_certificates()?,
-    };
-    let ours = match &tls.certificate {
-        Some((chain, key)) => {
-            let key = PrivateKey::from_pem(&read(key)?).map_err(|error| file_error(key, &error))?;
-            Some(ClientCert::new_with_certs(&certificates(chain)?, key))
-        }
-        None => None,
-    };
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::Specific(Arc::new(roots)))
-        .client_cert(ours)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .build())
-}
-
-/// Reads all certificates of a file, at least one.
-fn certificates(file: &Path) -> io::Result<Vec<Certificate<'static>>> {
-    let mut found = Vec::new();
-    for item in parse_pem(&read(file)?) {
-        if let PemItem::Certificate(certificate) = item.map_err(|error| file_error(file, &error))? {
-            found.push(certificate);
-        }
-    }
-    if found.is_empty() {
-        return Err(file_error(file, &"holds no certificate"));
-    }
-    Ok(found)
-}
-
-fn system_certificates() -> io::Result<Vec<Certificate<'static>>> {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
-        return Err(io::Error::other("the system has no certificates that it trusts"));
-    }
-    Ok(found.certs.iter().map(|found| Certificate::from_der(found).to_owned()).collect())
-}
-
-fn read(file: &Path) -> io::Result<Vec<u8>> {
-    named_file::read(file).map_err(|error| file_error(file, &error))
-}
-
-fn file_error(file: &Path, what: &dyn fmt::Display) -> io::Error {
-    io::Error::other(format!("{}: {what}", file.display()))
 }
