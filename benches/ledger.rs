@@ -109,8 +109,12 @@ impl Pair {
         let settings =
             LedgerSettings { hold_window: Millis(60_000), out_of_order: OutOfOrder::Refused };
         let (mut ledger, labels) = (GroupLedger::new(settings), Arc::<LabelTable>::default());
-        let ranked =
-            |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_authoritative: false };
+        let ranked = |id| RankedSource {
+            id: SourceId(id),
+            seat: 0,
+            is_live: true,
+            defers_to_preferred: false,
+        };
         ledger.on_election(&[0, 1].map(ranked));
         let reader =
             BodyReader::new(SeriesHasher::new(42), DECODED_BYTES_MAX).with_cache(labels.clone());

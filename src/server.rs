@@ -185,7 +185,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         counters: counters[2].clone(),
         known_groups: Default::default(),
         unregistered: Vec::new(),
-        orphaned_groups: Vec::new(),
+        leaderless_groups: Vec::new(),
         transfers: Default::default(),
         mirrors: Default::default(),
     };
@@ -437,7 +437,7 @@ fn progress_before(state: &Option<StateFile>, tick: Millis) -> HashMap<GroupName
     let told =
         |it: GroupProgress| GroupProgress { interval_max: it.interval_max.after(tick), ..it };
     let all = state.iter().flat_map(StateFile::progress);
-    all.map(|(group, progress)| (group.clone(), told(progress.announced_late()))).collect()
+    all.map(|(group, progress)| (group.clone(), told(progress.with_announcement_slack()))).collect()
 }
 
 /// One secret seed for the process, or for its cluster: nobody outside can choose labels whose identities collide.

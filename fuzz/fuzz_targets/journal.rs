@@ -17,7 +17,7 @@ fuzz_target!(|fields: &[u8]| {
     let bytes = [lengths.as_flattened(), &checksum.to_be_bytes(), fields, b"body"].concat();
     let Some(record) = Records::of(&bytes, COPY_SALT).next() else { return };
     let mut again = Vec::new();
-    record.put_front(COPY_SALT, &mut again);
+    record.put_without_body(COPY_SALT, &mut again);
     again.extend_from_slice(record.content.body);
     assert_eq!(Records::of(&again, COPY_SALT).collect::<Vec<_>>(), [record]);
 });

@@ -26,7 +26,7 @@ const BYTES_MAX: usize = 4000;
 
 fuzz_target!(|bytes: &[u8]| {
     let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
-    assert_eq!(run(GroupLedger::new, bytes), run(GroupLedger::without_shortcuts, bytes));
+    assert_eq!(run(GroupLedger::new, bytes), run(GroupLedger::without_fast_path, bytes));
 });
 
 /// Returns all that the ledger has done. Most choices are those of healthy replicas.
@@ -35,7 +35,7 @@ fn run(new_ledger: fn(LedgerSettings) -> GroupLedger, bytes: &[u8]) -> Vec<Strin
     let out_of_order = choices.one_of(&[OutOfOrder::Refused, OutOfOrder::Allowed]);
     let mut ledger = new_ledger(LedgerSettings { hold_window: Millis(60_000), out_of_order });
     let source =
-        |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, is_authoritative: false };
+        |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, defers_to_preferred: false };
     let mut ranked = [0, 1, 2].map(source);
     let mut times: [i64; SOURCES] = std::array::from_fn(|_| 1000 * choices.below(16) as i64);
     let (mut now, mut in_flight, mut done) = (Millis(0), Vec::<Batch>::new(), Vec::new());

@@ -230,8 +230,7 @@ impl ActionGroup {
     fn is_there(&self, source: &SourceState) -> bool {
         let presence = source.presence();
         let is_heard = presence.last_heard != Millis(0);
-        is_heard
-            && (presence.connected || presence.silence(self.now) < source.silence_max_elsewhere())
+        is_heard && (presence.connected || presence.silence(self.now) < source.failover_timeout())
     }
 
     /// The heaviest living source that `may_be` allows.

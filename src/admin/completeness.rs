@@ -6,7 +6,7 @@ use crate::admin::state::{describe_group, source_name};
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupState;
 use crate::ledger::io::driver::LedgerStatus;
-use crate::ledger::reports::survey::{Lack, OddTarget, TargetCount};
+use crate::ledger::reports::survey::{Lack, ProblemTarget, TargetCount};
 use crate::ledger::reports::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
 use crate::runtime::log::local_time;
 use crate::upstream::loss_list::{Loss, LossCause};
@@ -17,7 +17,7 @@ pub const UNNAMED: &str = "a target that is named with its next scrape";
 /// The targets of one source that a replica has, and it lacks or has only now and then.
 struct Finding<'s> {
     text: String,
-    worst: Vec<&'s OddTarget>,
+    worst: Vec<&'s ProblemTarget>,
     is_fault: bool,
 }
 
@@ -37,7 +37,7 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
                 false => "other replicas have".to_owned(),
             };
             // Agents that share out their targets each lack some of the others', on purpose.
-            let lacks_too = |it: &OddTarget| {
+            let lacks_too = |it: &ProblemTarget| {
                 ledger
                     .survey
                     .get(&it.had_by)
@@ -67,7 +67,7 @@ fn reason(lack: Lack) -> &'static str {
 }
 
 pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
-    let target = |it: &&OddTarget| {
+    let target = |it: &&ProblemTarget| {
         let (name, since) =
             (it.name.as_deref().unwrap_or(UNNAMED), local_time(UnixMillis(it.since)));
         format!("{name}, {} since {since}", reason(it.lack))
@@ -81,7 +81,7 @@ pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
 }
 
 pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
-    let target = |it: &&OddTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED), "why": reason(it.lack), "since": it.since });
+    let target = |it: &&ProblemTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED), "why": reason(it.lack), "since": it.since });
     let one = |it: &Finding<'_>| json!({ "text": it.text, "targets": it.worst.iter().map(target).collect::<Value>() });
     findings(seat, ledger).iter().map(one).collect()
 }

@@ -7,7 +7,7 @@ use crate::admin::state::{describe_group, source_name};
 use crate::base::limits::HANDOVER_SLOW;
 use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
 use crate::base::time::Millis;
-use crate::election::clock_offset::clock_fault;
+use crate::election::clock_offset::describe_clock_skew;
 use crate::election::destination_log::Difference;
 use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
@@ -241,7 +241,7 @@ pub fn clocks_off(group: &GroupState) -> Option<String> {
     let sources = group.sources();
     let of = |source: &Arc<SourceState>| {
         let offset_ms = source.clock_offset_ms()?;
-        Some((offset_ms.unsigned_abs(), clock_fault(offset_ms)?, source_name(&source.name)))
+        Some((offset_ms.unsigned_abs(), describe_clock_skew(offset_ms)?, source_name(&source.name)))
     };
     let mut wrong: Vec<_> = sources.all.iter().filter_map(of).collect();
     wrong.sort();

@@ -127,7 +127,7 @@ fn group_json(
         "promoted": promoted.map(|promoted| source_name(&promoted)),
         "pinned": view.promoted.is_some() && view.pin == PinState::Pinned,
         "wish": request.map(|request| request_json(group, &request)),
-        "low_mark": group.badges.low_mark.known().map(|low| low.0),
+        "low_mark": group.marks.low_mark.known().map(|low| low.0),
         "series": group.seat_of.is_none().then_some(ledger.series),
         "leader_page": page,
         "marks": badges.iter().map(Badge::json).collect::<Value>(),
@@ -167,7 +167,7 @@ fn source_json(
         "throttled": source.is_throttled(),
         "silence": was_heard.then(|| presence.silence(now).0),
         "lost_after": source.lost_after().map(|after| after.0),
-        "patience_elsewhere": source.silence_max_elsewhere().0,
+        "patience_elsewhere": source.failover_timeout().0,
         "requests": source.requests(),
         "why_not": why_not,
         "newest": source.newest_sample().map(|newest| newest.0),
@@ -260,7 +260,7 @@ fn why_not(
     // Whole seconds: the reason must not change with each look.
     let silence = Millis(silence.0 / 1000 * 1000);
     Some(match view.promoted {
-        _ if !presence.connected && (is_lost || silence >= source.silence_max_elsewhere()) => {
+        _ if !presence.connected && (is_lost || silence >= source.failover_timeout()) => {
             format!("it has no connection and has been silent for {silence}")
         }
         _ if is_lost => format!("it has been silent for {silence}"),

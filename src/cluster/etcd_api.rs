@@ -88,38 +88,38 @@ pub struct PageCursor {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EtcdAnswerError {
+pub enum EtcdResponseError {
     /// The response is not in the format of etcd's gateway.
     Malformed(&'static str),
     /// The token is missing or has expired; log in again.
     LoginNeeded,
     /// A login was attempted, but etcd's authentication is disabled.
-    LoginOff,
+    AuthDisabled,
     /// The gateway rejects client certificates with a common name while authentication is enabled.
-    NamedCertificate,
+    CertificateHasCommonName,
     /// The lease has expired or was revoked.
     LeaseGone,
     /// etcd's status and message.
     Refused(u16, String),
 }
 
-impl fmt::Display for EtcdAnswerError {
+impl fmt::Display for EtcdResponseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EtcdAnswerError::Malformed(what) => write!(f, "the answer is not etcd's: {what}"),
-            EtcdAnswerError::LoginNeeded => f.write_str("it wants a user and a password"),
-            EtcdAnswerError::LoginOff => f.write_str("its authentication is off"),
-            EtcdAnswerError::NamedCertificate => f.write_str(
+            EtcdResponseError::Malformed(what) => write!(f, "the answer is not etcd's: {what}"),
+            EtcdResponseError::LoginNeeded => f.write_str("it wants a user and a password"),
+            EtcdResponseError::AuthDisabled => f.write_str("its authentication is off"),
+            EtcdResponseError::CertificateHasCommonName => f.write_str(
                 "while its authentication is on, it refuses client certificates with a common \
                  name over HTTP: use one without a common name, and a user",
             ),
-            EtcdAnswerError::LeaseGone => f.write_str("the lease is gone"),
-            EtcdAnswerError::Refused(status, message) => write!(f, "status {status}: {message}"),
+            EtcdResponseError::LeaseGone => f.write_str("the lease is gone"),
+            EtcdResponseError::Refused(status, message) => write!(f, "status {status}: {message}"),
         }
     }
 }
 
-impl std::error::Error for EtcdAnswerError {}
+impl std::error::Error for EtcdResponseError {}
 
 /// Names of one cluster's keys in etcd: `highlander/<cluster>/<16 hex digits>`.
 #[derive(Clone, Debug)]
@@ -215,11 +215,11 @@ fn to_bytes(request: &Value) -> Vec<u8> {
 
 /// The JSON body of a successful response.
 #[derive(Clone, Debug, PartialEq)]
-pub struct EtcdAnswer(Value);
+pub struct EtcdResponse(Value);
 
-impl EtcdAnswer {
+impl EtcdResponse {
     /// Parses a response. The caller limits the size of the body.
-    pub fn read(status: u16, body: &[u8]) -> Result<EtcdAnswer, EtcdAnswerError> {
+    pub fn read(status: u16, body: &[u8]) -> Result<EtcdResponse, EtcdResponseError> {
         let value = serde_json::from_slice::<Value>(body);
         let fault = value.as_ref().ok().and_then(|value| value.get("error"));
         if status != 200 || fault.is_some() {
@@ -230,25 +230,25 @@ impl EtcdAnswer {
             return Err(read_error(status, inner));
         }
         match value {
-            Ok(value) if value.is_object() => Ok(EtcdAnswer(value)),
-            Ok(_) | Err(_) => Err(EtcdAnswerError::Malformed("no JSON object")),
+            Ok(value) if value.is_object() => Ok(EtcdResponse(value)),
+            Ok(_) | Err(_) => Err(EtcdResponseError::Malformed("no JSON object")),
         }
     }
 
     /// Reads the answer to [`grant_request`].
-    pub fn granted(&self) -> Result<GrantedLease, EtcdAnswerError> {
+    pub fn granted(&self) -> Result<GrantedLease, EtcdResponseError> {
         let lease = LeaseId(read_int(&self.0, "ID")?);
         if lease.0 == 0 {
-            return Err(EtcdAnswerError::Malformed("a lease without a name"));
+            return Err(EtcdResponseError::Malformed("a lease without a name"));
         }
         Ok(GrantedLease { lease, ttl_seconds: read_ttl(&self.0)? })
     }
 
     /// Reads the answer to a keep-alive of `asked`.
-    pub fn renewed(&self, asked: LeaseId) -> Result<RenewedLease, EtcdAnswerError> {
-        let result = self.0.get("result").ok_or(EtcdAnswerError::Malformed("no result"))?;
+    pub fn renewed(&self, asked: LeaseId) -> Result<RenewedLease, EtcdResponseError> {
+        let result = self.0.get("result").ok_or(EtcdResponseError::Malformed("no result"))?;
         if LeaseId(read_int(result, "ID")?) != asked {
-            return Err(EtcdAnswerError::Malformed("another lease"));
+            return Err(EtcdResponseError::Malformed("another lease"));
         }
         Ok(RenewedLease { origin: read_origin(result)?, ttl_seconds: read_ttl(result)? })
     }
@@ -258,7 +258,7 @@ impl EtcdAnswer {
         &self,
         names: &KeyNames,
         from: Option<&PageCursor>,
-    ) -> Result<KeyPage, EtcdAnswerError> {
+    ) -> Result<KeyPage, EtcdResponseError> {
         let origin = read_origin(&self.0)?;
         let (mut entries, mut last) = (Vec::new(), None);
         for value in read_list(&self.0, "kvs")? {
@@ -285,17 +285,17 @@ impl EtcdAnswer {
                 let revision = from.map_or_else(first, |from| Ok(from.revision))?;
                 Some(PageCursor { after, revision })
             }
-            (Some(_), _) => return Err(EtcdAnswerError::Malformed("a page that does not end")),
+            (Some(_), _) => return Err(EtcdResponseError::Malformed("a page that does not end")),
         };
         Ok(KeyPage { held: HeldKeys { origin, keys: entries }, next })
     }
 
     /// Reads the answer to [`login_request`].
-    pub fn token(&self) -> Result<&str, EtcdAnswerError> {
+    pub fn token(&self) -> Result<&str, EtcdResponseError> {
         let token = self.0.get("token").and_then(Value::as_str).unwrap_or_default();
         // The token becomes a header's value.
         let good = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-        good.then_some(token).ok_or(EtcdAnswerError::Malformed("no token"))
+        good.then_some(token).ok_or(EtcdResponseError::Malformed("no token"))
     }
 }
 
@@ -306,7 +306,7 @@ fn plain_text(body: &[u8]) -> Value {
     if text.is_empty() || text.starts_with('<') { Value::Null } else { json!({"error": text}) }
 }
 
-fn read_error(status: u16, fault: &Value) -> EtcdAnswerError {
+fn read_error(status: u16, fault: &Value) -> EtcdResponseError {
     let code = fault.get("code").or_else(|| fault.get("grpc_code")).and_then(Value::as_i64);
     let text = fault.get("message").or_else(|| fault.get("error")).and_then(Value::as_str);
     let text = text.unwrap_or("without a reason");
@@ -315,32 +315,32 @@ fn read_error(status: u16, fault: &Value) -> EtcdAnswerError {
     let says = |words: &str| text.contains(words);
     if status == 401 || code == Some(16) || says("user name is empty") || says("auth store is old")
     {
-        return EtcdAnswerError::LoginNeeded;
+        return EtcdResponseError::LoginNeeded;
     }
     if says("authentication is not enabled") {
-        return EtcdAnswerError::LoginOff;
+        return EtcdResponseError::AuthDisabled;
     }
     if says("CommonName of client") {
-        return EtcdAnswerError::NamedCertificate;
+        return EtcdResponseError::CertificateHasCommonName;
     }
     if says("requested lease not found") {
-        return EtcdAnswerError::LeaseGone;
+        return EtcdResponseError::LeaseGone;
     }
     let shown = |sign: char| if sign.is_control() { ' ' } else { sign };
-    EtcdAnswerError::Refused(status, text.chars().take(MESSAGE_CHARS_MAX).map(shown).collect())
+    EtcdResponseError::Refused(status, text.chars().take(MESSAGE_CHARS_MAX).map(shown).collect())
 }
 
-fn read_origin(value: &Value) -> Result<EtcdMember, EtcdAnswerError> {
-    let header = value.get("header").ok_or(EtcdAnswerError::Malformed("no header"))?;
+fn read_origin(value: &Value) -> Result<EtcdMember, EtcdResponseError> {
+    let header = value.get("header").ok_or(EtcdResponseError::Malformed("no header"))?;
     let origin =
         EtcdMember { member: read_int(header, "member_id")?, term: read_int(header, "raft_term")? };
     // Two responses without a member id would seem to come from the same member.
     let named = origin.member != 0 && origin.term != 0;
-    named.then_some(origin).ok_or(EtcdAnswerError::Malformed("it does not say who answers"))
+    named.then_some(origin).ok_or(EtcdResponseError::Malformed("it does not say who answers"))
 }
 
 /// Reads the TTL. A missing or negative TTL counts as zero.
-fn read_ttl(value: &Value) -> Result<u64, EtcdAnswerError> {
+fn read_ttl(value: &Value) -> Result<u64, EtcdResponseError> {
     Ok(u64::try_from(read_int::<i64>(value, "TTL")?).unwrap_or(0))
 }
 
@@ -348,31 +348,31 @@ fn read_ttl(value: &Value) -> Result<u64, EtcdAnswerError> {
 fn read_int<T: std::str::FromStr + Default>(
     value: &Value,
     name: &str,
-) -> Result<T, EtcdAnswerError> {
+) -> Result<T, EtcdResponseError> {
     let read = match value.get(name) {
         None | Some(Value::Null) => Some(T::default()),
         Some(Value::String(text)) => text.parse().ok(),
         Some(Value::Number(number)) => number.to_string().parse().ok(),
         Some(_) => None,
     };
-    read.ok_or(EtcdAnswerError::Malformed("a number that is none"))
+    read.ok_or(EtcdResponseError::Malformed("a number that is none"))
 }
 
-fn read_list<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], EtcdAnswerError> {
+fn read_list<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], EtcdResponseError> {
     match value.get(name) {
         None | Some(Value::Null) => Ok(&[]),
         Some(Value::Array(list)) => Ok(list),
-        Some(_) => Err(EtcdAnswerError::Malformed("a list that is none")),
+        Some(_) => Err(EtcdResponseError::Malformed("a list that is none")),
     }
 }
 
-fn read_base64(value: &Value, name: &str) -> Result<Vec<u8>, EtcdAnswerError> {
+fn read_base64(value: &Value, name: &str) -> Result<Vec<u8>, EtcdResponseError> {
     let text = match value.get(name) {
         None | Some(Value::Null) => Some(""),
         Some(text) => text.as_str(),
     };
     let decoded = text.and_then(|text| BASE64_STANDARD.decode(text).ok());
-    decoded.ok_or(EtcdAnswerError::Malformed("bytes that are none"))
+    decoded.ok_or(EtcdResponseError::Malformed("bytes that are none"))
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@ use super::*;
 const HEADER: &str = r#""header":{"cluster_id":"1","member_id":"16276117041951218574","revision":"7","raft_term":"3"}"#;
 const ORIGIN: EtcdMember = EtcdMember { member: 16_276_117_041_951_218_574, term: 3 };
 
-fn read(body: &str) -> Result<EtcdAnswer, EtcdAnswerError> {
-    EtcdAnswer::read(200, body.as_bytes())
+fn read(body: &str) -> Result<EtcdResponse, EtcdResponseError> {
+    EtcdResponse::read(200, body.as_bytes())
 }
 
-fn good(body: &str) -> EtcdAnswer {
+fn good(body: &str) -> EtcdResponse {
     read(body).expect("a good answer")
 }
 
@@ -135,10 +135,10 @@ fn what_is_no_answer_of_etcd_is_refused() {
         let body = whole.replacen(right, wrong, 1);
         assert_ne!(body, whole, "{right}");
         let seen = read(&body).and_then(|answer| answer.page(&names, None));
-        assert!(matches!(seen, Err(EtcdAnswerError::Malformed(_))), "{wrong}: {seen:?}");
+        assert!(matches!(seen, Err(EtcdResponseError::Malformed(_))), "{wrong}: {seen:?}");
     }
     for body in ["", "null", "[]", "7", "\"x\"", "{} {}", "<html>", "\u{0}", &"[".repeat(100_000)] {
-        assert!(matches!(read(body), Err(EtcdAnswerError::Malformed(_))), "{body:.20}");
+        assert!(matches!(read(body), Err(EtcdResponseError::Malformed(_))), "{body:.20}");
     }
     let endless = good(&format!("{{{HEADER},\"more\":true}}"));
     assert!(endless.page(&names, None).is_err());
@@ -146,13 +146,13 @@ fn what_is_no_answer_of_etcd_is_refused() {
     assert!(empty.granted().is_err() && empty.renewed(LeaseId(0)).is_err());
     assert!(empty.page(&names, None).is_err() && empty.token().is_err());
     assert!(good("{\"token\":\"a\\r\\nb: c\"}").token().is_err());
-    assert!(EtcdAnswer::read(200, b"{\"\xff\":1}").is_err());
+    assert!(EtcdResponse::read(200, b"{\"\xff\":1}").is_err());
 }
 
 #[test]
 fn a_refusal_says_whether_a_login_or_a_new_lease_helps() {
     let refused =
-        |status, body: &str| EtcdAnswer::read(status, body.as_bytes()).expect_err("a refusal");
+        |status, body: &str| EtcdResponse::read(status, body.as_bytes()).expect_err("a refusal");
     let error = |code: i32, text: &str| {
         format!(r#"{{"error":"etcdserver: {text}","code":{code},"message":"etcdserver: {text}"}}"#)
     };
@@ -161,25 +161,25 @@ fn a_refusal_says_whether_a_login_or_a_new_lease_helps() {
         (400, 3, "user name is empty"),
         (400, 3, "revision of auth store is old"),
     ] {
-        assert_eq!(refused(status, &error(code, text)), EtcdAnswerError::LoginNeeded, "{text}");
+        assert_eq!(refused(status, &error(code, text)), EtcdResponseError::LoginNeeded, "{text}");
     }
     let off = refused(400, &error(9, "authentication is not enabled"));
-    assert_eq!(off, EtcdAnswerError::LoginOff);
+    assert_eq!(off, EtcdResponseError::AuthDisabled);
     let named = "CommonName of client sending a request against gateway will be ignored\n";
-    assert_eq!(refused(400, named), EtcdAnswerError::NamedCertificate);
-    let plain = EtcdAnswerError::Refused(421, "another host".into());
+    assert_eq!(refused(400, named), EtcdResponseError::CertificateHasCommonName);
+    let plain = EtcdResponseError::Refused(421, "another host".into());
     assert_eq!(refused(421, "another\nhost\n"), plain);
     let gone = refused(404, &error(5, "requested lease not found"));
-    assert_eq!(gone, EtcdAnswerError::LeaseGone);
+    assert_eq!(gone, EtcdResponseError::LeaseGone);
     let failed = "authentication failed, invalid user ID or password";
     let words = format!("etcdserver: {failed}");
-    assert_eq!(refused(400, &error(3, failed)), EtcdAnswerError::Refused(400, words));
+    assert_eq!(refused(400, &error(3, failed)), EtcdResponseError::Refused(400, words));
     let inner = r#"{"error":{"grpc_code":14,"http_code":503,"message":"no leader"}}"#;
-    assert_eq!(refused(200, inner), EtcdAnswerError::Refused(200, "no leader".into()));
-    let nothing = EtcdAnswerError::Refused(502, "without a reason".into());
+    assert_eq!(refused(200, inner), EtcdResponseError::Refused(200, "no leader".into()));
+    let nothing = EtcdResponseError::Refused(502, "without a reason".into());
     assert_eq!(refused(502, "<html>\n"), nothing);
     assert_eq!(refused(502, "{\"error\":[7]}"), nothing);
-    let EtcdAnswerError::Refused(_, long) = refused(500, &error(2, &"\\n".repeat(999))) else {
+    let EtcdResponseError::Refused(_, long) = refused(500, &error(2, &"\\n".repeat(999))) else {
         panic!("it is refused");
     };
     assert_eq!(long, format!("{:MESSAGE_CHARS_MAX$}", "etcdserver:"));

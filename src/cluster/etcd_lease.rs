@@ -33,9 +33,9 @@ pub enum LeaseStep {
     Renew(LeaseId),
     /// Read all held keys, then call [`EtcdLease::on_held_keys`].
     ReadKeys,
-    /// Take these keys, then call [`EtcdLease::on_tried`].
+    /// Take these keys, then call [`EtcdLease::on_transaction_answered`].
     TakeKeys(LeaseId, Vec<GroupKey>),
-    /// Delete these keys, then call [`EtcdLease::on_tried`].
+    /// Delete these keys, then call [`EtcdLease::on_transaction_answered`].
     DeleteKeys(Vec<(GroupKey, Revision)>),
     /// Do nothing until then, unless keys are wanted or released.
     Wait(Millis),
@@ -97,7 +97,7 @@ pub struct EtcdLease {
     to_delete: Vec<(GroupKey, Revision)>,
     /// A transaction was already tried for the last range; do not retry before the next renewal.
     was_tried: bool,
-    rest_until: Millis,
+    backoff_until: Millis,
     reachable: bool,
     events: VecDeque<LeaseEvent>,
 }
@@ -132,7 +132,7 @@ impl EtcdLease {
             to_take: Vec::new(),
             to_delete: Vec::new(),
             was_tried: false,
-            rest_until: Millis(0),
+            backoff_until: Millis(0),
             reachable: true,
             events: VecDeque::new(),
         }
@@ -170,8 +170,8 @@ impl EtcdLease {
 
     /// Returns the next request.
     pub fn poll(&mut self, now: Millis) -> LeaseStep {
-        if now < self.rest_until {
-            return LeaseStep::Wait(self.rest_until);
+        if now < self.backoff_until {
+            return LeaseStep::Wait(self.backoff_until);
         }
         let Some(lease) = self.lease else { return LeaseStep::Grant };
         if self.read_first {
@@ -239,11 +239,11 @@ impl EtcdLease {
             }
         }
         // Back off, in case etcd keeps expiring leases immediately.
-        self.rest_until = now.after(LEASE_RETRY);
+        self.backoff_until = now.after(LEASE_RETRY);
     }
 
     /// Records that a transaction was answered. The next range shows its result.
-    pub fn on_tried(&mut self) {
+    pub fn on_transaction_answered(&mut self) {
         self.was_tried = true;
         self.read_due = true;
     }
@@ -291,7 +291,7 @@ impl EtcdLease {
             self.reachable = false;
             self.events.push_back(LeaseEvent::Unreachable(reason));
         }
-        self.rest_until = now.after(LEASE_RETRY);
+        self.backoff_until = now.after(LEASE_RETRY);
         self.renewal = None;
         if let Some(lease) = &mut self.lease {
             lease.renew_at = now;

@@ -66,7 +66,7 @@ fn a_free_key_is_taken_and_counts_once_it_is_seen_to_be_ours() {
     look(&mut lease, 1_010, vec![theirs(B)]);
     assert_eq!(events(&mut lease), [taken(B)]);
     assert_eq!(lease.poll(Millis(1_010)), LeaseStep::TakeKeys(LEASE, vec![A]));
-    lease.on_tried();
+    lease.on_transaction_answered();
     assert_eq!(events(&mut lease), []);
     look(&mut lease, 1_020, vec![ours(A), theirs(B)]);
     assert_eq!(events(&mut lease), [granted(A, 3_940)]);
@@ -177,7 +177,7 @@ fn a_released_key_is_deleted_at_the_revision_that_was_ours() {
     assert_eq!(events(&mut lease), [LeaseEvent::Released { key: A }]);
     look(&mut lease, 1_100, vec![ours(A), ours(B)]);
     assert_eq!(lease.poll(Millis(1_100)), LeaseStep::DeleteKeys(vec![(A, Revision(1))]));
-    lease.on_tried();
+    lease.on_transaction_answered();
     look(&mut lease, 1_110, vec![ours(B)]);
     assert_eq!(lease.poll(Millis(1_110)), LeaseStep::Wait(Millis(2_000)));
     assert_eq!(events(&mut lease), []);
@@ -197,7 +197,7 @@ fn a_key_whose_deletion_may_be_under_way_is_not_ours_again_before_it_is_gone() {
     look(&mut lease, 1_860, vec![ours(A)]);
     assert_eq!(events(&mut lease), [LeaseEvent::Unreachable("timed out".into())]);
     assert_eq!(lease.poll(Millis(1_860)), LeaseStep::DeleteKeys(vec![(A, Revision(1))]));
-    lease.on_tried();
+    lease.on_transaction_answered();
     look(&mut lease, 1_870, vec![entry(A, "me", LEASE, 9)]);
     assert_eq!(events(&mut lease), [granted(A, 4_790)], "a new life, which no deletion meets");
 }
@@ -246,7 +246,7 @@ fn many_keys_go_in_several_requests_and_more_than_all_groups_are_refused() {
     while let LeaseStep::TakeKeys(_, some) = lease.poll(Millis(1_010)) {
         assert!(some.len() <= LEASE_KEYS_PER_REQUEST);
         tried.extend(some);
-        lease.on_tried();
+        lease.on_transaction_answered();
     }
     tried.sort();
     assert_eq!(tried, keys[..GROUPS_MAX]);

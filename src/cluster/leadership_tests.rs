@@ -333,9 +333,9 @@ fn a_lease_is_not_promised_to_one_that_has_missed_a_term() {
     let key = GroupKey::of(&name);
     let mut one = one(1, 3, LeaseRequirement::Required);
     one.on_status(status(&name, 3, 2), NOW);
-    assert_eq!(one.objection(key, node(3), term(2)).map(|it| it.term), Some(term(3)));
-    assert_eq!(one.objection(key, node(3), term(3)), None);
-    assert_eq!(one.objection(key, node(2), term(0)), None, "it leads it");
+    assert_eq!(one.newer_status(key, node(3), term(2)).map(|it| it.term), Some(term(3)));
+    assert_eq!(one.newer_status(key, node(3), term(3)), None);
+    assert_eq!(one.newer_status(key, node(2), term(0)), None, "it leads it");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::cluster::group_status::GroupKey;
 pub struct LeasePromises {
     promises: BTreeMap<GroupKey, LeasePromise>,
     /// Promises given before a restart may be valid until this time.
-    silent_until: Millis,
+    no_promises_until: Millis,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,13 +36,13 @@ pub struct LeaseRequestId(pub u64);
 
 impl LeasePromises {
     pub fn new(now: Millis) -> LeasePromises {
-        LeasePromises { promises: BTreeMap::new(), silent_until: now.after(LEASE) }
+        LeasePromises { promises: BTreeMap::new(), no_promises_until: now.after(LEASE) }
     }
 
     /// Returns whether promises from before a restart may still be valid, so that none can be
     /// given.
-    pub fn is_silent(&self, now: Millis) -> bool {
-        now < self.silent_until
+    pub fn is_in_startup_wait(&self, now: Millis) -> bool {
+        now < self.no_promises_until
     }
 
     /// Promises a group to `holder`. Returns false if another node holds the promise, the request
@@ -58,7 +58,7 @@ impl LeasePromises {
             given.holder != holder && now < given.until
                 || given.request > request && given.holder == holder
         };
-        if self.is_silent(now) || self.promises.get(&key).is_some_and(is_another) {
+        if self.is_in_startup_wait(now) || self.promises.get(&key).is_some_and(is_another) {
             return false;
         }
         self.promises.insert(key, LeasePromise { holder, request, until: now.after(LEASE) });
@@ -128,7 +128,7 @@ impl HeldPromises {
     }
 
     /// Gives up the lease of a group. Promises up to the returned request may be given back.
-    pub fn let_go(&mut self, key: GroupKey) -> LeaseRequestId {
+    pub fn release_promises(&mut self, key: GroupKey) -> LeaseRequestId {
         self.held.remove(&key);
         // A late answer must not count any more.
         self.requested_at.clear();
@@ -194,7 +194,7 @@ mod tests {
         majority.on_grant(node(1), second, &[KEY]);
         assert_eq!(majority.until(KEY), of_first.after(Millis(500)));
         majority.on_grant(node(3), LeaseRequestId(99), &[KEY]);
-        majority.let_go(KEY);
+        majority.release_promises(KEY);
         majority.on_grant(node(1), second, &[KEY]);
         majority.on_grant(node(2), second, &[KEY]);
         assert_eq!(majority.until(KEY), Millis(0), "what was let go of is not held again");

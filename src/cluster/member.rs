@@ -206,11 +206,11 @@ impl ClusterMember {
                 }
             }
             ClusterMessage::Seat(from, key, seat) => self.leadership.on_seat(from, key, seat, now),
-            ClusterMessage::TakesCopies(from, listen) => {
+            ClusterMessage::AcceptsCopies(from, listen) => {
                 self.copies_at.insert(from, listen);
                 self.copies_at.retain(|node, _| self.others.contains(node));
             }
-            ClusterMessage::TakesTransfers(from, listen) => {
+            ClusterMessage::AcceptsTransfers(from, listen) => {
                 // The announcement may come before the membership protocol knows the node.
                 self.transfers_at.retain(|node, _| self.others.contains(node));
                 let peer = Peer { listen, generation: from.generation, known_since: now };
@@ -269,7 +269,8 @@ impl ClusterMember {
     /// Returns whether a rolling restart may stop the next node: this node has settled, and can
     /// give the lease promises that a failover needs.
     pub fn is_ready(&self, now: Millis) -> bool {
-        self.leadership.is_settled() && !(self.majority.is_some() && self.promises.is_silent(now))
+        self.leadership.is_settled()
+            && !(self.majority.is_some() && self.promises.is_in_startup_wait(now))
     }
 
     pub fn on_time(&mut self, now: Millis) {
@@ -309,7 +310,7 @@ impl ClusterMember {
             self.next_low_marks = now.after(MARKS_EVERY);
             self.earlier_nodes.on_members(&self.others, now);
             self.broadcast(&ClusterMessage::ReadsUrlTenants(self.me));
-            self.broadcast(&ClusterMessage::TakesTransfers(self.me, self.settings.listen));
+            self.broadcast(&ClusterMessage::AcceptsTransfers(self.me, self.settings.listen));
             let marks: Vec<(GroupKey, UnixMillis)> = self.leadership.low_marks().collect();
             for some in marks.chunks(KEYS_PER_MESSAGE_MAX) {
                 self.broadcast(&ClusterMessage::LowMarks(self.me, some.to_vec()));
@@ -413,8 +414,8 @@ impl ClusterMember {
     }
 
     /// Announces that this node accepts journal copies. Call periodically.
-    pub fn ask_for_copies(&mut self) {
-        self.broadcast(&ClusterMessage::TakesCopies(self.me, self.settings.listen));
+    pub fn announce_accepts_copies(&mut self) {
+        self.broadcast(&ClusterMessage::AcceptsCopies(self.me, self.settings.listen));
     }
 
     /// Announces this node's admin address. Call periodically.
@@ -566,8 +567,8 @@ impl ClusterMember {
             }
         }
         let given = wanted.into_iter().filter(|(key, term)| {
-            let objection = self.leadership.objection(*key, from, *term).cloned();
-            match objection {
+            let newer_status = self.leadership.newer_status(*key, from, *term).cloned();
+            match newer_status {
                 Some(status) => {
                     push_datagram(
                         &mut self.datagrams,
@@ -636,7 +637,7 @@ impl ClusterMember {
                 self.settle_after_suspicions(now);
             }
             self.leadership.on_members(me, self.others.clone(), now);
-            self.broadcast(&ClusterMessage::TakesTransfers(me, self.settings.listen));
+            self.broadcast(&ClusterMessage::AcceptsTransfers(me, self.settings.listen));
             self.changes.extend(changes);
         }
         self.apply_leadership();
@@ -669,7 +670,7 @@ impl ClusterMember {
     fn release_lease(&mut self, key: GroupKey) {
         self.effects.push(MemberEffect::LeaseReleased(key));
         let Some(majority) = &mut self.majority else { return };
-        let request = majority.let_go(key);
+        let request = majority.release_promises(key);
         self.promises.take_back(key, self.me.address, request);
         self.broadcast(&ClusterMessage::LeaseReturn(self.me, request, vec![key]));
     }

@@ -51,14 +51,14 @@ pub enum ClusterMessage {
     /// One seat of a multi-seat group that the sender leads.
     Seat(Node, GroupKey, SeatStatus),
     /// The sender accepts journal copies at this address.
-    TakesCopies(Node, SocketAddr),
+    AcceptsCopies(Node, SocketAddr),
     /// The sender derives tenants from `extra_label` and prefixed paths, see
     /// [`earlier_nodes`](crate::cluster::earlier_nodes).
     ReadsUrlTenants(Node),
     /// The sender's addresses, so that other nodes' status pages can link to it.
     Addresses(Node, NodeAddresses),
     /// The sender accepts ledger transfers at this address, and reports its sources in mirror mode.
-    TakesTransfers(Node, SocketAddr),
+    AcceptsTransfers(Node, SocketAddr),
     /// The sources that push to the sender, and how long each has been silent.
     HeardSources(Node, Vec<(SourceKey, Millis)>),
     /// The sender has just settled, and is about to claim the groups for which it comes first.
@@ -168,7 +168,7 @@ impl ClusterMessage {
                 put_optional(seat.low_mark.map(|low| low.0 as u64), &mut buf);
                 put_fitting(&seat.sources, &mut buf);
             }
-            ClusterMessage::TakesCopies(from, listen) => {
+            ClusterMessage::AcceptsCopies(from, listen) => {
                 buf.put_u8(13);
                 put_node(from, &mut buf);
                 put_address(*listen, &mut buf);
@@ -183,7 +183,7 @@ impl ClusterMessage {
                 put_address(*listen, &mut buf);
                 put_address(*admin, &mut buf);
             }
-            ClusterMessage::TakesTransfers(from, listen) => {
+            ClusterMessage::AcceptsTransfers(from, listen) => {
                 buf.put_u8(16);
                 put_node(from, &mut buf);
                 put_address(*listen, &mut buf);
@@ -272,7 +272,7 @@ impl ClusterMessage {
                 };
                 ClusterMessage::Seat(from, key, seat)
             }
-            13 => ClusterMessage::TakesCopies(read_node(&mut buf)?, read_address(&mut buf)?),
+            13 => ClusterMessage::AcceptsCopies(read_node(&mut buf)?, read_address(&mut buf)?),
             14 => ClusterMessage::ReadsUrlTenants(read_node(&mut buf)?),
             15 => {
                 let (from, listen) = (read_node(&mut buf)?, read_address(&mut buf)?);
@@ -281,7 +281,7 @@ impl ClusterMessage {
                     NodeAddresses { listen, admin: read_address(&mut buf)? },
                 )
             }
-            16 => ClusterMessage::TakesTransfers(read_node(&mut buf)?, read_address(&mut buf)?),
+            16 => ClusterMessage::AcceptsTransfers(read_node(&mut buf)?, read_address(&mut buf)?),
             17 => {
                 let source =
                     |buf: &mut &[u8]| Ok((SourceKey(read_u64(buf)?), Millis(read_u64(buf)?)));
@@ -499,7 +499,7 @@ mod tests {
             ClusterMessage::Seat(node, GroupKey(1), seat(3, 2)),
             ClusterMessage::ReadsUrlTenants(node),
             ClusterMessage::Settled(node),
-            ClusterMessage::TakesTransfers(node, address),
+            ClusterMessage::AcceptsTransfers(node, address),
             ClusterMessage::HeardSources(
                 node,
                 vec![(SourceKey(3), Millis(9)); KEYS_PER_MESSAGE_MAX],
@@ -522,7 +522,8 @@ mod tests {
     fn a_seat_is_told_with_as_many_sources_as_there_is_room_for() {
         let node = status(0, None).leader;
         for (name_bytes, sources, fitting) in [(10, 3, 3), (100, 300, 8), (NAME_BYTES_MAX, 9, 1)] {
-            let encoded = ClusterMessage::Seat(node, GroupKey(1), seat(name_bytes, sources)).encode();
+            let encoded =
+                ClusterMessage::Seat(node, GroupKey(1), seat(name_bytes, sources)).encode();
             assert!(encoded.len() <= PAYLOAD_BYTES_MAX);
             let Ok(ClusterMessage::Seat(_, _, seat)) = ClusterMessage::decode(&encoded) else {
                 panic!("a seat");

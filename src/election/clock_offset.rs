@@ -12,15 +12,15 @@ use crate::base::time::Millis;
 const READINGS: usize = 8;
 /// Minimum time between readings, so that the burst of one scrape does not replace all of them.
 const READING_EVERY: Millis = Millis(1_000);
-/// A lower offset is accepted after it has been stable this long, and for [`STEADY_READINGS`]
+/// A lower offset is accepted after it has been stable this long, and for [`STABLE_READINGS`]
 /// readings.
-const STEADY_FOR: Millis = Millis(30_000);
-const STEADY_READINGS: u32 = 4;
+const STABLE_FOR: Millis = Millis(30_000);
+const STABLE_READINGS: u32 = 4;
 /// An offset that moves by no more than this counts as stable.
-const STEADY_WITHIN_MS: u64 = 2_000;
+const STABLE_WITHIN_MS: u64 = 2_000;
 
 /// Smallest offset at which a clock is reported as wrong.
-pub const CLOCK_OFFSET_NAMED: Millis = Millis(5_000);
+pub const CLOCK_OFFSET_REPORTED: Millis = Millis(5_000);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockOffset {
@@ -56,11 +56,11 @@ impl ClockOffset {
             (self.offset_ms, self.lower) = (Some(level_ms), None);
             return;
         }
-        let is_near = |lower: &LowerLevel| lower.level_ms.abs_diff(level_ms) <= STEADY_WITHIN_MS;
+        let is_near = |lower: &LowerLevel| lower.level_ms.abs_diff(level_ms) <= STABLE_WITHIN_MS;
         let new = LowerLevel { since: now, level_ms, readings: 0 };
         let mut lower = self.lower.filter(is_near).unwrap_or(new);
         lower.readings += 1;
-        let is_steady = lower.readings >= STEADY_READINGS && now.since(lower.since) >= STEADY_FOR;
+        let is_steady = lower.readings >= STABLE_READINGS && now.since(lower.since) >= STABLE_FOR;
         (self.offset_ms, self.lower) = match is_steady {
             true => (Some(level_ms), None),
             false => (self.offset_ms, Some(lower)),
@@ -83,11 +83,11 @@ impl ClockOffset {
 
 /// Describes a wrong clock, as in "is 7s ahead of ours". Returns `None` if the offset is harmless,
 /// which includes samples that are merely as old as a sender's batching delay.
-pub fn clock_fault(offset_ms: i64) -> Option<String> {
+pub fn describe_clock_skew(offset_ms: i64) -> Option<String> {
     let offset = Millis(offset_ms.unsigned_abs() / 1000 * 1000);
     match offset_ms >= 0 {
-        true => (offset >= CLOCK_OFFSET_NAMED).then(|| format!("is {offset} ahead of ours")),
-        false => (offset >= CLOCK_OFFSET_NAMED.after(SENDER_BATCH_WAIT_MAX))
+        true => (offset >= CLOCK_OFFSET_REPORTED).then(|| format!("is {offset} ahead of ours")),
+        false => (offset >= CLOCK_OFFSET_REPORTED.after(SENDER_BATCH_WAIT_MAX))
             .then(|| format!("is {offset} behind ours, or its samples come that late")),
     }
 }
@@ -122,7 +122,7 @@ mod tests {
         read(&mut clock, 0, 300_000, 250, |now| -((now % 4_700) as i64));
         let offset = clock.offset_ms().expect("it is known");
         assert!((-4_700..=0).contains(&offset), "{offset}");
-        assert_eq!(clock_fault(offset), None);
+        assert_eq!(describe_clock_skew(offset), None);
     }
 
     #[test]
@@ -131,15 +131,15 @@ mod tests {
         let mut clock = ClockOffset::default();
         read(&mut clock, 0, 300_000, 15_000, |now| -(5_000 + (now % 4_000) as i64));
         let offset = clock.offset_ms().expect("it is known");
-        assert!(offset < -(CLOCK_OFFSET_NAMED.0 as i64), "{offset}");
-        assert_eq!(clock_fault(offset), None);
+        assert!(offset < -(CLOCK_OFFSET_REPORTED.0 as i64), "{offset}");
+        assert_eq!(describe_clock_skew(offset), None);
     }
 
     #[test]
     fn an_offset_is_named_from_five_seconds_on() {
-        assert_eq!(clock_fault(4_999), None);
-        assert_eq!(clock_fault(5_000).as_deref(), Some("is 5s ahead of ours"));
-        assert_eq!(clock_fault(-9_999), None);
+        assert_eq!(describe_clock_skew(4_999), None);
+        assert_eq!(describe_clock_skew(5_000).as_deref(), Some("is 5s ahead of ours"));
+        assert_eq!(describe_clock_skew(-9_999), None);
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(clock.offset_ms(), Some(-500));
         read(&mut clock, 110_000, 160_000, 1_000, |_| -60_000);
         assert_eq!(clock.offset_ms(), Some(-60_000));
-        let fault = clock.offset_ms().and_then(clock_fault).expect("it is a minute behind");
+        let fault = clock.offset_ms().and_then(describe_clock_skew).expect("it is a minute behind");
         assert_eq!(fault, "is 1m0s behind ours, or its samples come that late");
     }
 

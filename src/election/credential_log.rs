@@ -21,7 +21,7 @@ use crate::base::time::Millis;
 use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprints};
 
 /// Minimum time between recorded changes, so that per-request signatures cause no contention.
-const NOTED_EVERY: Millis = Millis(1_000);
+const UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
 
 type Histories = [History; CREDENTIAL_HEADERS.len()];
 
@@ -78,7 +78,7 @@ impl History {
         let age = now.since(self.since);
         if sent == self.current {
             History { is_settled: self.is_settled || age >= CREDENTIAL_SETTLED_AFTER, ..self }
-        } else if age >= NOTED_EVERY {
+        } else if age >= UPDATE_INTERVAL_MIN {
             History { current: sent, since: now, previous: Some(self.current), ..self }
         } else {
             self
@@ -87,13 +87,13 @@ impl History {
 
     fn differs(&self, other: &History, now: Millis) -> bool {
         let is_alike = self.current == other.current
-            || self.has_just_left(other.current, now)
-            || other.has_just_left(self.current, now)
+            || self.has_just_replaced(other.current, now)
+            || other.has_just_replaced(self.current, now)
             || self.rotates(now) && other.rotates(now);
         self.is_settled && other.is_settled && !is_alike
     }
 
-    fn has_just_left(&self, value: Fingerprint, now: Millis) -> bool {
+    fn has_just_replaced(&self, value: Fingerprint, now: Millis) -> bool {
         self.previous == Some(value) && now.since(self.since) < CREDENTIAL_CHANGE_GRACE
     }
 

@@ -19,7 +19,7 @@ const DESTINATIONS_MAX: usize = 4;
 /// Longer request targets are truncated before they are compared.
 const TARGET_BYTES_MAX: usize = 1024;
 /// Minimum time between updates of a destination, so that most requests only read.
-const NOTED_EVERY: Millis = Millis(2_000);
+const UPDATE_INTERVAL_MIN: Millis = Millis(2_000);
 /// How long an unused destination is kept: longer than the longest common scrape interval.
 const REMEMBERED: Millis = Millis(150_000);
 /// Parameters by which InfluxDB and GreptimeDB choose a database.
@@ -49,7 +49,11 @@ impl DestinationLog {
     #[inline]
     pub fn on_request(&self, target: &[u8], now: Millis) {
         let target = &target[..target.len().min(TARGET_BYTES_MAX)];
-        if self.0.load().iter().any(|it| *it.target == *target && now.since(it.last) < NOTED_EVERY)
+        if self
+            .0
+            .load()
+            .iter()
+            .any(|it| *it.target == *target && now.since(it.last) < UPDATE_INTERVAL_MIN)
         {
             return;
         }

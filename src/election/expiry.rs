@@ -49,7 +49,7 @@ pub struct Presence {
     pub refused: bool,
     /// The timeout inherited from another node. It applies until the source first reaches this
     /// node.
-    pub granted_silence: Millis,
+    pub grace_period: Millis,
 }
 
 impl Presence {
@@ -73,8 +73,8 @@ pub struct PauseHistory {
     pauses_of_span: Rhythm,
     span_start: Millis,
     connections: ConnectionHabit,
-    /// The source's scrape interval, see [`PauseHistory::on_in_time`].
-    in_time: Millis,
+    /// The source's scrape interval, see [`PauseHistory::set_scrape_interval`].
+    scrape_interval: Millis,
     /// Scrapes at a much shorter interval since the longest pause. They suggest that it was a
     /// one-off.
     shorter_rounds: u32,
@@ -85,29 +85,31 @@ pub struct PauseHistory {
 struct ConnectionHabit {
     last_heard: Millis,
     /// How far into the current pause the last connection closed. `None` while connected.
-    ended_after: Option<Millis>,
+    closed_after: Option<Millis>,
     /// The short idle time after which a connection closed although the source came back. Cleared
     /// once a connection stays open for longer.
-    usual_end: Option<Millis>,
-    /// When the source came back after the disconnect in `usual_end`.
+    usual_close_after: Option<Millis>,
+    /// When the source came back after the disconnect in `usual_close_after`.
     back_since: Millis,
     /// The longest idle time that a connection has survived.
     kept_for: Millis,
 }
 
 impl ConnectionHabit {
-    fn on_look(&mut self, now: Millis, presence: &Presence) {
+    fn observe(&mut self, now: Millis, presence: &Presence) {
         if presence.may_reconnect {
             return;
         }
         if presence.last_heard > self.last_heard {
             let pause = presence.last_heard.since(self.last_heard);
             self.last_heard = presence.last_heard;
-            match self.ended_after.take() {
+            match self.closed_after.take() {
                 Some(end) if end >= SENDER_IDLE_MIN => self.kept_for = end,
-                Some(end) => (self.usual_end, self.back_since) = (Some(end), self.last_heard),
+                Some(end) => {
+                    (self.usual_close_after, self.back_since) = (Some(end), self.last_heard)
+                }
                 None if self.last_heard.since(self.back_since) >= UNUSUAL_PAUSE_MIN => {
-                    self.on_kept(pause.after(TICK_100MS.times(4)));
+                    self.on_connection_survived(pause.after(TICK_100MS.times(4)));
                 }
                 // Proves nothing: the requests of one scrape may share a connection that then
                 // closes.
@@ -116,25 +118,26 @@ impl ConnectionHabit {
         }
         let silence = presence.silence(now);
         if !presence.connected {
-            self.ended_after = self.ended_after.or(Some(silence));
+            self.closed_after = self.closed_after.or(Some(silence));
             return;
         }
-        self.ended_after = None;
+        self.closed_after = None;
         self.kept_for = self.kept_for.max(silence);
-        self.on_kept(silence);
+        self.on_connection_survived(silence);
     }
 
     /// Records that a connection survived `silence`. If an earlier connection closed sooner than
     /// that, the cause was a restart and not a habit.
-    fn on_kept(&mut self, silence: Millis) {
-        self.usual_end = self.usual_end.filter(|end| silence <= end.after(TICK_100MS.times(2)));
+    fn on_connection_survived(&mut self, silence: Millis) {
+        self.usual_close_after =
+            self.usual_close_after.filter(|end| silence <= end.after(TICK_100MS.times(2)));
     }
 
     /// Returns whether the connection seems to have hit an idle timeout: it closed after a long
     /// silence, and no earlier connection survived much longer.
     fn was_idle(&self) -> bool {
         let kept_for = Millis(self.kept_for.0 - self.kept_for.0 / 16);
-        self.ended_after.is_some_and(|end| end >= kept_for.max(SENDER_IDLE_MIN))
+        self.closed_after.is_some_and(|end| end >= kept_for.max(SENDER_IDLE_MIN))
     }
 }
 
@@ -148,36 +151,36 @@ impl PauseHistory {
             pauses_of_span: Rhythm::default(),
             span_start: now,
             connections: ConnectionHabit::default(),
-            in_time: Millis(0),
+            scrape_interval: Millis(0),
             shorter_rounds: 0,
         }
     }
 
-    /// Updates the history and returns `presence` as `judge_connections` adjusts it. Call every
+    /// Updates the history and returns `presence` as `adjust_for_connection_habit` adjusts it. Call every
     /// 100 ms.
     pub fn on_presence(&mut self, now: Millis, presence: Presence) -> Presence {
         match presence.refused {
             // The pauses between retries say nothing about the scrape interval.
             true => self.skip(presence.last_heard),
-            false => self.on_look(now, presence.last_heard),
+            false => self.observe(now, presence.last_heard),
         }
-        self.connections.on_look(now, &presence);
-        self.judge_connections(presence)
+        self.connections.observe(now, &presence);
+        self.adjust_for_connection_habit(presence)
     }
 
     /// Adjusts `presence` for the way this source normally closes its connections.
-    pub fn judge_connections(&self, presence: Presence) -> Presence {
+    pub fn adjust_for_connection_habit(&self, presence: Presence) -> Presence {
         Presence {
             connected: presence.connected || self.connections.was_idle(),
-            ends_connections: self.connections.usual_end.is_some(),
+            ends_connections: self.connections.usual_close_after.is_some(),
             ..presence
         }
     }
 
     /// Sets the source's scrape interval; 0 means unknown. If the next pause is not much longer
     /// than that, it counts as a usual pause between two scrapes.
-    pub fn on_in_time(&mut self, interval: Millis) {
-        self.in_time = interval;
+    pub fn set_scrape_interval(&mut self, interval: Millis) {
+        self.scrape_interval = interval;
         if interval > Millis(0) && interval.times(4) <= self.rhythm().longest {
             self.shorter_rounds = self.shorter_rounds.saturating_add(1);
         }
@@ -185,7 +188,7 @@ impl PauseHistory {
 
     /// Records the pause that ended at `last_heard`. Call at every tick. A pause is overestimated
     /// by at most one tick, which errs towards keeping the source.
-    pub fn on_look(&mut self, now: Millis, last_heard: Millis) {
+    pub fn observe(&mut self, now: Millis, last_heard: Millis) {
         // The window rotates only on a request: the current pause may be longer than the window.
         if last_heard > self.last_heard && now.since(self.span_start) >= RHYTHM_SPAN {
             self.pauses = std::mem::take(&mut self.pauses_of_span);
@@ -196,7 +199,7 @@ impl PauseHistory {
             if pause > self.rhythm().longest {
                 self.shorter_rounds = 0;
             }
-            let interval = std::mem::take(&mut self.in_time);
+            let interval = std::mem::take(&mut self.scrape_interval);
             let is_usual = pause.0 <= interval.0 + interval.0 / 4;
             for pauses in [&mut self.pauses, &mut self.pauses_of_span] {
                 match is_usual {
@@ -236,8 +239,8 @@ impl PauseHistory {
         if presence.in_flight {
             return None;
         }
-        if presence.granted_silence > Millis(0) {
-            return Some(presence.granted_silence);
+        if presence.grace_period > Millis(0) {
+            return Some(presence.grace_period);
         }
         let is_there = presence.connected || presence.may_reconnect;
         let limit = match (is_there || presence.ends_connections, presence.refused) {
@@ -294,13 +297,13 @@ mod tests {
         may_reconnect: false,
         in_flight: false,
         refused: false,
-        granted_silence: Millis(0),
+        grace_period: Millis(0),
     };
 
     /// Checks once a second, from `start` for `span`, a source that is heard every `pause`.
     fn hear(pauses: &mut PauseHistory, start: u64, span: u64, pause: u64) {
         for now in (start..=start + span).step_by(1000) {
-            pauses.on_look(Millis(now), Millis(start + (now - start) / pause * pause));
+            pauses.observe(Millis(now), Millis(start + (now - start) / pause * pause));
         }
     }
 
@@ -332,7 +335,7 @@ mod tests {
         hear(&mut pauses, 0, 60_000, 1000);
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
         // Silence does not make it known.
-        pauses.on_look(Millis(200_000), Millis(60_000));
+        pauses.observe(Millis(200_000), Millis(60_000));
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
     }
 
@@ -355,7 +358,7 @@ mod tests {
             let last = (within / 2_500).min(5) * 2_500;
             let last_heard = Millis(now - within + last);
             if now == last_heard.0 {
-                pauses.on_in_time(Millis(if round == 0 { 0 } else { 20_000 }));
+                pauses.set_scrape_interval(Millis(if round == 0 { 0 } else { 20_000 }));
             }
             let connected = now == last_heard.0;
             presence = pauses.on_presence(Millis(now), Presence { last_heard, connected, ..OPEN });
@@ -406,7 +409,7 @@ mod tests {
     fn a_hole_of_minutes_is_no_scrape_interval() {
         let mut pauses = PauseHistory::new(Millis(0));
         hear(&mut pauses, 0, 400_000, 1000);
-        pauses.on_look(Millis(485_000), Millis(485_000));
+        pauses.observe(Millis(485_000), Millis(485_000));
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
         assert_eq!(pauses.longest(), PAUSE_ONCE_MAX);
     }
@@ -417,8 +420,8 @@ mod tests {
         hear(&mut pauses, 0, 6_000, 1_000);
         for (second, usual) in [(20, 14_000), (21, 14_000), (24, 1_000)] {
             for now in (pauses.last_heard.0 / 1_000 + 1).max(20)..=second {
-                pauses.on_in_time(Millis(1_000));
-                pauses.on_look(Millis(now * 1_000), Millis(now * 1_000));
+                pauses.set_scrape_interval(Millis(1_000));
+                pauses.observe(Millis(now * 1_000), Millis(now * 1_000));
             }
             assert_eq!(pauses.usual(), Millis(usual), "{second}");
         }
@@ -542,7 +545,7 @@ mod tests {
         for long in [5_000, 6_000] {
             for pause in [1_000; 100].into_iter().chain([long; 2]).chain([1_000; 150]) {
                 now = now.after(Millis(pause));
-                history.on_look(now, now);
+                history.observe(now, now);
             }
         }
         assert_eq!(history.rhythm().usual(), Millis(6_000));

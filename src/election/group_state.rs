@@ -290,7 +290,7 @@ impl GroupState {
     }
 
     /// Returns whether the node that listens on `listen` still leads the group.
-    pub fn is_led_from(&self, listen: SocketAddr) -> bool {
+    pub fn is_leader_at(&self, listen: SocketAddr) -> bool {
         match self.view().role {
             NodeRole::Mirror => self.other_leader().is_some_and(|it| it.listen == listen),
             role => role == NodeRole::Relay(listen),
@@ -507,7 +507,7 @@ impl GroupRegistry {
     }
 
     /// Returns whether the groups, and the sources of `group`, use at most half of their limits.
-    pub fn has_much_room(&self, group: &GroupState) -> bool {
+    pub fn is_at_most_half_full(&self, group: &GroupState) -> bool {
         // Relaxed: the values guard no other data.
         let groups_max = self.groups_max.load(Ordering::Relaxed);
         let sources_max = self.sources_max.load(Ordering::Relaxed);

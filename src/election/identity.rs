@@ -39,8 +39,8 @@ pub struct SourceIdentity {
     /// The `highlander_group` parameter, or the rules' group.
     pub group: Box<[u8]>,
     pub name: SourceName,
-    /// See [`IdentityMode::login_beside_address`].
-    pub login_beside_address: Option<String>,
+    /// See [`IdentityMode::login_of_unnamed`].
+    pub login_of_unnamed: Option<String>,
     pub weight: Weight,
     /// The request's weight parameter would apply, but is not a number.
     pub has_bad_weight: bool,
@@ -64,7 +64,7 @@ impl IdentityConfig {
             self.source_rules.result_for(sender).cloned().unwrap_or_default();
         let own_group = || parameters.group.as_deref().unwrap_or_default().into();
         SourceIdentity {
-            login_beside_address: self.identity.login_beside_address(sender),
+            login_of_unnamed: self.identity.login_of_unnamed(sender),
             group: group.unwrap_or_else(own_group),
             name: self.identity.name(sender, own_weight),
             // A rule overrides the parameter, even a malformed one.
@@ -102,7 +102,7 @@ mod tests {
         let expected = SourceIdentity {
             group: b"g"[..].into(),
             name: SourceName::Named(b"a"[..].into()),
-            login_beside_address: None,
+            login_of_unnamed: None,
             weight: Weight(5),
             has_bad_weight: false,
         };

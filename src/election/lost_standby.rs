@@ -11,7 +11,7 @@ use crate::base::time::Millis;
 
 /// Live sources of a group when it last had more than one.
 #[derive(Clone, Debug, Default)]
-pub struct Companions {
+pub struct StandbyTracker {
     names: BTreeSet<Arc<str>>,
     last_seen: Millis,
 }
@@ -24,7 +24,7 @@ pub struct LostStandby {
     pub since: Millis,
 }
 
-impl Companions {
+impl StandbyTracker {
     /// Returns the sources whose loss left the group without a standby. Call at every tick. `known`
     /// counts the live sources observed for long enough to distinguish a pause from a loss. Returns
     /// `None` if the group has a standby, or the loss is too old to report.
@@ -62,7 +62,7 @@ impl Companions {
 mod tests {
     use super::*;
 
-    struct Group(Companions);
+    struct Group(StandbyTracker);
 
     impl Group {
         /// Names of the lost ones, with these live sources, of which so many are known.
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_group_that_had_a_standby_misses_it_until_it_has_one_again_or_has_forgotten_it() {
-        let mut group = Group(Companions::default());
+        let mut group = Group(StandbyTracker::default());
         assert_eq!(group.lost(&["a"], 1, 1_000), None, "it never had one");
         assert_eq!(group.lost(&["a", "b"], 2, 2_000), None);
         assert_eq!(group.lost(&["a"], 1, 3_000).as_deref(), Some("b"));
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_source_that_was_moved_is_not_missed() {
-        let mut group = Group(Companions::default());
+        let mut group = Group(StandbyTracker::default());
         assert_eq!(group.lost(&["a", "b"], 2, 1_000), None);
         group.0.forget(&["b".into()]);
         assert_eq!(group.lost(&["a"], 1, 2_000), None);
@@ -99,14 +99,14 @@ mod tests {
 
     #[test]
     fn a_source_that_is_hardly_known_is_no_standby_that_could_be_lost() {
-        let mut group = Group(Companions::default());
+        let mut group = Group(StandbyTracker::default());
         assert_eq!(group.lost(&["a", "b"], 1, 1_000), None);
         assert_eq!(group.lost(&["a"], 1, 2_000), None, "its first pause may look like its end");
     }
 
     #[test]
     fn of_three_sources_one_may_go() {
-        let mut group = Group(Companions::default());
+        let mut group = Group(StandbyTracker::default());
         assert_eq!(group.lost(&["a", "b", "c"], 3, 1_000), None);
         assert_eq!(group.lost(&["a", "b"], 2, 2_000), None);
         assert_eq!(group.lost(&["b"], 1, 3_000).as_deref(), Some("a"));

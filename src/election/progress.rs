@@ -22,7 +22,7 @@ pub struct GroupProgress {
 impl GroupProgress {
     /// Widens the allowed gap for progress that another process announced some time before it
     /// ended: a little more may have been delivered since.
-    pub fn announced_late(self) -> GroupProgress {
+    pub fn with_announcement_slack(self) -> GroupProgress {
         GroupProgress { interval_max: self.interval_max.after(PROGRESS_LATE), ..self }
     }
 }

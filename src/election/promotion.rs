@@ -128,7 +128,7 @@ impl GroupSnapshot<'_> {
     /// dead.
     fn standbys(&self, expiry: &Expiry) -> impl Iterator<Item = &Candidate> {
         let others = self.candidates.iter().filter(|it| !self.view.is_promoted(it.heard.source));
-        others.filter(|it| it.is_live(self.now, expiry) && it.presence.granted_silence == Millis(0))
+        others.filter(|it| it.is_live(self.now, expiry) && it.presence.grace_period == Millis(0))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::base::time::Millis;
 use crate::wire::http::reply::Refusal;
 
 /// Minimum time between two updates of a period.
-const NOTED_EVERY: Millis = Millis(1_000);
+const UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
 
 /// The latest refusals, by reason. Any thread may write and read.
 #[derive(Debug, Default)]
@@ -31,7 +31,8 @@ struct RefusalPeriod {
 impl RefusalLog {
     /// Records that a request was answered 503.
     pub fn on_refused(&self, reason: Refusal, now: Millis) {
-        let is_noted = |it: &RefusalPeriod| it.reason == reason && now.since(it.last) < NOTED_EVERY;
+        let is_noted =
+            |it: &RefusalPeriod| it.reason == reason && now.since(it.last) < UPDATE_INTERVAL_MIN;
         if !self.0.load().iter().any(is_noted) {
             self.0.rcu(|periods| Arc::new(with_refusal(periods, reason, now)));
         }

@@ -7,11 +7,11 @@ use std::fmt;
 pub struct ReplicaNote {
     standby: String,
     promoted: String,
-    oddity: Oddity,
+    oddity: NoteKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Oddity {
+enum NoteKind {
     Labels(Vec<String>),
     /// The promoted source lacks this many tenths of the standby's series; the string is an
     /// example.
@@ -29,41 +29,41 @@ enum Oddity {
 impl ReplicaNote {
     /// Two sources send the same series except for the labels in `names`.
     pub fn labels(standby: &str, promoted: &str, names: Vec<String>) -> ReplicaNote {
-        ReplicaNote::new(standby, promoted, Oddity::Labels(names))
+        ReplicaNote::new(standby, promoted, NoteKind::Labels(names))
     }
 
     /// The promoted source lacks `tenths` tenths of the standby's series. `example` may be empty.
     pub fn missing(standby: &str, promoted: &str, tenths: usize, example: String) -> ReplicaNote {
-        ReplicaNote::new(standby, promoted, Oddity::Missing(tenths, example))
+        ReplicaNote::new(standby, promoted, NoteKind::Missing(tenths, example))
     }
 
     /// The source sends each series twice in a scrape interval.
     pub fn twice(source: &str) -> ReplicaNote {
-        ReplicaNote::new(source, source, Oddity::Shared(None))
+        ReplicaNote::new(source, source, NoteKind::Shared(None))
     }
 
     /// The source sends each series under several values of `label`.
     pub fn shared(source: &str, label: String) -> ReplicaNote {
-        ReplicaNote::new(source, source, Oddity::Shared(Some(label)))
+        ReplicaNote::new(source, source, NoteKind::Shared(Some(label)))
     }
 
     /// Entire requests of the source differ in `label`, which identifies an HA pair.
     pub fn pairs(source: &str, label: &'static str) -> ReplicaNote {
-        ReplicaNote::new(source, source, Oddity::Pairs(label))
+        ReplicaNote::new(source, source, NoteKind::Pairs(label))
     }
 
     /// The shard `labelled` also sends series of the shard `other`, and keeps its replica label on
     /// them.
     pub fn shards(labelled: &str, other: &str, example: String) -> ReplicaNote {
-        ReplicaNote::new(labelled, other, Oddity::Shards(example))
+        ReplicaNote::new(labelled, other, NoteKind::Shards(example))
     }
 
     /// Some counters of the source are local to that replica. `example` may be empty.
     pub fn own_counters(source: &str, example: String) -> ReplicaNote {
-        ReplicaNote::new(source, source, Oddity::OwnCounters(example))
+        ReplicaNote::new(source, source, NoteKind::OwnCounters(example))
     }
 
-    fn new(standby: &str, promoted: &str, oddity: Oddity) -> ReplicaNote {
+    fn new(standby: &str, promoted: &str, oddity: NoteKind) -> ReplicaNote {
         ReplicaNote { standby: standby.to_owned(), promoted: promoted.to_owned(), oddity }
     }
 }
@@ -73,7 +73,7 @@ impl fmt::Display for ReplicaNote {
         let ReplicaNote { standby, promoted, oddity } = self;
         let (standby, promoted) = (standby.escape_debug(), promoted.escape_debug());
         match oddity {
-            Oddity::Labels(labels) => {
+            NoteKind::Labels(labels) => {
                 let (names, flag) = (labels.join("', '"), labels.join(","));
                 write!(
                     f,
@@ -82,40 +82,40 @@ impl fmt::Display for ReplicaNote {
                      --replica-labels {flag}. If they are servers of two sites, give each a highlander_group"
                 )
             }
-            Oddity::Shared(Some(label)) => write!(
+            NoteKind::Shared(Some(label)) => write!(
                 f,
                 "source '{promoted}' sends each series under several values of the label '{label}'. If \
                  these are replicas that share an address, set --replica-labels {label}: the storage has each \
                  series several times. If they are hosts or sites, give each a highlander_group"
             ),
-            Oddity::Shared(None) => write!(
+            NoteKind::Shared(None) => write!(
                 f,
                 "source '{promoted}' sends each series twice in a scrape interval, as two servers that \
                  share an address do, and both are stored. Give each a name with highlander_source in its \
                  URL. If it is an agent that gathers two replicas, name their label in --replica-labels, and take \
                  highlander_source out of its URL"
             ),
-            Oddity::Pairs(label) => write!(
+            NoteKind::Pairs(label) => write!(
                 f,
                 "source '{promoted}' sends whole requests under one value of the label '{label}', and others \
                  under another, as servers of several clusters or namespaces do that have one name. While one of \
                  them is down, the others hide it, and its data is missing. Give each a highlander_group"
             ),
-            Oddity::Shards(example) => write!(
+            NoteKind::Shards(example) => write!(
                 f,
                 "sources '{promoted}' and '{standby}' scrape different targets, as shards do, and have series \
                  in common{}. Both are stored: the shard of '{standby}' keeps its replica label in these \
                  series. Give each shard an external label of its own",
                 such_as(example)
             ),
-            Oddity::OwnCounters(example) => write!(
+            NoteKind::OwnCounters(example) => write!(
                 f,
                 "source '{promoted}' has other totals than its replica in some counters{}, as servers do that \
                  scrape themselves or add up counters. Their gaps are not filled, or increase() would jump. Give \
                  these series a label that differs between the replicas, and is no replica label",
                 such_as(example)
             ),
-            Oddity::Missing(tenths, example) => write!(
+            NoteKind::Missing(tenths, example) => write!(
                 f,
                 "the promoted source '{promoted}' lacks {tenths} of 10 series that '{standby}' \
                  sends{}. They are stored where '{promoted}' misses their target, and not where it \

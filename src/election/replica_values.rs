@@ -170,9 +170,9 @@ impl GroupValues {
     ) -> Attribution {
         tallies.iter().for_each(|tally| self.learn(tally, client, context.now));
         for tally in tallies.iter().filter(|tally| tally.has_up) {
-            self.heal(&tally.value, context);
+            self.reconsider_as_sender(&tally.value, context);
         }
-        let connection = context.connection.filter(|value| !self.is_own(value));
+        let connection = context.connection.filter(|value| !self.is_series_label(value));
         let main = self.choose(tallies, connection).cloned();
         let mut senders = vec![match &main {
             Some(value) => Sender::Labelled(value.clone()),
@@ -181,12 +181,12 @@ impl GroupValues {
         }];
         let main = main.unwrap_or_default();
         for Tally { value, .. } in tallies.iter().filter(|tally| !tally.value.is_within(&main)) {
-            match self.is_further_sender(value, &main) && !context.is_named {
+            match self.is_additional_sender(value, &main) && !context.is_named {
                 true => senders.push(Sender::Labelled(value.clone())),
                 false => self.keep(value, &main, context),
             }
         }
-        let was_misnamed = context.connection.is_some_and(|value| self.is_own(value));
+        let was_misnamed = context.connection.is_some_and(|value| self.is_series_label(value));
         Attribution { senders, was_misnamed }
     }
 
@@ -202,15 +202,19 @@ impl GroupValues {
 
     /// Lets a value with an `up` series identify a sender again, unless the sender in whose
     /// requests it appeared is still the more likely one.
-    fn heal(&mut self, value: &ReplicaValue, context: &SenderContext<'_>) {
-        let Some(sender) = self.values.get(value).and_then(|it| it.own_beside.as_ref()) else {
+    fn reconsider_as_sender(&mut self, value: &ReplicaValue, context: &SenderContext<'_>) {
+        let Some(sender) = self.values.get(value).and_then(|it| it.series_label_of.as_ref()) else {
             return;
         };
-        let is_sure = |known: &KnownValue| known.has_up && !known.is_several && !known.is_own();
+        let is_sure = |known: &KnownValue| {
+            known.has_up && !known.has_concurrent_clients && !known.is_series_label()
+        };
         let stays = (context.is_named || value.agrees_with(sender))
             && self.values.get(sender).is_some_and(is_sure);
-        if let Some(known) = self.values.get_mut(value).filter(|it| !stays && !it.is_several) {
-            known.own_beside = None;
+        if let Some(known) =
+            self.values.get_mut(value).filter(|it| !stays && !it.has_concurrent_clients)
+        {
+            known.series_label_of = None;
         }
     }
 
@@ -225,11 +229,16 @@ impl GroupValues {
             tallies.iter().filter_map(|tally| Some((*tally, self.values.get(&tally.value)?)));
         // Reversed, so that the first value wins a tie.
         let best = known.rev().max_by_key(|(tally, known)| {
-            let signs = (known.has_up, !known.is_several, !known.is_own(), !known.is_new);
+            let signs = (
+                known.has_up,
+                !known.has_concurrent_clients,
+                !known.is_series_label(),
+                !known.is_new,
+            );
             (signs, connection == Some(&tally.value), tally.series)
         });
         let Some((Tally { value, .. }, known)) = best else { return connection };
-        if let Some(sender) = &known.own_beside {
+        if let Some(sender) = &known.series_label_of {
             return Some(sender).filter(|sender| value.agrees_with(sender)).or(connection);
         }
         if tallies.len() > 1 && known.is_new && !known.has_up && connection.is_some() {
@@ -243,18 +252,19 @@ impl GroupValues {
 
     /// Returns whether `value` identifies another replica, whose series an agent has combined with
     /// `main`'s.
-    fn is_further_sender(&self, value: &ReplicaValue, main: &ReplicaValue) -> bool {
-        let is_main_several = self.values.get(main).is_some_and(|main| main.is_several);
-        let is_replica =
-            |it: &KnownValue| it.has_up && !it.is_own() && (is_main_several || !it.is_several);
+    fn is_additional_sender(&self, value: &ReplicaValue, main: &ReplicaValue) -> bool {
+        let is_main_several = self.values.get(main).is_some_and(|main| main.has_concurrent_clients);
+        let is_replica = |it: &KnownValue| {
+            it.has_up && !it.is_series_label() && (is_main_several || !it.has_concurrent_clients)
+        };
         !value.agrees_with(main) && self.values.get(value).is_some_and(is_replica)
     }
 
     /// Records that series keep the label `value` in a request of `sender` (empty if unknown).
     fn keep(&mut self, value: &ReplicaValue, sender: &ReplicaValue, context: &SenderContext<'_>) {
         let Some(known) = self.values.get_mut(value) else { return };
-        if !known.is_own() && !sender.is_empty() {
-            known.own_beside = Some(sender.clone());
+        if !known.is_series_label() && !sender.is_empty() {
+            known.series_label_of = Some(sender.clone());
             self.bytes += sender.bytes();
         }
         let is_due = self.kept.as_ref().is_none_or(|it| context.now.since(it.at) >= SWEEP_INTERVAL);
@@ -265,12 +275,12 @@ impl GroupValues {
         }
     }
 
-    fn is_own(&self, value: &ReplicaValue) -> bool {
-        self.values.get(value).is_some_and(KnownValue::is_own)
+    fn is_series_label(&self, value: &ReplicaValue) -> bool {
+        self.values.get(value).is_some_and(KnownValue::is_series_label)
     }
 
     fn has_sender_from(&self, client: ClientId) -> bool {
-        let mut senders = self.values.values().filter(|known| !known.is_own());
+        let mut senders = self.values.values().filter(|known| !known.is_series_label());
         senders.any(|known| known.clients.iter().any(|(it, _)| *it == client))
     }
 }
@@ -282,9 +292,9 @@ struct KnownValue {
     has_up: bool,
     /// Several clients have sent the value concurrently. Never reset, or series would change their
     /// labels when a replica dies.
-    is_several: bool,
+    has_concurrent_clients: bool,
     /// Set if the value belongs to the series itself: the sender in whose request that was found.
-    own_beside: Option<ReplicaValue>,
+    series_label_of: Option<ReplicaValue>,
     /// The latest clients and when each was heard, most recent last.
     clients: Vec<(ClientId, Millis)>,
     heard_at: Millis,
@@ -296,7 +306,8 @@ impl KnownValue {
     fn on_client(&mut self, client: ClientId, now: Millis) {
         if let Some(place) = self.clients.iter().position(|(it, _)| *it == client) {
             let (_, heard_at) = self.clients.remove(place);
-            self.is_several |= place < self.clients.len() && now.since(heard_at) <= CONCURRENT_SPAN;
+            self.has_concurrent_clients |=
+                place < self.clients.len() && now.since(heard_at) <= CONCURRENT_SPAN;
         } else if self.clients.len() == CLIENTS_MAX {
             self.clients.remove(0);
         }
@@ -304,15 +315,15 @@ impl KnownValue {
         self.heard_at = now;
     }
 
-    fn is_own(&self) -> bool {
-        self.own_beside.is_some()
+    fn is_series_label(&self) -> bool {
+        self.series_label_of.is_some()
     }
 
     fn bytes(&self, value: &ReplicaValue) -> usize {
         // A hash table may be half empty.
         let fixed = 2 * size_of::<(ReplicaValue, KnownValue)>()
             + CLIENTS_MAX * size_of::<(ClientId, Millis)>();
-        fixed + value.bytes() + self.own_beside.as_ref().map_or(0, ReplicaValue::bytes)
+        fixed + value.bytes() + self.series_label_of.as_ref().map_or(0, ReplicaValue::bytes)
     }
 }
 

@@ -19,12 +19,12 @@ pub struct Rhythm {
     pub second: Millis,
     /// Cached, because it is read every 100 ms and changes far less often.
     usual: Millis,
-    classes: [LengthClass; CLASSES],
+    classes: [DurationBucket; CLASSES],
 }
 
 /// A histogram bucket of durations within a factor of two.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct LengthClass {
+struct DurationBucket {
     longest: Millis,
     total: Millis,
     count: u32,

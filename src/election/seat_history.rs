@@ -21,7 +21,7 @@ pub struct Promotion {
 
 /// A seat that keeps flapping between the same sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SeatUnrest {
+pub struct SeatFlapping {
     /// A single entry means that one source is repeatedly lost and promoted again.
     pub sources: Vec<String>,
     pub causes: Vec<Cause>,
@@ -34,7 +34,7 @@ impl SeatHistory {
     }
 
     /// Returns the sources and causes if the seat is flapping.
-    pub fn unrest(&self, now: Millis) -> Option<SeatUnrest> {
+    pub fn unrest(&self, now: Millis) -> Option<SeatFlapping> {
         let (first, last) = (self.0.first()?, self.0.last()?);
         let pauses = self.0.windows(2).map(|two| two[1].at.since(two[0].at));
         let rest = pauses.max()?.times(2).max(SEAT_REST_MIN);
@@ -44,7 +44,7 @@ impl SeatHistory {
             && now.since(last.at) < rest
             // Sources must recur: pods that replace one another are not flapping.
             && sources.len() * 2 <= self.0.len();
-        is_unrest.then(|| SeatUnrest {
+        is_unrest.then(|| SeatFlapping {
             sources: sources.into_iter().cloned().collect(),
             causes: self.0.iter().skip(1).filter_map(|it| it.cause).collect(),
         })

@@ -127,7 +127,7 @@ impl IdentityMode {
             return SourceName::Connection(sender.address, sender.connection);
         }
         let ip = sender.address.ip().to_canonical();
-        match (self.lasting_name(sender), self.login_beside_address(sender)) {
+        match (self.stable_name(sender), self.login_of_unnamed(sender)) {
             (Some(name), _) => SourceName::Named(name.into()),
             (None, Some(login)) if !login.is_empty() => {
                 SourceName::Named(format!("{login}@{ip}/{own_weight}").into_bytes().into())
@@ -136,7 +136,7 @@ impl IdentityMode {
         }
     }
 
-    fn lasting_name<'w>(self, sender: &SenderInfo<'w>) -> Option<&'w [u8]> {
+    fn stable_name<'w>(self, sender: &SenderInfo<'w>) -> Option<&'w [u8]> {
         let known = || sender.user.or(sender.cert).map(str::as_bytes);
         match self {
             IdentityMode::Connection => None,
@@ -147,8 +147,8 @@ impl IdentityMode {
 
     /// Returns the user and certificate of a sender that is identified by its address; empty
     /// without a login. Returns `None` if the sender is identified by name or by connection.
-    pub fn login_beside_address(self, sender: &SenderInfo<'_>) -> Option<String> {
-        let is_named = self == IdentityMode::Connection || self.lasting_name(sender).is_some();
+    pub fn login_of_unnamed(self, sender: &SenderInfo<'_>) -> Option<String> {
+        let is_named = self == IdentityMode::Connection || self.stable_name(sender).is_some();
         let shown = || sender.user.into_iter().chain(sender.cert).collect::<Vec<_>>().join("+");
         (!is_named).then(shown)
     }

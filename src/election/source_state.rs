@@ -52,7 +52,7 @@ pub struct SourceState {
     weight: AtomicU64,
     sends_remote_write: AtomicBool,
     /// The silence timeout that the next leader should apply to this source.
-    silence_max_elsewhere: AtomicU64,
+    failover_timeout: AtomicU64,
     /// The current silence timeout, or [`NEVER`].
     lost_after: AtomicU64,
     /// The estimated clock offset in milliseconds, or [`NO_OFFSET`].
@@ -71,16 +71,16 @@ pub struct SourceState {
     seat: AtomicU64,
     /// Consecutive overlap counts in which the source lacked too many of a replica's series.
     lacked_series: AtomicU32,
-    cores: Box<[CachePadded<CoreTraces>]>,
+    cores: Box<[CachePadded<CoreActivity>]>,
 }
 
 /// A source's activity on one core. Only that core writes it.
 #[derive(Debug)]
-struct CoreTraces {
+struct CoreActivity {
     last_heard: AtomicU64,
     requests: AtomicU64,
     in_flight: AtomicU32,
-    /// Time of the last response times four, plus its [`AnswerEffect`].
+    /// Time of the last response times four, plus its [`SenderReaction`].
     last_answer_stamp: AtomicU64,
     /// Timestamp of the newest sample seen; 0 if there was none.
     newest_sample: AtomicI64,
@@ -89,9 +89,9 @@ struct CoreTraces {
     clock_reading: AtomicI64,
 }
 
-impl CoreTraces {
-    fn new() -> CoreTraces {
-        CoreTraces {
+impl CoreActivity {
+    fn new() -> CoreActivity {
+        CoreActivity {
             last_heard: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             in_flight: AtomicU32::new(0),
@@ -104,7 +104,7 @@ impl CoreTraces {
 
 /// How a source is expected to react to a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnswerEffect {
+pub enum SenderReaction {
     /// The source does not retry.
     Done,
     /// The source backs off and retries.
@@ -113,12 +113,12 @@ pub enum AnswerEffect {
     Throttled,
 }
 
-impl AnswerEffect {
-    pub fn of_status(status: u16) -> AnswerEffect {
+impl SenderReaction {
+    pub fn of_status(status: u16) -> SenderReaction {
         match status {
-            429 => AnswerEffect::Throttled,
-            500.. => AnswerEffect::Retry,
-            _ => AnswerEffect::Done,
+            429 => SenderReaction::Throttled,
+            500.. => SenderReaction::Retry,
+            _ => SenderReaction::Done,
         }
     }
 }
@@ -143,7 +143,7 @@ impl SourceState {
             has_ended_connection: AtomicBool::new(false),
             weight: AtomicU64::new(heard.0.0),
             sends_remote_write: AtomicBool::new(false),
-            silence_max_elsewhere: AtomicU64::new(PROMOTION_RESERVED.0),
+            failover_timeout: AtomicU64::new(PROMOTION_RESERVED.0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
             address: ArcSwap::from_pointee(heard.1),
@@ -155,7 +155,7 @@ impl SourceState {
             is_placed: AtomicBool::new(false),
             seat: AtomicU64::new(0),
             lacked_series: AtomicU32::new(0),
-            cores: (0..cores).map(|_| CachePadded::new(CoreTraces::new())).collect(),
+            cores: (0..cores).map(|_| CachePadded::new(CoreActivity::new())).collect(),
         }
     }
 
@@ -237,7 +237,7 @@ impl SourceState {
         in_flight.store(in_flight.load(Ordering::Relaxed) - 1, Ordering::Relaxed);
     }
 
-    pub fn on_answered(&self, core: usize, now: Millis, answered: AnswerEffect) {
+    pub fn on_answered(&self, core: usize, now: Millis, answered: SenderReaction) {
         let stamp = now.0 * 4 + answered as u64;
         // Relaxed: time and effect share one number, so they are always consistent.
         self.cores[core].last_answer_stamp.store(stamp, Ordering::Relaxed);
@@ -247,7 +247,7 @@ impl SourceState {
     pub fn is_throttled(&self) -> bool {
         // Relaxed: see `on_answered`.
         let last = self.cores.iter().map(|core| core.last_answer_stamp.load(Ordering::Relaxed));
-        last.max().is_some_and(|stamp| stamp % 4 == AnswerEffect::Throttled as u64)
+        last.max().is_some_and(|stamp| stamp % 4 == SenderReaction::Throttled as u64)
     }
 
     /// Returns whether the source's seat has been determined.
@@ -262,7 +262,7 @@ impl SourceState {
     }
 
     /// Marks the source's seat as undetermined, because another node now leads and assigns seats.
-    pub fn on_place_lost(&self) {
+    pub fn clear_placement(&self) {
         // Relaxed: see `is_placed`.
         self.is_placed.store(false, Ordering::Relaxed);
     }
@@ -352,21 +352,21 @@ impl SourceState {
 
     /// Returns the silence timeout for a new leader to use, since it will not know the source's
     /// pauses.
-    pub fn silence_max_elsewhere(&self) -> Millis {
+    pub fn failover_timeout(&self) -> Millis {
         // Relaxed: it guards no other data.
-        Millis(self.silence_max_elsewhere.load(Ordering::Relaxed))
+        Millis(self.failover_timeout.load(Ordering::Relaxed))
     }
 
     /// Returns the grace period for a source to reach a new process: `granted`, capped at two
     /// scrape intervals plus `expiry` if the interval is known.
-    pub fn silence_to_return(&self, granted: Millis, expiry: Millis) -> Millis {
+    pub fn reconnect_grace_period(&self, granted: Millis, expiry: Millis) -> Millis {
         self.interval().map_or(granted, |interval| granted.min(interval.times(2).after(expiry)))
     }
 
-    pub fn set_silence_max_elsewhere(&self, silence_max: Millis) {
+    pub fn set_failover_timeout(&self, silence_max: Millis) {
         // Relaxed: it guards no other data. Read first: the cache line is shared.
-        if self.silence_max_elsewhere() != silence_max {
-            self.silence_max_elsewhere.store(silence_max.0, Ordering::Relaxed);
+        if self.failover_timeout() != silence_max {
+            self.failover_timeout.store(silence_max.0, Ordering::Relaxed);
         }
     }
 
@@ -397,7 +397,9 @@ impl SourceState {
     /// Returns whether a summary was inherited within `span`, or within its own silence timeout.
     pub fn was_inherited_within(&self, span: Millis, now: Millis) -> bool {
         let inherited = self.inherited.load();
-        inherited.as_ref().is_some_and(|it| now.since(it.taken_in) < span.max(it.summary.silence_max))
+        inherited
+            .as_ref()
+            .is_some_and(|it| now.since(it.taken_in) < span.max(it.summary.silence_max))
     }
 
     pub fn on_remote_write(&self) {
@@ -420,7 +422,7 @@ impl SourceState {
     /// cores, so that one shard with a backlog does not dominate.
     pub fn take_clock_reading(&self, turn: u64) -> Option<i64> {
         let from = (turn % self.cores.len().max(1) as u64) as usize;
-        let of = |core: &CachePadded<CoreTraces>| {
+        let of = |core: &CachePadded<CoreActivity>| {
             // Relaxed: see `on_sample`.
             let ahead_ms = core.clock_reading.swap(NO_OFFSET, Ordering::Relaxed);
             (ahead_ms != NO_OFFSET).then_some(ahead_ms)
@@ -464,7 +466,7 @@ impl SourceState {
     /// Combines the source's activity on all cores into a snapshot.
     pub fn presence(&self) -> Presence {
         // Relaxed: the values are independent, and the next tick corrects a stale read.
-        let traces = |read: fn(&CoreTraces) -> &AtomicU64| {
+        let traces = |read: fn(&CoreActivity) -> &AtomicU64| {
             self.cores.iter().map(|core| read(core).load(Ordering::Relaxed)).max().unwrap_or(0)
         };
         let last_answer = traces(|core| &core.last_answer_stamp);
@@ -476,7 +478,7 @@ impl SourceState {
         };
         Presence {
             last_heard: last_heard.max(expected),
-            granted_silence: granted,
+            grace_period: granted,
             last_answered: Millis(last_answer / 4),
             connected: !matches!(self.attached.load(Ordering::Relaxed), 0 | FORGOTTEN)
                 || self.is_behind_balancer.load(Ordering::Relaxed)
@@ -484,7 +486,7 @@ impl SourceState {
             ends_connections: false,
             may_reconnect: false,
             in_flight: self.cores.iter().any(|core| core.in_flight.load(Ordering::Relaxed) > 0),
-            refused: last_answer % 4 != AnswerEffect::Done as u64,
+            refused: last_answer % 4 != SenderReaction::Done as u64,
         }
     }
 }
@@ -549,12 +551,12 @@ mod tests {
         source.on_heard(0, Millis(10));
         source.on_heard(1, Millis(7));
         source.on_sent(1);
-        source.on_answered(0, Millis(5), AnswerEffect::Retry);
+        source.on_answered(0, Millis(5), SenderReaction::Retry);
         let presence = source.presence();
         assert_eq!(presence.last_heard, Millis(10));
         assert!(presence.in_flight && presence.refused && !presence.connected);
         source.on_returned(1);
-        source.on_answered(1, Millis(6), AnswerEffect::Done);
+        source.on_answered(1, Millis(6), SenderReaction::Done);
         let presence = source.presence();
         assert!(!presence.in_flight && !presence.refused);
     }
@@ -587,8 +589,8 @@ mod tests {
     #[test]
     fn a_source_whose_interval_is_known_gets_two_scrapes_and_the_expiry_to_return() {
         let (source, granted, expiry) = (source(), Millis(90_000), Millis(5_000));
-        assert_eq!(source.silence_to_return(granted, expiry), granted);
+        assert_eq!(source.reconnect_grace_period(granted, expiry), granted);
         source.set_interval(Millis(15_000));
-        assert_eq!(source.silence_to_return(granted, expiry), Millis(35_000));
+        assert_eq!(source.reconnect_grace_period(granted, expiry), Millis(35_000));
     }
 }

@@ -132,7 +132,7 @@ impl<'r> RecordContent<'r> {
 
 impl Record<'_> {
     /// Appends everything except the body, which the caller writes without copying it.
-    pub fn put_front(&self, salt: Salt, out: &mut Vec<u8>) {
+    pub fn put_without_body(&self, salt: Salt, out: &mut Vec<u8>) {
         let RecordContent { kind, protocol, id, head, body, body_digest } = self.content;
         let start = out.len();
         out.put_slice(&END);
@@ -156,7 +156,7 @@ impl Record<'_> {
     /// Appends the whole record, for sending to another node.
     pub fn put_copy(&self, out: &mut Vec<u8>) {
         out.reserve(self.content.body.len() + self.content.head.len() + 256);
-        self.put_front(COPY_SALT, out);
+        self.put_without_body(COPY_SALT, out);
         out.extend_from_slice(self.content.body);
     }
 }
@@ -347,7 +347,7 @@ pub(super) mod tests {
     fn a_record_is_read_as_it_was_written_and_not_at_all_if_it_is_cut_changed_or_of_another_file() {
         let request = WriteRequest::new(b"head body".to_vec(), 5, Protocol::V2);
         let (record, mut bytes) = (record(&request), Vec::new());
-        record.put_front(Salt(1), &mut bytes);
+        record.put_without_body(Salt(1), &mut bytes);
         bytes.extend_from_slice(request.body());
         let twice = [&bytes[..], &bytes, &END, &bytes].concat();
         assert_eq!(Records::of(&twice, Salt(1)).collect::<Vec<_>>(), [record.clone(), record]);

@@ -159,7 +159,7 @@ pub enum DenialTimeout {
 
 /// Identifies a sample independently of the request that carried it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SampleName {
+pub struct SampleKey {
     source: Slot,
     series: SeriesIndex,
     time: i64,
@@ -211,7 +211,7 @@ pub struct GroupLedger {
     tracked_since: TrackedSince,
     room: Room,
     /// There is room to remember ended series for a source that is behind or away.
-    keeps_ended: bool,
+    keeps_ended_series: bool,
     is_closing: bool,
     /// The recent maximum of sources known to the election, and when it was last reached.
     most_known: (usize, Millis),
@@ -241,8 +241,8 @@ pub struct GroupLedger {
     replays: usize,
     /// Number of parts that were swept since the start of the process.
     swept: u64,
-    /// Whether the fast path is enabled; see [`GroupLedger::without_shortcuts`].
-    takes_shortcuts: bool,
+    /// Whether the fast path is enabled; see [`GroupLedger::without_fast_path`].
+    uses_fast_path: bool,
 }
 
 impl GroupLedger {
@@ -254,7 +254,7 @@ impl GroupLedger {
             role: LedgerRole::Leads,
             tracked_since: TrackedSince::NONE,
             room: Room::Enough,
-            keeps_ended: true,
+            keeps_ended_series: true,
             is_closing: false,
             most_known: (0, Millis(0)),
             present: Stamp::TIME_MAX,
@@ -276,13 +276,13 @@ impl GroupLedger {
             refused: 0,
             replays: 0,
             swept: 0,
-            takes_shortcuts: true,
+            uses_fast_path: true,
         }
     }
 
     /// Creates a ledger without the fast path, as a test oracle for the normal one.
-    pub fn without_shortcuts(settings: LedgerSettings) -> GroupLedger {
-        GroupLedger { takes_shortcuts: false, ..GroupLedger::new(settings) }
+    pub fn without_fast_path(settings: LedgerSettings) -> GroupLedger {
+        GroupLedger { uses_fast_path: false, ..GroupLedger::new(settings) }
     }
 
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
@@ -312,8 +312,8 @@ impl GroupLedger {
         self.room = room;
     }
 
-    pub fn set_keeps_ended(&mut self, keeps_ended: bool) {
-        self.keeps_ended = keeps_ended;
+    pub fn set_keeps_ended(&mut self, keeps_ended_series: bool) {
+        self.keeps_ended_series = keeps_ended_series;
     }
 
     /// A ledger closes when the process stops with nowhere to keep its requests, or when merging is
@@ -352,7 +352,7 @@ impl GroupLedger {
         Rule {
             series: &table[index],
             stored,
-            owner: stored.newest.filter(|_| self.counters.are_apart(index)).map(Stamp::source),
+            owner: stored.newest.filter(|_| self.counters.is_per_replica(index)).map(Stamp::source),
             held,
             sources,
             gaps,
@@ -454,7 +454,7 @@ impl GroupLedger {
         let kept = MINUTE.times(FORGOTTEN_AFTER_MINUTES.into());
         self.gaps.forget_while(|noted, end| {
             // A catch-up produces hours of gaps within minutes, which must not crowd out series.
-            let is_old = !self.keeps_ended && end < self.present - kept.0 as i64;
+            let is_old = !self.keeps_ended_series && end < self.present - kept.0 as i64;
             is_old || now.since(noted) > kept && !needed.contains(&end)
         });
         let is_needed =
@@ -479,7 +479,7 @@ impl GroupLedger {
         let from = match live.min() {
             _ if self.awaits_return() => i64::MIN,
             // A source's next sample of a slow series may be minutes older than its position.
-            Some(slowest) if self.keeps_ended => slowest - SCRAPE_INTERVAL_MAX.0 as i64,
+            Some(slowest) if self.keeps_ended_series => slowest - SCRAPE_INTERVAL_MAX.0 as i64,
             Some(_) | None => i64::MAX,
         };
         from..self.present
@@ -489,7 +489,7 @@ impl GroupLedger {
     /// keep ended series for it.
     pub fn awaits_return(&self) -> bool {
         let (most, _) = self.most_known;
-        most > 1 && self.sources.live().count() < most && self.keeps_ended
+        most > 1 && self.sources.live().count() < most && self.keeps_ended_series
     }
 
     /// Returns a request whose samples are all settled, so that its body can be freed.
@@ -601,10 +601,10 @@ impl GroupLedger {
         source: SourceId,
         series: SeriesId,
         time: Option<UnixMillis>,
-    ) -> Option<SampleName> {
+    ) -> Option<SampleKey> {
         let (source, series) = self.sources.slot_of(source).zip(self.table.find(series))?;
         let time = time.map(|it| it.0).or(self.table[series].newest_of(source).map(Stamp::time))?;
-        Some(SampleName { source, series, time })
+        Some(SampleKey { source, series, time })
     }
 
     /// Returns whether a sample of this source may be waiting. Samples in flight do not count.
@@ -613,13 +613,13 @@ impl GroupLedger {
         self.held.iter().any(|(_, it)| it.source == slot && it.has_waited)
     }
 
-    pub fn samples_of(&self, batch: &Batch) -> impl Iterator<Item = SampleName> {
+    pub fn samples_of(&self, batch: &Batch) -> impl Iterator<Item = SampleKey> {
         let request = &self.held[batch.index];
         let samples = batch.places.iter().map(|place| &request.samples[*place as usize]);
-        samples.map(|it| SampleName { source: request.source, series: it.series, time: it.time })
+        samples.map(|it| SampleKey { source: request.source, series: it.series, time: it.time })
     }
 
-    pub fn fate_of(&self, SampleName { source, series, time }: SampleName) -> Fate {
+    pub fn fate_of(&self, SampleKey { source, series, time }: SampleKey) -> Fate {
         let is_meant = |it: Stamp| (it.source(), it.time()) == (source, time);
         let series = &self.table[series];
         match series.stored().newest.is_some_and(is_meant) {
@@ -641,7 +641,7 @@ impl GroupLedger {
         // Rules are evaluated once a minute by default.
         let interval_ms =
             series.estimator.interval().unpack().map_or(MINUTE.0 as i64, |interval| interval.ms);
-        let Some(promoted) = self.sources.promoted_beside(stored.source()) else {
+        let Some(promoted) = self.sources.promoted_in_seat_of(stored.source()) else {
             return AlertState::Open;
         };
         let (time, end) = (
@@ -698,7 +698,7 @@ impl GroupLedger {
         let source = self.held[batch.index].source;
         if !self.sources.has_undenied_replica(source) {
             DenialTimeout::Full
-        } else if self.sources.promoted_beside(source) == Some(source) {
+        } else if self.sources.promoted_in_seat_of(source) == Some(source) {
             DenialTimeout::UntilNextPush
         } else {
             DenialTimeout::None

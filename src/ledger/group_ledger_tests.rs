@@ -101,7 +101,8 @@ impl Scene {
     }
 
     fn elect(&mut self, [a, b]: [bool; 2]) {
-        let source = |id, is_live| RankedSource { id, seat: 0, is_live, is_authoritative: false };
+        let source =
+            |id, is_live| RankedSource { id, seat: 0, is_live, defers_to_preferred: false };
         self.ledger.on_election(&[source(A, a), source(B, b)]);
     }
 
@@ -277,7 +278,7 @@ fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
         id: B,
         seat: 0,
         is_live: true,
-        is_authoritative: false,
+        defers_to_preferred: false,
     }]);
     assert_eq!(scene.ledger.denial_timeout(&batch), DenialTimeout::None);
 }
@@ -286,7 +287,7 @@ fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
 fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
     for last_scrape in 33..48 {
         let mut scene = Scene::empty();
-        let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
         scene.ledger.on_election(&[B, A].map(source));
         for sample in [alert(0), alert(16), alert(32), sample(8, last_scrape)] {
             scene.deliver(B, &[sample]);
@@ -539,7 +540,7 @@ fn a_series_that_has_ended_while_the_standby_was_away_is_not_stored_again_from_i
         id: A,
         seat: 0,
         is_live: true,
-        is_authoritative: false,
+        defers_to_preferred: false,
     }]);
     for second in (48..7_200).step_by(16) {
         scene.deliver(A, &[sample(if second < 100 { 7 } else { 8 }, second)]);
@@ -637,7 +638,7 @@ fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled()
     for (back, filled) in [(176, 0), (272, 7)] {
         let mut scene = Scene::empty();
         scene.now = Millis(1000 * back as u64);
-        scene.ledger.set_tracked_since(TrackedSince { time: 160_000, whole_until: 200_000 });
+        scene.ledger.set_tracked_since(TrackedSince { time: 160_000, gapless_until: 200_000 });
         let of_b = |second| [sample(7, second)];
         for second in (4..back).step_by(16) {
             // By then `b` is a window ahead of its oldest sample.
@@ -935,7 +936,7 @@ fn a_shard_that_catches_up_last_is_awaited_though_it_has_only_times_of_their_own
 fn a_standbys_scrape_that_is_not_stored_does_not_cover_a_third_replicas() {
     const C: SourceId = SourceId(3);
     let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
     let scrape = |second| [up(second), scraped(7, second)];
     scene.ledger.on_election(&[A, B, C].map(source));
     for round in 0..5 {
@@ -1218,7 +1219,7 @@ fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_s
     scene.ledger.set_role(LedgerRole::Follows, scene.now);
     scene.play(&[(A, 0), (A, 16), (B, 36)]);
     scene.ledger.on_settled_elsewhere(UnixMillis(25_000), |_| true);
-    scene.ledger.set_tracked_since(TrackedSince { time: 60_000, whole_until: i64::MAX });
+    scene.ledger.set_tracked_since(TrackedSince { time: 60_000, gapless_until: i64::MAX });
     scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.drain_at(36);
     scene.elect([false, true]);
@@ -1490,7 +1491,7 @@ fn a_rule_with_an_offset_waits_behind_its_gap_long_after_its_sources_last_scrape
 #[test]
 fn a_series_follows_its_up_to_a_third_replica_at_the_very_end_of_the_round() {
     let (mut scene, c) = (Scene::empty(), SourceId(3));
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
     scene.ledger.on_election(&[A, B, c].map(source));
     for (source, second) in
         [0, 16, 32].into_iter().flat_map(|it| [(A, it), (c, it + 7), (B, it + 8)])
@@ -1565,7 +1566,7 @@ fn alert(second: i64) -> Sample {
 /// Ten rounds, in the first three of which `b` is promoted. `a` sends only its `up`.
 fn scene_of_b_promoted_first(request_of_b: impl Fn(i64) -> Vec<Sample>) -> Scene {
     let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
     scene.ledger.on_election(&[B, A].map(source));
     for second in (0..160).step_by(16) {
         scene.deliver(A, &[up(second)]);
@@ -1622,7 +1623,7 @@ fn a_returning_standbys_last_sample_of_a_target_that_is_gone_waits_for_its_up() 
 #[test]
 fn a_round_that_the_promoted_source_owes_waits_for_the_scrape_of_the_better_standby() {
     let (mut scene, c) = (Scene::empty(), SourceId(3));
-    let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
     scene.ledger.on_election(&[A, B, c].map(source));
     let failed = |second| [Sample { kind: Kind::Down, ..up(second) }, ended(scraped(7, second))];
     let good = |second| [up(second), scraped(7, second)];
@@ -1718,7 +1719,7 @@ fn a_scrape_that_one_shard_has_stored_before_a_promotion_is_stored_whole() {
     for second in [46, 52] {
         let mut scene = scraped_scene(OutOfOrder::Refused);
         scene.deliver(A, &[up(48)]);
-        let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
         scene.ledger.on_election(&[B, A].map(source));
         scene.deliver(B, &[up(second), scraped(7, second)]);
         scene.deliver(A, &[scraped(7, 48)]);

@@ -23,7 +23,7 @@
 //! | if a better source | then the sample | see |
 //! |---|---|---|
 //! | failed or skipped a neighbouring scrape, was away, or was denied (401, 403) | is sent with the rest of its scrape | `next_by_scrapes` |
-//! | has good scrapes before and after, and never sent the series or marked it stale | is skipped (*passed*) | `next_beside_scrape` |
+//! | has good scrapes before and after, and never sent the series or marked it stale | is skipped (*passed*) | `next_in_scraped_round` |
 //! | has good scrapes before and after, but lost the sample in transit (*owes* it) | is sent | `owes` |
 //! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `orphan_end` |
 //!
@@ -73,7 +73,7 @@ use crate::wire::remote_write::samples::Kind;
 /// Held samples to search for a better source's next sample. Usually covers a whole hold window.
 const SEARCHED_MAX: usize = 256;
 /// Recheck period for a sample that waits for an `up`. Few samples do, so this is cheap.
-const UP_ASKED_EVERY: Millis = Millis(1_000);
+const UP_RECHECK_PERIOD: Millis = Millis(1_000);
 
 /// An awaited source with the watermark that it must pass, and the deadline of the wait.
 type Wait = ((Slot, i64), Millis);
@@ -133,11 +133,11 @@ impl FastPath {
 pub struct TrackedSince {
     pub time: i64,
     /// A source whose first sample is later than this has a gap, which other sources may fill.
-    pub whole_until: i64,
+    pub gapless_until: i64,
 }
 
 impl TrackedSince {
-    pub const NONE: TrackedSince = TrackedSince { time: -Stamp::TIME_MAX, whole_until: i64::MAX };
+    pub const NONE: TrackedSince = TrackedSince { time: -Stamp::TIME_MAX, gapless_until: i64::MAX };
 }
 
 /// This node's role for a group.
@@ -273,7 +273,7 @@ impl Rule<'_> {
         let Some(oldest) = needed.next() else { return Next::Nothing };
         if self.stored.is_past(self.held.stamp(oldest)) {
             return self.next_if_late(oldest, now);
-        } else if let Some(next) = self.next_beside_owner(oldest, now) {
+        } else if let Some(next) = self.next_for_non_owner(oldest, now) {
             return next;
         }
         let (link, by_rounds) = self.choose(oldest, needed, now);
@@ -301,8 +301,10 @@ impl Rule<'_> {
         now: Millis,
     ) -> (Link, Option<Next>) {
         let interval = self.interval(oldest);
-        let leaves_gap =
-            || !self.is_opinion(oldest) && interval.is_some_and(|it| self.leaves_gap(oldest, it));
+        let leaves_gap = || {
+            !self.is_preferred_authoritative(oldest)
+                && interval.is_some_and(|it| self.leaves_gap(oldest, it))
+        };
         let (link, awaited) = match self.held[oldest].kind {
             _ if self.owner == Some(self.held[oldest.request].source) => (oldest, None),
             Kind::StaleMarker if self.ends_on_purpose(oldest) && !leaves_gap() => (oldest, None),
@@ -344,10 +346,10 @@ impl Rule<'_> {
             // If the better source sends the series before and after a gap, the sample was lost in
             // transit, whatever its scrapes say.
             if next.is_some_and(|it| !it.is_marker())
-                && !self.has_own_times(link)
+                && !self.has_own_timestamps(link)
                 && self.owes(better, link, None)
             {
-                match self.waits_for_rival(link, better, now) {
+                match self.waits_for_better_standby(link, better, now) {
                     Some(waits) => return Some(waits),
                     None => break,
                 }
@@ -355,7 +357,7 @@ impl Rule<'_> {
             match self.presence(link, better, next) {
                 Presence::Missed => {}
                 Presence::Scraped { resumed } => {
-                    match self.next_beside_scrape(link, (better, next), resumed, now) {
+                    match self.next_in_scraped_round(link, (better, next), resumed, now) {
                         Some(next) => return Some(next),
                         None => break,
                     }
@@ -369,7 +371,7 @@ impl Rule<'_> {
                         // The better source has dropped the target, and the sample's source has not
                         // continued the series beyond that point.
                         None if source != better && !self.has_gone_past(link, next) => {
-                            return self.next_beside_scrape(link, (better, next), None, now);
+                            return self.next_in_scraped_round(link, (better, next), None, now);
                         }
                         None => {}
                     }
@@ -380,8 +382,9 @@ impl Rule<'_> {
         let marker = Some(sample).filter(|it| it.is_marker())?;
         let Presence::Unknown(own, until) = self.scrape_of(link, marker) else { return None };
         let is_overruled = self.has_value_after(link, |_| true);
-        (is_overruled || self.better_sources(link).next().is_none() && !self.do_all_agree(link))
-            .then_some(())?;
+        (is_overruled
+            || self.better_sources(link).next().is_none() && !self.all_sources_are_stale(link))
+        .then_some(())?;
         self.waits_for_scrapes(link, (own, until), now).or(is_overruled.then_some(passed))
     }
 
@@ -404,7 +407,7 @@ impl Rule<'_> {
 
     /// Decides about a sample in a round that a better source has scraped successfully. `next` is
     /// that source's next sample of the series. `None`: the sample may be sent.
-    fn next_beside_scrape(
+    fn next_in_scraped_round(
         &self,
         link: Link,
         (better, next): (Slot, Option<Stamp>),
@@ -412,8 +415,8 @@ impl Rule<'_> {
         now: Millis,
     ) -> Option<Next> {
         let (sample, passed) = (self.held.stamp(link), |ends| Next::Passed { link, ends });
-        let open = self.open_for(link, better);
-        match next.filter(|it| it.time() <= self.answer_end(link)) {
+        let open = self.continued_value(link, better);
+        match next.filter(|it| it.time() <= self.replaceable_until(link)) {
             Some(next) if next.is_marker() => return Some(passed(None)),
             // The ranking has changed since, and the round has chosen this sample over `next`.
             Some(_) if self.sources[better].rank > self.sources[sample.source()].rank => {
@@ -436,7 +439,7 @@ impl Rule<'_> {
             // After the wait a good `up` still counts as evidence. The source's other series do
             // not.
             let is_known = next.is_some()
-                || self.is_opinion(link)
+                || self.is_preferred_authoritative(link)
                 || self.targets.has_up(self.held[link].scope)
                 || self.has_passed_round(link, better);
             return self
@@ -447,17 +450,17 @@ impl Rule<'_> {
         let is_taken_over = open.is_some_and(|it| it.source() == sample.source());
         let waits = next.is_none().then(|| self.waits_for_owed(link, better, is_taken_over, now));
         let is_missed = || {
-            !self.has_own_times(link)
+            !self.has_own_timestamps(link)
                 || sample.is_marker()
                 || is_taken_over
-                || self.has_lapped(link, next)
+                || self.has_two_values_before(link, next)
         };
         waits.flatten().or_else(|| (!is_missed()).then(|| passed(None)))
     }
 
     /// Returns the stored value that a sample continues. An alert that a source other than `better`
     /// left active several rounds ago cannot be continued, only ended.
-    fn open_for(&self, link: Link, better: Slot) -> Option<Stamp> {
+    fn continued_value(&self, link: Link, better: Slot) -> Option<Stamp> {
         let HeldSample { time, scope, kind, .. } = self.held[link];
         let is_left = |it: &Stamp| {
             (scope, kind) == (Scope::ALERT, Kind::Value)
@@ -471,17 +474,19 @@ impl Rule<'_> {
     /// sample, and has not marked it stale.
     fn owes(&self, source: Slot, link: Link, resumed: Option<i64>) -> bool {
         let Some(newest) = self.series.newest_of(source) else { return false };
-        let is_open = self.open_for(link, source).is_some();
+        let is_open = self.continued_value(link, source).is_some();
         let mut later = self
             .held
             .chain(link)
             .take(SEARCHED_MAX)
             .filter(|it| self.held[it.request].source == source);
         match newest.time() >= self.held[link].time {
-            true if self.is_opinion(link) => is_open,
+            true if self.is_preferred_authoritative(link) => is_open,
             true if self.is_of_inherited_round(link) => true,
             true => later.next().is_none_or(|it| self.held[it].follows_value),
-            false if self.is_opinion(link) => is_open && self.held[link].kind == Kind::StaleMarker,
+            false if self.is_preferred_authoritative(link) => {
+                is_open && self.held[link].kind == Kind::StaleMarker
+            }
             // A restart or a reload may have renamed the series.
             false => {
                 !newest.is_marker()
@@ -492,7 +497,7 @@ impl Rule<'_> {
 
     /// Returns whether a better source's preceding sample may have been sent to another process.
     fn is_of_inherited_round(&self, link: Link) -> bool {
-        let has_past = self.tracked_since.whole_until != TrackedSince::NONE.whole_until;
+        let has_past = self.tracked_since.gapless_until != TrackedSince::NONE.gapless_until;
         let round = self.interval(link).filter(|_| has_past).map_or(0, |it| it.gap);
         self.held[link].time - round <= self.inherited_until
     }
@@ -500,7 +505,7 @@ impl Rule<'_> {
     /// Returns whether the sample's source has sent a second value before `next`, the better
     /// source's next sample. Replicas see different samples of a series with its own timestamps,
     /// but a healthy replica always scrapes once between two scrapes of the other.
-    fn has_lapped(&self, link: Link, next: Option<Stamp>) -> bool {
+    fn has_two_values_before(&self, link: Link, next: Option<Stamp>) -> bool {
         let (own, end) = (self.held[link.request].source, next.map_or(i64::MAX, Stamp::time));
         let gap = self.targets.interval(self.held[link].scope).unpack().map_or(0, |it| it.gap);
         self.stored.value_time.is_none_or(|it| end > it + gap)
@@ -516,7 +521,7 @@ impl Rule<'_> {
         let is_sent = self.better_sources(link).any(|it| self.owes(it, link, resumed));
         let scrape = resumed.filter(|it| *it > stored.time()).unwrap_or(self.held[link].time);
         // The scrape's own sample may still arrive, so leave its timestamp free.
-        (!is_sent && !self.is_opinion(link) && self.interval(link).is_some())
+        (!is_sent && !self.is_preferred_authoritative(link) && self.interval(link).is_some())
             .then_some((scrape - 1).max(stored.time() + 1))
     }
 
@@ -542,15 +547,15 @@ impl Rule<'_> {
         let is_hindered = Some(time - half) <= source.retries.lost_until.max(source.denied_until);
         let said = next.or(self.series.newest_of(better));
         let has_failed = said.is_some_and(|it| {
-            self.targets.is_of_failure(it, self.series.estimator)
-                && !self.targets.has_left_at(scope, it)
+            self.targets.is_from_failed_scrape(it, self.series.estimator)
+                && !self.targets.is_target_dropped_at(scope, it)
         });
-        match next.filter(|it| it.is_marker() && it.time() <= self.answer_end(link)) {
+        match next.filter(|it| it.is_marker() && it.time() <= self.replaceable_until(link)) {
             _ if source.is_denied => Presence::Missed,
-            _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
+            _ if self.is_preferred_authoritative(link) => Presence::Scraped { resumed: None },
             _ if is_hindered || has_failed => Presence::Missed,
-            _ if !self.is_evidence(link, better) => Presence::Missed,
-            Some(marker) if !self.targets.has_left_at(scope, marker) => {
+            _ if !self.is_scrape_evidence(link, better) => Presence::Missed,
+            Some(marker) if !self.targets.is_target_dropped_at(scope, marker) => {
                 self.targets.presence_at(scope, marker, self.series.estimator)
             }
             Some(_) | None => self.targets.presence(scope, self.question(link, better, next)),
@@ -558,7 +563,7 @@ impl Rule<'_> {
     }
 
     /// Returns whether a better source's good scrape shows that the series is absent on purpose.
-    fn is_evidence(&self, link: Link, better: Slot) -> bool {
+    fn is_scrape_evidence(&self, link: Link, better: Slot) -> bool {
         let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
         let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
         // A sender that scrapes nothing has one time offset for all its samples, so the rounds
@@ -570,7 +575,7 @@ impl Rule<'_> {
         // A series from a ruler or a backfill may name a target that only other sources scrape.
         let is_replica = self.sources[sample.source()].shares_with.contains(&better)
             || self.targets.is_scraped_by(scope, sample.source());
-        is_replica && !is_owed && !self.targets.is_of_stand_in(scope, sample)
+        is_replica && !is_owed && !self.targets.is_from_standby_only_scrape(scope, sample)
     }
 
     fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
@@ -622,7 +627,7 @@ impl Rule<'_> {
     }
 
     /// Returns whether every other source of the series has a stale marker in this marker's round.
-    fn do_all_agree(&self, marker: Link) -> bool {
+    fn all_sources_are_stale(&self, marker: Link) -> bool {
         let (own, time) = (self.held[marker.request].source, self.held[marker].time);
         let since = time - self.interval(marker).map_or(0, Interval::soonest);
         let agrees = |other| {
@@ -640,11 +645,11 @@ impl Rule<'_> {
         };
         let may_get_up = || {
             let first = self.targets.first_without_up(self.held[link].scope, marker.source());
-            first.is_some_and(|it| source.backlog.has_piled_up(it) && !is_over(it))
+            first.is_some_and(|it| source.backlog.is_backlog(it) && !is_over(it))
         };
         match self.targets.presence_at(self.held[link].scope, marker, self.series.estimator) {
             _ if !source.is_live => Presence::Missed,
-            _ if self.is_opinion(link) => Presence::Scraped { resumed: None },
+            _ if self.is_preferred_authoritative(link) => Presence::Scraped { resumed: None },
             Presence::Unknown(_, until) if is_over(until) => Presence::Missed,
             // In a backlog, a new target's `up` may lag far behind, and a rule's result may have
             // the timestamp of a failed scrape.
@@ -684,12 +689,13 @@ impl Rule<'_> {
                 && !self.was_denied_after(own, stored)
         };
         let is_meant = || match (stored.is_marker(), stored.source() == own) {
-            (false, true) => self.has_own_times(link) && is_whole(),
+            (false, true) => self.has_own_timestamps(link) && is_whole(),
             // An alert that another source has left active starts afresh.
             (false, false) => scope == Scope::ALERT && !follows_value && is_whole(),
             (true, _) if follows_value => false,
             (true, true) => {
-                self.is_on_purpose(link, stored) && (self.is_opinion(link) || is_whole())
+                self.is_on_purpose(link, stored)
+                    && (self.is_preferred_authoritative(link) || is_whole())
             }
             (true, false) => self.sources.is_promoted(own) && is_whole(),
         };
@@ -709,7 +715,7 @@ impl Rule<'_> {
     }
 
     /// Returns the latest time at which a better source's sample would replace this one.
-    fn answer_end(&self, link: Link) -> i64 {
+    fn replaceable_until(&self, link: Link) -> i64 {
         let (HeldSample { time, kind, .. }, interval) = (self.held[link], self.interval(link));
         match kind {
             Kind::StaleMarker => interval.map_or(Stamp::TIME_MAX, |it| time + it.gap),
@@ -733,12 +739,12 @@ impl Rule<'_> {
 
     /// Returns whether a sample belongs to an alert, or its source's series are all treated like
     /// alerts. For these, the preferred source is authoritative on whether the series exists.
-    fn is_opinion(&self, link: Link) -> bool {
+    fn is_preferred_authoritative(&self, link: Link) -> bool {
         self.held[link].scope == Scope::ALERT
-            || self.sources[self.held[link.request].source].is_authoritative
+            || self.sources[self.held[link.request].source].defers_to_preferred
     }
 
-    fn has_own_times(&self, link: Link) -> bool {
+    fn has_own_timestamps(&self, link: Link) -> bool {
         !self.series.estimator.is_scraped() && self.targets.has_up(self.held[link].scope)
     }
 
@@ -770,12 +776,12 @@ impl Rule<'_> {
 
     /// Decides about a sample whose series another source owns. `None`: the sample's source takes
     /// the series over.
-    fn next_beside_owner(&self, link: Link, now: Millis) -> Option<Next> {
+    fn next_for_non_owner(&self, link: Link, now: Millis) -> Option<Next> {
         // The next process will not know the owner either.
         let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
         let (own, interval) = (self.held[link.request].source, self.interval(link));
         // A source gets 503 once it is a window ahead of this sample, so stop one round earlier.
-        let window = lead_max(self.series, self.hold_window) - interval.map_or(0, |it| it.gap);
+        let window = ahead_ms_max(self.series, self.hold_window) - interval.map_or(0, |it| it.gap);
         let end = self.stored.newest?.time().saturating_add(window);
         let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
         let Source { is_live, is_denied, .. } = self.sources[owner];
@@ -784,7 +790,7 @@ impl Rule<'_> {
         let wait = match has_outlasted {
             true if !is_live || is_denied => None,
             true => self
-                .unless_passed(link, (owner, required_watermark), due, now)
+                .wait_unless_passed(link, (owner, required_watermark), due, now)
                 .map(|(it, due)| (Some(it), due)),
             false => {
                 self.wait_for(link, (own, required_watermark), due, now).map(|due| (None, due))
@@ -831,8 +837,9 @@ impl Rule<'_> {
         // While sources reconnect, one shard may have a gap that the first request did not show.
         let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
         let own_hole =
-            Some(sample.time()).filter(|it| is_return && *it > self.tracked_since.whole_until);
-        let hole_end = own_hole.or(self.hole_until(own)).filter(|_| self.stored.newest.is_none());
+            Some(sample.time()).filter(|it| is_return && *it > self.tracked_since.gapless_until);
+        let hole_end =
+            own_hole.or(self.initial_gap_end(own)).filter(|_| self.stored.newest.is_none());
         let gap_end = gap_end.or(hole_end.map(|end| end - 1));
         let round_end = match self.is_untracked(link) {
             true => {
@@ -841,7 +848,7 @@ impl Rule<'_> {
             false => round_end,
         };
         let wait = |other: Slot, until: i64| {
-            self.unless_passed(
+            self.wait_unless_passed(
                 link,
                 (other, required_watermark(until, interval_ms)),
                 self.due(link, interval),
@@ -861,7 +868,7 @@ impl Rule<'_> {
         // Until the rounds are known, any backlog may contain the series' start or fill a gap.
         let has_rounds = self.stored.newest.is_some()
             && self.series.estimator.is_confirmed()
-            && !self.has_own_times(link);
+            && !self.has_own_timestamps(link);
         let by_backlog = |other: Slot| {
             let is_behind = self.series.newest_of(other).is_none_or(|it| it.time() < sample.time())
                 && self.sources[other].backlog.awaited_until(sample.time(), now).is_some();
@@ -900,7 +907,9 @@ impl Rule<'_> {
         let (required_watermark, due) =
             (required_watermark(until, interval_ms), self.due(link, interval));
         undecided
-            .filter_map(|other| self.unless_passed(link, (other, required_watermark), due, now))
+            .filter_map(|other| {
+                self.wait_unless_passed(link, (other, required_watermark), due, now)
+            })
             .next()
     }
 
@@ -934,10 +943,10 @@ impl Rule<'_> {
         }
         let oldest = self.sources[better]
             .retries
-            .oldest_owed()
-            .filter(|it| *it <= until && !self.is_opinion(link))?;
+            .oldest_awaiting_retry()
+            .filter(|it| *it <= until && !self.is_preferred_authoritative(link))?;
         let (awaited, due) =
-            self.unless_passed(link, (better, oldest), self.due(link, interval), now)?;
+            self.wait_unless_passed(link, (better, oldest), self.due(link, interval), now)?;
         Some(Next::Waits { link, awaited: Some(awaited), due })
     }
 
@@ -969,7 +978,7 @@ impl Rule<'_> {
             // The watermark says nothing about a rule with a `query_offset` between two
             // evaluations.
             let may_have_offset = !self.series.estimator.is_scraped()
-                && !self.sources[better].backlog.has_piled_up(time);
+                && !self.sources[better].backlog.is_backlog(time);
             let due = self.held[link.request]
                 .arrived
                 .after(Millis(required_watermark(interval_ms, interval_ms).unsigned_abs()));
@@ -979,7 +988,7 @@ impl Rule<'_> {
 
     /// Waits for the `up` of a better standby, whose scrape would fill the round that `owing`
     /// lacks.
-    fn waits_for_rival(&self, link: Link, owing: Slot, now: Millis) -> Option<Next> {
+    fn waits_for_better_standby(&self, link: Link, owing: Slot, now: Millis) -> Option<Next> {
         let has_up = self.targets.has_up(self.held[link].scope);
         self.better_sources(link).filter(|it| has_up && *it != owing).find_map(|rival| {
             match self.presence(link, rival, self.next_sample_of(rival, link)) {
@@ -1025,9 +1034,9 @@ impl Rule<'_> {
         let has_marker = self.series.newest().any(Stamp::is_marker);
         let mut behind = self.held.chain(link).take(if has_marker { SHORT_CHAIN_MAX } else { 0 });
         let pause = if is_promoted(link) || behind.any(|it| is_promoted(it) && is_new_marker(it)) {
-            UP_ASKED_EVERY
+            UP_RECHECK_PERIOD
         } else {
-            UP_ASKED_EVERY.max(Millis(interval_ms.unsigned_abs() / 4))
+            UP_RECHECK_PERIOD.max(Millis(interval_ms.unsigned_abs() / 4))
         };
         let due = if now < due { now.after(pause) } else { end };
         Some(Next::Waits { link, awaited: Some((slot, watermark)), due })
@@ -1043,7 +1052,7 @@ impl Rule<'_> {
             // Any further ahead, and the source would get 503 because of this series.
             age => {
                 let gap = self.series.estimator.interval().unpack().map_or(0, |it| it.gap);
-                let lead = lead_max(self.series, self.hold_window) - gap;
+                let lead = ahead_ms_max(self.series, self.hold_window) - gap;
                 self.held[link].time.saturating_add(lead).clamp(watermark, watermark + age)
             }
         }
@@ -1075,7 +1084,7 @@ impl Rule<'_> {
         self.sources[own].replicas.iter().copied().chain(senders)
     }
 
-    fn unless_passed(
+    fn wait_unless_passed(
         &self,
         link: Link,
         (source, required_watermark): (Slot, i64),
@@ -1111,7 +1120,7 @@ impl Rule<'_> {
         // it to get there. Samples before one that is sent in this batch are about to be settled.
         let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
         let oldest = self.held[oldest.unwrap_or(link)].time;
-        let window_end = oldest.saturating_add(lead_max(self.series, self.hold_window));
+        let window_end = oldest.saturating_add(ahead_ms_max(self.series, self.hold_window));
         // Results of a rule with a `query_offset` arrive in requests with a later position.
         let age = self.age_ms(link, source);
         let until = required_watermark.saturating_add(age).min(window_end);
@@ -1166,7 +1175,7 @@ impl Rule<'_> {
             && !sample.is_passed_over
             && !self.is_before_first(link)
             && !self.is_passed_by_owner(link)
-            && !self.is_opinion(link)
+            && !self.is_preferred_authoritative(link)
             && self.stored.filled.is_none_or(is_after);
         // The gap before the stale marker of a failed scrape is still open-ended.
         let is_in_open_gap =
@@ -1178,7 +1187,7 @@ impl Rule<'_> {
                 Some(Presence::Missed)
             }
             () if !is_in_open_gap() => None,
-            () if is_last && self.targets.has_left_at(sample.scope, newest) => {
+            () if is_last && self.targets.is_target_dropped_at(sample.scope, newest) => {
                 let question = self.question(link, newest.source(), None);
                 Some(self.targets.presence(sample.scope, question))
                     .filter(|it| !matches!(it, Presence::Scraped { .. }))
@@ -1220,8 +1229,8 @@ impl Rule<'_> {
             )
         };
         let may_lack = (self.tracked_since.time + 1..first - interval.gap).contains(&time)
-            && !self.has_own_times(link)
-            && !self.is_opinion(link)
+            && !self.has_own_timestamps(link)
+            && !self.is_preferred_authoritative(link)
             && !self.better_sources(link).any(has_scraped);
         may_lack.then_some(first)
     }
@@ -1243,7 +1252,7 @@ impl Rule<'_> {
         {
             return false;
         }
-        let goes_on = self.hole_until(self.sources[own].replicas[0]).is_none();
+        let goes_on = self.initial_gap_end(self.sources[own].replicas[0]).is_none();
         time <= self.tracked_since.time
             + self.interval(link).filter(|_| goes_on).map_or(0, Interval::half)
     }
@@ -1261,13 +1270,13 @@ impl Rule<'_> {
 
     /// Returns the time of a source's first sample, if there is a gap between `tracked_since` and
     /// it.
-    fn hole_until(&self, source: Slot) -> Option<i64> {
-        self.sources[source].first.filter(|first| *first > self.tracked_since.whole_until)
+    fn initial_gap_end(&self, source: Slot) -> Option<i64> {
+        self.sources[source].first.filter(|first| *first > self.tracked_since.gapless_until)
     }
 }
 
 /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
-pub fn lead_max(series: &Series, hold_window: Millis) -> i64 {
+pub fn ahead_ms_max(series: &Series, hold_window: Millis) -> i64 {
     // The rule looks up to three rounds ahead, however short the window is.
     let rounds =
         series.estimator.interval().unpack().map_or(0, |it| required_watermark(3 * it.ms, it.ms));

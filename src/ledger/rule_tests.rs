@@ -59,7 +59,7 @@ impl Pair {
         let (bodies, stored) = Default::default();
         let mut pair =
             Pair { ledger: GroupLedger::new(settings), now: Millis(0), bodies, stored, split: 0 };
-        let source = |id| RankedSource { id, seat: 0, is_live: true, is_authoritative: false };
+        let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
         pair.ledger.on_election(&[A, B].map(source));
         for second in 0..16 * ROUNDS {
             pair.now = Millis(1000 * second as u64);

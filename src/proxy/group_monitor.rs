@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::limits::{PROMOTION_RESERVED, RHYTHM_KNOWN_MIN};
 use crate::base::time::{Millis, UnixMillis};
-use crate::election::clock_offset::{ClockOffset, clock_fault};
+use crate::election::clock_offset::{ClockOffset, describe_clock_skew};
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, GroupView, NodeRole};
-use crate::election::lost_standby::Companions;
+use crate::election::lost_standby::StandbyTracker;
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::SourceId;
@@ -21,7 +21,7 @@ pub struct GroupMonitor {
     is_lead_certain: bool,
     /// The promoted source at the last beat.
     promoted: Option<SourceId>,
-    companions: Companions,
+    companions: StandbyTracker,
 }
 
 /// Memory of one source.
@@ -85,7 +85,7 @@ impl GroupMonitor {
             if let Some(interval) =
                 source.interval().filter(|_| presence.last_heard > pauses.last_heard())
             {
-                pauses.on_in_time(interval);
+                pauses.set_scrape_interval(interval);
             }
             presence = pauses.on_presence(now, presence);
             if clock.is_due(now)
@@ -133,14 +133,14 @@ impl GroupMonitor {
     /// Publishes whether the group has lost its last standby. Only the leader hears of all sources.
     pub fn publish_lost_standby(&mut self, group: &GroupState, expiry: &Expiry, now: Millis) {
         if group.view().role != NodeRole::Leader {
-            self.companions = Companions::default();
+            self.companions = StandbyTracker::default();
             return group.set_lost_standby(None);
         }
         let (mut live, mut known, may_reconnect) = (BTreeSet::new(), 0, group.reconnects(now));
         for source in &group.sources().all {
             let Some(history) = self.histories.get(&source.id) else { continue };
             let presence = presence_of(source, may_reconnect);
-            let presence = history.pauses.judge_connections(presence);
+            let presence = history.pauses.adjust_for_connection_habit(presence);
             let lost_after = history.pauses.lost_after(&presence, expiry);
             let is_live = lost_after.is_none_or(|after| presence.silence(now) < after);
             if is_live && live.insert(source.name_without_port.clone()) {
@@ -157,7 +157,7 @@ impl GroupMonitor {
     pub fn take_clock_news(&mut self) -> Vec<(SourceId, Option<String>)> {
         let mut news = Vec::new();
         for (source, history) in &mut self.histories {
-            let fault = history.clock.offset_ms().and_then(clock_fault);
+            let fault = history.clock.offset_ms().and_then(describe_clock_skew);
             if std::mem::replace(&mut history.is_clock_named, fault.is_some()) != fault.is_some() {
                 news.push((*source, fault));
             }
@@ -174,8 +174,8 @@ impl GroupMonitor {
             };
             let silence_max = pauses.lost_after(&connected, expiry).unwrap_or(expiry.expiry_max);
             let silence_max = silence_max.max(PROMOTION_RESERVED);
-            source.set_silence_max_elsewhere(source.silence_to_return(silence_max, expiry.expiry));
-            let presence = pauses.judge_connections(source.presence());
+            source.set_failover_timeout(source.reconnect_grace_period(silence_max, expiry.expiry));
+            let presence = pauses.adjust_for_connection_habit(source.presence());
             source.set_lost_after(pauses.lost_after(&presence, expiry));
         }
     }

@@ -117,7 +117,7 @@ pub fn on_sent<'c>(
     let head = config.common_head(request).ok()?;
     let content = RecordContent::sent(request, &head);
     let record = record_of(&seat, source, content, core.clock.unix_now());
-    let written = append(core, &record, Some(request), &seat, WriteWait::WhileQuick);
+    let written = append(core, &record, Some(request), &seat, WriteWait::WhileFast);
     let copied = copy(core, &seat, &record);
     Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, written, copied))
 }
@@ -151,7 +151,7 @@ pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusa
         let Some((shared, read)) = next else { return Ok(written) };
         let kept = batch.take_in(read, &mut *core.lock(&shared.ledger).await, core.moment())?;
         if let Some((record, seat)) = kept {
-            written = append(core, &record, None, &seat, WriteWait::WhileQuick);
+            written = append(core, &record, None, &seat, WriteWait::WhileFast);
         }
     }
 }
@@ -194,7 +194,7 @@ pub fn on_tick_100ms(core: &Core) {
 
 /// Returns whether the next process finds all held requests that were acknowledged.
 pub fn is_held_on_disk(core: &Core) -> bool {
-    core.journal.hold_dir.as_ref().is_some_and(|writer| !writer.lacks_acknowledged())
+    core.journal.hold_dir.as_ref().is_some_and(|writer| !writer.may_lose_acknowledged())
 }
 
 /// Hands a record to the writer of `--hold-dir`. With the record's `request`, its body need not be copied.

@@ -21,7 +21,7 @@ use crate::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
 use crate::election::identity::{IdentityConfig, SourceIdentity};
 use crate::election::replica_values::{Sender, SenderContext};
 use crate::election::source::{GroupName, IdentityMode, Payload, SenderInfo, SourceName, Weight};
-use crate::election::source_state::{AnswerEffect, SourceState};
+use crate::election::source_state::{SenderReaction, SourceState};
 use crate::ledger::io::driver::Path;
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LastRelayToken};
@@ -87,8 +87,8 @@ enum Hop {
 struct ClaimedIdentity {
     group: GroupName,
     name: SourceName,
-    /// See [`SourceIdentity::login_beside_address`].
-    login_beside_address: Option<String>,
+    /// See [`SourceIdentity::login_of_unnamed`].
+    login_of_unnamed: Option<String>,
     weight: Weight,
     address: SocketAddr,
     hop: Hop,
@@ -102,7 +102,7 @@ impl ClaimedIdentity {
         peer: SocketAddr,
         connection: u64,
     ) -> ClaimedIdentity {
-        let name = match (sender, self.login_beside_address.as_deref()) {
+        let name = match (sender, self.login_of_unnamed.as_deref()) {
             (Some(Sender::Labelled(value)), Some(login)) => {
                 let name = match login {
                     "" => value.name(),
@@ -324,7 +324,7 @@ impl SourceResolver {
 
     /// True if another node has named the source, and so has taken the sender's labels out already.
     pub fn is_stripped(&self) -> bool {
-        let is_named = |it: &ClaimedIdentity| it.login_beside_address.is_none();
+        let is_named = |it: &ClaimedIdentity| it.login_of_unnamed.is_none();
         self.by_head.as_ref().is_some_and(|it| it.hop == Hop::FromNode && is_named(it))
     }
 
@@ -339,7 +339,7 @@ impl SourceResolver {
             labels: &self.identity_config.replica_labels,
             group: &by_head.group,
             client: &by_head.name,
-            is_named: by_head.login_beside_address.is_none(),
+            is_named: by_head.login_of_unnamed.is_none(),
             connection: self.sender_value.as_ref(),
             now: self.core.now(),
         };
@@ -358,7 +358,7 @@ impl SourceResolver {
     pub fn on_replica(&mut self, sender: Option<Sender>) -> bool {
         let Some(by_head) = &self.by_head else { return true };
         if sender.is_none() {
-            return self.replica.is_some() || by_head.login_beside_address.is_none();
+            return self.replica.is_some() || by_head.login_of_unnamed.is_none();
         }
         let has_new_rules = std::mem::take(&mut self.has_new_rules);
         if has_new_rules || self.replica != sender {
@@ -431,8 +431,7 @@ impl SourceResolver {
                 let claimed = ClaimedIdentity {
                     group,
                     // A node of an older release, or without these labels, has left them in the samples.
-                    login_beside_address: matches!(source, SourceName::Address(..))
-                        .then(String::new),
+                    login_of_unnamed: matches!(source, SourceName::Address(..)).then(String::new),
                     name: source,
                     weight,
                     address: client,
@@ -471,7 +470,7 @@ impl SourceResolver {
             connection: self.connection,
         };
         let identity = self.identity_config.identify(&sender, &parameters);
-        let SourceIdentity { group, name, login_beside_address, weight, has_bad_weight } = identity;
+        let SourceIdentity { group, name, login_of_unnamed, weight, has_bad_weight } = identity;
         let source_name = match &name {
             SourceName::Named(name) => name,
             SourceName::Address(..) | SourceName::Connection(..) => &b""[..],
@@ -484,7 +483,7 @@ impl SourceResolver {
         }
         let group = GroupName { tenant: tenant.into(), group };
         let hop = Hop::FromSource;
-        Ok(ClaimedIdentity { group, name, login_beside_address, weight, address, hop })
+        Ok(ClaimedIdentity { group, name, login_of_unnamed, weight, address, hop })
     }
 
     /// The token for requests that this node relays. `None`: there are no other nodes.
@@ -618,7 +617,7 @@ impl SourceResolver {
         InFlightGuard { source, core }
     }
 
-    pub fn on_answered(&self, effect: AnswerEffect) {
+    pub fn on_answered(&self, effect: SenderReaction) {
         if let Some(resolved) = &self.resolved {
             resolved.source.on_answered(self.core.handle.index, self.core.now(), effect);
         }
@@ -653,7 +652,7 @@ impl SourceResolver {
         if let Some(resolved) = &self.resolved {
             let (core, now) = (self.core.handle.index, self.core.now());
             resolved.source.on_heard(core, now);
-            resolved.source.on_answered(core, now, AnswerEffect::Retry);
+            resolved.source.on_answered(core, now, SenderReaction::Retry);
         }
     }
 

@@ -205,7 +205,7 @@ impl Ticker {
     fn forget(&self, group: &GroupState, candidates: &[Candidate], now: Millis) {
         let promoted = group.view().promoted.map(|promoted| promoted.source);
         let span = self.settings.expiry.expiry_max.max(self.settings.expiry.expiry);
-        let has_room = self.groups.has_much_room(group);
+        let has_room = self.groups.is_at_most_half_full(group);
         let is_over = |candidate: &Candidate| {
             // Forgotten between two scrapes, its rhythm could never be learned.
             let keeps_none = candidate.presence.connected || candidate.presence.ends_connections;

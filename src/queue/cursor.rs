@@ -45,7 +45,7 @@ impl Cursor {
     }
 
     /// Returns whether at least half of the room is free, so that reading more is worth a wake-up.
-    pub fn has_much_room(&self) -> bool {
+    pub fn is_at_most_half_full(&self) -> bool {
         self.in_flight.len() <= self.in_flight_max / 2
             && self.unsent_bytes <= QUEUE_IN_FLIGHT_BYTES_MAX / 2
     }
@@ -240,12 +240,12 @@ mod tests {
     fn there_is_much_room_when_half_of_it_has_been_sent() {
         let mut cursor = cursor(4);
         cursor.on_sent(Sequence(11));
-        assert!(cursor.has_room() && !cursor.has_much_room());
+        assert!(cursor.has_room() && !cursor.is_at_most_half_full());
         cursor.on_sent(Sequence(12));
-        assert!(cursor.has_much_room());
+        assert!(cursor.is_at_most_half_full());
         cursor.on_handed_out(Sequence(15), Sequence(1), QUEUE_IN_FLIGHT_BYTES_MAX);
         cursor.on_sent(Sequence(13));
-        assert!(!cursor.has_much_room(), "a large one is out");
+        assert!(!cursor.is_at_most_half_full(), "a large one is out");
     }
 
     #[test]

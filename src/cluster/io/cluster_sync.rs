@@ -54,7 +54,7 @@ pub struct ClusterSync {
     pub unregistered: Vec<GroupName>,
     /// Groups that have lost their leader, each with the time until which requests are held for the
     /// next.
-    pub orphaned_groups: Vec<(Arc<GroupState>, Millis)>,
+    pub leaderless_groups: Vec<(Arc<GroupState>, Millis)>,
     pub transfers: LeadTransfers,
     pub mirrors: MirrorWatch,
 }
@@ -63,7 +63,7 @@ impl ClusterSync {
     /// Reports new and forgotten groups to the member, and the state of those that this node leads.
     pub fn sync_groups(&mut self, member: &mut ClusterMember, now: Millis) {
         let groups = self.groups.all();
-        self.give_up_orphans(now);
+        self.expire_leaderless_groups(now);
         // The registry replaces its map whenever a group is added or removed.
         if !Arc::ptr_eq(&self.known_groups, &groups) {
             let before = std::mem::replace(&mut self.known_groups, groups.clone());
@@ -123,14 +123,14 @@ impl ClusterSync {
                 }
             },
         };
-        self.orphaned_groups.retain(|(orphaned, _)| orphaned.id != group.id);
+        self.leaderless_groups.retain(|(orphaned, _)| orphaned.id != group.id);
         set_other_leader(member, &group);
         let is_held = matches!(group.view().role, NodeRole::Mirror | NodeRole::LeaderGone);
         if leader == GroupLeader::Nobody && is_held {
             // Keep holding requests for the next leader: one of them may be the last of a source
             // that died together with the old leader.
             self.publish(&group, Event::LeadLost(NodeRole::LeaderGone));
-            return self.orphaned_groups.push((group, now.after(PARK_MAX)));
+            return self.leaderless_groups.push((group, now.after(PARK_MAX)));
         }
         let was_ours = group.view().role == NodeRole::Leader;
         let event = match leader {
@@ -146,7 +146,9 @@ impl ClusterSync {
                 let inheritance = self.inherit(&group, now);
                 if !was_ours && status.is_some() {
                     let leadership = member.leadership();
-                    group.set_progress(leadership.progress(name).map(GroupProgress::announced_late));
+                    group.set_progress(
+                        leadership.progress(name).map(GroupProgress::with_announcement_slack),
+                    );
                     self.restore_seats(&group, leadership.seats(name), &inheritance, led_last, now);
                     inheritance.restore(&group);
                 }
@@ -155,7 +157,9 @@ impl ClusterSync {
                     _ if is_unknown && !was_ours && !inheritance.is_empty() => {
                         self.resume(&group, &inheritance)
                     }
-                    status => self.past_state(&group, status.map(|it| *it), led_last, now),
+                    status => {
+                        self.prior_lead_from_status(&group, status.map(|it| *it), led_last, now)
+                    }
                 })
             }
             GroupLeader::OtherNode(to) if self.mode == ClusterMode::Relay => {
@@ -221,15 +225,15 @@ impl ClusterSync {
     }
 
     /// Stops holding requests for groups that found no new leader in time.
-    fn give_up_orphans(&mut self, now: Millis) {
-        let mut orphans = std::mem::take(&mut self.orphaned_groups);
+    fn expire_leaderless_groups(&mut self, now: Millis) {
+        let mut orphans = std::mem::take(&mut self.leaderless_groups);
         orphans.retain(|(group, until)| {
             if now >= *until {
                 self.publish(group, Event::LeadLost(NodeRole::LeaderUnknown));
             }
             now < *until
         });
-        self.orphaned_groups = orphans;
+        self.leaderless_groups = orphans;
     }
 
     /// Publishes an event and wakes the cores. Returns false if nothing changed.
@@ -243,7 +247,7 @@ impl ClusterSync {
     }
 
     /// Converts a group's last known status into the state from which this node resumes.
-    fn past_state(
+    fn prior_lead_from_status(
         &self,
         group: &Arc<GroupState>,
         status: Option<GroupStatus>,
@@ -252,7 +256,7 @@ impl ClusterSync {
     ) -> PriorLead {
         let Some(status) = status else { return PriorLead::None };
         if !led_last {
-            self.go_on_from(group, status.low_mark);
+            self.inherit_low_mark(group, status.low_mark);
         }
         let promoted = status.promoted.and_then(|it| self.expect(&status.group, it, led_last, now));
         if let Some((from, source, _)) = &promoted {
@@ -261,7 +265,7 @@ impl ClusterSync {
         prior_lead(led_last, status.epoch, promoted.map(|(.., heard)| heard))
     }
 
-    fn go_on_from(&self, group: &GroupState, low: Option<UnixMillis>) {
+    fn inherit_low_mark(&self, group: &GroupState, low: Option<UnixMillis>) {
         if let Some(low) = low {
             // Allow some slack: a slow scrape is stamped with its start time.
             let low = low.min(self.clock.unix_now());
@@ -282,7 +286,7 @@ impl ClusterSync {
         if !self.has_heard(&source, silence_max, now) {
             let granted = if led_last { silence_max.max(PROMOTION_RESERVED) } else { silence_max };
             let expiry = self.thread_settings.load().expiry.expiry;
-            source.expect(now, source.silence_to_return(granted, expiry));
+            source.expect(now, source.reconnect_grace_period(granted, expiry));
         }
         if payload == Payload::RemoteWrite {
             source.on_remote_write();
@@ -361,7 +365,7 @@ impl ClusterSync {
         for seat in group.seats.groups().iter().filter_map(|it| groups.get(it)) {
             for source in &seat.sources().all {
                 self.place(source, seat, group);
-                source.on_place_lost();
+                source.clear_placement();
             }
         }
     }
@@ -402,7 +406,10 @@ impl ClusterSync {
     pub fn release_covered(&self, member: &ClusterMember) {
         for (name, group) in self.groups.all().iter() {
             if !matches!(group.view().role, NodeRole::Leader | NodeRole::LeaderUnknown) {
-                self.go_on_from(group, member.leadership().status(name).and_then(|it| it.low_mark));
+                self.inherit_low_mark(
+                    group,
+                    member.leadership().status(name).and_then(|it| it.low_mark),
+                );
             }
         }
     }
@@ -510,7 +517,7 @@ mod tests {
             counters: Arc::default(),
             known_groups: Arc::default(),
             unregistered: Vec::new(),
-            orphaned_groups: Vec::new(),
+            leaderless_groups: Vec::new(),
             transfers: LeadTransfers::default(),
             mirrors: MirrorWatch::default(),
         };

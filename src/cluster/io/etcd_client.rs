@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_MAX};
 use crate::base::time::Millis;
-use crate::cluster::etcd_api::{EtcdAnswer, EtcdAnswerError, LOGIN_PATH, login_request};
+use crate::cluster::etcd_api::{EtcdResponse, EtcdResponseError, LOGIN_PATH, login_request};
 use crate::http_client::{Connection, request_head, tls_to};
 use crate::runtime::clock::Clock;
 use crate::tls::ClientTls;
@@ -65,10 +65,10 @@ impl fmt::Display for EtcdError {
 
 impl std::error::Error for EtcdError {}
 
-impl From<EtcdAnswerError> for EtcdError {
-    fn from(error: EtcdAnswerError) -> EtcdError {
+impl From<EtcdResponseError> for EtcdError {
+    fn from(error: EtcdResponseError) -> EtcdError {
         match error {
-            EtcdAnswerError::LeaseGone => EtcdError::LeaseGone,
+            EtcdResponseError::LeaseGone => EtcdError::LeaseGone,
             other => EtcdError::Failed(other.to_string()),
         }
     }
@@ -123,7 +123,7 @@ impl EtcdClient {
         path: &str,
         body: &[u8],
         go_on: &dyn Fn() -> bool,
-    ) -> Result<(Millis, EtcdAnswer), EtcdError> {
+    ) -> Result<(Millis, EtcdResponse), EtcdError> {
         let mut reasons = Vec::new();
         for step in 0..self.hosts.len() {
             if !go_on() {
@@ -135,7 +135,7 @@ impl EtcdClient {
                     self.last_answered = host;
                     return Ok(answered);
                 }
-                Err(HostError::Answer(EtcdAnswerError::LeaseGone)) => {
+                Err(HostError::Answer(EtcdResponseError::LeaseGone)) => {
                     return Err(EtcdError::LeaseGone);
                 }
                 Err(error) => reasons.push(format!("{}: {error}", self.hosts[host].address)),
@@ -150,15 +150,15 @@ impl EtcdClient {
         host: usize,
         path: &str,
         body: &[u8],
-    ) -> Result<(Millis, EtcdAnswer), HostError> {
+    ) -> Result<(Millis, EtcdResponse), HostError> {
         let had_session = self.session.is_some();
         self.log_in(host)?;
         let sent = self.clock.now();
         match self.hosts[host].post(path, body, self.session.as_ref()) {
-            Err(HostError::Answer(EtcdAnswerError::LoginNeeded)) if had_session => {}
-            Err(HostError::Answer(EtcdAnswerError::LoginNeeded)) => {
+            Err(HostError::Answer(EtcdResponseError::LoginNeeded)) if had_session => {}
+            Err(HostError::Answer(EtcdResponseError::LoginNeeded)) => {
                 self.session = None;
-                return Err(HostError::Answer(EtcdAnswerError::LoginNeeded));
+                return Err(HostError::Answer(EtcdResponseError::LoginNeeded));
             }
             done => return Ok((sent, done?)),
         }
@@ -174,7 +174,7 @@ impl EtcdClient {
         let request = login_request(&login.user, &login.password);
         self.session = Some(match self.hosts[host].post(LOGIN_PATH, &request, None) {
             Ok(answer) => EtcdSession::Token(answer.token()?.to_owned()),
-            Err(HostError::Answer(EtcdAnswerError::LoginOff)) => EtcdSession::Open,
+            Err(HostError::Answer(EtcdResponseError::AuthDisabled)) => EtcdSession::Open,
             Err(error) => return Err(error),
         });
         Ok(())
@@ -187,7 +187,7 @@ impl EtcdHost {
         path: &str,
         body: &[u8],
         session: Option<&EtcdSession>,
-    ) -> Result<EtcdAnswer, HostError> {
+    ) -> Result<EtcdResponse, HostError> {
         let timeout = Duration::from(LEASE_REQUEST_MAX);
         let (deadline, mut headers) =
             (Instant::now() + timeout, vec![("Content-Type", "application/json")]);
@@ -202,13 +202,13 @@ impl EtcdHost {
         let response =
             connection.send(&[&head, body].concat(), deadline, LEASE_ANSWER_BYTES_MAX)?;
         self.idle = Some(connection).filter(|_| response.persistence == Persistence::KeepAlive);
-        Ok(EtcdAnswer::read(response.status, &response.body)?)
+        Ok(EtcdResponse::read(response.status, &response.body)?)
     }
 }
 
 enum HostError {
     Transport(io::Error),
-    Answer(EtcdAnswerError),
+    Answer(EtcdResponseError),
 }
 
 impl fmt::Display for HostError {
@@ -226,8 +226,8 @@ impl From<io::Error> for HostError {
     }
 }
 
-impl From<EtcdAnswerError> for HostError {
-    fn from(error: EtcdAnswerError) -> HostError {
+impl From<EtcdResponseError> for HostError {
+    fn from(error: EtcdResponseError) -> HostError {
         HostError::Answer(error)
     }
 }

@@ -222,7 +222,7 @@ impl EtcdWorker {
 
     fn run_transaction(&mut self, steps: &[u8]) -> Result<(), EtcdError> {
         self.ask(etcd_api::TRANSACTION_PATH, steps)?;
-        self.lease.on_tried();
+        self.lease.on_transaction_answered();
         Ok(())
     }
 
@@ -230,7 +230,7 @@ impl EtcdWorker {
         &mut self,
         path: &str,
         body: &[u8],
-    ) -> Result<(Millis, etcd_api::EtcdAnswer), EtcdError> {
+    ) -> Result<(Millis, etcd_api::EtcdResponse), EtcdError> {
         // Acquire: as in `is_stopping`, which would borrow all of `self`.
         let stopping = &self.stopping;
         self.client.ask(path, body, &|| !stopping.load(Ordering::Acquire))

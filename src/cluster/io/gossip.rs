@@ -149,7 +149,7 @@ impl GossipThread {
             }
             if self.has_copies && now >= next_copies {
                 next_copies = now.after(MARKS_EVERY);
-                member.ask_for_copies();
+                member.announce_accepts_copies();
                 sync.update_next_leaders(&member);
             }
             if member.exceeds_cluster_size()

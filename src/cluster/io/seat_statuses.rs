@@ -47,6 +47,6 @@ pub fn source_status(group: &GroupState, heard: &HeardSource) -> Option<SourceSt
         weight: heard.weight,
         address: heard.address,
         payload: heard.payload,
-        silence_max: source.silence_max_elsewhere(),
+        silence_max: source.failover_timeout(),
     })
 }

@@ -50,7 +50,7 @@ impl Leadership {
 
     /// Returns the newer status if `asker` knows the group only up to an outdated `term`. The asker
     /// must learn that status before it gets a lease.
-    pub fn objection(&self, key: GroupKey, asker: Node, term: Term) -> Option<&GroupStatus> {
+    pub fn newer_status(&self, key: GroupKey, asker: Node, term: Term) -> Option<&GroupStatus> {
         let status = self.groups.get(&key)?.status.as_ref()?;
         (status.term > term && status.leader != asker).then_some(status)
     }

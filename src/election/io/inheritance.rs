@@ -46,12 +46,17 @@ impl Inheritance {
         has_heard: impl Fn(&SourceState, Millis) -> bool,
     ) {
         for (source, inherited) in &self.0 {
-            if inherited.summary.seat.as_ref().is_some_and(|seat| seat.is_placed && seat.number == 1) {
+            if inherited
+                .summary
+                .seat
+                .as_ref()
+                .is_some_and(|seat| seat.is_placed && seat.number == 1)
+            {
                 source.on_placed();
             }
             let silence_max = inherited.summary.silence_max;
             if silence_max > Millis(0) && !has_heard(source, silence_max) {
-                source.expect(now, source.silence_to_return(silence_max, expiry));
+                source.expect(now, source.reconnect_grace_period(silence_max, expiry));
             }
         }
     }
@@ -62,7 +67,8 @@ impl Inheritance {
         groups: &GroupRegistry,
         group: &Arc<GroupState>,
     ) -> Vec<Arc<GroupState>> {
-        let numbers: BTreeSet<u16> = self.0.iter().map(|(_, inherited)| inherited.seat_number()).collect();
+        let numbers: BTreeSet<u16> =
+            self.0.iter().map(|(_, inherited)| inherited.seat_number()).collect();
         let open = |number: &u16| {
             // Seat numbers are kept, because records of both processes may be read together.
             let seat =
@@ -91,8 +97,11 @@ impl Inheritance {
             let own = self.0.iter().filter(|(_, inherited)| inherited.seat_number() == number);
             own.map(|(_, inherited)| inherited.summary.tracked_since).max()
         };
-        let tracked_since =
-            self.0.iter().filter_map(|(_, inherited)| tracked_since_of(inherited.seat_number())).min();
+        let tracked_since = self
+            .0
+            .iter()
+            .filter_map(|(_, inherited)| tracked_since_of(inherited.seat_number()))
+            .min();
         seat.marks.inherited_tracked_since.raise(tracked_since.unwrap_or(UnixMillis::MIN));
         let summaries = of_seat.filter_map(|(_, it)| Some((it.time, it.summary.seat.as_ref()?)));
         let Some((_, newest)) = summaries.max_by_key(|(time, it)| (*time, it.epoch)) else {

@@ -34,7 +34,7 @@ pub struct HoldDir<D: Disk> {
     /// The last error, and the time before which the disk is not retried.
     fault: Option<(HoldDirFault, Millis)>,
     /// Buffer for the records being written, without their bodies.
-    fronts: Vec<u8>,
+    record_prefixes: Vec<u8>,
     last_sequence: u64,
 }
 
@@ -105,7 +105,7 @@ impl<D: Disk> HoldDir<D> {
             spare: None,
             sources: BTreeMap::new(),
             fault: None,
-            fronts: Vec::new(),
+            record_prefixes: Vec::new(),
             last_sequence: 0,
         }
     }
@@ -176,7 +176,7 @@ impl<D: Disk> HoldDir<D> {
             let closed = || dir.segments.iter().rev().skip(1);
             let needed: u64 = closed().map(|it| dir.needed_bytes(it)).sum();
             if needed * 2 < closed().map(|it| it.written).sum() {
-                dir.carry_over_oldest()?;
+                dir.compact_oldest()?;
             }
             Ok(())
         })
@@ -210,19 +210,22 @@ impl<D: Disk> HoldDir<D> {
         taken_max: u64,
     ) -> Result<usize, HoldDirFault> {
         let (mut records, mut fitting, mut bytes) = (records.into_iter().peekable(), Vec::new(), 0);
-        self.fronts.clear();
+        self.record_prefixes.clear();
         while let Some(record) = records.peek().copied() {
-            let (segment, start) = (self.segments.back(), self.fronts.len());
-            record.put_front(Salt(segment.map_or(0, |it| it.number)), &mut self.fronts);
-            let more = (self.fronts.len() - start + record.content.body.len()) as u64;
+            let (segment, start) = (self.segments.back(), self.record_prefixes.len());
+            record.put_without_body(
+                Salt(segment.map_or(0, |it| it.number)),
+                &mut self.record_prefixes,
+            );
+            let more = (self.record_prefixes.len() - start + record.content.body.len()) as u64;
             let room =
                 segment.filter(|_| self.open.is_some()).map_or(0, |it| it.bytes - it.written);
             if bytes + more + END.len() as u64 <= room {
-                fitting.push((record, start..self.fronts.len()));
+                fitting.push((record, start..self.record_prefixes.len()));
                 bytes += more;
                 records.next();
             } else if fitting.is_empty() {
-                self.fronts.clear();
+                self.record_prefixes.clear();
                 self.begin_segment(more + (SEGMENT_HEAD.len() + END.len()) as u64, taken_max)?;
             } else {
                 break;
@@ -231,7 +234,9 @@ impl<D: Disk> HoldDir<D> {
         let Some((segment, file)) = self.segments.back_mut().zip(self.open.as_ref()) else {
             return Ok(0);
         };
-        let parts = fitting.iter().flat_map(|(it, at)| [&self.fronts[at.clone()], it.content.body]);
+        let parts = fitting
+            .iter()
+            .flat_map(|(it, at)| [&self.record_prefixes[at.clone()], it.content.body]);
         let parts: Vec<&[u8]> = parts.chain([&END[..]]).collect();
         self.disk.write_all(file, segment.written, &parts)?;
         for (record, front) in &fitting {
@@ -299,7 +304,7 @@ impl<D: Disk> HoldDir<D> {
         needed.map(|(_, (_, bytes))| bytes).sum()
     }
 
-    fn carry_over_oldest(&mut self) -> Result<(), HoldDirFault> {
+    fn compact_oldest(&mut self) -> Result<(), HoldDirFault> {
         let HoldSegment { number, written, .. } = self.segments[0];
         let bytes = match read_segment(&mut self.disk, number, written) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),

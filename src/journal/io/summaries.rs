@@ -28,7 +28,7 @@ pub fn record_of<'r>(
         weight: heard.weight,
         address: heard.address,
         summary: SourceSummary {
-            silence_max: source.silence_max_elsewhere(),
+            silence_max: source.failover_timeout(),
             clock_offset_ms: source.clock_offset_ms(),
             newest_sample: source.newest_sample(),
             whole_since: UnixMillis::MIN,
@@ -57,7 +57,7 @@ fn seat_summary(seat: &GroupState, source: &SourceState) -> Option<SeatSummary> 
 }
 
 /// True if the group has one source.
-pub fn has_lone_source(seat: &GroupState) -> bool {
+pub fn has_single_source(seat: &GroupState) -> bool {
     seat.sources().all.len() < 2 && seat.seat_of.is_none() && seat.seats.is_empty()
 }
 
@@ -84,7 +84,8 @@ pub fn take_in(
     time: UnixMillis,
     now: Millis,
 ) -> Result<(Arc<GroupState>, Arc<SourceState>), RegistryFull> {
-    let (seat, source) = groups.attach(&recorded.group, &recorded.name, recorded.weight, recorded.address)?;
+    let (seat, source) =
+        groups.attach(&recorded.group, &recorded.name, recorded.weight, recorded.address)?;
     source.on_remote_write();
     if source.newest_sample().is_none() {
         source.set_clock_offset_ms(recorded.summary.clock_offset_ms);

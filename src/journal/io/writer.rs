@@ -82,7 +82,7 @@ pub enum WriteWait {
     /// No wait, and no wake-up: the record is written with the next record, or within 100 ms.
     None,
     /// The request waits only while the disk is fast.
-    WhileQuick,
+    WhileFast,
     /// The request is refused unless its record is written.
     UntilWritten,
 }
@@ -188,12 +188,13 @@ impl HoldDirWriter {
     }
 
     pub fn take_report(&self) -> FaultReport {
-        let fault = self.fault.pop().or_else(|| self.is_named_slow().then_some(HoldDirFault::Slow));
+        let fault =
+            self.fault.pop().or_else(|| self.should_report_slow().then_some(HoldDirFault::Slow));
         FaultReport { fault, unwritten: self.unwritten.swap(0, Ordering::Relaxed) }
     }
 
     /// Returns whether the next process may miss held samples that were already acknowledged.
-    pub fn lacks_acknowledged(&self) -> bool {
+    pub fn may_lose_acknowledged(&self) -> bool {
         // Acquire: a lost record sets `early_record_lost` before it leaves this count.
         self.early_records.load(Ordering::Acquire) > 0 && self.is_slow()
             || self.time_since(&self.early_record_lost).is_some_and(|it| it < HOLD_WINDOW)
@@ -260,7 +261,7 @@ impl HoldDirWriter {
         let done = work();
         self.set_timer(Millis(0));
         let took = self.busy_for();
-        if self.is_named_slow() {
+        if self.should_report_slow() {
             // Does not overwrite another error, which would be more informative.
             let _ = self.fault.push(HoldDirFault::Slow);
         }
@@ -312,7 +313,7 @@ impl HoldDirWriter {
             WriteWait::UntilWritten => {
                 bytes < HOLD_INBOX_BYTES_MAX / 2 && self.busy_for() < HOLD_WRITE_DEADLINE
             }
-            WriteWait::WhileQuick | WriteWait::None => bytes < HOLD_INBOX_BYTES_MAX,
+            WriteWait::WhileFast | WriteWait::None => bytes < HOLD_INBOX_BYTES_MAX,
         }
     }
 
@@ -326,7 +327,7 @@ impl HoldDirWriter {
         self.time_since(&self.busy_since).unwrap_or_default()
     }
 
-    fn is_named_slow(&self) -> bool {
+    fn should_report_slow(&self) -> bool {
         let (spent, busy) = (Millis(self.slow_spent.load(Ordering::Relaxed)), self.busy_for());
         busy >= HOLD_QUICK_WRITE && spent.after(busy) >= HOLD_SLOW_NAMED_AFTER
     }
@@ -336,7 +337,7 @@ impl HoldDirWriter {
             if result.is_err() {
                 self.early_record_lost.store(self.clock.now().0, Ordering::Relaxed);
             }
-            // Release: see `lacks_acknowledged`.
+            // Release: see `may_lose_acknowledged`.
             self.early_records.fetch_sub(1, Ordering::Release);
         }
         self.settle(&queued.ticket, result);
@@ -393,7 +394,7 @@ impl QueuedRecord {
     /// Returns whether this is a held request that is acknowledged even if the write fails.
     fn is_acknowledged_early(&self) -> bool {
         let kind = self.record.content.kind;
-        self.wait == WriteWait::WhileQuick
+        self.wait == WriteWait::WhileFast
             && matches!(kind, RecordKind::Held | RecordKind::HeldWithLabels)
     }
 }

@@ -131,13 +131,15 @@ impl Rig {
 #[test]
 fn records_that_gather_behind_a_slow_write_share_the_next_one_and_keep_their_order() {
     let rig = Rig::hung("order");
-    let waits = [WriteWait::None, WriteWait::WhileQuick, WriteWait::UntilWritten];
+    let waits = [WriteWait::None, WriteWait::WhileFast, WriteWait::UntilWritten];
     let hold = |number: u8| rig.hold(vec![number], waits[usize::from(number) % 3]);
     let tickets: Vec<_> = (1..=200).map(hold).collect();
     let (writer, writes) = (rig.thread.writer.clone(), rig.writes.clone());
-    assert!(writer.lacks_acknowledged());
+    assert!(writer.may_lose_acknowledged());
     assert_eq!(rig.finish(), (0..=200).collect::<Vec<u8>>());
-    assert!(tickets.iter().all(|it| it.is_written() == Some(true)) && !writer.lacks_acknowledged());
+    assert!(
+        tickets.iter().all(|it| it.is_written() == Some(true)) && !writer.may_lose_acknowledged()
+    );
     assert_eq!(writes.load(Ordering::Relaxed), 3, "the file's head, the first record, all others");
 }
 
@@ -148,12 +150,12 @@ fn a_hung_disk_takes_bounded_memory_and_standbys_are_refused_first() {
         let hold = |_: &u32| rig.hold(vec![1; HOLD_INBOX_BYTES_MAX / 8], wait);
         (0..100).take_while(|it| hold(it).is_written().is_none()).count()
     };
-    let (of_standby, of_promoted) = (taken(WriteWait::UntilWritten), taken(WriteWait::WhileQuick));
+    let (of_standby, of_promoted) = (taken(WriteWait::UntilWritten), taken(WriteWait::WhileFast));
     assert!(of_standby <= 4 && of_standby + of_promoted == 8, "{of_standby}, {of_promoted}");
     let writer = rig.thread.writer.clone();
     assert_eq!(writer.take_report(), FaultReport { fault: Some(HoldDirFault::Slow), unwritten: 2 });
     assert_eq!(rig.finish().len(), 1 + 8);
-    assert!(writer.lacks_acknowledged(), "one of the promoted source was left out");
+    assert!(writer.may_lose_acknowledged(), "one of the promoted source was left out");
 }
 
 #[test]

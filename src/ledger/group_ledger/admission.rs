@@ -19,12 +19,12 @@ use crate::base::limits::{
     OWN_REQUESTS_IN_FLIGHT_MAX, SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX,
 };
 use crate::base::time::Millis;
-use crate::ledger::rule::{LedgerRole, lead_max};
+use crate::ledger::rule::{LedgerRole, ahead_ms_max};
 use crate::ledger::state::held::{RetryCause, State};
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
 use crate::ledger::state::sources::Slot;
-use crate::ledger::state::trail::Trail;
+use crate::ledger::state::trail::EntryPredictor;
 use crate::wire::remote_write::samples::Sample;
 
 /// Series to sample for a request's position, which is their median.
@@ -68,7 +68,7 @@ impl GroupLedger {
         let may_pile_up = leads
             && !self.backoff.is_failing()
             && self.sources[source].held_requests > OWN_REQUESTS_IN_FLIGHT_MAX
-            && self.sources[source].backlog.has_piled_up(position);
+            && self.sources[source].backlog.is_backlog(position);
         if !may_be_behind && !may_be_ahead && !may_pile_up && self.room < Room::Short {
             return None;
         }
@@ -123,13 +123,13 @@ impl GroupLedger {
         position: i64,
         now: Millis,
     ) -> Obstacles {
-        let (mut met, mut trail) = (Obstacles::default(), Trail::default());
+        let (mut met, mut trail) = (Obstacles::default(), EntryPredictor::default());
         let (is_refusing, is_promoted) =
             (self.backoff.is_refusing(now), self.sources.is_promoted(source));
         // The sender has moved on after a 429, so it has dropped that request, and the ledger has
         // retried it for long enough.
         let gives_up = self.role == LedgerRole::Leads
-            && !self.sources[source].retries.repeats_throttled()
+            && !self.sources[source].retries.retries_after_429()
             && self.backoff.throttled_for(now) >= Some(THROTTLED_WAIT_MAX);
         self.held.count_work(samples.len());
         for sample in samples {
@@ -141,7 +141,7 @@ impl GroupLedger {
                 continue;
             };
             let (time, sent) = (time_of(sample), self.table[index].newest_of(source));
-            met.refused |= is_refusing && self.table[index].flight.is_under_way();
+            met.refused |= is_refusing && self.table[index].flight.is_in_flight();
             // A retry replaces its first attempt.
             if sent.is_some_and(|it| time <= it.time()) {
                 continue;
@@ -162,8 +162,8 @@ impl GroupLedger {
             // covered.
             let is_awaited =
                 is_promoted && stored.newest.is_none() && oldest <= self.tracked_since.time;
-            met.window |=
-                !is_awaited && oldest.saturating_add(self.lead_max(series)) < time.min(position);
+            met.window |= !is_awaited
+                && oldest.saturating_add(self.ahead_ms_max(series)) < time.min(position);
             met.unknown_interval |= interval.is_none();
             met.own_samples += usize::from(sent.is_some_and(|it| it.time() >= oldest));
         }
@@ -187,10 +187,10 @@ impl GroupLedger {
     }
 
     /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
-    fn lead_max(&self, series: &Series) -> i64 {
+    fn ahead_ms_max(&self, series: &Series) -> i64 {
         // A follower may learn what is stored only from the leader's low mark, which lags.
         let late = if self.role == LedgerRole::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
-        lead_max(series, self.settings.hold_window).saturating_add(late)
+        ahead_ms_max(series, self.settings.hold_window).saturating_add(late)
     }
 
     /// Returns whether each replica that may be awaited has reached this position.

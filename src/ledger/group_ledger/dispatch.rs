@@ -20,13 +20,13 @@ impl GroupLedger {
     /// Returns the next batch of held samples. Call this after each input and tick, for as long as
     /// [`GroupLedger::has_due`] is true.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
-        let steps_max = self.held.work_done() + POLLED_WORK_MAX;
-        while self.has_due(now) && self.held.work_done() < steps_max {
+        let work_max = self.held.work_done() + POLLED_WORK_MAX;
+        while self.has_due(now) && self.held.work_done() < work_max {
             let index = self.held.poll_ready()?;
             let request = &mut self.held[index];
-            if now < request.retried_until && self.sources[request.source].is_live {
-                (request.awaited, request.due) = (Vec::new(), request.retried_until);
-            } else if !self.held.defer(index, self.series_under_way(index)) {
+            if now < request.retry_deadline && self.sources[request.source].is_live {
+                (request.awaited, request.due) = (Vec::new(), request.retry_deadline);
+            } else if !self.held.defer(index, self.series_in_flight(index)) {
                 self.held.pin(index);
                 for place in 0..self.held[index].samples.len() {
                     let HeldSample { state, series, .. } = self.held[index].samples[place];
@@ -47,10 +47,10 @@ impl GroupLedger {
 
     /// Returns a series of this request that has a batch in flight. If such requests were sent in
     /// pieces, each round of a backlog would need more requests than the previous one.
-    fn series_under_way(&self, index: RequestIndex) -> Option<SeriesIndex> {
+    fn series_in_flight(&self, index: RequestIndex) -> Option<SeriesIndex> {
         let samples = self.held[index].samples.iter().inspect(|_| self.held.count_work(1));
         let mut series = samples.filter(|it| it.state != State::Settled).map(|it| it.series);
-        series.find(|it| self.table[*it].flight.is_under_way())
+        series.find(|it| self.table[*it].flight.is_in_flight())
     }
 
     /// Returns the first sample from `first` on that awaits a retry. There must be none before
@@ -121,7 +121,7 @@ impl GroupLedger {
         now: Millis,
     ) {
         let series = &self.table[index];
-        if series.held == Link::NONE || series.flight.is_under_way() {
+        if series.held == Link::NONE || series.flight.is_in_flight() {
             return;
         }
         let (mut first, mut stored, mut goes) = (series.held, series.stored(), false);
@@ -141,7 +141,7 @@ impl GroupLedger {
                     } else {
                         self.held.pass_over(first, link, stored.newest);
                     }
-                    let interval = self.table[index].estimator.lasting(interval);
+                    let interval = self.table[index].estimator.if_confirmed(interval);
                     (self.held[link].state, self.held[link].interval) = (State::InFlight, interval);
                     places.push(link.place);
                     (first, stored) = (self.held[link].next, stored.with(self.held.stamp(link)));
@@ -163,7 +163,7 @@ impl GroupLedger {
                     self.on_passed(link, ends);
                     if ends.is_some() {
                         // Nothing may overtake the marker until the caller has written it.
-                        return self.table[index].flight.set_under_way();
+                        return self.table[index].flight.set_in_flight();
                     }
                     self.drop_covered(index, now);
                     first = self.table[index].held;
@@ -174,7 +174,7 @@ impl GroupLedger {
             }
         }
         if goes {
-            self.table[index].flight.set_under_way();
+            self.table[index].flight.set_in_flight();
         }
     }
 
@@ -187,11 +187,11 @@ impl GroupLedger {
         }
         // At a series limit retries do not help, and the known series are stored. Move on if the
         // promoted source would do so when writing directly.
-        let promoted = self.sources.promoted_beside(source).unwrap_or(source);
+        let promoted = self.sources.promoted_in_seat_of(source).unwrap_or(source);
         let is_final = match answer {
             Answer::Stored | Answer::Rejected | Answer::Denied => true,
             Answer::Throttled { quota, .. } => {
-                quota == Quota::Series && !self.sources[promoted].retries.repeats_throttled()
+                quota == Quota::Series && !self.sources[promoted].retries.retries_after_429()
             }
             Answer::Failed { .. } => false,
         };
@@ -213,7 +213,7 @@ impl GroupLedger {
         let fast_path = self
             .fast_path(request)
             .filter(|fast_path| answer == Answer::Stored && fast_path.source == fast_path.promoted);
-        let (mut links, mut qualifies, minute) = (Vec::new(), 0, minute_of(now));
+        let (mut links, mut stored_on_fast_path, minute) = (Vec::new(), 0, minute_of(now));
         for link in places.into_iter().map(|place| Link { request, place }) {
             let HeldSample { state, time, .. } = self.held[link];
             if state == State::InFlight
@@ -222,12 +222,12 @@ impl GroupLedger {
             {
                 self.newest_stored =
                     self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
-                qualifies += 1;
+                stored_on_fast_path += 1;
             } else if state == State::InFlight {
                 links.push(link);
             }
         }
-        self.sources[self.held[request].source].counts.stored += qualifies;
+        self.sources[self.held[request].source].counts.stored += stored_on_fast_path;
         // A sender may have the samples of a series in any order.
         if links.iter().any(|link| self.table[self.held[*link].series].held != *link) {
             links.sort_by_key(|link| self.held[*link].time);
@@ -242,7 +242,7 @@ impl GroupLedger {
         }
         let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
         series.iter().for_each(|index| self.table[*index].flight.on_answered());
-        self.go_on_with(series, now);
+        self.reexamine_series(series, now);
         self.held.unpin(request);
     }
 
@@ -266,7 +266,7 @@ impl GroupLedger {
             Answer::Denied => return,
             Answer::Failed { .. } => {
                 source.retries.on_failed(fingerprint);
-                request.retried_until = now.after(SENDER_BACKOFF_MAX.times(2));
+                request.retry_deadline = now.after(SENDER_BACKOFF_MAX.times(2));
             }
             Answer::Throttled { retry_after, .. } => {
                 source
@@ -274,7 +274,7 @@ impl GroupLedger {
                     .on_throttled(fingerprint, now.after(retry_after.unwrap_or_default()));
                 request.throttled = Some(fingerprint);
                 // The source may drop the request and go on at once.
-                if !source.retries.repeats_throttled() {
+                if !source.retries.retries_after_429() {
                     return;
                 }
             }
@@ -291,7 +291,7 @@ impl GroupLedger {
         let series = links.iter().map(|link| self.held[*link].series).collect();
         let answer = Answer::Throttled { retry_after: None, quota: Quota::Rate };
         links.into_iter().for_each(|link| self.on_decided(link, answer, now));
-        self.go_on_with(series, now);
+        self.reexamine_series(series, now);
     }
 
     fn note_given_up(&mut self, request: RequestIndex, places: &[u32]) {
@@ -301,7 +301,7 @@ impl GroupLedger {
     }
 
     /// Re-examines series whose samples were just settled or marked for a retry.
-    fn go_on_with(&mut self, series: Vec<SeriesIndex>, now: Millis) {
+    fn reexamine_series(&mut self, series: Vec<SeriesIndex>, now: Millis) {
         for index in series {
             self.table[index].minute = minute_of(now);
             self.drop_covered(index, now);

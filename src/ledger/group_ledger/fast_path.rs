@@ -3,7 +3,7 @@
 //! Such a series holds at most two samples, so no search is needed. Each function here does the
 //! work of a general one in a quarter of the time, or changes nothing and returns false. The
 //! simulation and a fuzz target check that a ledger
-//! [without the fast path](GroupLedger::without_shortcuts) behaves identically.
+//! [without the fast path](GroupLedger::without_fast_path) behaves identically.
 
 use super::{GroupLedger, PRESENT_MS};
 use crate::base::time::Millis;
@@ -11,7 +11,7 @@ use crate::ledger::rule::{FastPath, LedgerRole, Next, Round};
 use crate::ledger::state::held::{HeldSample, State};
 use crate::ledger::state::intervals::{LastDistance, Timing};
 use crate::ledger::state::link::{Link, RequestIndex};
-use crate::ledger::state::series::{Flight, Stamp};
+use crate::ledger::state::series::{SendState, Stamp};
 use crate::wire::remote_write::samples::Kind;
 
 impl GroupLedger {
@@ -20,7 +20,7 @@ impl GroupLedger {
     pub(super) fn fast_path(&self, request: RequestIndex) -> Option<FastPath> {
         let (source, oldest) = (self.held[request].source, self.held[request].oldest);
         let best = self.sources.preferred_source(source, oldest);
-        let is_fast_path = self.takes_shortcuts
+        let is_fast_path = self.uses_fast_path
             && self.role == LedgerRole::Leads
             && !self.is_closing
             && self.refused == 0
@@ -63,10 +63,10 @@ impl GroupLedger {
             || time <= stored
             || time > fast_path.time_max
             || fast_path.source == fast_path.promoted && !is_next
-            || self.counters.are_apart(index)
+            || self.counters.is_per_replica(index)
             || waiting
                 .is_some_and(|it| !is_usual(&self.held[it]) || self.held[it].kind != Kind::Value)
-            || !series.on_usual(Stamp::new(time, fast_path.source, kind), timing, last)
+            || !series.on_sample_fast_path(Stamp::new(time, fast_path.source, kind), timing, last)
         {
             return false;
         }
@@ -108,13 +108,13 @@ impl GroupLedger {
     ) -> bool {
         let index = self.held[link].series;
         let series = &self.table[index];
-        if series.flight != Flight::IDLE {
+        if series.flight != SendState::IDLE {
             return false;
         }
         match self.rule(index, series.stored()).next_on_fast_path(link, fast_path, now) {
             Some(Next::Goes(_, interval)) => {
                 self.held[series.held].is_passed_over |= series.held != link;
-                self.table[index].flight.set_under_way();
+                self.table[index].flight.set_in_flight();
                 (self.held[link].state, self.held[link].interval) = (State::InFlight, interval);
                 places.push(link.place);
             }
@@ -157,7 +157,7 @@ impl GroupLedger {
             return false;
         }
         series.on_stored(Stamp::new(sample.time, fast_path.promoted, sample.kind));
-        (series.held, series.flight, series.minute) = (Link::NONE, Flight::IDLE, minute);
+        (series.held, series.flight, series.minute) = (Link::NONE, SendState::IDLE, minute);
         if let Some(before) = before {
             self.sources[self.held[before.request].source].counts.covered += 1;
             self.held.settle(before);

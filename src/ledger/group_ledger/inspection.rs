@@ -8,7 +8,7 @@ use crate::election::source::SourceId;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::rule::{LedgerRole, Next};
-use crate::ledger::state::series::{Flight, Stamp};
+use crate::ledger::state::series::{SendState, Stamp};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -86,7 +86,7 @@ impl GroupLedger {
         let awaited = match series.held.some() {
             None => Awaited::Nobody,
             Some(_) if self.role == LedgerRole::Follows => Awaited::Leader,
-            Some(_) if series.flight != Flight::IDLE => Awaited::Endpoints,
+            Some(_) if series.flight != SendState::IDLE => Awaited::Endpoints,
             Some(first) => match self.rule(index, series.stored()).next(first, now) {
                 Next::Waits { awaited: Some((source, _)), due, .. } => {
                     Awaited::Source(self.sources[source].id, due)

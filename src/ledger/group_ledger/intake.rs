@@ -13,7 +13,7 @@ use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::{Slot, required_watermark};
 use crate::ledger::state::table::PREFETCHED_MAX;
 use crate::ledger::state::targets::Scope;
-use crate::ledger::state::trail::Trail;
+use crate::ledger::state::trail::EntryPredictor;
 use crate::ledger::state::watermark::Tail;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
@@ -105,7 +105,7 @@ impl GroupLedger {
         }
         known.retries.on_request(fingerprint, now);
         let last =
-            known.backlog.has_piled_up(position).then(|| last_of_open_series(samples)).flatten();
+            known.backlog.is_backlog(position).then(|| last_of_open_series(samples)).flatten();
         let tail = last.and_then(|it| Some((table.find(it.series)?, time_of(it))));
         let is_followed = |(series, time): Tail| {
             table[series].newest_of(source).is_some_and(|it| it.time() > time)
@@ -205,7 +205,7 @@ impl GroupLedger {
         let may_grow =
             self.room < Room::Full || self.role == LedgerRole::Follows || via != Via::Source;
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
-        let (mut trail, mut missed, mut prefetched) = (Trail::default(), u32::MAX, 0);
+        let (mut trail, mut missed, mut prefetched) = (EntryPredictor::default(), u32::MAX, 0);
         self.unnamed.clear();
         self.own_counter = None;
         for (place, sample) in (0..).zip(samples) {
@@ -268,7 +268,7 @@ impl GroupLedger {
                 _ if is_present => self.targets.on_sample(scope, stamp, &self.table[series]),
                 _ => Timing::default(),
             };
-            let timing = Timing { has_hole: timing.has_hole || via == Via::Held, ..timing };
+            let timing = Timing { spans_gap: timing.spans_gap || via == Via::Held, ..timing };
             let mut is_older = false;
             if !fast_path.is_some_and(|fast_path| {
                 self.link_on_fast_path(
@@ -321,7 +321,7 @@ impl GroupLedger {
         };
         let time = time_of(sample);
         let kind = match sample.kind {
-            Kind::Down if self.sources[source].is_authoritative => Kind::Value,
+            Kind::Down if self.sources[source].defers_to_preferred => Kind::Value,
             kind => kind,
         };
         HeldSample {
@@ -344,7 +344,7 @@ impl GroupLedger {
         let source = &mut self.sources[request.source];
         // A request without a scrape timestamp has only old timestamps, unless it is backlog.
         let is_return = source.back_since == Some(push.fingerprint.oldest);
-        let is_old = request.is_retry || is_return || source.backlog.has_piled_up(push.position);
+        let is_old = request.is_retry || is_return || source.backlog.is_backlog(push.position);
         request.oldest_scraped = oldest.or(is_old.then_some(push.fingerprint.oldest));
         request
             .oldest_scraped
@@ -359,7 +359,7 @@ impl GroupLedger {
     fn on_up(&mut self, link: Link, kind: Kind) {
         let (HeldSample { series, scope, .. }, stamp) = (self.held[link], self.held.stamp(link));
         let since = &mut self.sources[stamp.source()].scrapes_since;
-        if since.is_none() || self.targets.follows_hole(scope, series, stamp) {
+        if since.is_none() || self.targets.follows_missed_scrape(scope, series, stamp) {
             *since = Some(stamp.time().min(self.present)).max(*since);
         }
         self.targets.on_up(scope, (series, self.table[series].estimator), stamp, kind);
@@ -409,11 +409,11 @@ impl GroupLedger {
         self.held[link].interval = if !series.estimator.is_confirmed() && is_known() {
             interval
         } else {
-            series.estimator.lasting(interval)
+            series.estimator.if_confirmed(interval)
         };
         self.held[link].is_backfill = is_older && !is_retry && self.is_own_round(index, stamp);
         let series = &mut self.table[index];
-        let twin = self.held.twin_of(series.held, stamp);
+        let twin = self.held.find_duplicate(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {
             None => {
                 self.held.link(&mut series.held, link);

@@ -39,7 +39,7 @@ impl GroupLedger {
             match sample.state {
                 State::Waiting => {}
                 State::InFlight => {
-                    assert!(series.flight.is_under_way(), "nothing overtakes a batch")
+                    assert!(series.flight.is_in_flight(), "nothing overtakes a batch")
                 }
                 State::Refused(_) => {
                     assert!(series.flight.has_refused(), "a refused sample goes first")

@@ -63,7 +63,7 @@ impl GroupLedger {
         chunk.put_u128(probe.0);
         chunk.put_u8(u8::from(is_last));
         chunk.put_i64(self.tracked_since.time);
-        chunk.put_i64(self.tracked_since.whole_until);
+        chunk.put_i64(self.tracked_since.gapless_until);
         chunk.put_u16(self.most_known.0 as u16);
         chunk.put_u64(now.since(self.most_known.1).0);
         let halves = export.upper_halves[from..export.exported].iter();
@@ -89,7 +89,7 @@ impl GroupLedger {
         let is_last = head.get_u8() == 1;
         let tracked_since = TrackedSince {
             time: head.get_i64().max(TrackedSince::NONE.time).min(self.present),
-            whole_until: head.get_i64(),
+            gapless_until: head.get_i64(),
         };
         let most_known = (usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
         self.most_known = self.most_known.max(most_known);

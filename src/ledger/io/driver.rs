@@ -552,7 +552,7 @@ impl LedgerDriver {
         }
         match outgoing.ticket {
             Ticket::Forwarded(None) => {}
-            Ticket::Exemplars => self.exemplars.is_under_way = false,
+            Ticket::Exemplars => self.exemplars.is_in_flight = false,
             Ticket::Forwarded(Some(batch)) => self.ledger.on_answer(batch, answer, at.now),
             Ticket::Held(batch) => {
                 let place = self.in_flight.iter().position(|it| *it == batch.request);

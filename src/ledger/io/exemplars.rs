@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::{Batch, Fate, GroupLedger, SampleName};
+use crate::ledger::group_ledger::{Batch, Fate, GroupLedger, SampleKey};
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -23,9 +23,9 @@ pub struct Exemplars {
     /// The requests by number, each with the count of its entries not yet sent or discarded.
     requests: BTreeMap<u64, (Arc<SourceState>, WriteRequest, usize)>,
     /// The request and the index of the entries that wait for each sample.
-    waiting: BTreeMap<SampleName, Vec<(u64, u32)>>,
+    waiting: BTreeMap<SampleKey, Vec<(u64, u32)>>,
     due: VecDeque<(u64, Vec<u32>)>,
-    pub is_under_way: bool,
+    pub is_in_flight: bool,
     last_number: u64,
     bytes: usize,
 }
@@ -77,15 +77,15 @@ impl Exemplars {
 
     /// Returns a request with its source, and the indices of its entries to send now.
     pub fn poll_due(&mut self) -> Option<(Arc<SourceState>, WriteRequest, Vec<u32>)> {
-        let (number, indices) = (!self.is_under_way).then(|| self.due.pop_front())??;
+        let (number, indices) = (!self.is_in_flight).then(|| self.due.pop_front())??;
         let (source, request, _) = self.requests.get(&number)?.clone();
         self.end(number, indices.len());
-        self.is_under_way = true;
+        self.is_in_flight = true;
         Some((source, request, indices))
     }
 
     /// Discards the exemplars of samples that were never sent, and all due ones on a follower.
-    pub fn drop_needless(&mut self, ledger: &GroupLedger, leads: bool) {
+    pub fn discard_unsendable(&mut self, ledger: &GroupLedger, leads: bool) {
         let mut ended = Vec::new();
         self.waiting.retain(|sample, entries| {
             let stays = ledger.fate_of(*sample) == Fate::Held;
@@ -118,7 +118,7 @@ fn samples_before(
     source: SourceId,
     reading: &Reading,
     ledger: &GroupLedger,
-) -> Vec<(Option<u32>, Option<SampleName>)> {
+) -> Vec<(Option<u32>, Option<SampleKey>)> {
     let mut last =
         BTreeMap::from_iter(reading.exemplar_series.iter().map(|series| (*series, None)));
     let mut passed = 0;

@@ -17,7 +17,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 const SHRUNK_PER_TICK_MAX: usize = 16;
 /// Bounds the queued label look-ups, since each keeps a body alive. A look-up that does not fit is
 /// requested again with the next scrape.
-const NAMINGS_MAX: usize = 16;
+const LABEL_LOOKUPS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub struct Jobs {
@@ -66,7 +66,7 @@ impl Jobs {
     /// Queues a look-up of these samples' labels. Losses bypass the limit: they are not requested
     /// again, and there are at most two a second.
     pub fn name(&mut self, named: Named, request: &WriteRequest, content: Content) {
-        if self.namings.len() < NAMINGS_MAX || matches!(named, Named::Loss(_)) {
+        if self.namings.len() < LABEL_LOOKUPS_MAX || matches!(named, Named::Loss(_)) {
             let (request, purpose) = (request.clone(), Purpose::Name(named));
             self.namings.push_back(BodyJob { request, content, purpose });
         }

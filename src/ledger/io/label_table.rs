@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, Guard};
 
 use crate::base::time::Millis;
-use crate::ledger::state::trail::Trail;
+use crate::ledger::state::trail::EntryPredictor;
 use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelKey, PREFETCHED_MAX};
 use crate::wire::remote_write::samples::{Role, TargetId};
 use crate::wire::remote_write::series::SeriesId;
@@ -66,7 +66,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub struct Cursor {
     generation: u64,
-    trail: Trail,
+    trail: EntryPredictor,
     reserved: Range<usize>,
 }
 

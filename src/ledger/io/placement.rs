@@ -83,7 +83,7 @@ impl Placement {
             let running = ledger.overlap(other);
             let unfinished = running.iter().chain(self.of_refused.get(&other));
             let so_far = unfinished.map(|it| it.percent_with(id)).max();
-            self.likeness(id, other) < Some(REPLICA_PERCENT_MIN)
+            self.shared_series_percent(id, other) < Some(REPLICA_PERCENT_MIN)
                 && so_far >= Some(REPLICA_PERCENT_MIN)
         };
         // While the endpoints fail, a source retries its first requests, which show few series.
@@ -103,7 +103,7 @@ impl Placement {
     }
 
     /// Returns the percentage of the smaller source's series that both sources send.
-    pub fn likeness(&self, one: SourceId, other: SourceId) -> Option<usize> {
+    pub fn shared_series_percent(&self, one: SourceId, other: SourceId) -> Option<usize> {
         self.percent(one, other).max(self.percent(other, one))
     }
 
@@ -119,7 +119,7 @@ impl Placement {
         let is_promoted = own.view().is_promoted(source.id);
         let alike = groups.seats_of(group).into_iter().filter_map(|seat| {
             let promoted = seat.view().promoted.filter(|it| it.source != source.id)?;
-            let percent = self.likeness(source.id, promoted.source)?;
+            let percent = self.shared_series_percent(source.id, promoted.source)?;
             // When two seats merge, the older one remains.
             let is_alike = match is_promoted {
                 true => percent >= JOINED_PERCENT_MIN && seat.id < own.id,

@@ -37,7 +37,7 @@ impl Ranking {
         &mut self,
         seats: &[Arc<GroupState>],
         pushing: Option<&Arc<SourceState>>,
-        is_authoritative: impl Fn(SourceId) -> bool,
+        defers_to_preferred: impl Fn(SourceId) -> bool,
         now: Millis,
     ) -> bool {
         let group = &seats[0];
@@ -63,7 +63,7 @@ impl Ranking {
             is_live: seat.view().is_promoted(source.id)
                 || source.is_live()
                 || pushing.is_some_and(|it| it.id == source.id),
-            is_authoritative: is_authoritative(source.id),
+            defers_to_preferred: defers_to_preferred(source.id),
         };
         let mut ranked: Vec<RankedSource> = self.sources.iter().map(rank).collect();
         let live = ranked.iter().filter(|it| it.is_live).count();
@@ -89,7 +89,7 @@ impl Ranking {
                 id: STAND_IN,
                 seat,
                 is_live: true,
-                is_authoritative: false,
+                defers_to_preferred: false,
             });
         }
         std::mem::replace(&mut self.ranked, ranked) != self.ranked

@@ -49,7 +49,7 @@ pub struct TargetCount {
     pub reached: usize,
     /// The number of targets with each [`Lack`], in the order of its variants.
     pub lacking: [usize; 3],
-    pub worst: Vec<OddTarget>,
+    pub worst: Vec<ProblemTarget>,
 }
 
 /// The ways in which a source lacks a target that a replica has, the worst first.
@@ -64,7 +64,7 @@ pub enum Lack {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct OddTarget {
+pub struct ProblemTarget {
     pub lack: Lack,
     pub since: i64,
     /// `None` until the target's next `up` has come.
@@ -198,7 +198,7 @@ fn oddity(
     scrapes: &Scrapes,
     sources: &Sources,
     source: Slot,
-) -> Option<OddTarget> {
+) -> Option<ProblemTarget> {
     let (own, log, interval_ms) = (&sources[source], scrapes.log(source), scrapes.interval()?.ms);
     let mut replicas = own.replicas.iter();
     let (had_by, other) =
@@ -221,5 +221,5 @@ fn oddity(
         }
         _ => (Lack::Unsteady, often?.since),
     };
-    Some(OddTarget { lack, since, name: target.name.clone(), had_by: sources[had_by].id })
+    Some(ProblemTarget { lack, since, name: target.name.clone(), had_by: sources[had_by].id })
 }

@@ -22,7 +22,7 @@ pub struct Backlog {
     /// one.
     slowest: (Option<i64>, Option<(Millis, i64)>),
     /// Wall-clock time of the last delay. Older samples count as backlog.
-    piled_until: Option<i64>,
+    backlog_until: Option<i64>,
     /// The deadline of the wait for each delayed request, and its position. Both ascend.
     delays: VecDeque<(Millis, i64)>,
     /// Since when all of the source's samples have been older than the window, without any delay
@@ -36,7 +36,7 @@ impl Backlog {
     /// Records a request that was refused because the endpoints are failing or catching up. Its
     /// retry is awaited until `due`.
     pub fn on_delayed(&mut self, position: i64, present: i64, due: Millis) {
-        (self.piled_until, self.is_due_back) = (Some(present), true);
+        (self.backlog_until, self.is_due_back) = (Some(present), true);
         self.await_next(position, due);
     }
 
@@ -48,14 +48,14 @@ impl Backlog {
             }
             (_, last) => (last.map(|(_, slowest)| slowest), Some((now, position))),
         };
-        if self.has_piled_up(position) {
+        if self.is_backlog(position) {
             self.await_next(position, due);
         }
     }
 
     /// Returns whether a request at this position has had to wait for the endpoints.
-    pub fn has_piled_up(&self, position: i64) -> bool {
-        Some(position) < self.piled_until
+    pub fn is_backlog(&self, position: i64) -> bool {
+        Some(position) < self.backlog_until
     }
 
     /// Returns the position of the source's slowest shard, as of a minute or two ago.

@@ -95,7 +95,7 @@ impl Counters {
 
     /// Returns whether each source has its own total for this series.
     #[inline(always)]
-    pub fn are_apart(&self, index: SeriesIndex) -> bool {
+    pub fn is_per_replica(&self, index: SeriesIndex) -> bool {
         let chunk = self.chunks.get(index.chunk());
         chunk.and_then(|it| it.get(index.place_in_chunk())).is_some_and(|it| it.is_apart())
     }

@@ -100,7 +100,7 @@ pub struct HeldRequest {
     /// Some samples could not be sent immediately.
     pub has_waited: bool,
     /// The source got a 5xx, and is expected to retry the request by this time.
-    pub retried_until: Millis,
+    pub retry_deadline: Millis,
     /// The sources that the samples wait for, each with the earliest
     /// [required watermark](crate::ledger::state::sources::required_watermark).
     pub awaited: Vec<(Slot, i64)>,
@@ -172,7 +172,7 @@ impl HeldRequests {
             is_retry: false,
             is_own: false,
             has_waited: false,
-            retried_until: Millis(0),
+            retry_deadline: Millis(0),
         };
         let index = self.free.pop().unwrap_or_else(|| {
             self.all.push(None);
@@ -276,7 +276,7 @@ impl HeldRequests {
     }
 
     /// Returns the sample of the chain from `first` that has this time, source and kind.
-    pub fn twin_of(&mut self, first: Link, stamp: Stamp) -> Option<Link> {
+    pub fn find_duplicate(&mut self, first: Link, stamp: Stamp) -> Option<Link> {
         let before = self.last_before(first, stamp.time(), stamp.source());
         let from = before.map_or(first, |before| self[before].next);
         let mut of_its_time = self.chain(from).take_while(|it| self[*it].time == stamp.time());

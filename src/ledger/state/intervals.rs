@@ -76,13 +76,13 @@ pub struct Timing {
     pub is_of_scrape: Option<bool>,
     /// The distance to the next sample may span a gap: the source missed a scrape, the series was
     /// absent, or not all samples reached this node.
-    pub has_hole: bool,
+    pub spans_gap: bool,
 }
 
 impl Timing {
     /// An `up` learns its interval from its own distances.
     pub const OF_UP: Timing =
-        Timing { target_interval: 0, is_of_scrape: Some(true), has_hole: false };
+        Timing { target_interval: 0, is_of_scrape: Some(true), spans_gap: false };
 }
 
 /// Packs the last four distances, the newest in the lowest bits. Above them, two bits count the
@@ -170,7 +170,7 @@ impl IntervalEstimator {
     pub fn on_distance(
         &mut self,
         ms: i64,
-        Timing { target_interval, is_of_scrape, has_hole }: Timing,
+        Timing { target_interval, is_of_scrape, spans_gap }: Timing,
     ) {
         // A slow rule may be evaluated at the very moment of a scrape.
         let is_next = target_interval == 0 || 2 * ms <= 3 * target_interval || self.is_scraped();
@@ -201,7 +201,7 @@ impl IntervalEstimator {
             Some(_) if matches >= MATCHES_MIN && target_interval > 0 => {
                 (0, u64::from(Span::of(target_interval).0) * EACH_DISTANCE)
             }
-            _ if has_hole && new > shortest && may_miss => (
+            _ if spans_gap && new > shortest && may_miss => (
                 self.shorts(),
                 if target_interval > 0 && self.is_refuted_by(new) {
                     self.with(new)
@@ -305,7 +305,7 @@ impl IntervalEstimator {
 
     /// Returns the interval to keep with a sample: unknown while it may still turn out shorter.
     #[inline(always)]
-    pub fn lasting(&self, interval: PackedInterval) -> PackedInterval {
+    pub fn if_confirmed(&self, interval: PackedInterval) -> PackedInterval {
         if self.is_confirmed() { interval } else { PackedInterval::default() }
     }
 
@@ -394,7 +394,7 @@ mod tests {
         for ms in distances {
             estimator.on_distance(
                 ms.abs(),
-                Timing { target_interval, is_of_scrape: None, has_hole: *ms < 0 },
+                Timing { target_interval, is_of_scrape: None, spans_gap: *ms < 0 },
             );
         }
         estimator.interval().unpack().map(|it| it.ms)
@@ -432,8 +432,10 @@ mod tests {
     fn a_series_takes_its_targets_interval_and_is_scraped_from_its_second_match_on() {
         let mut estimator = IntervalEstimator::default();
         let mut on = |ms, is_of_scrape| {
-            estimator
-                .on_distance(ms, Timing { target_interval: 15_000, is_of_scrape, has_hole: false });
+            estimator.on_distance(
+                ms,
+                Timing { target_interval: 15_000, is_of_scrape, spans_gap: false },
+            );
             (estimator.interval().unpack().map(|it| it.ms), estimator.is_scraped())
         };
         // The zero before a new counter, and a rule that is evaluated at the moment of each fourth scrape.

@@ -9,7 +9,7 @@ const VALUE_BITS: u32 = 21;
 const KNOWN_BITS: u32 = 26;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Past {
+pub struct StoredHistory {
     /// Milliseconds back to the last value before the newest sample; 0 if there is none.
     pub value_before: i64,
     /// Milliseconds back to the first stored value.
@@ -19,28 +19,28 @@ pub struct Past {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PackedPast(pub(in crate::ledger) [u8; 6]);
+pub struct PackedStoredHistory(pub(in crate::ledger) [u8; 6]);
 
-impl Past {
+impl StoredHistory {
     /// Offsets that do not fit are clamped.
     #[inline(always)]
-    pub fn pack(self) -> PackedPast {
+    pub fn pack(self) -> PackedStoredHistory {
         let fitted = |ms: i64, bits: u32| ms.min((1 << bits) - 1);
         let all = fitted(self.value_before, VALUE_BITS)
             | fitted(self.known, KNOWN_BITS) << VALUE_BITS
             | i64::from(self.is_mixed) << (VALUE_BITS + KNOWN_BITS);
         let [bytes @ .., _, _] = all.to_le_bytes();
-        PackedPast(bytes)
+        PackedStoredHistory(bytes)
     }
 }
 
-impl PackedPast {
+impl PackedStoredHistory {
     #[inline(always)]
-    pub fn unpack(self) -> Past {
+    pub fn unpack(self) -> StoredHistory {
         let mut bytes = [0; 8];
         bytes[..6].copy_from_slice(&self.0);
         let all = i64::from_le_bytes(bytes);
-        Past {
+        StoredHistory {
             value_before: all & ((1 << VALUE_BITS) - 1),
             known: all >> VALUE_BITS & ((1 << KNOWN_BITS) - 1),
             is_mixed: all >> (VALUE_BITS + KNOWN_BITS) == 1,
@@ -54,11 +54,11 @@ mod tests {
 
     #[test]
     fn distances_are_kept_exactly_and_one_that_is_too_long_spoils_no_other_field() {
-        let past = Past { value_before: 600_001, known: 64_800_001, is_mixed: true };
+        let past = StoredHistory { value_before: 600_001, known: 64_800_001, is_mixed: true };
         assert_eq!(past.pack().unpack(), past);
-        let long = Past { value_before: i64::MAX, known: 7, is_mixed: false };
-        assert_eq!(long.pack().unpack(), Past { value_before: 2_097_151, ..long });
-        let old = Past { value_before: 7, known: i64::MAX, is_mixed: false };
-        assert_eq!(old.pack().unpack(), Past { known: 67_108_863, ..old });
+        let long = StoredHistory { value_before: i64::MAX, known: 7, is_mixed: false };
+        assert_eq!(long.pack().unpack(), StoredHistory { value_before: 2_097_151, ..long });
+        let old = StoredHistory { value_before: 7, known: i64::MAX, is_mixed: false };
+        assert_eq!(old.pack().unpack(), StoredHistory { known: 67_108_863, ..old });
     }
 }

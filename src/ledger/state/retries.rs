@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use crate::base::time::Millis;
 
 /// More than any sender has shards. Further refused requests are not tracked.
-const OWED_MAX: usize = 4096;
+const AWAITED_RETRIES_MAX: usize = 4096;
 /// A throttled request that is not retried within this time counts as dropped. vmagent backs off
 /// for a minute at most.
 const REPEATED_WITHIN: Millis = Millis(75_000);
@@ -60,14 +60,14 @@ pub struct Retries {
     /// Requests that the source is expected to retry, as every sender does after a 5xx.
     owed: Vec<Fingerprint>,
     throttled: VecDeque<Throttled>,
-    repeats_throttled: bool,
+    retries_after_429: bool,
     /// Timestamp of the source's newest sample when an expected retry was last found missing.
     pub lost_until: Option<i64>,
 }
 
 impl Retries {
     pub fn on_failed(&mut self, request: Fingerprint) {
-        if self.owed.len() < OWED_MAX {
+        if self.owed.len() < AWAITED_RETRIES_MAX {
             self.owed.push(request);
         }
     }
@@ -76,12 +76,12 @@ impl Retries {
     pub fn on_throttled(&mut self, request: Fingerprint, resumes: Millis) {
         let given_up = self.given_up(request).unwrap_or_default();
         self.on_decided(request);
-        if self.throttled.len() == OWED_MAX {
+        if self.throttled.len() == AWAITED_RETRIES_MAX {
             self.throttled.pop_front();
         }
         let due = resumes.after(REPEATED_WITHIN);
         self.throttled.push_back(Throttled { request, due, is_repeated: false, given_up });
-        if self.repeats_throttled {
+        if self.retries_after_429 {
             self.on_failed(request);
         }
     }
@@ -96,10 +96,10 @@ impl Retries {
     pub fn on_request(&mut self, request: Fingerprint, now: Millis) {
         self.owed.retain(|owed| *owed != request);
         while self.throttled.front().is_some_and(|it| it.request != request && it.due <= now) {
-            self.repeats_throttled &= self.throttled.pop_front().is_some_and(|it| it.is_repeated);
+            self.retries_after_429 &= self.throttled.pop_front().is_some_and(|it| it.is_repeated);
         }
         for throttled in self.throttled.iter_mut().filter(|it| it.request == request) {
-            (throttled.is_repeated, self.repeats_throttled) = (true, true);
+            (throttled.is_repeated, self.retries_after_429) = (true, true);
         }
     }
 
@@ -114,21 +114,21 @@ impl Retries {
     }
 
     /// Returns whether the source retries after a 429, as last observed.
-    pub fn repeats_throttled(&self) -> bool {
-        self.repeats_throttled
+    pub fn retries_after_429(&self) -> bool {
+        self.retries_after_429
     }
 
     /// Stops expecting retries older than the source's watermark, and records their samples as
     /// lost.
     pub fn on_watermark(&mut self, watermark: i64, newest: i64) {
-        if self.oldest_owed().is_some_and(|oldest| oldest < watermark) {
+        if self.oldest_awaiting_retry().is_some_and(|oldest| oldest < watermark) {
             self.lost_until = Some(newest);
         }
         self.owed.retain(|owed| owed.oldest >= watermark);
     }
 
     /// Returns the oldest timestamp among the requests that the source is expected to retry.
-    pub fn oldest_owed(&self) -> Option<i64> {
+    pub fn oldest_awaiting_retry(&self) -> Option<i64> {
         self.owed.iter().map(|owed| owed.oldest).min()
     }
 }

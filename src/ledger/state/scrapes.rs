@@ -111,7 +111,7 @@ impl Scrapes {
             if time > log.newest().0 {
                 return log.push(time, kind, interval);
             } else if let Some(interval) = interval.filter(|_| kind == Kind::Value) {
-                log.mend(time, interval);
+                log.insert_out_of_order(time, interval);
             }
             return false;
         }
@@ -144,7 +144,7 @@ impl Scrapes {
         let (time, age_max) = (question.sample.time(), interval.map_or(0, |it| 2 * it.gap));
         // A target's first scrape may contain samples with older timestamps of their own.
         let time = own
-            .filter(|it| it.is_in_first_life())
+            .filter(|it| it.is_first_discovery())
             .map(|it| it.began)
             .filter(|it| (time..=time + age_max).contains(it))
             .unwrap_or(time);
@@ -171,7 +171,7 @@ impl Scrapes {
             return found;
         }
         let is_open = question.stored.is_some_and(|it| {
-            !it.is_marker() && (it.source() != question.better || !log.is_in_first_life())
+            !it.is_marker() && (it.source() != question.better || !log.is_first_discovery())
         });
         // Two sources discover a target at the same moment, and scrape it up to a round apart. That
         // does not apply if the standby has had it for longer, and its failed scrape ended the
@@ -290,7 +290,7 @@ impl ScrapeLog {
     }
 
     /// Records a good scrape that arrives after a later one, through another shard or request.
-    fn mend(&mut self, time: i64, interval: Interval) {
+    fn insert_out_of_order(&mut self, time: i64, interval: Interval) {
         if let Some(place) =
             self.recent.iter().position(|it| it.0 <= time).filter(|it| self.recent[*it].0 < time)
         {
@@ -311,7 +311,7 @@ impl ScrapeLog {
     }
 
     /// Returns false once the source has dropped the target and discovered it again.
-    fn is_in_first_life(&self) -> bool {
+    fn is_first_discovery(&self) -> bool {
         self.stretches.first().is_none_or(|it| it.first >= self.began)
     }
 

@@ -7,7 +7,7 @@ use bytes::{Buf as _, BufMut as _};
 
 use crate::ledger::state::intervals::{IntervalEstimator, LastDistance, PackedInterval, Timing};
 use crate::ledger::state::link::Link;
-use crate::ledger::state::past::{PackedPast, Past};
+use crate::ledger::state::past::{PackedStoredHistory, StoredHistory};
 use crate::ledger::state::sources::Slot;
 use crate::wire::remote_write::samples::Kind;
 
@@ -83,7 +83,7 @@ const SENDERS_MAX: usize = 3;
 /// Length of [`Series::export`].
 pub const EXPORTED_BYTES: usize = (1 + SENDERS_MAX) * size_of::<Stamp>()
     + size_of::<IntervalEstimator>()
-    + size_of::<PackedPast>();
+    + size_of::<PackedStoredHistory>();
 
 #[derive(Clone, Debug)]
 pub struct Series {
@@ -96,17 +96,17 @@ pub struct Series {
     pub estimator: IntervalEstimator,
     /// The minute of the last sample or response, wrapping.
     pub minute: u8,
-    past: PackedPast,
-    pub flight: Flight,
+    past: PackedStoredHistory,
+    pub flight: SendState,
 }
 
 /// Summarises the states of a series' held samples, to avoid walking their chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Flight(u8);
+pub struct SendState(u8);
 
-impl Flight {
-    pub const IDLE: Flight = Flight(0);
-    const UNDER_WAY: u8 = 0x80;
+impl SendState {
+    pub const IDLE: SendState = SendState(0);
+    const IN_FLIGHT: u8 = 0x80;
     /// Set only while a batch is being built.
     const VISITED: u8 = 0x40;
     /// The remaining bits count samples awaiting a retry. The count sticks at this value:
@@ -114,45 +114,45 @@ impl Flight {
     const MANY_REFUSED: u8 = 0x3f;
 
     /// Returns whether a batch with samples of the series is in flight.
-    pub fn is_under_way(self) -> bool {
-        self.0 & Flight::UNDER_WAY != 0
+    pub fn is_in_flight(self) -> bool {
+        self.0 & SendState::IN_FLIGHT != 0
     }
 
-    pub fn set_under_way(&mut self) {
-        self.0 |= Flight::UNDER_WAY;
+    pub fn set_in_flight(&mut self) {
+        self.0 |= SendState::IN_FLIGHT;
     }
 
     pub fn on_answered(&mut self) {
-        self.0 &= !Flight::UNDER_WAY;
+        self.0 &= !SendState::IN_FLIGHT;
     }
 
     /// Returns false if the series was already marked.
     pub fn mark_visited(&mut self) -> bool {
-        let is_new = self.0 & Flight::VISITED == 0;
-        self.0 |= Flight::VISITED;
+        let is_new = self.0 & SendState::VISITED == 0;
+        self.0 |= SendState::VISITED;
         is_new
     }
 
     pub fn clear_visited(&mut self) {
-        self.0 &= !Flight::VISITED;
+        self.0 &= !SendState::VISITED;
     }
 
     pub fn has_refused(self) -> bool {
-        self.0 & Flight::MANY_REFUSED != 0
+        self.0 & SendState::MANY_REFUSED != 0
     }
 
     pub fn add_refused(&mut self) {
-        self.0 += u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
+        self.0 += u8::from(self.0 & SendState::MANY_REFUSED != SendState::MANY_REFUSED);
     }
 
     pub fn remove_refused(&mut self) {
         debug_assert!(self.has_refused(), "a refused sample is counted");
-        self.0 -= u8::from(self.0 & Flight::MANY_REFUSED != Flight::MANY_REFUSED);
+        self.0 -= u8::from(self.0 & SendState::MANY_REFUSED != SendState::MANY_REFUSED);
     }
 
     /// Resets the count, once it is known that no sample awaits a retry.
     pub fn clear_refused(&mut self) {
-        self.0 &= !Flight::MANY_REFUSED;
+        self.0 &= !SendState::MANY_REFUSED;
     }
 }
 
@@ -167,8 +167,8 @@ impl Series {
             newest: [Stamp::NONE; SENDERS_MAX],
             estimator: IntervalEstimator::default(),
             minute: 0,
-            past: PackedPast::default(),
-            flight: Flight::IDLE,
+            past: PackedStoredHistory::default(),
+            flight: SendState::IDLE,
         }
     }
 
@@ -227,7 +227,7 @@ impl Series {
     /// Records a sample that the endpoints have acknowledged to another process.
     pub fn on_stored_elsewhere(&mut self, sample: Stamp) {
         self.on_stored(sample);
-        self.past = Past { is_mixed: true, ..self.past.unpack() }.pack();
+        self.past = StoredHistory { is_mixed: true, ..self.past.unpack() }.pack();
     }
 
     /// Appends the state that another node needs to take over the series.
@@ -247,7 +247,8 @@ impl Series {
     ) {
         let mut buf = &bytes[..];
         let [stored, newest @ ..] = [(); 1 + SENDERS_MAX].map(|()| Stamp(buf.get_i64()).some());
-        let (estimator, mut past) = (IntervalEstimator(buf.get_u64()), PackedPast::default());
+        let (estimator, mut past) =
+            (IntervalEstimator(buf.get_u64()), PackedStoredHistory::default());
         buf.copy_to_slice(&mut past.0);
         if let Some(stored) = stored.filter(|it| it.time() >= self.stored.time()) {
             self.stored = stored.with_source(slot_here(stored.source()).unwrap_or(unknown));
@@ -270,7 +271,8 @@ impl Series {
     pub fn forget_after(&mut self, time: i64) {
         if self.stored.time() > time {
             self.stored = Stamp::NONE;
-            self.past = Past { is_mixed: self.is_mixed(), ..Past::default() }.pack();
+            self.past =
+                StoredHistory { is_mixed: self.is_mixed(), ..StoredHistory::default() }.pack();
         }
         self.newest.iter_mut().filter(|it| it.time() > time).for_each(|it| *it = Stamp::NONE);
     }
@@ -304,7 +306,12 @@ impl Series {
     /// Fast path of [`Series::on_sample`], for a value that is the newest of all, follows a value,
     /// and leaves the interval unchanged. Returns false, and changes nothing, for any other sample.
     #[inline(always)]
-    pub fn on_usual(&mut self, sample: Stamp, timing: Timing, last: &mut LastDistance) -> bool {
+    pub fn on_sample_fast_path(
+        &mut self,
+        sample: Stamp,
+        timing: Timing,
+        last: &mut LastDistance,
+    ) -> bool {
         let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
         let Some(place) = self.newest.iter().position(is_own) else { return false };
         let distance = sample.time() - self.newest[place].time();
@@ -347,7 +354,7 @@ impl Series {
                 Some(interval) if is_past && distance >= interval.soonest() => {}
                 Some(_) | None => self.estimator.on_distance(
                     distance,
-                    Timing { has_hole: timing.has_hole || was_absent, ..timing },
+                    Timing { spans_gap: timing.spans_gap || was_absent, ..timing },
                 ),
             }
             return None;

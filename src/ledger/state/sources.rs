@@ -26,7 +26,7 @@ pub struct RankedSource {
     pub is_live: bool,
     /// The preferred source is authoritative for this source's series: its samples only fill gaps
     /// in series that the promoted source sends both before and after.
-    pub is_authoritative: bool,
+    pub defers_to_preferred: bool,
 }
 
 /// The 15-bit index of a source in one ledger.
@@ -39,13 +39,13 @@ const UNKNOWN: SourceId = SourceId(u64::MAX - 1);
 const SLOTS_MAX: usize = 1 << 15;
 /// Slots of forgotten sources that are kept unused. Two replicas that return with a backlog could
 /// otherwise swap slots, and the distance between their samples would be taken for the interval.
-const SLOTS_RESTING: usize = 16;
+const SLOTS_KEPT_UNUSED: usize = 16;
 
 #[derive(Debug)]
 pub struct Source {
     pub id: SourceId,
     seat: u32,
-    pub is_authoritative: bool,
+    pub defers_to_preferred: bool,
     /// The last final response to this source's samples was 401 or 403.
     pub is_denied: bool,
     /// The time of its newest sample that was denied.
@@ -104,7 +104,8 @@ impl Source {
         now: Millis,
     ) {
         // A shard that has been silent may be behind: after a pause, or with a request to retry.
-        let (is_back, owed) = (self.oldest.are_all_shards_back(now), self.retries.oldest_owed());
+        let (is_back, owed) =
+            (self.oldest.are_all_shards_back(now), self.retries.oldest_awaiting_retry());
         let is_over = |time, tail| is_back && owed.is_none_or(|it| it > time) && is_followed(tail);
         self.oldest.forget(now, is_over);
         self.scraped.forget(now, is_over);
@@ -180,7 +181,8 @@ impl Sources {
         for (rank, source) in ranked.iter().enumerate() {
             let slot = self.slot_of(source.id).unwrap_or_else(|| self.add(source.id));
             (self[slot].rank, self[slot].is_live) = (rank, source.is_live);
-            (self[slot].seat, self[slot].is_authoritative) = (source.seat, source.is_authoritative);
+            (self[slot].seat, self[slot].defers_to_preferred) =
+                (source.seat, source.defers_to_preferred);
             if !source.is_live {
                 self[slot].back_since = None;
                 self[slot].backlog.on_lost();
@@ -208,7 +210,7 @@ impl Sources {
         let source = Source {
             id,
             seat: 0,
-            is_authoritative: false,
+            defers_to_preferred: false,
             is_denied: false,
             denied_until: None,
             first: None,
@@ -237,8 +239,9 @@ impl Sources {
         let is_free =
             |place: &usize| self.0[*place].rank == usize::MAX && self.0[*place].held_requests == 0;
         let free = || (0..self.0.len()).filter(is_free);
-        let free =
-            free().min_by_key(|it| self.0[*it].newest).filter(|_| free().count() > SLOTS_RESTING);
+        let free = free()
+            .min_by_key(|it| self.0[*it].newest)
+            .filter(|_| free().count() > SLOTS_KEPT_UNUSED);
         let place = free.unwrap_or(self.0.len());
         assert!(place < SLOTS_MAX, "a group has far fewer sources");
         match free {
@@ -287,7 +290,7 @@ impl Sources {
     }
 
     /// Returns the best live source of the seat in which this one is, or was.
-    pub fn promoted_beside(&self, slot: Slot) -> Option<Slot> {
+    pub fn promoted_in_seat_of(&self, slot: Slot) -> Option<Slot> {
         self.promoted_in(self[slot].seat)
     }
 

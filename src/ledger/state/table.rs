@@ -11,7 +11,7 @@
 
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
-use crate::ledger::state::trail::Trail;
+use crate::ledger::state::trail::EntryPredictor;
 use crate::wire::remote_write::series::SeriesId;
 
 pub const PARTS: usize = 256;
@@ -81,7 +81,7 @@ impl SeriesTable {
     /// Returns the series' entry if `trail` predicts it. The 64-bit key suffices for so few
     /// candidates.
     #[inline(always)]
-    pub fn guess(&self, trail: &mut Trail, id: SeriesId) -> Option<SeriesIndex> {
+    pub fn guess(&self, trail: &mut EntryPredictor, id: SeriesId) -> Option<SeriesIndex> {
         let key = split(id).2;
         trail.guess(|place| (self.entry(place)?.key == key).then_some(SeriesIndex(place as u32)))
     }

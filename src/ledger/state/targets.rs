@@ -141,11 +141,11 @@ impl Target {
         let is_slow = |interval: Interval| {
             logs.clone().any(|(_, log)| log.good_ms([before.time(), time]) >= 2 * interval.ms)
         };
-        let has_hole =
+        let spans_gap =
             interval.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
         // The `up` of a scrape in a gap may have been lost.
-        let is_of_scrape = (found.is_some() || is_known && !has_hole).then_some(found.is_some());
-        Timing { target_interval: interval.unpack().map_or(0, |it| it.ms), is_of_scrape, has_hole }
+        let is_of_scrape = (found.is_some() || is_known && !spans_gap).then_some(found.is_some());
+        Timing { target_interval: interval.unpack().map_or(0, |it| it.ms), is_of_scrape, spans_gap }
     }
 
     fn is_whole(&self, source: Slot, times: [i64; 2], interval: Interval) -> Option<bool> {
@@ -284,7 +284,7 @@ impl Targets {
     pub fn presence_at(&self, scope: Scope, marker: Stamp, series: IntervalEstimator) -> Presence {
         let (source, time, all) = (marker.source(), marker.time(), &self.target(scope).scrapes);
         let kind = match scope {
-            _ if self.is_of_failure(marker, series) => Some(Kind::Down),
+            _ if self.is_from_failed_scrape(marker, series) => Some(Kind::Down),
             Scope::NO_TARGET => Some(Kind::Value),
             _ => all
                 .iter()
@@ -309,13 +309,13 @@ impl Targets {
 
     /// Returns whether a sample is a stale marker with the timestamp of a failed scrape, of a
     /// target that its labels do not name.
-    pub fn is_of_failure(&self, sample: Stamp, series: IntervalEstimator) -> bool {
+    pub fn is_from_failed_scrape(&self, sample: Stamp, series: IntervalEstimator) -> bool {
         sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
     }
 
     /// Returns whether a standby's value has the timestamp of a scrape that the promoted source
     /// lacks, of a target that its labels do not name.
-    pub fn is_of_stand_in(&self, scope: Scope, sample: Stamp) -> bool {
+    pub fn is_from_standby_only_scrape(&self, scope: Scope, sample: Stamp) -> bool {
         !self.has_up(scope) && self.stand_ins.contains(&sample)
     }
 
@@ -331,7 +331,7 @@ impl Targets {
     }
 
     /// Returns whether a stale marker was written because the source has dropped the target.
-    pub fn has_left_at(&self, scope: Scope, marker: Stamp) -> bool {
+    pub fn is_target_dropped_at(&self, scope: Scope, marker: Stamp) -> bool {
         let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(marker.source()));
         logs.any(|it| it.scrape_at(marker.time()) == Some(Kind::StaleMarker))
     }
@@ -354,7 +354,7 @@ impl Targets {
     }
 
     /// Returns whether a source's `up` follows a skipped scrape, as after a restart.
-    pub fn follows_hole(&self, scope: Scope, up: SeriesIndex, sample: Stamp) -> bool {
+    pub fn follows_missed_scrape(&self, scope: Scope, up: SeriesIndex, sample: Stamp) -> bool {
         let scrapes = self.target(scope).scrapes.iter().find(|it| it.up == up);
         let known = scrapes.and_then(|it| it.log(sample.source()).zip(it.interval()));
         known.is_some_and(|(log, interval)| {

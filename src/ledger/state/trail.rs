@@ -10,13 +10,13 @@
 const SKIPPED_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Trail {
+pub struct EntryPredictor {
     /// The index after the last series found (`next`), and the same for the previous run (`left`).
     next: usize,
     left: usize,
 }
 
-impl Trail {
+impl EntryPredictor {
     /// Tries the likely indices. `look` returns the entry at an index if it is the wanted one.
     #[inline(always)]
     pub fn guess<T>(&mut self, look: impl Fn(usize) -> Option<T>) -> Option<T> {
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn only_the_first_series_of_each_run_needs_the_index() {
-        let (mut trail, mut asked) = (Trail::default(), Vec::new());
+        let (mut trail, mut asked) = (EntryPredictor::default(), Vec::new());
         for place in [100, 101, 103, 500, 104, 108, 502, 503, 109, 900] {
             if trail.guess(|it| (it == place).then_some(())).is_none() {
                 trail.on_found(place);

@@ -11,9 +11,9 @@ use crate::base::time::Millis;
 use crate::ledger::state::link::SeriesIndex;
 
 /// Every shard with data to send pushes within this time, including batching delay or backoff.
-const LATELY: Millis = Millis(10_000);
-/// Backlog requests tracked individually. Further ones count for the whole of [`LATELY`].
-const PILED_UP_MAX: usize = 4096;
+const SHARD_PUSH_PERIOD_MAX: Millis = Millis(10_000);
+/// Backlog requests tracked individually. Further ones count for the whole of [`SHARD_PUSH_PERIOD_MAX`].
+const BACKLOG_REQUESTS_MAX: usize = 4096;
 
 /// A series in a [backlog](crate::ledger::state::backlog) request, and its last timestamp there.
 pub type Tail = (SeriesIndex, i64);
@@ -28,7 +28,7 @@ pub struct Watermark {
     unanswered: Vec<i64>,
     /// The watermark: the minimum over the three collections above.
     time: i64,
-    /// The end of the last pause of more than [`LATELY`], and `time` before that.
+    /// The end of the last pause of more than [`SHARD_PUSH_PERIOD_MAX`], and `time` before that.
     resumed: (Millis, i64),
 }
 
@@ -51,7 +51,7 @@ impl Watermark {
         if self.pushed.is_empty() && self.piled_up.is_empty() {
             self.resumed = (now, self.time);
         }
-        if let Some(tail) = tail.filter(|_| self.piled_up.len() < PILED_UP_MAX) {
+        if let Some(tail) = tail.filter(|_| self.piled_up.len() < BACKLOG_REQUESTS_MAX) {
             self.piled_up.insert((time, tail), now);
         } else {
             while self.pushed.back().is_some_and(|(_, later)| *later >= time) {
@@ -67,11 +67,12 @@ impl Watermark {
 
     /// Forgets requests that no longer count. The watermark moves only with the next push.
     pub fn forget(&mut self, now: Millis, is_over: impl Fn(i64, Tail) -> bool) {
-        while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > LATELY) {
+        while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > SHARD_PUSH_PERIOD_MAX) {
             self.pushed.pop_front();
         }
         while let Some(first) = self.piled_up.first_entry()
-            && (now.since(*first.get()) > LATELY || is_over(first.key().0, first.key().1))
+            && (now.since(*first.get()) > SHARD_PUSH_PERIOD_MAX
+                || is_over(first.key().0, first.key().1))
         {
             first.remove();
         }
@@ -89,14 +90,14 @@ impl Watermark {
     }
 
     pub fn are_all_shards_back(&self, now: Millis) -> bool {
-        now.since(self.resumed.0) >= LATELY
+        now.since(self.resumed.0) >= SHARD_PUSH_PERIOD_MAX
     }
 
     /// Returns the time by which all shards will have pushed after a pause, since the first shard
     /// to resume may be far ahead. `None` if `required_watermark` was passed before the pause.
     pub fn all_shards_due(&self, required_watermark: i64) -> Option<Millis> {
         let (resumed, before) = self.resumed;
-        (before <= required_watermark).then(|| resumed.after(LATELY))
+        (before <= required_watermark).then(|| resumed.after(SHARD_PUSH_PERIOD_MAX))
     }
 }
 
@@ -110,9 +111,12 @@ mod tests {
         let push = |front: &mut Watermark, time: i64, now: Millis| {
             front.on_push(time, Some((SeriesIndex::NONE, time)), now);
         };
-        (0..2 * PILED_UP_MAX as i64).for_each(|time| push(&mut front, time, Millis(0)));
-        assert_eq!((front.time(), front.piled_up.len()), (0, PILED_UP_MAX));
-        for (now, time) in [(LATELY, PILED_UP_MAX as i64), (Millis(LATELY.0 + 1), 1_000_000)] {
+        (0..2 * BACKLOG_REQUESTS_MAX as i64).for_each(|time| push(&mut front, time, Millis(0)));
+        assert_eq!((front.time(), front.piled_up.len()), (0, BACKLOG_REQUESTS_MAX));
+        for (now, time) in [
+            (SHARD_PUSH_PERIOD_MAX, BACKLOG_REQUESTS_MAX as i64),
+            (Millis(SHARD_PUSH_PERIOD_MAX.0 + 1), 1_000_000),
+        ] {
             front.forget(now, |_, _| true);
             push(&mut front, 1_000_000, now);
             assert_eq!(front.time(), time);

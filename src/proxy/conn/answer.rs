@@ -7,7 +7,7 @@ use monoio::buf::{IoBuf, IoBufMut as _};
 
 use crate::base::limits::{ANSWER_DEADLINE, BUFFER_BYTES, LINGER_DEADLINE};
 use crate::base::time::Millis;
-use crate::election::source_state::AnswerEffect;
+use crate::election::source_state::SenderReaction;
 use crate::proxy::conn::{InboundRequest, NextStep, RequestError, SourceConn};
 use crate::runtime::clock::WaitKind;
 use crate::runtime::metrics::{Counter, RequestOutcome};
@@ -40,11 +40,11 @@ impl SourceConn {
         mut upstream: UpstreamConn,
         mut answer: AnswerHead,
     ) -> Result<Persistence, RequestError> {
-        let effect = AnswerEffect::of_status(answer.status);
+        let effect = SenderReaction::of_status(answer.status);
         self.resolver.on_answered(effect);
         self.count(requests, bytes, body_bytes);
         // The leader counts refusals of what was relayed to it.
-        if requests == Counter::Forwarded && effect != AnswerEffect::Done {
+        if requests == Counter::Forwarded && effect != SenderReaction::Done {
             self.core.handle.counters.add(Counter::EndpointRefused, 1);
         }
         let framing = framing_for(&answer, request.version);
@@ -110,7 +110,7 @@ impl SourceConn {
         counts: Option<Counts>,
         outcome: RequestOutcome,
     ) -> Result<Persistence, RequestError> {
-        self.resolver.on_answered(AnswerEffect::Done);
+        self.resolver.on_answered(SenderReaction::Done);
         let (version, persistence, date) =
             (request.version, request.persistence, self.core.date.get());
         let text = match counts {
@@ -293,7 +293,7 @@ fn make_chunk(bytes: &mut Vec<u8>, data_start: usize) {
 impl SourceConn {
     /// Refuses a request that was read to its end.
     pub(super) async fn refuse(&mut self, refusal: Refusal, request: &InboundRequest) -> NextStep {
-        self.resolver.on_answered(AnswerEffect::Retry);
+        self.resolver.on_answered(SenderReaction::Retry);
         if refusal.status().0 == 503 {
             self.resolver.on_refused(refusal);
         }

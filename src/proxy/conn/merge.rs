@@ -10,7 +10,7 @@ use crate::base::limits::SENDER_LAG_MAX;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
-use crate::journal::io::summaries::has_lone_source;
+use crate::journal::io::summaries::has_single_source;
 use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
 use crate::ledger::io::body_reader::{BodyReader, Content, Message, Opened};
@@ -102,7 +102,7 @@ impl SourceConn {
         let (seat, source) = (self.resolver.group(), self.resolver.source());
         // The data of the promoted source goes on whatever a disk does.
         let is_promoted = self.resolver.is_promoted();
-        let wait = if is_promoted { WriteWait::WhileQuick } else { WriteWait::UntilWritten };
+        let wait = if is_promoted { WriteWait::WhileFast } else { WriteWait::UntilWritten };
         let recorded = (is_held && core.journal.is_on())
             .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
         let answer = match goes {
@@ -174,7 +174,7 @@ impl SourceConn {
         let is_recorded = core.journal.is_on()
             && (is_held
                 || core.journal.copies == Some(ClusterMode::Mirror)
-                || !has_lone_source(seat));
+                || !has_single_source(seat));
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
             fan_out::send(core, slot, seat, recorded_for, (request, RetryOwner::Ledger)).await;

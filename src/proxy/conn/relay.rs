@@ -141,7 +141,7 @@ impl SourceConn {
             if let Poll::Ready(done) = work.as_mut().poll(context) {
                 return Poll::Ready(Some(done));
             }
-            if !self.resolver.group().is_led_from(to) {
+            if !self.resolver.group().is_leader_at(to) {
                 return Poll::Ready(None);
             }
             self.core.parked.add(context.waker());

@@ -98,7 +98,7 @@ impl<D: Disk> SendProgress<D> {
             self.cursor.on_sent(sequence);
         }
         self.write_mark();
-        let has_room = self.wants_room && self.cursor.has_much_room();
+        let has_room = self.wants_room && self.cursor.is_at_most_half_full();
         let has_room_ahead = self.wants_room_out_of_turn && self.out_of_turn.has_room();
         self.wants_room &= !has_room;
         self.wants_room_out_of_turn &= !has_room_ahead;

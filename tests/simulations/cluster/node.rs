@@ -200,7 +200,7 @@ impl Node {
                 counters: Arc::default(),
                 known_groups: Default::default(),
                 unregistered: Vec::new(),
-                orphaned_groups: Vec::new(),
+                leaderless_groups: Vec::new(),
                 transfers: Default::default(),
                 mirrors: Default::default(),
             },
@@ -353,7 +353,7 @@ impl Node {
         }
         if self.journal.copies.is_some() && now >= self.next_copies {
             self.next_copies = now.after(MARKS_EVERY);
-            self.member.ask_for_copies();
+            self.member.announce_accepts_copies();
             self.cluster_sync.update_next_leaders(&self.member);
         }
         let changes = self.member.take_changes();

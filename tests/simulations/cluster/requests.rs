@@ -10,7 +10,7 @@ use highlander::election::group_state::GroupState;
 use highlander::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
 use highlander::election::io::publish::publish;
 use highlander::election::source::{Payload, SourceName, Weight};
-use highlander::election::source_state::{AnswerEffect, SourceState};
+use highlander::election::source_state::{SenderReaction, SourceState};
 use highlander::ledger::io::driver::{Intake, Path};
 use highlander::wire::http::reply::MISDIRECTED;
 use highlander::wire::remote_write::write_request::WriteRequest;
@@ -261,7 +261,7 @@ impl Node {
         let tries = self.requests.relays.iter().map(|(serial, it)| (*serial, it.id, it.to));
         for (serial, id, to) in tries.collect::<Vec<_>>() {
             let Some(received) = self.requests.received.get(&id) else { continue };
-            if !received.group.is_led_from(to) {
+            if !received.group.is_leader_at(to) {
                 self.on_relay_failed(serial);
             }
         }
@@ -269,7 +269,7 @@ impl Node {
 
     pub fn answer(&mut self, id: u64, status: u16) {
         let Some(received) = self.requests.received.remove(&id) else { return };
-        received.source.on_answered(received.core, self.now(), AnswerEffect::of_status(status));
+        received.source.on_answered(received.core, self.now(), SenderReaction::of_status(status));
         self.say_answer(&received, status);
     }
 

@@ -6,7 +6,7 @@ use highlander::base::limits::COPIES_DEADLINE;
 use highlander::base::time::Millis;
 use highlander::cluster::io::cluster_sync::ClusterMode;
 use highlander::election::group_state::GroupState;
-use highlander::journal::io::summaries::has_lone_source;
+use highlander::journal::io::summaries::has_single_source;
 use highlander::journal::record::RecordContent;
 use highlander::ledger::group_ledger::Answer;
 use highlander::ledger::io::driver::Outgoing;
@@ -50,7 +50,7 @@ impl Node {
         is_held: bool,
     ) {
         let is_recorded =
-            is_held || self.journal.copies == Some(ClusterMode::Mirror) || !has_lone_source(seat);
+            is_held || self.journal.copies == Some(ClusterMode::Mirror) || !has_single_source(seat);
         let job = self.job_of(seat, core, outgoing);
         self.send(Job { received: Some(id), is_recorded, ..job });
     }

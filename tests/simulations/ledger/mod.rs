@@ -248,7 +248,7 @@ fn the_shortcuts_change_nothing() {
             3 | 5 => Plan::with_changing_series(seed),
             _ => Plan::of(seed),
         };
-        let [plain, quick] = [GroupLedger::without_shortcuts, GroupLedger::new].map(|new_ledger| {
+        let [plain, quick] = [GroupLedger::without_fast_path, GroupLedger::new].map(|new_ledger| {
             let records = World::run_all(new_ledger, &plan, Mutation::None)?;
             Ok::<_, String>(Vec::from_iter(records.into_iter().map(|it| Record { steps: 0, ..it })))
         });

@@ -266,7 +266,7 @@ impl<'p> World<'p> {
             match self.ranked.iter_mut().find(|it| it.id == id) {
                 Some(known) => known.is_live = is_live,
                 None => {
-                    self.ranked.push(RankedSource { id, seat, is_live, is_authoritative: false })
+                    self.ranked.push(RankedSource { id, seat, is_live, defers_to_preferred: false })
                 }
             }
         }

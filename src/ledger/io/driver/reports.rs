@@ -166,7 +166,7 @@ impl LedgerDriver {
     }
 
     /// Receives the labels that a job has looked up for a report.
-    pub(super) fn on_named(&mut self, named: Named, all: &[LabelSet], now: Millis) {
+    pub(super) fn on_labels_found(&mut self, named: Named, all: &[LabelSet], now: Millis) {
         let example = || all.first().map(LabelSet::describe);
         match named {
             Named::Targets(targets) => {

@@ -92,10 +92,11 @@ impl LedgerDriver {
     pub fn has_untransferred(&self) -> bool {
         let has_failed = |leader: &Peer| self.transfers.failed.is_some_and(|it| it.0 == *leader);
         let leader = self.group.other_leader().filter(|it| !has_failed(it));
-        leader.is_some_and(|leader| self.bodies.values().any(|it| self.is_due_at(leader, it)))
+        leader
+            .is_some_and(|leader| self.bodies.values().any(|it| self.needs_transfer_to(leader, it)))
     }
 
-    fn is_due_at(&self, leader: Peer, body: &HeldBody) -> bool {
+    fn needs_transfer_to(&self, leader: Peer, body: &HeldBody) -> bool {
         match body.also_at {
             AlsoAt::Nobody => true,
             AlsoAt::Mirror => {
@@ -152,12 +153,13 @@ impl LedgerDriver {
         // Read this before the bodies: the cluster thread may flag another source meanwhile.
         let sources = self.ranking.sources.iter().map(|(_, source)| source);
         let unheard: Vec<_> = sources.filter(|it| it.mirror.reach() == Reach::OnlyHere).collect();
-        if !self.bodies.values().any(|body| self.is_due_at(leader, body)) {
+        if !self.bodies.values().any(|body| self.needs_transfer_to(leader, body)) {
             unheard.into_iter().for_each(|source| source.mirror.on_transferred());
             return None;
         }
-        let is_due =
-            |request| self.bodies.get(&request).is_some_and(|it| self.is_due_at(leader, it));
+        let is_due = |request| {
+            self.bodies.get(&request).is_some_and(|it| self.needs_transfer_to(leader, it))
+        };
         // The leader would resend samples in doubt regardless of what it has stored since, so
         // transfer them as held samples.
         let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };

@@ -55,15 +55,18 @@ impl LedgerDriver {
         let seats = self.context.groups.seats_of(&self.group);
         self.epochs = seats.iter().map(|seat| (seat.id, seat.view().epoch)).collect();
         let merges_sources = self.context.settings.load().merge == MergeMode::Source;
-        let is_authoritative = |source| merges_sources || self.labels.has_unnamed_label(source);
-        if self.ranking.update(&seats, pushing, is_authoritative, at.now) {
+        let defers_to_preferred = |source| merges_sources || self.labels.has_unnamed_label(source);
+        if self.ranking.update(&seats, pushing, defers_to_preferred, at.now) {
             self.ledger.on_election(&self.ranking.ranked);
             self.is_ranking_confirmed = false;
         }
         let have_common_series = |from: SourceId, to: SourceId| {
             let so_far = |one, other| Some(self.ledger.overlap(one)?.percent_with(other));
-            let percent =
-                self.placement.likeness(from, to).max(so_far(to, from)).max(so_far(from, to));
+            let percent = self
+                .placement
+                .shared_series_percent(from, to)
+                .max(so_far(to, from))
+                .max(so_far(from, to));
             Some(percent? > 0 || self.labels.has_unnamed_label(to))
         };
         self.handovers.on_seats(&seats, &self.ledger, have_common_series, at.now);
@@ -119,7 +122,7 @@ impl LedgerDriver {
         let tracked_since = match self.group.progress() {
             Some(GroupProgress { newest, interval_max, .. }) => TrackedSince {
                 time: newest.0,
-                whole_until: newest.after(interval_max).0.max(newest.0),
+                gapless_until: newest.after(interval_max).0.max(newest.0),
             },
             None => TrackedSince { time: at.unix_now.0, ..TrackedSince::NONE },
         };
@@ -146,7 +149,7 @@ impl LedgerDriver {
                 .iter()
                 .for_each(|it| source.set_interval(it.shortest_interval()));
         }
-        self.exemplars.drop_needless(&self.ledger, self.ledger.role() == LedgerRole::Leads);
+        self.exemplars.discard_unsendable(&self.ledger, self.ledger.role() == LedgerRole::Leads);
         self.forget_old(at.now);
         self.report(at);
         if self.ledger.role() == LedgerRole::Follows {
@@ -252,7 +255,7 @@ impl LedgerDriver {
                     self.release();
                 }
             }
-            DoneJob::Named(named, labels) => self.on_named(named, &labels, now),
+            DoneJob::Named(named, labels) => self.on_labels_found(named, &labels, now),
         }
     }
 
