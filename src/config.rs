@@ -1,7 +1,7 @@
 //! Settings of the program, parsed from the command line and the configuration file.
 //!
-//! Parsed, not validated: a `Config` can't hold a zero tick or half a password. All faults are
-//! reported at once.
+//! Parsed, not validated: a `Config` can't hold a zero tick or a password without a user. All
+//! errors are reported at once.
 
 pub mod address;
 mod address_clash;
@@ -53,7 +53,7 @@ use file::ConfigFile;
 use queue::Delivery;
 pub use tls::{TlsSetting, TlsSettingFault};
 
-/// Listener for metrics, health and steering a node.
+/// Listener for metrics, health checks and operator commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admin {
     pub address: SocketAddr,
@@ -70,7 +70,7 @@ pub struct Config {
     pub admin: Option<Admin>,
     /// At least one.
     pub endpoints: Vec<EndpointSetting>,
-    /// Time between two looks at how long sources are silent.
+    /// Interval between two checks for silent sources.
     pub health_tick: Millis,
     pub expiry: Expiry,
     /// Name of this instance, sent as `X-Highlander-Instance`.
@@ -85,7 +85,7 @@ pub struct Config {
     /// Folder in which held requests outlive the process.
     pub hold_dir: Option<PathBuf>,
     pub hold_dir_bytes_max: usize,
-    /// Largest decoded message of a body.
+    /// Size limit of a decompressed body.
     pub decoded_bytes_max: usize,
     /// Largest age of a promoted source's newest sample, `None` for any.
     pub lag_max: Option<Millis>,
@@ -100,13 +100,13 @@ pub struct Config {
     /// `None` for all.
     pub cores: Option<usize>,
     pub driver: DriverChoice,
-    /// Longest wait for requests in flight at the end.
+    /// How long a shutdown waits for requests in flight.
     pub shutdown_timeout: Millis,
     pub log_format: Format,
     pub log_level: Level,
     /// `None` if the node is alone.
     pub cluster: Option<Cluster>,
-    /// Unwise settings, to be logged once at the start.
+    /// Warnings about risky settings, logged once at startup.
     pub warnings: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ impl Config {
         Config::read(flags, random_id).map_err(presentable)
     }
 
-    /// Reads everything again for a reload. A random instance ID stays.
+    /// Reads the configuration again for a reload. A generated instance ID is kept.
     pub fn read_again(&self, flags: &Cli) -> Result<Config, Vec<String>> {
         Config::read(flags, || self.instance_id.clone()).map_err(presentable)
     }
@@ -262,7 +262,7 @@ impl Config {
     }
 }
 
-/// Clears what is set to the word that the help names as its default, or to another for the same.
+/// Unsets options whose value only spells out the default, such as `--cores all` or `auto`.
 fn clear_defaults(cli: &mut Cli) {
     let defaults = [
         (&mut cli.max_lag, ["never", "off"]),
@@ -304,7 +304,7 @@ fn listen(texts: &[String], faults: &mut Faults) -> Vec<SocketAddr> {
     found
 }
 
-/// Refuses addresses that are taken twice, and endpoints that are this program itself.
+/// Rejects listeners with overlapping addresses, and endpoints that point at this proxy itself.
 fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mut Faults) {
     let mut listen = config.listen.iter();
     if let Some(Admin { address, .. }) = config.admin
@@ -475,7 +475,8 @@ fn instance_id(
 
 fn random_id() -> String {
     let mut bytes = [0; 8];
-    // Early at boot, the kernel has no random numbers yet. The process ID still tells nodes apart.
+    // Early at boot, the kernel has no random numbers yet. The process ID still distinguishes
+    // nodes.
     if rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()).is_err() {
         bytes = u64::from(std::process::id()).to_be_bytes();
     }
@@ -486,7 +487,7 @@ fn random_id() -> String {
 #[path = "config_tests.rs"]
 mod tests;
 
-/// Makes faults fit for a terminal: they quote values, which may be anything.
+/// Truncates and sanitises error messages for a terminal, because they quote arbitrary user input.
 fn presentable(faults: Vec<String>) -> Vec<String> {
     faults.iter().map(|fault| plain(&shortened(fault, MESSAGE_BYTES_MAX)).into_owned()).collect()
 }

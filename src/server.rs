@@ -61,7 +61,7 @@ pub use reload::ReadConfig;
 use reload::{ReloadState, Reloader};
 pub use start_error::StartError;
 
-/// Keeps running until [`RunningServer::stop`], even when this is dropped.
+/// A started server. It runs until [`RunningServer::stop`], even if this handle is dropped.
 pub struct RunningServer {
     addresses: Vec<SocketAddr>,
     acceptor: acceptor::AcceptorThread,
@@ -324,7 +324,8 @@ impl RunningServer {
         self.reloader.reload(who)
     }
 
-    /// Returns a function that reloads, for another thread. It does not keep the server.
+    /// Returns a callback with which another thread can reload. It does not keep the server
+    /// running.
     pub fn reload_callback(&self) -> impl Fn(&str) + Send + 'static {
         let reloader = self.reloader.clone();
         // The result is logged.
@@ -431,16 +432,17 @@ fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedGroups {
     ReservedGroups { groups: groups.collect(), until: clock.now().after(PROMOTION_RESERVED) }
 }
 
-/// How far the data of each group had come before the start, as the state file says. It is updated at
-/// each tick.
+/// Returns each group's progress before the restart, from the state file. The file is updated once
+/// per tick, so `interval_max` is extended by one tick.
 fn progress_before(state: &Option<StateFile>, tick: Millis) -> HashMap<GroupName, GroupProgress> {
-    let told =
+    let pad =
         |it: GroupProgress| GroupProgress { interval_max: it.interval_max.after(tick), ..it };
     let all = state.iter().flat_map(StateFile::progress);
-    all.map(|(group, progress)| (group.clone(), told(progress.with_announcement_slack()))).collect()
+    all.map(|(group, progress)| (group.clone(), pad(progress.with_announcement_slack()))).collect()
 }
 
-/// One secret seed for the process, or for its cluster: nobody outside can choose labels whose identities collide.
+/// Creates the series hasher with a secret seed, shared within a cluster, so that clients can't
+/// craft colliding labels.
 fn hasher(cluster: Option<&ClusterSetup>) -> SeriesHasher {
     let shared = cluster.and_then(ClusterSetup::hash_seed);
     SeriesHasher::new(shared.unwrap_or_else(|| RandomState::new().hash_one(0)))

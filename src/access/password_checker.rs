@@ -1,8 +1,8 @@
 //! Password checks for the data listeners.
 //!
-//! A core never computes a password hash. It recognises passwords that were right before by their
-//! tag, and hands all others to one thread. Somebody who guesses passwords occupies that thread,
-//! and no core.
+//! A core never computes a password hash. It recognises previously verified passwords by their HMAC
+//! tag, and hands all others to a dedicated thread. A client that guesses passwords therefore slows
+//! down only that thread.
 
 use std::collections::HashMap;
 use std::io;
@@ -45,7 +45,7 @@ struct PasswordCheck {
     until: Instant,
 }
 
-/// Way back to the core that asked.
+/// Channel that returns results to the core that requested the check.
 struct ReplyChannel {
     replies: Sender<(u64, bool)>,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -69,7 +69,7 @@ impl PasswordChecker {
         self.access.current()
     }
 
-    /// Has the thread check a password, and returns whether it is right.
+    /// Checks a password on the password thread, and returns whether it is correct.
     pub async fn check(
         &self,
         pending: &PendingChecks,
@@ -84,13 +84,13 @@ impl PasswordChecker {
         let check = PasswordCheck { login, rules, number, reply, until };
         self.checks.try_send(check).map_err(|_| Refusal::PasswordChecksBusy)?;
         let due = now.after(PASSWORD_DEADLINE);
-        // An elapsed wait has taken nothing from the request.
+        // `Idle`: a timeout here has not consumed any of the request.
         let reply = slot.within(due, WaitKind::Idle, question.received()).await;
         reply.map_err(|Elapsed| Refusal::PasswordChecksBusy)
     }
 }
 
-/// A place among the waiting passwords of one address.
+/// A slot in the per-address limit of pending password checks. Released on drop.
 struct WaitingPlace<'c> {
     checker: &'c PasswordChecker,
     from: IpAddr,
@@ -163,7 +163,7 @@ impl PendingChecks {
     /// Wakes the requests whose replies have arrived.
     pub fn on_woken(&self) {
         for (number, is_right) in self.replies.try_iter() {
-            // A request that has waited too long is gone.
+            // The request may have timed out already.
             let _ = self.waiting.deliver(number, is_right);
         }
     }

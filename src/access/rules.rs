@@ -23,7 +23,7 @@ pub struct AccessRules {
     /// `None` means plain HTTP.
     pub tls: Option<ServerTls>,
     pub users: Users,
-    /// Every client has to show a password or a certificate.
+    /// Every client must present a password or a certificate.
     pub requires_identity: bool,
     /// All files that the rules were read from.
     pub files: Vec<PathBuf>,
@@ -37,7 +37,7 @@ impl AccessRules {
     }
 }
 
-/// Reads the rules, or returns everything that is wrong with them.
+/// Reads the rules, or returns all errors in them.
 pub type ReadRules = Box<dyn Fn() -> Result<AccessRules, Vec<String>> + Send + Sync>;
 
 /// Current rules of one listener.
@@ -64,8 +64,8 @@ struct FileCheck {
     changed: Option<Vec<Option<SystemTime>>>,
     /// The next read only confirms the one before it, and is not logged.
     is_confirmation: bool,
-    /// The last read would have opened the listener to everybody. The file may have been half
-    /// written, so it is read once more before that is believed.
+    /// The last read would have disabled authentication. The file may have been half written, so
+    /// the change applies only after a second read confirms it.
     is_doubted: bool,
     faults: Vec<String>,
 }
@@ -95,8 +95,8 @@ impl ListenerAccess {
         })
     }
 
-    /// Rules for a request that comes now. Files that can't be read leave the rules as they are,
-    /// and are tried again.
+    /// Returns the current rules, reloading them first if due. If the files can't be read, the old
+    /// rules stay in force and the reload is retried later.
     pub fn rules(&self) -> Arc<AccessRules> {
         self.reload_if_due();
         self.rules.load_full()

@@ -21,14 +21,14 @@ use crate::base::limits::{WRONG_PASSWORD_REMEMBERED, WRONG_PASSWORDS_MAX};
 /// Users by name. Without any, everybody is let in.
 pub struct Users {
     hashes: HashMap<String, String>,
-    /// Hash for unknown names, so that the time of an answer does not tell whether a user exists.
+    /// Dummy hash for unknown names, so that response time does not reveal whether a user exists.
     unknown_user_hash: String,
     key: hmac::Key,
     /// Tag of each user's right password.
     right_passwords: ArcSwap<HashMap<String, hmac::Tag>>,
     /// Tags of recent wrong passwords, the oldest first.
     wrong_passwords: Mutex<VecDeque<(Instant, hmac::Tag)>>,
-    /// Held during a hash, so that somebody who guesses occupies no more than one core.
+    /// Held while hashing, so that password guessing occupies at most one CPU.
     check_lock: Mutex<()>,
 }
 
@@ -40,7 +40,7 @@ impl fmt::Debug for Users {
 
 /// The lowest cost that bcrypt allows.
 const COST_MIN: u32 = 4;
-/// Salt and hash of a random text, to go behind the cost.
+/// Salt and hash of a random string: the part of the dummy hash after the cost.
 const UNKNOWN_USER_HASH_TAIL: &str = "QOauhQNbBCuQDKes6eFzPeMqBSjb7Mr5DUmpZ/VcEd00UAV/LDeSi";
 
 impl Users {
@@ -139,12 +139,12 @@ impl Users {
         while wrong.front().is_some_and(|(since, _)| since.elapsed() >= lasts) {
             wrong.pop_front();
         }
-        // The tags are keyed, so the time of this comparison tells nothing.
+        // The tags are keyed, so the timing of this comparison reveals nothing.
         wrong.iter().any(|(_, known)| known.as_ref() == tag.as_ref())
     }
 
-    /// Identifies a client by its `Authorization`, with the slow hash if necessary. `None` refuses
-    /// it.
+    /// Identifies a client by its `Authorization`, with the slow hash if necessary. Returns `None`
+    /// if authentication fails.
     pub fn authenticate(&self, authorization: Option<&[u8]>) -> Option<Login> {
         match self.recognize(authorization) {
             Ok(login) => Some(login),

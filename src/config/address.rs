@@ -68,8 +68,8 @@ mod tests {
             assert_eq!(address(text, 9091).map(|it| it.to_string()), Ok(expected.into()), "{text}");
         }
         for text in ["", ":", "99999", "nowhere", "http://me:geheim@a", "127.0.0.1:x"] {
-            let told = address(text, 9091).expect_err(text);
-            assert!(!told.contains("geheim"), "{told}");
+            let error = address(text, 9091).expect_err(text);
+            assert!(!error.contains("geheim"), "{error}");
         }
     }
 }

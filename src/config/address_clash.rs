@@ -32,7 +32,7 @@ pub fn is_itself(host: &str, port: u16, listen: SocketAddr) -> bool {
     port == listen.port() && ips.into_iter().any(is_there)
 }
 
-/// Returns whether `all` stands for all addresses and `ip` is one of them. `[::]` includes IPv4.
+/// Returns whether `all` is a wildcard address that includes `ip`. `[::]` includes IPv4.
 fn covers(all: IpAddr, ip: IpAddr) -> bool {
     all.is_unspecified() && (all.is_ipv6() || ip.is_ipv4())
 }

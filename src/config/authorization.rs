@@ -76,7 +76,7 @@ pub fn of_section(
     if basic.is_some() && other.is_some() {
         section.fault("authorization", "excludes basic_auth: give one of them", faults);
     }
-    // Prometheus takes an empty token for none.
+    // Prometheus treats an empty token as unset.
     let key = BEARER_KEYS.into_iter().find(|key| section.has(key));
     if let Some(key) = key.filter(|_| basic.is_some() || other.is_some()) {
         section.fault(key, "excludes basic_auth and authorization: give one of them", faults);

@@ -106,7 +106,7 @@ fn given(cli: &Cli) -> &'static str {
 
 /// Parses `host`, `host:port` or `[v6]:port`.
 fn host_and_port(text: &str) -> Option<(String, u16)> {
-    // A resolver would take a port alone for an IPv4 address.
+    // A resolver would parse a bare port number as an IPv4 address.
     if port_alone(text).is_some() {
         return None;
     }
@@ -139,7 +139,7 @@ fn resolved(text: &str) -> Result<SocketAddr, String> {
 }
 
 fn peers(text: &str, faults: &mut Faults) -> Vec<(String, u16)> {
-    // The whole text at once: a password may hold a comma.
+    // Redact before splitting at commas, because a password may contain one.
     let may_be_shown = redacted(text);
     if may_be_shown != text {
         faults.add("--cluster-connect", format_args!("'{may_be_shown}' is no list of host:port"));
@@ -186,8 +186,8 @@ fn keys(cli: &Cli, bind: SocketAddr, faults: &mut Faults) -> Option<ClusterKeys>
     }
 }
 
-/// Returns the given address, else the bound one, else the one from which the first peer or the
-/// internet is reached.
+/// Returns `--cluster-advertise`, else the bound address, else the local address of the route to
+/// the first reachable peer or to the internet.
 fn advertise(
     cli: &Cli,
     bind: SocketAddr,

@@ -35,7 +35,7 @@ pub struct EndpointSetting {
     /// TLS after a redirect to https, if the URL itself is not https.
     pub redirect_tls: TlsSetting,
     pub follow_redirects: bool,
-    /// Longest wait for the endpoint to connect, to take a request, and to answer it, each.
+    /// Timeout that applies separately to connecting, sending a request and awaiting the response.
     pub remote_timeout: Millis,
     pub delivery: Delivery,
     pub out_of_order: OutOfOrder,
@@ -53,7 +53,7 @@ impl EndpointSetting {
         .located(url, place)
     }
 
-    /// Makes the endpoint of a trial. Its address is never used, and needs no look-up.
+    /// Makes the endpoint of a trial run (`--remote none`). Its address is never used or resolved.
     pub fn trial() -> EndpointSetting {
         let (name, url, host) =
             ("none".into(), "none (a trial: nothing is stored)".into(), "0.0.0.0".into());
@@ -67,7 +67,7 @@ impl EndpointSetting {
         }
     }
 
-    /// Stands in for an endpoint that could not be read.
+    /// Returns a placeholder for an endpoint whose configuration is invalid.
     pub fn nowhere() -> EndpointSetting {
         EndpointSetting {
             name: String::new(),
@@ -110,5 +110,5 @@ impl EndpointSetting {
     }
 }
 
-/// As in Prometheus.
+/// Default of `remote_timeout`, as in Prometheus.
 pub const TIMEOUT: Millis = Millis(30_000);

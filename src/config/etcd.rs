@@ -11,7 +11,7 @@ use crate::tls::files::{ClientTlsFiles, ServerVerification, TlsFile, TlsFileFaul
 use crate::tls::versions::TlsVersions;
 use crate::wire::http::url::redacted;
 
-/// Beginnings of a URL, and whether they ask for TLS. The etcd's own tools write the last two.
+/// URL schemes, and whether each means TLS. The last two are those of etcd's own tools.
 const SCHEMES: [(&str, bool); 4] =
     [("etcd://", false), ("etcds://", true), ("http://", false), ("https://", true)];
 
@@ -51,9 +51,9 @@ fn without_scheme(url: &str) -> Option<(bool, &str)> {
     })
 }
 
-/// Reads the text behind the first scheme. Other hosts may have one of their own.
+/// Parses the host list after the first scheme. Later hosts may repeat the scheme.
 fn hosts_of(text: &str, is_tls: bool, faults: &mut Faults) -> Vec<String> {
-    // The whole text at once: a password may hold a comma.
+    // Redact before splitting at commas, because a password may contain one.
     let may_be_shown = redacted(text);
     if may_be_shown != text {
         let what = "is no list of host:port: a user goes into --cluster-lease-user";
@@ -139,7 +139,7 @@ fn login(cli: &Cli, faults: &mut Faults) -> Option<EtcdLogin> {
     }
 }
 
-/// Reads the TLS files for their faults; the start reads them again.
+/// Reads the TLS files only to report errors. They are read again at startup.
 fn judge(tls: &EtcdTls, faults: &mut Faults) {
     let files = ClientTlsFiles {
         authority: tls.ca_file.clone(),

@@ -1,8 +1,8 @@
-//! Faults of the command line and the configuration file, collected to be reported at once.
+//! Collects errors of the command line and the configuration file, to report them all at once.
 //!
-//! Flags and keys of a file go through the same functions, under the name of the flag. This type knows which
-//! of them stand in the file, and where. So one check serves both, and its fault names either the
-//! flag, or the line and the key.
+//! Flags and file keys go through the same checks, under the flag's name. [`Faults`] records which
+//! settings came from the file, and from which line, so that each error names either the flag, or
+//! the line and the key.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,14 +12,14 @@ use crate::base::limits::CONFIG_FAULTS_MAX;
 use crate::base::time::{Millis, parse_duration};
 use crate::base::word::plain_word;
 
-/// A bare number below this was meant in another unit. With a unit it is allowed, for tests.
+/// A smaller size without a unit is probably a mistake. With a unit it is allowed, for tests.
 const BARE_BYTES_MIN: usize = 1024;
 
 #[derive(Default)]
 pub struct Faults {
-    /// Each with its line, 0 for flags.
+    /// Error messages with their line numbers, 0 for flags.
     all: Vec<(usize, String)>,
-    /// Settings that are taken, and may not do what their writer expects.
+    /// Warnings about settings that are accepted, but may not do what the user expects.
     pub warnings: Vec<String>,
     /// Some faults were left out.
     is_cut: bool,
@@ -133,7 +133,7 @@ impl Faults {
         }
     }
 
-    /// Parses a number from 1 on.
+    /// Parses a positive integer.
     pub fn number(&mut self, flag: &str, text: &Option<String>) -> Option<usize> {
         let text = text.as_deref()?;
         match whole_number(text).and_then(|number| usize::try_from(number).ok()) {
@@ -175,8 +175,8 @@ impl Faults {
         })
     }
 
-    /// Parses a percentage, rounded up. Its sign may be left out, but not where the number could be a
-    /// fraction too.
+    /// Parses a percentage, rounded up. The `%` is optional, unless the number could also be a
+    /// fraction, such as `0.5`.
     pub fn percent(&mut self, flag: &str, text: &Option<String>, default: usize) -> usize {
         let Some(text) = text else { return default };
         let (number, has_sign) = match text.trim().strip_suffix('%') {
@@ -257,11 +257,11 @@ mod tests {
         for (text, percent) in cases {
             assert_eq!(read(text), Ok(percent), "{text}");
         }
-        let told = |text: &str, what: &str| Err(format!("--part '{text}' {what}"));
-        assert_eq!(read("0.8"), told("0.8", "can be 80% or 0.8%: write its sign"));
-        assert_eq!(read("1,0"), told("1,0", "can be 100% or 1%: write its sign"));
+        let error = |text: &str, what: &str| Err(format!("--part '{text}' {what}"));
+        assert_eq!(read("0.8"), error("0.8", "can be 80% or 0.8%: write its sign"));
+        assert_eq!(read("1,0"), error("1,0", "can be 100% or 1%: write its sign"));
         for text in ["101", "100.5%", "-1", "", "%", "80 percent"] {
-            assert_eq!(read(text), told(text, "is not a part from 0% to 100%"), "{text}");
+            assert_eq!(read(text), error(text, "is not a part from 0% to 100%"), "{text}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The configuration file, whose values fill the gaps of the command line.
+//! The configuration file, which supplies the settings that the command line leaves unset.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -25,7 +25,7 @@ impl ConfigFile {
     /// Returns `None`, and adds a fault, if the file can't be read as YAML.
     pub fn open(path: &str, faults: &mut Faults) -> Option<ConfigFile> {
         let mut bytes = Vec::new();
-        // One byte beyond the limit tells that the file is too long.
+        // Read one byte beyond the limit to detect a file that is too long.
         let most = CONFIG_BYTES_MAX as u64 + 1;
         let read = std::fs::File::open(path).and_then(|it| it.take(most).read_to_end(&mut bytes));
         match read {
@@ -85,7 +85,8 @@ impl ConfigFile {
     }
 }
 
-/// Warns of each value with `${NAME}` or `$(NAME)`. Expanding it would change a password that holds these signs.
+/// Warns about each value containing `${NAME}` or `$(NAME)`. Variables are not expanded, because
+/// that would corrupt a password with these characters.
 fn warn_of_variables(node: &YamlNode, faults: &mut Faults) {
     let is_variable = |rest: &str| {
         let is_name = |sign: char| sign.is_ascii_alphanumeric() || sign == '_';

@@ -1,4 +1,4 @@
-//! A proxy on the way out, by Prometheus' four keys or by the environment.
+//! Outbound proxy settings, from Prometheus' four proxy keys or from the environment.
 
 use super::faults::Faults;
 use super::headers::{is_name, is_value};
@@ -33,7 +33,7 @@ pub fn of_section(section: &Section<'_>, faults: &mut Faults) -> ProxyRules {
     ProxyRules { for_http: proxy.clone(), for_https: proxy, exceptions }
 }
 
-/// Faults are those of the key at `path`.
+/// Reads the proxy settings from the environment. Errors are reported for the key at `path`.
 pub fn of_environment(path: &str, connect_lines: &Secret, faults: &mut Faults) -> ProxyRules {
     let variables = environment(|name| name.to_ascii_lowercase().ends_with("_proxy"));
     let variable = |name: &str| variables.first(&[name, &name.to_ascii_lowercase()]);

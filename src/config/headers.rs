@@ -36,7 +36,7 @@ pub fn headers(
     for (name, node) in pairs.iter().flat_map(|pairs| pairs.pairs()) {
         let path = section.path(&format!("headers.{}", name.text));
         if found.iter().any(|(before, _)| before.eq_ignore_ascii_case(&name.text)) {
-            // Equal spellings were reported as a duplicate key.
+            // An identical spelling has already been reported as a duplicate key.
             if !found.iter().any(|(before, _)| *before == name.text) {
                 faults.add(&path, "stands there already, in another spelling");
             }

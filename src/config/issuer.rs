@@ -39,7 +39,7 @@ const AZURE_CLOUDS: [(&str, [&str; 2]); 3] = [
 ];
 const AZURE_TOKEN_FILE: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
 
-/// An issuer, and the way to it.
+/// A credential issuer, with the TLS and proxy settings for reaching it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuerSetting {
     pub issuer: Issuer,
@@ -60,7 +60,8 @@ pub fn of_section(
     for other in given.filter(|key| KEYS.contains(key)) {
         endpoint.fault(other, format_args!("excludes {first}: give one of them"), faults);
     }
-    // As the clouds' SDKs in Prometheus, these two take a proxy from the environment alone.
+    // Like the cloud SDKs in Prometheus, `sigv4` and `azuread` take their proxy only from the
+    // environment.
     let of_cloud = |key: &str, issuer, tls, faults: &mut Faults| {
         let proxies =
             forward_proxy::of_environment(&endpoint.path(key), &Secret(String::new()), faults);

@@ -15,8 +15,8 @@ pub enum KeyTarget {
     Path(fn(&mut Cli) -> &mut Option<String>),
     /// Value that is never shown.
     Secret(fn(&mut Cli) -> &mut Option<Secret>),
-    /// Values with commas between them, or a list. A password that was typed with them may hold a
-    /// comma too, so they are taken apart where they are read.
+    /// Comma-separated values, or a list. They are split later, after redaction, because a password
+    /// in a URL may contain a comma too.
     Commas(fn(&mut Cli) -> &mut Vec<String>),
     /// One value, or a list.
     List(fn(&mut Cli) -> &mut Vec<String>),
@@ -139,7 +139,7 @@ fn is_given(cli: &mut Cli, slot: &KeyTarget) -> bool {
 fn lines(slot: &KeyTarget, line: usize, node: &YamlNode) -> Vec<(usize, usize)> {
     let lines: Vec<(usize, usize)> = match (slot, &node.value) {
         (KeyTarget::List(_), YamlValue::List(items)) => {
-            // An item may hold several values, each of which is looked up by its own place.
+            // A list item may hold several values, and each value needs a line number for errors.
             let values = items.iter().enumerate().flat_map(|(index, item)| {
                 let count = text_of(item).map_or(0, |text| values(text).len());
                 std::iter::repeat_n((index, item.line), count)
@@ -163,7 +163,7 @@ fn put(
         KeyTarget::Text(field) => *field(cli) = text(node, flag, faults),
         KeyTarget::Path(field) => {
             let path = text(node, flag, faults).map(|text| named.path(&text));
-            // Both parts of the path were text.
+            // Lossless: both parts of the path came from strings.
             *field(cli) = path.map(|path| path.to_string_lossy().into_owned());
         }
         KeyTarget::Secret(field) => *field(cli) = text(node, flag, faults).map(Secret),
@@ -179,10 +179,10 @@ fn put(
     }
 }
 
-/// Returns the values of a flag or key that takes several, which may stand in one text.
+/// Splits the text of a multi-valued flag or key into its values.
 pub fn values(text: &str) -> Vec<String> {
     let values: Vec<String> = split_list(text).map(str::to_owned).collect();
-    // An empty text is a fault, and not the default.
+    // Keep an empty text, so that it is reported as an error instead of selecting the default.
     if values.is_empty() { vec![text.to_owned()] } else { values }
 }
 

@@ -17,7 +17,7 @@ pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
             faults.add(&path, why);
         }
         let real = real(dir);
-        // Equal spellings were reported before.
+        // An identical spelling has already been reported.
         if before.iter().any(|(other, written)| *other == real && *written != dir) {
             let what = format_args!("'{}' is the folder of another queue too", dir.display());
             faults.add(&path, what);

@@ -55,7 +55,7 @@ impl QueueSetting {
     /// Returns the settings for the queue on disk.
     pub fn store_settings(&self, out_of_order: OutOfOrder) -> StoreSettings {
         let in_flight_max = match self.in_flight_max {
-            // No request can go beside another, so few are read ahead.
+            // Requests are sent one at a time, so a short read-ahead is enough.
             1 => QUEUE_READ_AHEAD,
             _ => QUEUE_IN_FLIGHT_MAX,
         };

@@ -1,7 +1,8 @@
 //! The `remote_write` section of the configuration file, written as in Prometheus.
 //!
-//! A stanza can be moved here as it is. Keys that are the sender's business are taken with a warning. Those that
-//! would change the data are refused with a reason, so that a copied section never stores more than it says.
+//! An entry can be copied from Prometheus as it is. Keys that only concern the sending Prometheus
+//! are ignored with a warning. Keys that would change the data are rejected with a reason, so that
+//! a copied section never stores more than it says.
 
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;
@@ -47,7 +48,7 @@ const OF_SENDER: &[&str] = &[
     "round_robin_dns",
 ];
 
-/// Settings that say what happens anyway.
+/// Keys that are accepted only with values that have no effect here.
 const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
     ("write_relabel_configs", &[]),
     ("convert_nhcb_to_classic", &["false"]),
@@ -63,7 +64,7 @@ const REFUSED: &[RefusedKey] = &[
     ("enable_http2", "is neither true nor false"),
 ];
 
-/// `timeout` is for endpoints without one.
+/// Parses all endpoints. `timeout` is the default of `remote_timeout`.
 pub fn endpoints(
     node: &YamlNode,
     timeout: Millis,
@@ -188,7 +189,7 @@ fn name(section: &Section<'_>, faults: &mut Faults) -> Option<String> {
     Some(name)
 }
 
-/// True for characters that a terminal obeys or that turn the text around them.
+/// Returns whether `c` is a control character, a line separator or a bidirectional text control.
 fn is_hidden(c: char) -> bool {
     let turns = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}');
     turns || c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}')
@@ -208,7 +209,7 @@ fn of_tls(
     setting
 }
 
-/// Refuses timeouts that the deadlines can't keep, which are checked ten times a second.
+/// Rejects timeouts under 1 s, which are too short for deadlines that are checked every 100 ms.
 pub fn refuse_short(flag: &str, timeout: Millis, faults: &mut Faults) {
     if timeout < Millis(1000) {
         faults.add(flag, "is shorter than 1s");

@@ -43,7 +43,7 @@ impl<'n> Section<'n> {
                 }
             }
         }
-        // After all keys as they are typed: names of users may differ in their case only.
+        // Normalised keys are recorded last, because user names may differ only in case.
         for (name, _) in pairs {
             faults.note_line(&section.path(&plain_key(&name.text)), name.line);
         }
@@ -78,7 +78,7 @@ impl<'n> Section<'n> {
         text(self.node(key)?, &self.path(key), faults)
     }
 
-    /// Returns whether a key has a value. Prometheus takes an empty one for none.
+    /// Returns whether a key has a value. As in Prometheus, an empty value counts as unset.
     pub fn has(&self, key: &str) -> bool {
         self.node(key).is_some_and(|node| match &node.value {
             YamlValue::Null => false,
@@ -120,7 +120,8 @@ impl<'n> Section<'n> {
         faults.add(&self.path(key), what);
     }
 
-    /// Returns the keys whose values say what happens anyway: one of those listed, or an empty list.
+    /// Returns the keys that have no effect: their value is one of those `listed`, or an empty
+    /// list.
     pub fn keys_without_effect<'k>(&self, listed: &[(&'k str, &[&str])]) -> Vec<&'k str> {
         let is_without = |key: &str, values: &[&str]| match self.node(key).map(|node| &node.value) {
             Some(YamlValue::Text(text)) => values.contains(&plain_word(text).as_str()),
@@ -137,7 +138,7 @@ impl<'n> Section<'n> {
             let key = name.text.as_str();
             let plain = plain_key(key);
             if known.contains(&plain.as_str()) {
-                // Equal spellings were reported as a duplicate key.
+                // An identical spelling has already been reported as a duplicate key.
                 let first = self.pair(&plain).map(|(first, _)| first);
                 if let Some(first) = first.filter(|first| first.text != key) {
                     let what =
@@ -165,7 +166,7 @@ pub fn text(node: &YamlNode, path: &str, faults: &mut Faults) -> Option<String> 
     text_of(node).map(str::to_owned).map_err(|why| faults.add(path, why)).ok()
 }
 
-/// Returns the texts of a list. A lone text is its only one.
+/// Returns the strings of a list. A single string counts as a list of one.
 pub fn texts(node: &YamlNode, path: &str, faults: &mut Faults) -> Vec<String> {
     match &node.value {
         YamlValue::List(items) => items.iter().filter_map(|it| text(it, path, faults)).collect(),
@@ -187,7 +188,7 @@ fn ends_key(c: char) -> bool {
     c == ':' || c == '=' || c.is_whitespace()
 }
 
-/// Returns why a key also holds its value, if it does.
+/// Diagnoses a key that has swallowed its value, as in `url:x`. Returns `None` for a normal key.
 pub fn missing_separator(key: &str) -> Option<&'static str> {
     let rest = &key[key.find(ends_key)?..];
     Some(match rest.strip_prefix(':') {

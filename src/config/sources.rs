@@ -166,7 +166,7 @@ fn rule_result(rule: &Section<'_>, faults: &mut Faults) -> RuleResult {
         }
         weight
     });
-    // An empty group is the one of sources that name none.
+    // An empty string is valid: it names the default group.
     let group = rule.text("group", faults);
     if let Some(group) = &group {
         refuse_long(rule, "group", group, faults);

@@ -50,7 +50,7 @@ impl TlsSetting {
                 add("server_name", format!("is needed: no certificate is made out to '{host}'"));
             }
         }
-        // A lone file is checked, too, so that all faults are reported.
+        // Check a certificate without a key, or the reverse, too, so that all errors are reported.
         let lone = match (&self.cert_file, &self.key_file) {
             (Some(file), None) => {
                 add("cert_file", "has no key beside it".to_owned());
@@ -101,7 +101,7 @@ pub fn of_flags(
     warnings: &mut Vec<String>,
 ) -> Option<TlsSetting> {
     let Some(host) = https_host else {
-        // Skipping a check that nobody makes changes nothing.
+        // The last flag, `--remote-insecure-skip-verify`, is harmless without TLS.
         let files_and_name = &given(cli)[..4];
         for (flag, _) in files_and_name.iter().filter(|(_, is_given)| *is_given) {
             faults.add(flag, "is for an https:// --remote");

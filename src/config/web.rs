@@ -72,11 +72,11 @@ pub fn rules(
 
 struct Web {
     tls: Option<ServerTls>,
-    /// Client certificates that are asked for.
+    /// Whether clients must present a certificate.
     proof: ClientAuth,
     /// Password hashes by user.
     hashes: HashMap<String, String>,
-    /// Files that this one names.
+    /// Files that the web configuration refers to.
     files: Vec<PathBuf>,
 }
 
@@ -99,7 +99,8 @@ fn web(
     Web { tls: tls.map(|(tls, _)| tls), proof, hashes, files }
 }
 
-/// Accepts what is the case anyway: HTTP/1.1 for every client, and the headers of the status page.
+/// Checks `http_server_config`. Only settings without effect are accepted: `http2`, and headers
+/// that the status page sends anyway.
 fn http_server(root: &Section<'_>, faults: &mut Faults) {
     let Some(section) = root.section("http_server_config", faults) else { return };
     section.refuse_others(&["http2", "headers"], &[], faults);
@@ -124,11 +125,11 @@ fn http_server(root: &Section<'_>, faults: &mut Faults) {
     }
 }
 
-/// Headers of the status page, or what its `Content-Security-Policy` says in their place.
+/// Headers that the status page sends anyway, itself or through its `Content-Security-Policy`.
 const SENT_ANYWAY: &[(&str, &str)] =
     &[("x-content-type-options", "nosniff"), ("x-frame-options", "deny")];
 
-/// A limit that is off is none.
+/// Accepts `rate_limit` only if it is disabled.
 fn rate_limit(root: &Section<'_>, faults: &mut Faults) {
     let Some(section) = root.section("rate_limit", faults) else { return };
     section.refuse_others(&["interval", "burst"], &[], faults);

@@ -1,8 +1,8 @@
 //! YAML as a tree in which every value knows its line.
 //!
-//! The tree is built from the parser's events, not by its own loader. So depth, aliases and
-//! whatever else a hostile file could blow up have limits, and each fault is a line and a sentence.
-//! Scalars stay text, as on the command line, and are parsed where they are read.
+//! The tree is built from the parser's events instead of by its loader. This bounds nesting depth
+//! and alias expansion for hostile files, and gives each error a line and a message. Scalars stay
+//! strings, as on the command line, and are parsed where they are used.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ pub struct YamlNode {
 }
 
 impl YamlNode {
-    /// Returns the maps of a list. A lone map is its only one.
+    /// Returns the items of a list. A single map counts as a list of one.
     pub fn maps(&self) -> Option<&[YamlNode]> {
         match &self.value {
             YamlValue::List(items) => Some(items),
@@ -55,11 +55,11 @@ pub struct YamlFault {
     pub what: String,
 }
 
-/// Cost of an alias beside its text, so that [`CONFIG_BYTES_MAX`] limits the number of aliases,
-/// too.
+/// Bytes charged per copied node on top of its text, so that [`CONFIG_BYTES_MAX`] also limits the
+/// number of aliases.
 const NODE_BYTES: usize = 100;
 
-/// Older code pages give the same bytes different letters, so none of them is guessed.
+/// Legacy code pages are ambiguous, so the encoding is not guessed.
 const NO_TEXT: &str = "is not UTF-8: save the file in this encoding";
 
 /// Reads a file that holds one document.
@@ -120,8 +120,8 @@ fn hint(info: &str) -> &'static str {
     HINTS.iter().find(|(known, _)| info.contains(known)).map_or("", |(_, hint)| hint)
 }
 
-/// Finds white space that is none in YAML, which the parser reports unclearly, or at a later line: a
-/// tab in an indentation, and the space that web pages put where no line may break.
+/// Finds a tab in an indentation, or a non-breaking space copied from a web page. The parser
+/// reports both unclearly, or at a later line.
 fn space_before(text: &str, line: usize) -> Option<YamlFault> {
     let is_copied = |text: &str| text.contains('\u{a0}');
     if let Some(at) = text.lines().take(line).position(is_copied) {
@@ -165,7 +165,7 @@ struct OpenNode {
 
 enum OpenKind {
     List(Vec<YamlNode>),
-    /// The key waits for its value.
+    /// The pairs so far, and a key whose value has not been read yet.
     Map(Vec<(YamlKey, YamlNode)>, Option<YamlKey>),
 }
 
@@ -364,8 +364,8 @@ mod tests {
         ];
         for (text, line) in cases {
             let found = fault_of(text);
-            let is_told = found.starts_with(&format!("{line}: is not YAML: "));
-            assert!(is_told && found.contains("Is a ':' missing behind a key"), "{text}: {found}");
+            let names_line = found.starts_with(&format!("{line}: is not YAML: "));
+            assert!(names_line && found.contains("Is a ':' missing behind a key"), "{text}: {found}");
         }
         assert!(fault_of("a: 1\n  b: 2\n").starts_with("2: "), "it is indented too far");
     }

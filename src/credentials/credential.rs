@@ -4,9 +4,10 @@ use crate::base::secret::Secret;
 use crate::base::time::UnixMillis;
 use crate::credentials::sigv4::Signer;
 
-/// A secret is found in a text by any piece of this length, so also where the text is cut or wrapped.
+/// Any substring of a secret of this length is redacted, so that truncated or wrapped copies are
+/// found too.
 const PIECE_BYTES: usize = 16;
-/// Shorter texts are no secrets, and would be found everywhere.
+/// Shorter secrets are not redacted, because they would match everywhere.
 const SECRET_BYTES_MIN: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +32,8 @@ impl Credential {
         }
     }
 
-    /// Overwrites the credential in an answer. AWS quotes the session token when it refuses a signature.
+    /// Redacts the credential in a response. AWS quotes the session token when it rejects a
+    /// signature.
     pub fn hide_in(&self, answer: &mut [u8]) {
         let secret = match self {
             Credential::Token(token) => token.0.split_once(' ').map(|it| it.1),
@@ -41,7 +43,7 @@ impl Credential {
     }
 }
 
-/// Returns the lines of a head with their ends, without the empty one.
+/// Returns the lines of an HTTP head with their CRLF, without the final empty line.
 fn lines_of(head: &[u8]) -> impl Iterator<Item = &[u8]> {
     head.split_inclusive(|byte| *byte == b'\n').filter(|line| *line != b"\r\n")
 }

@@ -1,8 +1,9 @@
-//! Tells a credential that has ended early from one that lacks a permission.
+//! Distinguishes a credential that has expired early from one that lacks a permission.
 //!
-//! Both get 401 or 403, and a Prometheus drops a request after these. So the first denial becomes a 503 and
-//! brings a new credential. Only if that is denied too does the source hear of it. Each tenant and path is judged
-//! by itself: one that lacks a permission must neither hide the end of a credential, nor bring new ones for ever.
+//! Both cause 401 or 403, after which Prometheus drops the request. So the first denial is turned
+//! into a 503 and triggers a renewal. The source sees the denial only if the new credential is
+//! denied too. Each tenant and path is tracked separately, so that a missing permission neither
+//! hides an expired credential nor causes endless renewals.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use twox_hash::XxHash3_64;
 
 use crate::base::time::Millis;
 
-/// More tenants than are denied at once. Beyond, each gets one more 503.
+/// Limit on tracked tenant and path pairs. An evicted pair only gets one more 503.
 const PLACES_MAX: usize = 4096;
 
 /// Digest of the target and the tenant of a request.
@@ -33,12 +34,12 @@ impl Place {
 pub enum Denial {
     /// A new credential is needed.
     First,
-    /// The credential is older than the first denial.
+    /// The denied credential was fetched before the first denial, so the renewal may still help.
     Outdated,
     Final,
 }
 
-/// The time of the first denial at each place that has not taken a request since.
+/// The time of the first denial for each tenant and path that has not succeeded since.
 #[derive(Clone, Debug, Default)]
 pub struct Denials(BTreeMap<Place, Millis>);
 

@@ -1,4 +1,4 @@
-//! Reads the answers of issuers. A fault never quotes an answer that may hold a credential.
+//! Parses the responses of issuers. Errors never quote a response, which may hold a credential.
 
 use serde_json::{Map, Value};
 
@@ -15,10 +15,10 @@ const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued<T> {
     pub value: T,
-    /// `None`: it has no end.
+    /// `None` if the credential never expires.
     pub lifetime: Option<Millis>,
-    /// It is still used after its end, while there is no newer one. AWS goes on taking an instance's keys when its
-    /// metadata service fails.
+    /// The credential stays in use after it expires, until there is a new one. AWS keeps accepting
+    /// an instance's keys while its metadata service is down.
     pub outlives_its_end: bool,
 }
 
@@ -93,7 +93,7 @@ pub fn keys(
     })
 }
 
-/// A line break would let an issuer write headers.
+/// Checks that a credential fits in a header value. A line break would allow header injection.
 pub fn for_header(text: &str) -> Result<&str, &'static str> {
     let is_good = text.len() <= CREDENTIAL_BYTES_MAX
         && text.bytes().all(|it| it.is_ascii_graphic() || it == b' ');

@@ -1,7 +1,8 @@
-//! Credentials that an issuer gives out and that end: OAuth 2 tokens, Azure's tokens, and AWS keys.
+//! Expiring credentials from an issuer: OAuth 2 tokens, Azure tokens and AWS keys.
 //!
-//! A thread for each endpoint fetches and renews them ([`io::renewer`]). A request gets them in a head of its own,
-//! made at each attempt ([`credential`]), so no queue, journal or copy ever has one.
+//! One thread per endpoint fetches and renews them ([`io::renewer`]). They are added to a fresh
+//! copy of the HTTP head at each attempt ([`credential`]), so they never reach a queue, the journal
+//! or another node.
 //!
 //! The clouds' SDKs are not used: each brings a second runtime and some hundred crates, for a few requests
 //! whose form has not changed in years.

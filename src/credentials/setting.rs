@@ -46,7 +46,7 @@ pub struct OAuth2 {
     pub client_id: String,
     pub client_secret: ClientSecret,
     pub token_url: Url,
-    /// The fields of the request's form, but for the client's own.
+    /// Form fields of the token request, except the client's ID and secret.
     pub fields: Vec<(String, Secret)>,
 }
 

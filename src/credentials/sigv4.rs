@@ -14,7 +14,7 @@ use crate::wire::http::date;
 use crate::wire::http::form;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// A source that signs has set these for another host.
+/// Headers to replace: a source that signs its own requests has computed them for another host.
 const REPLACED: [&str; 4] =
     ["authorization", "x-amz-date", "x-amz-security-token", "x-amz-content-sha256"];
 const SIGNED_PREFIXES: [&str; 4] = ["content-", "x-amz-", "x-prometheus-", "retry-attempt"];
@@ -34,7 +34,7 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// Returns the signed head. `lines` have their ends, and the empty one is not among them.
+    /// Returns the signed head. `lines` include their CRLF, but not the final empty line.
     pub fn sign<'h>(
         &self,
         mut lines: impl Iterator<Item = &'h [u8]>,

@@ -69,7 +69,7 @@ impl AdminTarget<'_> {
     }
 }
 
-/// Completes a port alone, which is one of this machine, and a host alone.
+/// Completes an address: a bare port means localhost, and a bare host gets the default port.
 fn with_port(typed: &str) -> String {
     let typed = typed.trim_end_matches('/');
     match port_alone(typed) {

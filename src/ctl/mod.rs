@@ -15,14 +15,14 @@ use crate::base::text::{plain, shortened};
 use crate::cli::{AdminTarget, Ctl};
 use client::{AdminAnswer, AdminMethod};
 
-/// Interval between two looks at the status while an action is under way.
+/// Interval at which the status is polled while an action is in progress.
 const STATUS_EVERY: Duration = Duration::from_millis(300);
-/// Most actions are done after this. A longer wait says what it is for.
+/// Most actions finish within this time. After it, `ctl` prints what it is waiting for.
 const QUIET_WAIT: Duration = Duration::from_secs(1);
-/// Longest wait for an action. One that is open for longer has failed, or a series of the old
-/// source has not come from the new one.
+/// Timeout of an action. If it takes longer, it has failed, or the new source has not sent some
+/// series of the old one.
 const OPEN_MAX: Duration = Duration::from_secs(OPERATOR_REQUEST_MAX.0 / 1000 + 30);
-/// Longest wait for another leader: it has to take the ledger, and then the lead.
+/// Timeout of `handover`: the new leader has to receive the ledger, and then take the lead.
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(TRANSFER_MAX.0 + 1000);
 /// Exit code for wrong arguments.
 const USAGE: u8 = 2;
@@ -40,7 +40,7 @@ pub fn status(node: &AdminTarget<'_>) -> ExitCode {
     }
 }
 
-/// Has a node do an action, and waits until it is done.
+/// Sends an action to a node, and waits until it is done.
 pub fn ctl(options: &Ctl) -> ExitCode {
     let node = options.admin_target();
     match (options.act.as_str(), &options.series) {
@@ -135,7 +135,7 @@ fn target(options: &Ctl) -> String {
 
 /// Waits until no group has an open request, and prints the result.
 fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
-    let (begun, mut told) = (Instant::now(), String::new());
+    let (begun, mut shown) = (Instant::now(), String::new());
     loop {
         thread::sleep(STATUS_EVERY);
         let document = match fetch_status(node) {
@@ -160,9 +160,9 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
         }
         let open = groups.iter().find(|it| action_progress(it, options) == ActionProgress::Open);
         let awaited = open.filter(|_| waited > QUIET_WAIT).map(|group| awaited(group, options));
-        if let Some(awaited) = awaited.filter(|it| *it != told) {
+        if let Some(awaited) = awaited.filter(|it| *it != shown) {
             print_error(&format!("waiting for {awaited}"));
-            told = awaited;
+            shown = awaited;
         }
     }
 }
@@ -177,7 +177,7 @@ fn awaited(group: &Value, options: &Ctl) -> String {
     format!("{thing} in {}", table::called(group))
 }
 
-/// Progress of an action in one group, the worst last.
+/// Progress of an action in one group, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ActionProgress {
     Done,
@@ -218,7 +218,7 @@ fn selected_groups<'d>(document: &'d Value, options: &Ctl) -> impl Iterator<Item
     let is_named = options.tenant.is_some() || options.group.is_some();
     let (tenant, group) = (options.tenant.clone(), options.group.clone());
     let all = document["groups"].as_array().map(Vec::as_slice).unwrap_or_default();
-    // A drained source is known in few of the groups.
+    // A drained source usually belongs to only a few of the groups.
     let drained = options.source.clone().filter(|_| options.act == "drain");
     all.iter().filter(move |it| {
         let is = |key: &str, wanted: &Option<String>| {
@@ -310,11 +310,11 @@ mod tests {
         assert_eq!(state("handover", "", &elsewhere), ActionProgress::Done);
         assert_eq!(state("handover", "", &with("lead", "nobody".into())), ActionProgress::Open);
         let wanted = with("wish", json!({ "source": "y" }));
-        let told = |action, group| awaited(group, &options(action, None, "y"));
-        assert_eq!(told("promote", &wanted), "'y' to push, and to take the seat in group 'a'");
+        let shown = |action, group| awaited(group, &options(action, None, "y"));
+        assert_eq!(shown("promote", &wanted), "'y' to push, and to take the seat in group 'a'");
         assert!(
-            told("promote", &a).contains("endpoints")
-                && told("handover", &a).contains("another node")
+            shown("promote", &a).contains("endpoints")
+                && shown("handover", &a).contains("another node")
         );
         let document = json!({ "groups": [a.clone(), b] });
         let named = |action, group, source| {

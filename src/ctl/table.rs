@@ -10,13 +10,14 @@ use crate::base::time::Millis;
 
 const HANDOVERS_SHOWN: usize = 10;
 const LOSSES_SHOWN: usize = 10;
-/// The letters of the last hour, by how notable they are. Two cells share a column.
+/// Symbols of the last-hour timeline, least notable first. Each column shows the more notable of
+/// two cells.
 const LETTERS: &str = " .=+?x";
 
 pub fn status_text(document: &Value) -> String {
     let (mut out, now) = (String::new(), &document["now"]);
     let up = seconds(&document["up"]);
-    // A node of an earlier release has no such answer.
+    // Older releases don't send this field.
     document["missing"]["text"].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
     match (&document["verdict"]["text"], list(&document["wrong"])) {
         // A node of an earlier release has no verdict.

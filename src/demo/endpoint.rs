@@ -26,11 +26,11 @@ pub struct DemoEndpoint {
     acceptor: JoinHandle<()>,
 }
 
-/// The endpoint's way with requests.
+/// How the endpoint responds to requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mood {
     Keeps,
-    /// Takes them and keeps nothing, so that it can run for days.
+    /// Acknowledges requests without storing them, so that the demo can run for days.
     Takes,
     Throttles,
     Rejects,

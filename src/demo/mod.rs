@@ -24,7 +24,7 @@ use crate::cli::Cli;
 use crate::config::Config;
 use crate::server;
 
-/// The heaviest sender scrapes first in each second, so it is the first one heard.
+/// The sender with the highest weight scrapes first in each second, so it pushes first.
 const PROFILES: [SenderProfile; 3] = [
     SenderProfile {
         name: "prometheus-a",
@@ -54,7 +54,7 @@ const INTERVAL_MS: i64 = 1000;
 
 // Times of the script, from its start.
 //
-// ^Each step lies between two scrapes, and `LEAD_MS` keeps the scrapes apart from the ticks of the
+// Each event lies between two scrapes, and `LEAD_MS` keeps the scrapes apart from the ticks of the
 // proxy, so the figures hardly differ between runs. Between kill and return there is time for the
 // expiry and some scrapes of the successor. After the return there is time for the returned sender's
 // promotion, and for some rounds in which a standby fills in the distant target.
@@ -158,7 +158,7 @@ fn announce(action: &str) {
 }
 
 fn print(text: &str) {
-    // Without stdout nobody is left to tell; the exit code still says it.
+    // A failed write to stdout can't be reported; the exit code still gives the result.
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 

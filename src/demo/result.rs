@@ -13,7 +13,7 @@ pub struct StoredSample {
     pub sender: u32,
     pub timestamp_ms: i64,
     pub arrived_ms: i64,
-    /// The sample is of the target that the heaviest sender cannot reach.
+    /// The sample is of the target that the sender with the highest weight cannot reach.
     pub is_distant: bool,
 }
 

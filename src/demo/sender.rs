@@ -47,7 +47,7 @@ pub struct SenderPlan {
     pub series: usize,
 }
 
-/// Counts a sender's samples by their answers, and its repeated requests.
+/// Counts a sender's samples by outcome, and its retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SenderTally {
     pub sent: usize,

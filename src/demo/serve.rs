@@ -1,4 +1,5 @@
-//! Command `highlander demo --serve`: a pair and a storage to break, while the status page shows the result.
+//! Command `highlander demo --serve`: an HA pair and a storage that the user can break, while the
+//! status page shows the effect.
 
 use std::io;
 use std::process::ExitCode;

@@ -1,12 +1,12 @@
 //! Records that the queue has handed to its sender, and how far all of them have been sent.
 //!
-//! [`Cursor`] tracks records handed out in order. They may finish in any order, but the mark moves
-//! only over an unbroken row: after a crash, everything behind the first unsent record is sent
-//! again, and nothing is left out.
+//! [`Cursor`] tracks records handed out in order. They may finish in any order, but the mark (the
+//! persisted send position) advances only over consecutive sent records. After a crash, everything
+//! from the first unsent record on is sent again, so nothing is lost.
 //!
-//! [`OutOfTurn`] tracks fresh records that overtook a backlog. Nothing of it is on disk: after a
-//! restart these records are sent a second time, which an endpoint that takes samples out of order
-//! treats as one. Remembering them would cost a write and a sync per record.
+//! [`OutOfTurn`] tracks fresh records that overtook a backlog. It is not persisted, which would
+//! cost a write and a sync per record. After a restart these records are sent again, and an
+//! endpoint that accepts out-of-order samples deduplicates them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -34,7 +34,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Starts behind the record `sent`, the last one that was sent.
+    /// Starts after `sent`, the last record that was sent.
     pub fn new(sent: Sequence, in_flight_max: usize) -> Cursor {
         let in_flight_max = in_flight_max.max(1);
         Cursor { in_flight: VecDeque::new(), unsent_bytes: 0, sent, in_flight_max }
@@ -91,7 +91,7 @@ impl Cursor {
         }
     }
 
-    /// Returns the last record of the unbroken row of sent ones.
+    /// Returns the record up to which all have been sent or dropped.
     pub fn sent(&self) -> Sequence {
         self.sent
     }
@@ -132,7 +132,7 @@ struct EarlyRecord {
 pub struct OutOfTurn {
     in_flight: BTreeMap<Sequence, EarlyRecord>,
     in_flight_bytes: usize,
-    /// First and last record of each unbroken row.
+    /// First and last record of each run of consecutive sent records.
     sent_ranges: BTreeMap<Sequence, Sequence>,
 }
 
@@ -147,7 +147,7 @@ impl OutOfTurn {
         }
     }
 
-    /// Marks a record as sent. Returns `false` if the cursor has to be told instead.
+    /// Marks a record as sent. Returns `false` if the caller has to mark it in the cursor instead.
     pub fn on_sent(&mut self, sequence: Sequence) -> bool {
         let Some(record) = self.in_flight.remove(&sequence) else { return false };
         self.in_flight_bytes -= record.bytes;

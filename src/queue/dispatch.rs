@@ -6,8 +6,8 @@
 //! records are repeated, no two of them share a series, and no repetition brings an older sample
 //! behind a newer one.
 //!
-//! A change of the source is a barrier, whatever the bodies hold: the order that a hand-over made
-//! is kept.
+//! A change of source is always a barrier, even without common series. This keeps the order of
+//! samples across a failover.
 //!
 //! With `out_of_order: allowed`, any record may start, fresh ones first.
 
@@ -46,7 +46,7 @@ struct PendingRecord {
     source: SourceKey,
     time: UnixMillis,
     series: SeriesSet,
-    /// This record starts only when the mark covers that one.
+    /// This record may start only when the mark has reached this sequence.
     waits_for: Sequence,
     stage: SendStage,
     tries: u32,
@@ -161,8 +161,8 @@ impl Dispatch {
         self.drop_finished();
     }
 
-    /// The endpoint has a new address. Waiting records are due at once there, because backoff and
-    /// `Retry-After` were about the old one. Requests in flight stay in flight.
+    /// Handles a change of the endpoint's address. Waiting records are due at once, because backoff
+    /// and `Retry-After` applied to the old address. Requests in flight are unaffected.
     pub fn on_moved(&mut self) {
         self.closed_until = Millis(0);
         for item in self.fresh.iter_mut().chain(&mut self.in_order) {
@@ -172,8 +172,8 @@ impl Dispatch {
         }
     }
 
-    /// The mark has moved: all records up to `sequence` have been sent, or dropped to make room.
-    /// Returns whether that is news.
+    /// Advances the mark: all records up to `sequence` have been sent, or dropped to make room.
+    /// Returns whether the mark has moved.
     pub fn on_covered(&mut self, sequence: Sequence) -> bool {
         let is_news = sequence > self.covered;
         self.covered = self.covered.max(sequence);
@@ -212,7 +212,7 @@ impl Dispatch {
         now < self.closed_until
     }
 
-    /// Returns the backoff after so many failed tries, for a record that is not in here.
+    /// Returns the backoff after `tries` failures, for a record that is tracked elsewhere.
     pub fn pause_after(&mut self, tries: u32) -> Millis {
         self.backoff.pause(tries)
     }
@@ -274,14 +274,14 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// `max` is not shorter than `min`. `seed` should differ between processes: senders that an
-    /// endpoint threw off together must not come back together.
+    /// `max` must be at least `min`. `seed` should differ between processes, so that senders that
+    /// failed together don't retry together.
     pub fn new(min: Millis, max: Millis, seed: u64) -> Backoff {
         Backoff { min, max, random_state: seed }
     }
 
-    /// Returns the pause after `tries` tries, at least 1. The pause doubles with each try and lies
-    /// anywhere in its upper half, but within the two bounds.
+    /// Returns the backoff after `tries` attempts (at least 1): a random time in the upper half of
+    /// a range that doubles with each attempt, clamped to the two bounds.
     pub fn pause(&mut self, tries: u32) -> Millis {
         let doubled = self.min.times(1_u64.checked_shl(tries).unwrap_or(u64::MAX));
         let most = doubled.min(self.max);

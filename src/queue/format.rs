@@ -1,5 +1,5 @@
-//! Format of a queue on disk: segments full of records, and the mark that tells how far they were
-//! sent.
+//! On-disk format of a queue: segments of records, and the *mark*, which stores how far they have
+//! been sent.
 //!
 //! All numbers are little-endian. A segment begins with a head:
 //!
@@ -62,14 +62,14 @@ impl fmt::Display for Sequence {
 
 /// Random number that goes into every checksum of one queue.
 ///
-/// A source chooses the bytes of a body. Without the salt it can't hide a record in one, to be
-/// found when the record around it is damaged. Nor can blocks of another queue, or of a deleted
-/// segment, pass for records of this one.
+/// Sources control the bytes of a body. The salt keeps them from embedding a forged record, which
+/// would be found when the enclosing record is damaged. It also keeps blocks of another queue, or
+/// of a deleted segment, from passing for records of this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Salt(pub u64);
 
 impl Salt {
-    /// Returns the checksum of `bytes`; `number` says what they are.
+    /// Returns the checksum of `bytes`, with `number` mixed into the seed.
     ///
     /// XXH3, not CRC32C: a torn write leaves whole sectors of something else, not some flipped
     /// bits, and 64 bits let one such case in 2^64 pass. XXH3 takes a seed, is as fast as memory,
@@ -78,8 +78,8 @@ impl Salt {
         XxHash3_64::oneshot_with_seed(self.0 ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15), bytes)
     }
 
-    /// Returns the checksum of a request by the digest of its body, because hashing the body again
-    /// would take longer than all else.
+    /// Returns the checksum of a request. It reuses the body's digest, because hashing the body
+    /// again would dominate the cost of an append.
     pub fn checksum_of_request(self, number: u64, head: &[u8], body_digest: u128) -> u64 {
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&self.checksum(number, head).to_le_bytes());
@@ -314,8 +314,7 @@ impl Frame {
 }
 
 fn frame_checksum(bytes: &[u8; FRAME_BYTES], salt: Salt) -> [u8; 4] {
-    // Half of the checksum is enough: a frame that passes by chance still has 64 bits of payload to
-    // pass.
+    // 32 bits are enough: a frame that passes by chance still faces the 64-bit payload checksum.
     let check = salt.checksum(0, &bytes[8..]).to_le_bytes();
     [check[0], check[1], check[2], check[3]]
 }
@@ -333,8 +332,8 @@ pub fn append_record(
     Ok(frame.record_bytes())
 }
 
-/// Finds the next frame in `bytes`: a whole one with the right checksum. `Err` holds the place from
-/// which on more bytes are needed to decide.
+/// Returns the offset of the next complete frame with a valid checksum. `Err` holds the offset at
+/// which to resume the search with more bytes.
 pub fn find_record(bytes: &[u8], salt: Salt) -> Result<usize, usize> {
     for at in memmem::find_iter(bytes, &MARKER) {
         if bytes.len() - at < FRAME_BYTES {
@@ -392,8 +391,8 @@ impl SentMark {
         self.generation % SLOTS * SLOT_BYTES
     }
 
-    /// Returns the next mark to write. It spares the slots of the generations `kept`: the mark that
-    /// was synced last, and one that is being synced.
+    /// Returns the next mark to write. It avoids the slots of the generations in `kept`: the last
+    /// synced mark, and the one being synced.
     pub fn following(&self, sent: Sequence, kept: [u64; 2]) -> SentMark {
         let is_free = |generation: &u64| kept.iter().all(|kept| kept % SLOTS != generation % SLOTS);
         let generation = (self.generation + 1..=self.generation + SLOTS).find(is_free);

@@ -33,8 +33,8 @@ impl RecentBodies {
         }
     }
 
-    /// All endpoints have this body. If it comes again, the source repeats it on purpose, as it
-    /// does with metadata every minute.
+    /// Forgets a body that all endpoints have. If it arrives again, that is no retry: Prometheus
+    /// resends the same metadata every minute.
     pub fn on_stored_everywhere(&mut self, source: SourceKey, hash: u128) {
         self.places.remove(&(source, hash));
     }

@@ -58,7 +58,8 @@ impl SegmentList {
         let open = self.segments.back().filter(|_| self.is_last_open);
         let fits = open.is_some_and(|segment| segment.bytes + bytes <= self.segment_bytes);
         let head = if fits { 0 } else { HEAD_BYTES as u64 };
-        // Whatever is set aside, the other sources keep a segment, and an empty queue takes any request.
+        // However much is set aside, the other sources keep one segment, and an empty queue accepts
+        // any request.
         let kept = self.segment_bytes.max(bytes + HEAD_BYTES as u64).min(self.bytes_max);
         match self.bytes + bytes + head {
             all if all > self.bytes_max.saturating_sub(self.aside_bytes).max(kept) => {
@@ -84,9 +85,8 @@ impl SegmentList {
         self.segment_bytes.min(left).max(bytes)
     }
 
-    /// Returns the size of one more spare file, `None` if there is no room for it: beside all
-    /// segments and `others` bytes of spare files, the segment that is written must be able to grow
-    /// to its end.
+    /// Returns the size of another spare file, or `None` if there is no room for it. All segments,
+    /// `others` bytes of spare files and the growth of the current segment must still fit.
     pub fn spare_file_bytes(&self, others: u64) -> Option<u64> {
         let all = self.bytes + self.aside_bytes + others + 2 * self.segment_bytes;
         (all <= self.bytes_max).then_some(self.segment_bytes)

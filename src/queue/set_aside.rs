@@ -1,13 +1,14 @@
-//! Records of sources that the endpoint denies, kept out of the way of all others.
+//! Holds the records of sources that the endpoint denies, so that they don't block the queue.
 //!
-//! A 401, 403 or 404 says nothing about the data, so the record must stay. But a queue has one mark,
-//! and can't go past a record that stays: one tenant's wrong password would stop all tenants. So that
-//! record moves to a file of its own, and the source's later records follow it when their turn comes.
+//! A 401, 403 or 404 says nothing about the data, so the record must be kept. But a queue has a
+//! single send position, which can't pass an unsent record: one tenant's wrong password would block
+//! all tenants. So the record moves to a file of its own, and the source's later records follow it
+//! as they reach the head of the queue.
 //!
-//! Every few seconds a *round* tries the oldest record of each source, and goes on with those that are
-//! taken. A round takes the records in the order of the queue, which waits meanwhile. A round also runs
-//! before a further source first overtakes them. So when a denial of everybody ends, the endpoint gets
-//! the two sources of a failover in their order.
+//! Every few seconds a *retry round* sends the oldest record of each source, and continues with the
+//! sources that are accepted. A round sends records in queue order, and the queue waits meanwhile.
+//! A round also runs before another source first overtakes the set-aside records. So when a denial
+//! of all sources ends, the endpoint gets both sources of a failover in order.
 //!
 //! Appending denied records to the queue again needs no files. But new records of the source would come
 //! between the old ones, and each pass would write the whole backlog once more.
@@ -46,20 +47,21 @@ impl SourceLine {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The next round begins then.
+    /// The next round begins at this time.
     Resting(Millis),
-    /// The next record of this round may be tried then.
+    /// The next record of the current round may be sent at this time.
     InRound(Millis),
     InFlight,
 }
 
-/// The way of a record that has come to the front of the queue.
+/// Action for a record that has reached the head of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     Send,
     /// Earlier records of its source are set aside.
     SetAside,
-    /// The record would be the first of its source to overtake others, whose denial may have ended.
+    /// Run a retry round first: this source is about to overtake set-aside records for the first
+    /// time, and their denial may have ended.
     AfterRound,
 }
 
@@ -89,7 +91,8 @@ impl SetAside {
         aside
     }
 
-    /// A record is in its file. `denial` is given if the endpoint has just denied it.
+    /// Adds a record whose file has been written. `denial` is the error message if the endpoint has
+    /// just denied it.
     pub fn on_stored(&mut self, record: AsideRecord, denial: Option<String>, now: Millis) {
         if self.lines.is_empty() && self.stage != Stage::InFlight {
             self.stage = Stage::Resting(now.after(QUEUE_SET_ASIDE_PAUSE));
@@ -110,7 +113,7 @@ impl SetAside {
         }
     }
 
-    /// A record of this source is about to be tried.
+    /// Decides what to do with the next record of `source` in the queue.
     pub fn on_turn(&mut self, source: SourceKey) -> Turn {
         if self.lines.contains_key(&source) {
             return Turn::SetAside;
@@ -158,13 +161,13 @@ impl SetAside {
         next.copied()
     }
 
-    /// The record that was tried has been taken, or is lost for good.
+    /// Removes the attempted record, which was accepted or is lost for good.
     pub fn on_ended(&mut self, meta: RecordMeta, now: Millis) {
         self.stage = Stage::InRound(now);
         self.remove(meta);
     }
 
-    /// The source's other records wait for the next round.
+    /// Records another denial. The source's records wait for the next round.
     pub fn on_denied(&mut self, source: SourceKey, message: String, now: Millis) {
         self.stage = Stage::InRound(now);
         if let Some(line) = self.lines.get_mut(&source) {
@@ -172,7 +175,7 @@ impl SetAside {
         }
     }
 
-    /// The endpoint has failed in another way. The round waits for it, as the queue would.
+    /// Pauses the round until `next_try`, after a failure other than a denial.
     pub fn on_failed(&mut self, next_try: Millis) {
         self.stage = Stage::InRound(next_try);
     }
@@ -191,7 +194,7 @@ impl SetAside {
         true
     }
 
-    /// Returns the record that makes room first: the oldest of the source that has the most.
+    /// Returns the record to drop first: the oldest of the source that has the most.
     pub fn most_dispensable(&self) -> Option<AsideRecord> {
         self.lines.values().max_by_key(|line| line.records.len())?.records.front().copied()
     }

@@ -6,19 +6,19 @@ use crate::base::limits::{
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
 
-/// When written records are synced, and so what a power cut may take.
+/// When records are synced, which determines what a power cut may lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
-    /// Before the request is acknowledged: a power cut takes nothing.
+    /// Before the request is acknowledged. A power cut loses nothing.
     Always,
-    /// After this time, unless the record was sent by then: a power cut takes what was acknowledged
-    /// since.
+    /// After this delay, unless the record was sent by then. A power cut may lose what was
+    /// acknowledged since the last sync.
     Every(Millis),
-    /// When the kernel likes to: a power cut may take anything, `kill -9` takes nothing.
+    /// Left to the kernel. A power cut may lose anything, but `kill -9` loses nothing.
     Never,
 }
 
-/// Way out when `max_size` is reached and a new record comes.
+/// What happens to a new record when the queue has reached `max_size`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFull {
     /// The record is refused, and its source keeps it.

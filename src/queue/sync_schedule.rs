@@ -47,8 +47,7 @@ impl UnsyncedRecords {
         }
     }
 
-    /// The synced mark covers all records up to `through`: a power cut does not have them sent
-    /// again.
+    /// Forgets the records up to `through`. The synced mark covers them, so they need no sync.
     pub fn on_mark_synced(&mut self, through: Sequence) {
         while self.stretches.front().is_some_and(|stretch| stretch.last <= through) {
             self.stretches.pop_front();
@@ -62,8 +61,8 @@ impl UnsyncedRecords {
 
     /// Returns the last record that has to be synced now.
     ///
-    /// When one stretch is due, half of all are taken with it: else an endpoint that is just a
-    /// little late would cause a sync for each stretch.
+    /// Once one stretch is due, at least half of all stretches are included. Otherwise an endpoint
+    /// that is slightly behind would cause one sync per stretch.
     pub fn due_through(&self, now: Millis) -> Option<Sequence> {
         let due = self.stretches.partition_point(|stretch| stretch.due <= now);
         let last_due = due.checked_sub(1)?;

@@ -240,8 +240,8 @@ pub fn queue_key(queue: &QueueSetting, other: &QueueSetting) -> Option<&'static 
     differs.into_iter().find_map(|(key, differs)| differs.then_some(key))
 }
 
-/// Refuses a new endpoint with the queue of an old one. An endpoint without a name is named after
-/// its URL, so a new URL makes a new endpoint.
+/// Returns an error if a new endpoint uses the queue of an existing one. An unnamed endpoint is
+/// named after its URL's host and port, so changing those creates a new endpoint.
 fn of_others_queue(is: &EndpointSetting, before: &[EndpointSetting]) -> Option<String> {
     let Delivery::Queued(queue) = &is.delivery else { return None };
     let has_it = |was: &&EndpointSetting| matches!(&was.delivery, Delivery::Queued(other) if other.dir == queue.dir);

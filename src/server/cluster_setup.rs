@@ -48,8 +48,8 @@ pub fn cluster_setup(
     if advertise.port() == 0 {
         advertise.set_port(bound.port());
     }
-    // Other nodes relay requests to the first listener that they can reach, or to the host of the
-    // datagrams.
+    // Other nodes relay requests to the first listener that they can reach. A wildcard address is
+    // replaced by the advertised IP.
     let is_reached = |at: &&SocketAddr| !at.ip().is_loopback() || advertise.ip().is_loopback();
     let public = |at: &SocketAddr| match at.ip().is_unspecified() {
         true => SocketAddr::new(advertise.ip(), at.port()),
@@ -100,7 +100,8 @@ impl ClusterSetup {
         RelaySettings { seal: self.seal.for_relay_tokens(), node, mode, tls }
     }
 
-    /// Returns a seed that all nodes with the same first key have, so that one can use another's table.
+    /// Returns a hash seed shared by all nodes with the same first key, so that they can exchange
+    /// series tables.
     pub fn hash_seed(&self) -> Option<u64> {
         let secrets = self.seal.derived_secrets(b"seed of the series' hash");
         Some(u64::from_le_bytes(*secrets.first()?.first_chunk()?))

@@ -30,7 +30,8 @@ use crate::wire::http::url::Scheme;
 pub struct EndpointRegistry {
     /// Indexed by [`EndpointId`].
     names_by_id: Vec<String>,
-    /// Endpoints made so far.
+    /// The last [`ConfigVersion`] that was assigned. Each new or changed endpoint gets the next
+    /// one.
     config_versions: u32,
     /// Routes of the first endpoint with direct delivery.
     routes: RouteTable,
@@ -142,7 +143,7 @@ impl EndpointRegistry {
         let way_out = WayOut::to(scheme, &setting.host, setting.port, &setting.proxies);
         let (host, port) = way_out.first_host((&setting.host, setting.port));
         let addresses = match before {
-            // The old endpoint's resolver goes on.
+            // Reuse the old endpoint's resolver.
             Some((was, it)) if it.way_out.first_host((&was.host, was.port)) == (host, port) => {
                 Ok(it.addresses.clone())
             }
@@ -157,7 +158,7 @@ impl EndpointRegistry {
             )
         };
         let credentials = match before {
-            // A reload must not need the issuer.
+            // Reuse the credentials, so that a reload works while the issuer is down.
             Some((was, it)) if was.issuer == setting.issuer => it.credentials.clone(),
             _ => setting.issuer.clone().map(start).transpose().map_err(EndpointError::Thread)?,
         };
@@ -213,14 +214,15 @@ fn tls_for_host(tls: TlsSetting) -> TlsForHost {
     })
 }
 
-/// Returns whether nothing has changed for those who send to the endpoint.
+/// Returns whether the existing endpoint can be reused. Never with TLS, whose files may have
+/// changed.
 fn is_same(was: &Setting, now: &Setting) -> bool {
     let sent = |it: &Setting| Setting { delivery: Delivery::Direct, ..it.clone() };
     now.tls.is_none() && sent(was) == sent(now)
 }
 
-/// Returns how much longer than the source's a head for an endpoint can be. A head that outgrows
-/// this after a reload is written apart from the body.
+/// Returns the most bytes by which rewriting for an endpoint can lengthen a request's head. If a
+/// head outgrows this after a reload, it is written separately from the body.
 pub fn headroom(settings: &CoreSettings) -> usize {
     let routes = settings.endpoints.all().iter().map(|endpoint| &*endpoint.route);
     let added = routes.chain([&settings.common_route]).map(Route::added_bytes_max).max();

@@ -19,7 +19,7 @@ use crate::upstream::loss_list::{Loss, LossList};
 
 const NAME: &str = "losses.json";
 const VERSION: u64 = 1;
-/// A kill costs the losses of this time. A storage that rejects all day costs one sync in each.
+/// A kill forgets at most this much of the list, and continuous losses cost one sync per interval.
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 
 pub struct LossFileThread {
@@ -27,7 +27,8 @@ pub struct LossFileThread {
     ended: Receiver<()>,
 }
 
-/// Reads the file into the list, and starts the thread. A file that can't be read costs a warning, and no start.
+/// Loads the file into the list, and starts the writer thread. An unreadable file causes a warning,
+/// but does not prevent the start.
 pub fn start(dir: &Path, list: Arc<LossList>, log: &Log) -> io::Result<LossFileThread> {
     let (path, log) = (dir.join(NAME), log.clone());
     match fs::read(&path).and_then(|bytes| parse(&bytes).ok_or(io::ErrorKind::InvalidData.into())) {
@@ -49,7 +50,7 @@ impl LossFileThread {
     /// Writes the file a last time.
     pub fn stop(self) {
         drop(self.stop);
-        // The thread says nothing: its end closes the channel.
+        // The thread sends nothing: the channel closes when it exits.
         let _ = self.ended.recv_timeout(STATE_WRITE_DEADLINE.into());
     }
 }

@@ -1,7 +1,7 @@
 //! Opens the queues of endpoints, starts their senders, and closes them after a reload or at the
 //! end.
 //!
-//! A queue is opened before the cores hear of it, and closed after the last request that may use
+//! A queue is opened before the cores learn of it, and closed after the last request that may use
 //! it.
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -251,8 +251,9 @@ impl RetiringQueue {
         }
     }
 
-    /// Returns whether the queue can be closed: everything that has to be sent was sent, and no
-    /// request can enter it, or only one that is refused and comes again.
+    /// Returns whether the queue can be closed: no request can still enter it, or the wait for that
+    /// has timed out, and with `on_removed: drain` it is empty. A later request is refused, and
+    /// retried by its source.
     pub fn is_due(&self, now: Millis) -> bool {
         let Some(queue) = &self.queue else { return false };
         let is_known = self.referenced_by.iter().any(|settings| settings.strong_count() > 0);
@@ -263,7 +264,7 @@ impl RetiringQueue {
         }
     }
 
-    /// Returns why an endpoint can't be configured like this before the queue is closed.
+    /// Returns an error if `endpoint` conflicts with this queue while it is still open.
     pub fn fault(&self, endpoint: &Setting) -> Option<String> {
         let (name, own) = (&endpoint.name, &self.endpoint.name);
         let (is_own, dir) = (name == own, &self.setting.dir);

@@ -1,9 +1,9 @@
 //! Reloads the configuration while the program runs: all of it, or nothing.
 //!
-//! Everything that can fail comes first: reading the configuration, comparing it with the present
-//! one, making endpoints, opening queues. Only then each core gets its new settings. Requests keep
-//! the settings under which they began or were sent on, so the queue of a removed endpoint stays
-//! open until no core knows it any more.
+//! All fallible steps come first: reading the configuration, comparing it with the current one,
+//! creating endpoints and opening queues. Only then does each core get its new settings. Requests
+//! in flight keep their old settings, so the queue of a removed endpoint stays open until no core
+//! refers to it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
@@ -25,10 +25,10 @@ use crate::election::thread_settings::SharedThreadSettings;
 use crate::proxy::core::{ConfigChange, CoreHandle, CoreSettings};
 use crate::upstream::endpoint::Endpoint;
 
-/// Reads the configuration again; gets the present one.
+/// Reads the configuration again, given the current one.
 pub type ReadConfig = Box<dyn Fn(&Config) -> Result<Config, Vec<String>> + Send + Sync>;
 
-/// Time between two looks at whether a queue can be closed.
+/// Interval at which a removed endpoint's queue is checked for whether it can be closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reloads the configuration. Cheap to clone.
@@ -92,7 +92,7 @@ impl Reloader {
         let (admin_state, mut state) = (&self.0.admin_state, self.lock_when_none_closes());
         let log = &admin_state.log;
         let ready = self.prepare(&state);
-        // Reading may have taken long.
+        // Check again: a shutdown may have begun while the files were read.
         match ready.and_then(|ready| self.check_running().map(|()| ready)) {
             Ok(ready) => {
                 let warnings = ready.config.warnings.iter().cloned();
@@ -177,8 +177,8 @@ impl Reloader {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until no queue is being closed, which takes a moment: the new configuration may want
-    /// it again.
+    /// Takes the lock once no queue is being closed, because the new configuration may reopen that
+    /// queue. Waits at most `RELOAD_TIMEOUT`.
     fn lock_when_none_closes(&self) -> MutexGuard<'_, ReloadState> {
         let begun = Instant::now();
         loop {

@@ -1,6 +1,6 @@
-//! Faults of TLS connections, in the words of the log.
+//! TLS errors, and their log messages.
 //!
-//! The variants are distinguished by where an operator would mend them: our files, the endpoint's
+//! The variants are distinguished by what an operator would have to fix: our files, the endpoint's
 //! certificate, or the URL.
 
 use std::error::Error;
@@ -19,7 +19,7 @@ pub enum TlsFault {
     WrongName,
     Expired,
     NotYetValid,
-    /// Any other fault of the certificate, in words.
+    /// Any other certificate error, with its description.
     BadCertificate(&'static str),
     /// The other end refuses our certificate, or the parameters.
     Refused(AlertDescription),

@@ -166,5 +166,5 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileFault> {
     })
 }
 
-/// Files of keys are never quoted, not even a line that makes no sense.
+/// Errors never quote a key file, not even a malformed line.
 const NOT_PEM: &str = "is not PEM";

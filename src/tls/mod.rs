@@ -21,7 +21,7 @@ use rustls::pki_types::ServerName;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::TlsSession;
 
-/// Makes the TLS of one `tls_config` for a host. It reads files.
+/// Builds the TLS client of one `tls_config` for a host. Reads files, so it may block.
 pub type TlsForHost = Arc<dyn Fn(&str) -> Result<ClientTls, String> + Send + Sync>;
 
 /// TLS to one server. Cheap to clone.

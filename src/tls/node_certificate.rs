@@ -1,9 +1,8 @@
 //! Certificates by which the nodes of a cluster recognise each other.
 //!
-//! A node knows another only by its address, for which no authority would sign a certificate. So
-//! each node derives the same key from the cluster's key, and shows a certificate for it when a
-//! client asks for a name that no host has. Only a node has the cluster's key, so only a node can
-//! show it.
+//! Nodes know each other only by address, for which no CA would sign a certificate. So each node
+//! derives the same key pair from the cluster key, and presents its certificate when a client asks
+//! for a reserved server name. Only nodes have the cluster key, so only nodes can present it.
 
 use std::sync::Arc;
 

@@ -52,9 +52,9 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// Tells whether a connection that began under the rules `before` may go on. Its client was
-    /// asked for the same, and its certificate is still accepted. A client that was asked for less
-    /// would be another source than at its next connection.
+    /// Returns whether a connection that was accepted under the settings `before` may stay open:
+    /// `client_auth` is unchanged, and the certificate is still valid. Under a different
+    /// `client_auth`, the same client would be identified as another source when it reconnects.
     pub fn admits(&self, before: &ServerTls, certificates: &[CertificateDer<'static>]) -> bool {
         match (certificates, self.client_auth) {
             (_, client_auth) if client_auth != before.client_auth => false,

@@ -1,7 +1,7 @@
 //! One TLS connection without its socket: received bytes go in, bytes to write come out.
 //!
-//! The way it ended is remembered. The end of the socket is the end of the data only behind a
-//! close_notify: anybody on the way can cut a connection, and a shortened answer would seem whole.
+//! The session records how it ended. EOF is a clean end only after a close_notify: an attacker can
+//! cut a connection, and a truncated response would otherwise look complete.
 
 use std::io::{BufRead as _, Write as _};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ const RECORD_EXTRA_BYTES: usize = 64;
 const RECORD_HEAD_BYTES: usize = 5;
 /// Most data in one record.
 const RECORD_BYTES: usize = 16 * 1024;
-/// Received bytes in a row without any data after which the connection is given up. Only a few
-/// tickets and new keys are of use, and no record is longer than a quarter of this.
+/// The connection is dropped after this many consecutive bytes without application data. Only a few
+/// tickets and key updates are legitimate, and no record exceeds a quarter of this.
 const BYTES_WITHOUT_DATA_MAX: usize = 64 * 1024;
 
 /// One end of a TLS connection.
@@ -85,7 +85,8 @@ impl TlsSession {
     }
 
     fn of(mut tls: Connection) -> TlsSession {
-        // Encrypted bytes are taken out at once, so the caller's chunks are the bound.
+        // No limit is needed: encrypted bytes are taken out at once, so the caller's chunk size
+        // bounds the buffer.
         tls.set_buffer_limit(None);
         TlsSession { tls, end: None, bytes_without_data: 0, position: RecordPosition::default() }
     }
@@ -104,12 +105,12 @@ impl TlsSession {
         self.tls.is_handshaking()
     }
 
-    /// Tells whether an earlier session was resumed, known after the handshake.
+    /// Returns whether an earlier session was resumed. Valid after the handshake.
     pub fn is_resumed(&self) -> bool {
         self.tls.handshake_kind() == Some(rustls::HandshakeKind::Resumed)
     }
 
-    /// Tells whether no record has arrived in part. The content of a record is unknown until it is
+    /// Returns whether no record is partly received. The content of a record is unknown until it is
     /// complete.
     pub fn is_between_records(&self) -> bool {
         self.position.is_between_records()
@@ -153,15 +154,15 @@ impl TlsSession {
         plain.len() - before
     }
 
-    /// Decrypts received bytes until `plain` has `to` bytes. Returns the number of bytes taken. The
-    /// caller passes the rest again, or nothing, to get data that is left inside.
+    /// Decrypts received bytes until `plain` has `to` bytes, and returns how many were consumed. To
+    /// get the remaining data, call again with the rest of `sealed`, which may be empty.
     pub fn open_up_to(&mut self, sealed: &[u8], plain: &mut Vec<u8>, to: usize) -> usize {
         let before = plain.len();
         let mut rest = sealed;
         self.take_plain(plain, to);
         while !rest.is_empty() && self.end.is_none() && plain.len() < to {
             self.take(&mut rest);
-            // Also behind a fault, because the complete records before it are good.
+            // Even after an error, because the complete records before it are valid.
             self.take_plain(plain, to);
         }
         let taken = sealed.len() - rest.len();
@@ -202,7 +203,7 @@ impl TlsSession {
 
     fn take_plain(&mut self, plain: &mut Vec<u8>, to: usize) {
         let mut reader = self.tls.reader();
-        // The reader fails where more may come, and returns nothing after a close_notify.
+        // `fill_buf` fails when it needs more input, and returns no bytes after a close_notify.
         while plain.len() < to
             && let Ok(piece @ [_, ..]) = reader.fill_buf()
         {

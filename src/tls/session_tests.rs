@@ -218,8 +218,8 @@ fn a_certificate_for_another_name_is_refused_and_the_server_is_told() {
         let mut pair = Pair::new(start(&client, "other"), &server, 100);
         pair.shake_hands();
         assert_eq!(pair.client.end(), Some(Err(TlsFault::WrongName)));
-        let told = pair.server.process_new_packets().expect_err("it was told");
-        assert!(matches!(told, rustls::Error::AlertReceived(_)), "{told}");
+        let error = pair.server.process_new_packets().expect_err("it was told");
+        assert!(matches!(error, rustls::Error::AlertReceived(_)), "{error}");
     }
 }
 

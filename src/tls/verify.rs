@@ -100,7 +100,7 @@ impl ClientCertVerifier for TrustedClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         match self.authorities.verify_client_cert(certificate, chain, now) {
-            // As above: only a wrong time was ruled out before this error.
+            // As for servers: this error implies only that the validity period has been checked.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
                 if self.listed.contains(certificate) && is_for_clients(certificate) =>
             {
@@ -133,7 +133,7 @@ impl ClientCertVerifier for TrustedClientVerifier {
     }
 }
 
-/// A certificate that lists purposes must list this one.
+/// Returns whether a certificate allows client authentication, or has no extended key usage.
 fn is_for_clients(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = Certificate::from_der(certificate) else { return false };
     match certificate.tbs_certificate().get_extension::<ExtendedKeyUsage>() {

@@ -28,7 +28,7 @@ pub type Labels = BTreeMap<String, String>;
 
 #[derive(Debug)]
 pub enum QueryError {
-    /// A part of the question may still be answered.
+    /// The result is too large. A narrower query may succeed.
     TooLarge(String),
     Failed(String),
 }
@@ -88,8 +88,8 @@ impl QueryApi {
         Ok(QueryApi { address, tls, url, headers })
     }
 
-    /// Returns the series of a selector with their samples within `span`. NaN is left out: VictoriaMetrics shows a
-    /// stale marker so, and Prometheus not at all.
+    /// Returns the series of a selector with their samples within `span`. NaN is left out, because
+    /// VictoriaMetrics returns stale markers as NaN and Prometheus omits them.
     pub fn samples(
         &self,
         selector: &str,
@@ -150,7 +150,8 @@ impl QueryApi {
     fn ask(&self, api: &str, fields: &[(&str, &str)]) -> Result<Value, QueryError> {
         let Url { scheme, authority, path, query, .. } = &self.url;
         let place = format!("{}://{authority}{path}/api/v1/{api}", scheme.text());
-        // VictoriaMetrics would answer from its cache, and Thanos and Mimir with a part, if a store is away.
+        // Otherwise VictoriaMetrics would use its cache, and Thanos and Mimir would return partial
+        // results while a store is down.
         let fields =
             form::encode(&[fields, &[("nocache", "1"), ("partial_response", "false")]].concat());
         let separator = if query.is_empty() { "" } else { "&" };
@@ -174,7 +175,7 @@ impl QueryApi {
             json["error"].as_str().map_or_else(|| String::from_utf8_lossy(&body), Into::into);
         let message =
             format!("{place} answers {status}: {}", shortened(text.trim(), MESSAGE_BYTES_MAX));
-        // All of these servers name their limits of samples and series with 422.
+        // All of these servers respond with 422 when a sample or series limit is exceeded.
         let is_limit = status == 422
             && ["too many", "exceed", "limit", "more than"].iter().any(|it| text.contains(it));
         Err(if is_limit { QueryError::TooLarge(message) } else { QueryError::Failed(message) })
@@ -185,7 +186,7 @@ fn seconds(millis: i64) -> String {
     format!("{}.{:03}", millis.div_euclid(1000), millis.rem_euclid(1000))
 }
 
-/// A native histogram counts with its sum.
+/// Parses the series of a query result. A native histogram is represented by its sum.
 fn series_of(data: &Value) -> Vec<(Labels, Vec<Sample>)> {
     let sample = |pair: &Value| {
         let value: f64 = pair[1].as_str().or(pair[1]["sum"].as_str())?.parse().ok()?;

@@ -1,7 +1,8 @@
 //! The command `highlander verify`: compares the raw samples of a storage with those of the replicas.
 //!
-//! It knows nothing of the ledger, and needs no running Highlander. It asks one question at a time, each for one metric
-//! and half an hour at most, and asks for less when an answer is too large. `rounds.rs` judges each series.
+//! It knows nothing of the ledger, and needs no running Highlander. It runs one query at a time,
+//! each for one metric and at most half an hour, and splits a query whose result is too large.
+//! `rounds.rs` checks each series.
 
 mod api;
 mod rounds;
@@ -24,15 +25,16 @@ use rounds::{Compared, Sample};
 use tally::Tally;
 
 const MINUTE_MS: i64 = 60_000;
-/// The time that is judged at once.
+/// Length of the time window that is compared at once.
 const WINDOW_MS: i64 = 25 * MINUTE_MS;
 /// Samples are read so far beyond a window, so that each round in it has its neighbours. Prometheus shows a series
 /// with gaps if its interval is more than twice that.
 const MARGIN_MS: i64 = 5 * MINUTE_MS / 2;
-/// An answer that is too large for so short a window is split by these labels in turn.
+/// Smallest window. If a result is still too large, the query is split by each label of `SPLIT_BY`
+/// in turn.
 const WINDOW_MIN_MS: i64 = 4 * MINUTE_MS;
 const SPLIT_BY: [&str; 3] = ["instance", "namespace", "le"];
-/// The step at which a replica is asked whether it was scraping at all.
+/// Resolution of the range query that checks whether a replica was scraping at all.
 const LIVENESS_STEP_SECONDS: u64 = 5;
 /// Exit code for a comparison that could not be made.
 const NOT_COMPARED: u8 = 2;
@@ -121,7 +123,7 @@ impl Comparison<'_> {
         match self.compare_all(span) {
             Err(QueryError::Failed(message)) => Err(message),
             Err(QueryError::TooLarge(message)) => Err(format!("{message}: narrow --match")),
-            // Nothing that is compared must not pass for nothing that is missing.
+            // An empty comparison must not be reported as a success.
             Ok(()) if self.tally.replica_samples == 0 => Err(format!(
                 "the replicas have no sample of {} in that time",
                 self.options.selector
@@ -216,7 +218,8 @@ impl Comparison<'_> {
             self.tally.stored_samples += within(&stored);
             self.tally.replica_samples += replicas.iter().map(|it| within(it)).sum::<u64>();
             let compared = Compared { stored: &stored, replicas: &replicas };
-            // Beyond a pair, a replica that never has a series without a target may be of another shard.
+            // With more than two replicas, one that never has this target-less series may belong to
+            // another shard.
             let has_target = labels.contains_key("job") && labels.contains_key("instance");
             let good_scrapes = |replica: usize| match replicas[replica][..] {
                 [] if !has_target && replicas.len() > 2 => Ok(Vec::new()),
@@ -229,8 +232,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Returns the times at which a replica has scraped a series' target well. For a series without a target, as the
-    /// result of a rule, any scrape counts.
+    /// Returns the times of a replica's successful scrapes of a series' target. For a series
+    /// without a target, such as a rule's result, any scrape counts.
     fn good_scrapes(&mut self, replica: usize, series: &Labels) -> Result<Vec<i64>, QueryError> {
         let of = |label| series.get(label).map(|value| matcher(label, value));
         let up =
@@ -291,7 +294,7 @@ fn with_margins(window: &Range<i64>) -> Range<i64> {
     window.start - MARGIN_MS..(window.end + MARGIN_MS).min(unix_now().0)
 }
 
-/// JSON's escapes are PromQL's too.
+/// Formats a label matcher. JSON string escapes are valid in PromQL too.
 fn matcher(label: &str, value: &str) -> String {
     format!("{label}={}", serde_json::Value::from(value))
 }

@@ -9,12 +9,12 @@
 //! | doubled | a stored sample is less than half an interval behind another replica's, or between two consecutive ones |
 //! | foreign | no replica has a sample of that time and value |
 //!
-//! A gap is no finding if a replica has scraped well before and after the sample, and has the same gap. The series was
-//! absent on purpose then, as a pod's is that only the other replica has seen.
+//! A gap is not reported if a replica has the same gap between two successful scrapes. The series
+//! was then absent on purpose, like that of a pod which only the other replica has seen.
 
 use std::ops::Range;
 
-/// Scrapes are up to a twentieth of their interval off their tick.
+/// A scrape may deviate from its schedule by up to a twentieth of the interval.
 const JITTER_PARTS: i64 = 20;
 /// Stands in for the interval of a series with a single sample: Prometheus' default.
 const UNKNOWN_INTERVAL_MS: i64 = 60_000;
@@ -43,8 +43,9 @@ pub struct Compared<'c> {
 }
 
 impl Compared<'_> {
-    /// Returns the findings within `window`, each with its time. The samples should reach beyond it on both sides.
-    /// `good_scrapes` is asked for the times at which a replica has scraped the series' target well.
+    /// Returns the findings within `window`, each with its time. The samples should extend beyond
+    /// the window on both sides. `good_scrapes` returns the times of a replica's successful scrapes
+    /// of the series' target.
     pub fn findings<E>(
         &self,
         window: &Range<i64>,
@@ -119,7 +120,7 @@ impl Compared<'_> {
                     after - before > interval + half + jitter
                         && (time - before).min(after - time) > half + jitter
                 }
-                // At its begin and its end, a series is a part of a round longer in one replica than in the other.
+                // A series starts and ends up to one interval apart in the two replicas.
                 (Some(other), None) | (None, Some(other)) => {
                     (time - other).abs() >= interval - jitter
                 }
@@ -140,7 +141,7 @@ fn place_of(sample: &Sample, all: &[Sample]) -> Option<usize> {
         .then_some(at)
 }
 
-/// Returns the median distance.
+/// Returns the median distance between consecutive times.
 fn interval_of(times: impl Iterator<Item = i64> + Clone) -> Option<i64> {
     let mut distances: Vec<i64> =
         times.clone().zip(times.skip(1)).map(|(one, next)| next - one).collect();

@@ -10,7 +10,7 @@ use crate::base::text::{counted, grouped, plain};
 /// Examples of each finding. Each is of another series.
 const EXAMPLES_MAX: usize = 5;
 
-/// The findings that are faults, with their keys in JSON and their words.
+/// The findings that are errors, with their JSON keys and their descriptions.
 const FAULTS: [(Finding, &str, &str); 3] = [
     (Finding::Missing, "missing", "rounds missing"),
     (Finding::Doubled, "doubled", "rounds doubled"),

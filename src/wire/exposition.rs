@@ -20,7 +20,7 @@ pub enum MetricKind {
     Histogram,
 }
 
-/// Text that grows by families.
+/// The text of a metrics response, built one metric family at a time.
 #[derive(Debug, Default)]
 pub struct Exposition(String);
 
@@ -112,7 +112,8 @@ impl fmt::Display for Escaped<'_> {
                 '\\' => f.write_str("\\\\")?,
                 '\n' => f.write_str("\\n")?,
                 '"' if self.quotes => f.write_str("\\\"")?,
-                // The format has no escape for these, so the value gets a backslash.
+                // The format has no escape for these characters, so write Rust's, with its
+                // backslash escaped.
                 sign if is_hidden(sign) => write!(f, "\\{}", sign.escape_default())?,
                 sign => f.write_char(sign)?,
             }

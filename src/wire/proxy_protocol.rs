@@ -40,7 +40,7 @@ pub enum ProxyHeaderError {
     BadLine,
     /// Version 2 has an unknown version, command or family, or too few bytes for its family.
     BadBlock,
-    /// The checksum of version 2 is that of other bytes.
+    /// The checksum of version 2 does not match.
     BadChecksum,
 }
 
@@ -71,7 +71,7 @@ fn parse_v1(bytes: &[u8]) -> Result<Option<ProxyHeader>, ProxyHeaderError> {
     let line = std::str::from_utf8(line).map_err(|_| ProxyHeaderError::BadLine)?;
     let mut words = line.split(' ').skip(1);
     let client = match words.next() {
-        // The protocol tells receivers to ignore the rest of the line.
+        // The specification requires receivers to ignore the rest of the line.
         Some("UNKNOWN") => None,
         Some("TCP4") => Some(client_v1::<Ipv4Addr>(words)?),
         Some("TCP6") => Some(client_v1::<Ipv6Addr>(words)?),
@@ -134,7 +134,7 @@ fn address_bytes(family: u8) -> usize {
     }
 }
 
-/// Compares the checksum among the extensions, which begin at `at`, with the header, if there is one.
+/// Verifies the header's checksum, if one is among the extensions that begin at `at`.
 fn check_sum(header: &[u8], mut at: usize) -> Result<(), ProxyHeaderError> {
     while let Some([kind, high, low]) = header.get(at..).and_then(<[u8]>::first_chunk) {
         let value = at + 3..at + 3 + usize::from(u16::from_be_bytes([*high, *low]));

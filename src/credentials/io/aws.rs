@@ -1,7 +1,8 @@
 //! Finds AWS keys in the order of the SDK that Prometheus uses, and assumes a role with them.
 //!
-//! The first place that is set up decides: the configuration's keys, its profile, keys in the environment, a web
-//! identity token, the shared files, a container's endpoint, the instance's. A fault there is not passed over.
+//! The first provider that is configured wins: static keys, the configured profile, keys in the
+//! environment, a web identity token, the shared files, the container endpoint, the instance
+//! metadata service. If that provider fails, later ones are not tried.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,11 +18,11 @@ use crate::runtime::clock::unix_now;
 use crate::runtime::named_file;
 use crate::wire::http::url::{Scheme, Url};
 
-/// Profiles that name each other as their source must come to an end.
+/// Limit on a chain of `source_profile` references, which may form a cycle.
 const SOURCE_PROFILES_MAX: usize = 8;
 /// The SDK's default.
 const ROLE_SECONDS: &str = "900";
-/// The addresses of ECS and EKS. Other endpoints of containers need TLS, or the loopback.
+/// The credential endpoints of ECS and EKS. Any other must use TLS or a loopback address.
 const CONTAINER_HOSTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
 
 type Found = Result<Issued<AwsKeys>, IssuerFault>;
@@ -120,7 +121,7 @@ impl Chain<'_> {
         });
         let unsupported = ["credential_process", "sso_session", "sso_start_url", "mfa_serial"];
         let keys = match (of("source_profile"), own, of("credential_source")) {
-            // A source that has keys lends those, and not its role.
+            // A source profile with static keys provides those keys, and its role is ignored.
             (_, Some(own), _) if depth > 0 => return own,
             (Some(_), ..) if depth == SOURCE_PROFILES_MAX => {
                 Err("source_profile leads in a circle".into())
@@ -212,7 +213,8 @@ impl Chain<'_> {
             match self.client.ask(&Question { method: "PUT", url, headers, ..local() }, text) {
                 Ok(token) => Ok(token),
                 Err(fault) if is("ec2_metadata_v1_disabled", "true") => return Err(fault),
-                // The first version of the service has no tokens, and a container may be a hop too far for one.
+                // Fall back to IMDSv1, which needs no token. A container may exceed the hop limit
+                // of IMDSv2.
                 Err(fault) => Err(format!(", after {}", fault.message)),
             };
         let header = token.as_deref().ok().map(|token| ("X-Aws-Ec2-Metadata-Token", token));
@@ -307,7 +309,8 @@ fn find<'p>(profiles: &'p Profiles, name: &str) -> Result<&'p Profile, IssuerFau
     profiles.find(name).ok_or_else(|| format!("AWS' shared files have no profile '{name}'").into())
 }
 
-/// A file that is not there is empty, and so is one in a home that the service may not enter.
+/// Reads a shared AWS file. A missing file counts as empty, and so does an unreadable one at the
+/// default path in the home directory.
 fn shared_file(
     environment: &Environment,
     variable: &str,

@@ -61,14 +61,15 @@ fn discover(
     let authorize = format!("{authority}/{}/oauth2/v2.0/authorize", tenant_id.to_lowercase());
     let query = form::encode(&[("api-version", "1.1"), ("authorization_endpoint", &authorize)]);
     let url = &format!("{authority}/common/discovery/instance?{query}");
-    // Only the library's token cache needs the aliases in the answer, and it goes on without them too.
+    // The result is ignored: only the library's token cache uses it, and works without it too.
     let _ = client.ask(&Question { method: "GET", url, ..Question::default() }, |_, _| Ok(()));
     let url = &format!("{authority}/{tenant_id}/v2.0/.well-known/openid-configuration");
     let question = Question { method: "GET", url, ..Question::default() };
     client.ask(&question, |body, _| issued::token_endpoint(body, tenant_id))
 }
 
-/// The variables of the environment tell the kind of host, as for Azure's SDK.
+/// Fetches a managed identity's token. As in Azure's SDK, environment variables identify the kind
+/// of host.
 fn managed(
     setting: &Azure,
     client_id: Option<&str>,

@@ -17,7 +17,7 @@ use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::redirect::{HOPS_MAX, location, may_know_credentials, next_url};
 use crate::wire::http::url::{Scheme, Url, redacted};
 
-/// Time for one request, from its connection to the end of its answer.
+/// Timeout of one request, from the established connection to the end of the response.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// As in Go's client for OAuth 2.
@@ -30,17 +30,17 @@ pub struct IssuerClient {
     pub proxies: ProxyRules,
 }
 
-/// The header values and fields may be secrets, so there is no `Debug`.
+/// A request to an issuer. It has no `Debug`, because headers and fields may be secrets.
 #[derive(Default)]
 pub struct Question<'q> {
     pub method: &'q str,
     pub url: &'q str,
     pub headers: &'q [(&'q str, &'q str)],
     pub form: &'q [(&'q str, &'q str)],
-    /// Texts that an issuer's words must not repeat.
+    /// Secrets to redact from the issuer's error messages.
     pub secrets: &'q [&'q str],
     pub signed_by: Option<&'q Credential>,
-    /// A metadata service is of this machine, and no proxy can reach it.
+    /// The request goes to a local metadata service, and so bypasses any proxy.
     pub is_local: bool,
 }
 
@@ -57,7 +57,7 @@ impl<T: Into<String>> From<T> for IssuerFault {
 }
 
 impl IssuerClient {
-    /// Returns what `read` makes of the body of a 2xx answer.
+    /// Sends a request, and parses the body of a 2xx response with `read`.
     pub fn ask<T>(
         &self,
         question: &Question<'_>,
@@ -86,7 +86,8 @@ impl IssuerClient {
         ))
     }
 
-    /// Follows redirects as far as the secrets may go: on the same host, and not from https to http.
+    /// Follows only redirects that are safe for secrets: to the same host or a subdomain, and never
+    /// from https to http.
     fn follow(&self, question: &Question<'_>, mut url: Url) -> io::Result<(u16, Vec<u8>)> {
         let first = url.clone();
         for _ in 0..HOPS_MAX {

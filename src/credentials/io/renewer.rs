@@ -21,16 +21,17 @@ use crate::runtime::log::Log;
 use crate::tls::TlsForHost;
 use crate::wire::http::forward_proxy::ProxyRules;
 
-/// No issuer is asked more often than this.
+/// Shortest interval between two requests to an issuer.
 const PAUSE_MIN: Millis = Millis(1_000);
-/// The longest pause after a failure. Data waits for so much longer than the issuer was down.
+/// Longest backoff after a failure. Sending resumes at most this long after the issuer recovers.
 const PAUSE_MAX: Millis = Millis(8_000);
-/// A credential is not sent in the last fifth of its life, or so long before its end. The request takes time.
+/// A credential is not used in the last fifth of its lifetime, because a request takes time. This
+/// caps that margin.
 const MARGIN_MAX: Millis = Millis(10_000);
-/// A credential without an end is fetched again after this time: it may be in a file that somebody replaces.
+/// Even a credential that never expires is fetched this often, because its file may be replaced.
 const RENEWED_AT_LEAST_EVERY: Millis = Millis(3_600_000);
 
-/// The thread ends with the last clone.
+/// Handle to an endpoint's current credential. The renewal thread ends with the last clone.
 #[derive(Clone, Debug)]
 pub struct CredentialRenewer {
     shared: Arc<Shared>,
@@ -95,7 +96,7 @@ impl CredentialRenewer {
         self.shared.current.load().is_none() && self.shared.fault.load().is_none()
     }
 
-    /// Completes a sentence that begins with the endpoint's name, while the issuer fails.
+    /// Returns the issuer's current error, worded to follow the endpoint's name in a sentence.
     pub fn last_error(&self, now: Millis) -> Option<String> {
         let lack = if self.lease(now).is_some() {
             "can't renew its credentials"
@@ -105,8 +106,8 @@ impl CredentialRenewer {
         self.shared.fault.load().as_ref().map(|message| format!("{lack}: {message}"))
     }
 
-    /// The endpoint has answered 401 or 403 to a request with this head. Returns whether a new credential can't
-    /// be expected to help.
+    /// Handles a 401 or 403 for a request with this head. Returns `true` if renewing the credential
+    /// is not expected to help.
     pub fn is_denial_final(&self, head: &[u8], used: &Lease, now: Millis) -> bool {
         if now >= used.used_until {
             return false;
@@ -153,7 +154,7 @@ impl Fetcher {
         }
     }
 
-    /// Returns the time until the next renewal. `None`: this one has failed.
+    /// Renews the credential. Returns the time until the next renewal, or `None` on failure.
     fn renew(&mut self) -> Option<Millis> {
         let asked = self.clock.now();
         let fetched = self.fetch().and_then(|it| match it.lifetime {
@@ -166,7 +167,8 @@ impl Fetcher {
         let Issued { value: credential, lifetime, outlives_its_end } = match fetched {
             Ok(issued) => issued,
             Err(IssuerFault { message, .. }) => {
-                // The words differ each time, by the ids of requests.
+                // Log only the first failure: the messages contain request IDs, so they always
+                // differ.
                 if self.shared.fault.swap(Some(Arc::new(message.clone()))).is_none() {
                     self.log.warn(&format!("endpoint '{name}' gets no credentials: {message}"));
                 }

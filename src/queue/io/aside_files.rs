@@ -20,7 +20,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// A file has this name until it is complete.
 const UNFINISHED: &str = "aside.new";
-/// Nobody searches these files for records, so the salt need not be secret.
+/// These files are never scanned for frames, so the salt need not be secret.
 const SALT: Salt = Salt(0);
 
 /// The files in one queue's directory.
@@ -106,14 +106,14 @@ pub struct AsideThread {
 
 impl AsideThread {
     pub fn start(mut files: AsideFiles) -> io::Result<AsideThread> {
-        // Holds no more than the sender's requests in flight, and files to delete.
+        // Bounded by the sender's requests in flight, plus the files to delete.
         let (jobs, received) = unbounded::<Option<Job>>();
         let work = move || received.iter().map_while(|job| job).for_each(|job| job(&mut files));
         let thread = thread::Builder::new().name("set-aside".into()).spawn(work)?;
         Ok(AsideThread { jobs: AsideJobs(jobs), thread })
     }
 
-    /// Finishes the jobs, and lets go of the directory.
+    /// Finishes the pending jobs, and releases the directory.
     pub fn stop(self) {
         let _ = self.jobs.0.send(None);
         let _ = self.thread.join();

@@ -31,8 +31,8 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
-    /// Lets the last segment be deleted when it is closed and sent. On a full disk, it may hold all
-    /// the room there is.
+    /// Makes the last segment deletable once it is closed and sent. On a full disk, it may be the
+    /// only space that can be freed.
     fn release_last_segment(&mut self) {
         let Some(last) = self.segments.last().filter(|last| !self.segments.is_open(last.number))
         else {

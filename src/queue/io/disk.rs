@@ -1,4 +1,4 @@
-//! The disk under a queue: its files, how it is doing, and how fast it is.
+//! The disk under a queue: file operations, health and speed.
 //!
 //! [`Disk`] has two implementations: [`LockedDir`], a real directory, and the simulation's, which
 //! tears writes, forgets what was not synced, rots, fills up and fails. A disk that is full or
@@ -43,15 +43,15 @@ pub trait Disk {
         self.write_all(file, offset, &[bytes])
     }
     fn cut(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
-    /// Returns when no power cut can take what was written.
+    /// Makes the data written to `file` durable.
     fn sync(&mut self, file: &Self::File) -> io::Result<()>;
-    /// Returns when no power cut can undo created, renamed and removed files.
+    /// Makes file creations, renames and removals durable.
     fn sync_directory(&mut self) -> io::Result<()>;
     /// Renames a file, and replaces one that has the new name.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&mut self, name: &str) -> io::Result<()>;
-    /// Removes a file that may be gone already: by somebody's hand, or by a remote file system
-    /// whose answer was lost.
+    /// Removes a file that may already be gone: deleted by an operator, or by a network file system
+    /// whose reply was lost.
     fn remove_if_there(&mut self, name: &str) -> io::Result<()> {
         match self.remove(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -154,7 +154,7 @@ impl Disk for LockedDir {
     fn write_all(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let mut parts: Vec<IoSlice> = parts.iter().map(|part| IoSlice::new(part)).collect();
         let (mut left, mut offset) = (&mut parts[..], offset);
-        // Empty parts would look like a disk that takes nothing.
+        // Skip empty parts: a write of 0 bytes would be mistaken for an error.
         IoSlice::advance_slices(&mut left, 0);
         while !left.is_empty() {
             let few = left.len().min(PARTS_MAX);
@@ -199,7 +199,7 @@ pub enum DiskFault {
 }
 
 impl DiskFault {
-    /// Tells a full disk from one that fails.
+    /// Classifies an I/O error as a full disk or a failing one.
     pub fn of(error: &io::Error) -> DiskFault {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskFault::DiskFull,
@@ -215,7 +215,7 @@ pub struct DiskHealth {
 }
 
 impl DiskHealth {
-    /// Returns whether the fault is news, so that each is logged once.
+    /// Records an error. Returns whether it is new, so that each is logged once.
     pub fn on_fault(&mut self, fault: DiskFault, now: Millis) -> bool {
         let before = self.fault.replace((fault, now.after(QUEUE_RETRY)));
         before.is_none_or(|(before, _)| before != fault)
@@ -237,13 +237,13 @@ impl DiskHealth {
         self.fault.is_none()
     }
 
-    /// Returns the fault that forbids a try now.
+    /// Returns the last fault while its retry delay is still running.
     pub fn blocking_fault(&self, now: Millis) -> Option<DiskFault> {
         self.fault.filter(|(_, until)| now < *until).map(|(fault, _)| fault)
     }
 }
 
-/// Tells whether a disk was slow lately: cores then leave writes to the queue's thread.
+/// Tracks whether the disk was slow recently. If so, cores leave writes to the queue's thread.
 #[derive(Debug)]
 pub struct DiskSpeed {
     began: Instant,

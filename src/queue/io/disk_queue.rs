@@ -1,8 +1,8 @@
 //! The queue of an endpoint on disk, without its thread: appends, reads, marks and syncs.
 //!
-//! Records are read back from disk only if they have to wait. While the endpoint keeps up, nothing
-//! lies before a new record, and [`PassThroughRecords`] hands it out from memory. [`FreshRecords`]
-//! are the newest ones behind a backlog.
+//! Records are read back from disk only if there is a backlog. While the endpoint keeps up,
+//! [`PassThroughRecords`] hands out new records from memory. [`FreshRecords`] holds the newest
+//! records during a backlog.
 //!
 //! `DiskQueue::add_to_batch` decides whether a full queue refuses new records or deletes the oldest;
 //! [`super::deletion`] deletes those, and all that were sent.
@@ -89,7 +89,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         &self.progress
     }
 
-    /// Takes the space of records that are set aside off `max_size`.
+    /// Sets the size of the set-aside records, which counts against `max_size`.
     pub fn set_aside_bytes(&mut self, bytes: u64) {
         self.segments.set_aside_bytes(bytes);
     }
@@ -100,9 +100,9 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.write_batch(appends, now)
     }
 
-    /// Stores one request if that takes only a write to the page cache: no sync, no new segment, no
-    /// deletion. Returns `None`, and has done nothing, if it takes more. After a failed write, the
-    /// rest is left to [`DiskQueue::do_due_work`].
+    /// Stores one request if that needs only a write to the page cache: no sync, no new segment, no
+    /// deletion. Otherwise returns `None` and does nothing. Cleanup after a failed write is left to
+    /// [`DiskQueue::do_due_work`].
     pub fn append_quickly(&mut self, append: &Append, now: Millis) -> Option<AppendOutcome> {
         let bytes = (FRAME_BYTES + append.request.whole().len()) as u64;
         let is_quick = self.settings.sync != Sync::Always
@@ -209,7 +209,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
-    /// All endpoints have this body. If it comes again, it is stored again.
+    /// Stops deduplicating a body that all endpoints have. If it arrives again, it is stored again.
     pub fn on_stored_everywhere(&mut self, source: SourceKey, hash: u128) {
         self.recent.on_stored_everywhere(source, hash);
     }
@@ -227,8 +227,8 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
-    /// Reads one record. Behind a long outage, many may have been sent out of turn, and each is a
-    /// step.
+    /// Reads at most one record. After a long outage many records may already have been sent out of
+    /// turn, and skipping each takes one call.
     pub fn read_next(&mut self, now: Millis) -> ReadResult {
         if !self.progress.lock().has_room() {
             return ReadResult::Nothing;
@@ -331,7 +331,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.progress.lock().next
     }
 
-    /// Returns the last record of the unbroken row of sent or dropped ones. The mark holds it too,
+    /// Returns the record up to which all have been sent or dropped. The mark has the same value,
     /// unless the disk has failed.
     pub fn sent(&self) -> Sequence {
         self.progress.lock().cursor.sent()
@@ -346,8 +346,8 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.delete_sent_segments(now);
     }
 
-    /// Syncs the records that are due. If they have been sent, syncing the mark is enough, and less
-    /// to write.
+    /// Syncs the records that are due. If they have already been sent, syncs only the mark, which
+    /// is cheaper.
     fn sync_records(&mut self, now: Millis) {
         self.writer.on_mark_synced(self.mark_syncer.synced_through());
         if let Some(through) = self.writer.due_through(now) {
@@ -390,7 +390,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
-    /// One fault is over. The disk has recovered only when no other is left.
+    /// Reports that the disk has recovered, unless reads, writes or the mark still fail.
     fn on_recovered(&mut self) {
         let is_well = self.write_health.is_well() && self.read_health.is_well();
         if is_well && self.mark_syncer.is_well() {
@@ -411,7 +411,8 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
-    /// Keeps new records in memory for the sender if nothing lies before them, as long as they fit.
+    /// Keeps new records in memory for the sender, as long as they fit. Called when there is no
+    /// backlog on disk.
     fn keep_for_sending(&mut self, appends: &[Append], outcomes: &[AppendOutcome]) {
         let Some(segment) = self.segments.last() else { return };
         let mut end = segment.bytes - self.batch.bytes();
@@ -509,8 +510,8 @@ pub struct FreshRecords {
 }
 
 impl FreshRecords {
-    /// Returns whether a record lies so far behind `last_given` that it is not even read ahead. A
-    /// nearer one will soon have its turn.
+    /// Returns whether a record is beyond the read-ahead window after `last_handed_out`. A record
+    /// within the window will be sent soon anyway.
     pub fn is_far_behind(
         sequence: Sequence,
         last_handed_out: Sequence,

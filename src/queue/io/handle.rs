@@ -1,12 +1,12 @@
-//! The way into a queue, and the thread behind it.
+//! The handle through which requests enter a queue, and the queue's thread.
 //!
-//! A core stores a request itself if that takes only one write to the page cache, because waking a
-//! thread and being woken by it costs several times that. All else is the thread's: a sync takes
-//! milliseconds, a full disk seconds, and batches form by themselves meanwhile.
+//! A core stores a request itself if that needs only one write to the page cache, because a round
+//! trip to the thread costs several times as much. The thread does everything else: a sync takes
+//! milliseconds, a full disk seconds, and requests batch up meanwhile.
 //!
-//! No core waits for a lock: if the queue is in use, or the inbox holds something, the request goes
-//! to the inbox. So a slow disk holds up the thread, and a core for one write at most in a while. A
-//! disk that hangs holds up whoever meets it first, mostly the thread.
+//! No core waits for a lock: if the queue is in use or the inbox is not empty, the request goes to
+//! the inbox. So a slow disk delays the thread, and only occasionally a core, for one write. A
+//! hanging disk blocks whichever writes first, usually the thread.
 //!
 //! [`QueueEngine`] is the work that both do under the lock.
 
@@ -46,14 +46,14 @@ use crate::wire::http::reply::Refusal;
 /// Longest sleep of the thread, and so the longest wait until a failed disk is tried again.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 
-/// Way into a queue, for cores and the sender. Cheap to clone, and never waits for a sync.
+/// Handle to a queue, for cores and the sender. Cheap to clone, and never waits for a sync.
 #[derive(Clone, Debug)]
 pub struct QueueHandle {
     inbox: Arc<Inbox<QueueMessage>>,
     engine: Arc<Mutex<Option<QueueEngine<LockedDir>>>>,
     progress: SharedProgress<LockedDir>,
-    /// Held by a core that stores a request or writes the mark. The thread uses `progress` only with the engine, so a
-    /// core that has this and the engine finds `progress` free.
+    /// Held by a core while it stores a request or writes the mark. The thread locks `progress`
+    /// only under the engine's lock, so a core that holds both never waits for `progress`.
     one_core: Arc<Mutex<()>>,
     depth: Arc<Depth>,
     speed: Arc<DiskSpeed>,
@@ -61,7 +61,7 @@ pub struct QueueHandle {
     skips: Sender<SkipRequest>,
 }
 
-/// An operator's request to drop what the endpoint does not take.
+/// An operator's request to drop records that the endpoint does not accept.
 #[derive(Debug)]
 pub struct SkipRequest {
     /// Name or key of the source, as the status shows it.
@@ -69,7 +69,7 @@ pub struct SkipRequest {
     pub scope: SkipScope,
     /// Nothing is dropped after this time.
     pub due: Millis,
-    /// Gets a sentence about what was dropped, or about why nothing was.
+    /// Receives a description of what was dropped, or the reason why nothing was.
     pub reply: Sender<Result<String, String>>,
 }
 
@@ -80,7 +80,7 @@ pub enum SkipScope {
     All,
 }
 
-/// A sender looks for skips ten times a second.
+/// Timeout of a skip request. The sender polls for them every 100 ms.
 const SKIP_DEADLINE: Millis = Millis(2_000);
 
 /// Wakes the queue's sender.
@@ -95,16 +95,16 @@ impl fmt::Debug for WakeCallback {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EnqueueError {
-    /// Too much is on its way already: the source gets a 503.
+    /// Too many appends are pending: the source gets a 503.
     Busy,
     /// The thread has ended.
     Gone,
 }
 
 impl QueueHandle {
-    /// Stores a request at once if that takes only a write to the page cache, and nothing comes
-    /// before it. Returns `None` if it has to go through [`QueueHandle::append`]. If there is
-    /// something to send then, `sends` is asked to do it; if it can't, the sender is woken.
+    /// Stores a request at once if that needs only a write to the page cache and no earlier request
+    /// is pending. Returns `None` if the caller must use [`QueueHandle::append`]. If a record is
+    /// then ready to send, calls `sends`, and wakes the sender if that returns `false`.
     pub fn append_now(
         &self,
         append: &Append,
@@ -138,7 +138,8 @@ impl QueueHandle {
         }
     }
 
-    /// Takes messages that need no answer out of the inbox. Returns whether nothing else is in it.
+    /// Applies the `StoredEverywhere` messages at the start of the inbox. Returns whether the inbox
+    /// is now empty.
     fn apply_stored_everywhere(&self, engine: &mut QueueEngine<LockedDir>) -> bool {
         self.inbox.take_leading(|message| match message {
             QueueMessage::StoredEverywhere(source, hash) => {
@@ -152,7 +153,8 @@ impl QueueHandle {
     /// Hands a request to the thread, which sends the outcome to `ticket`. After an error, no
     /// outcome comes.
     pub fn append(&self, append: Append, ticket: AppendTicket) -> Result<(), EnqueueError> {
-        // A request whose source gave up waiting still takes memory, and comes again.
+        // Bound the pending bytes: a request that timed out still takes memory, and its source
+        // retries it.
         let bytes = append.request.bytes_allocated() as u64;
         if self.depth.incoming() > QUEUE_INBOX_BYTES_MAX {
             return Err(EnqueueError::Busy);
@@ -167,19 +169,19 @@ impl QueueHandle {
         })
     }
 
-    /// All endpoints have this body of the source, see [`Append::hash`]. If it comes again, it is
-    /// stored again.
+    /// Stops deduplicating a body that all endpoints have, see [`Append::hash`]. If it arrives
+    /// again, it is stored again.
     pub fn stored_everywhere(&self, source: SourceKey, hash: u128) {
-        // Only the next append needs this. If the inbox is full, the body stays known until it is
-        // forgotten for its age.
+        // No wake-up: only the next append needs this. If the inbox is full, the body is remembered
+        // until it is evicted.
         let _ = self.inbox.put_silently(QueueMessage::StoredEverywhere(source, hash));
     }
 
     /// Reports that a record was sent, or rejected for good: once for each, in any order.
     ///
-    /// Returns the last record of the unbroken row of sent ones. Unless the disk has failed, the
-    /// mark holds it, so no `kill -9` has those records sent again. On a slow disk, the thread
-    /// writes the mark and wakes the sender afterwards.
+    /// Returns the record up to which all have been sent. Unless the disk has failed, the mark
+    /// covers it, so these records are not resent after `kill -9`. On a slow disk, the thread
+    /// writes the mark and then wakes the sender.
     pub fn sent(&self, sequence: Sequence) -> Sequence {
         let now = self.speed.now();
         let one_core = self.one_core.try_lock().ok().filter(|_| !self.speed.is_slow(now));
@@ -188,7 +190,7 @@ impl QueueHandle {
         if progress.is_none() && self.inbox.put_beyond_bound(QueueMessage::Sent(sequence)).is_ok() {
             return self.depth.sent();
         }
-        // Only a queue that is being closed is waited for.
+        // This blocks only while the queue is being closed.
         let mut progress = progress.unwrap_or_else(|| self.progress.lock());
         let is_room_wanted = self.speed.measure(now, || progress.on_sent(sequence));
         let sent = self.depth.publish(&progress);
@@ -199,7 +201,8 @@ impl QueueHandle {
         sent
     }
 
-    /// Has the sender drop a request, and waits for its reply. Not to be called on a core.
+    /// Asks the sender to drop a request, and blocks until it replies. Must not be called on a
+    /// core.
     pub fn skip(
         &self,
         source: Option<String>,
@@ -273,7 +276,7 @@ impl RunningQueue {
         Ok(RunningQueue { queue, outputs, settings, found_aside, aside_thread, skips, thread })
     }
 
-    /// Stores what is on its way, syncs, and ends the thread.
+    /// Stores the pending requests, syncs, and ends the thread.
     pub fn stop(self) {
         self.aside_thread.stop();
         self.queue.inbox.end();
@@ -308,8 +311,7 @@ impl QueueThread {
         self.0.engine.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sleeps no longer than until something is due. A core that stores something due earlier wakes
-    /// the thread.
+    /// Returns how long the thread may sleep. A core that makes work due earlier wakes the thread.
     fn until_due(&self) -> Duration {
         let engine = self.lock_engine();
         let due =
@@ -344,8 +346,8 @@ impl PendingAppends {
         PendingAppends { outcome_sender, outcomes, pending: PendingReplies::new() }
     }
 
-    /// Stores a request, and waits until it is synced as the queue's setting wants it, at most
-    /// until `due`. A refused request may be stored all the same: its source has to send it again.
+    /// Stores a request, and waits until `due` for it to be as durable as the `sync` setting
+    /// requires. After an error the source must retry, although the request may have been stored.
     pub async fn append(
         &self,
         queue: &QueueHandle,
@@ -368,7 +370,7 @@ impl PendingAppends {
         count_outcome(outcome, bytes, counters)
     }
 
-    /// Stores a request at once if nobody has to be waited for, see [`QueueHandle::append_now`].
+    /// Stores a request at once if that needs no waiting, see [`QueueHandle::append_now`].
     pub fn append_now(
         queue: &QueueHandle,
         append: &Append,
@@ -434,7 +436,8 @@ pub struct QueueEngine<D: Disk> {
 pub struct EngineOutputs {
     /// Records to send, in order, at most `in_flight_max` at a time.
     pub requests: Receiver<QueuedRequest>,
-    /// Records that may overtake a backlog. `requests` does not hold them too, before a restart.
+    /// Records that may overtake a backlog. They don't appear in `requests` too, except after a
+    /// restart.
     pub fresh: Receiver<QueuedRequest>,
     pub notices: Receiver<QueueNotice>,
 }
@@ -454,7 +457,7 @@ pub struct QuickAppend {
     pub outcome: AppendOutcome,
     /// There is something new to send.
     pub wakes_sender: bool,
-    /// The thread has to look: a sync is due earlier than before, or a record has to be read from
+    /// The thread must be woken: a sync is due earlier than before, or a record has to be read from
     /// disk.
     pub wakes_thread: bool,
 }
@@ -516,8 +519,8 @@ impl<D: Disk + Clone> QueueEngine<D> {
         WorkDone { is_over, read: count, is_mark_written }
     }
 
-    /// Stores one request at once if that takes only a write to the page cache, on a disk that was
-    /// fast lately. Returns `None` if it is the thread's work.
+    /// Stores one request at once if that needs only a write to the page cache and the disk has not
+    /// been slow recently. Returns `None` if the thread has to store it.
     pub fn append_now(&mut self, append: &Append) -> Option<QuickAppend> {
         let now = self.now();
         if self.speed.is_slow(now) {
@@ -537,7 +540,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         self.publish_depth();
         let is_due_before =
             self.queue.due().is_some_and(|now| due.is_none_or(|before| now < before));
-        // Records without room in memory have to be read.
+        // Records that did not fit in memory have to be read from disk.
         let is_left = is_all_read && !self.queue.is_all_read();
         Some(QuickAppend {
             outcome,
@@ -586,7 +589,8 @@ impl<D: Disk + Clone> QueueEngine<D> {
             let outcomes = self.queue.append(&batch, self.now());
             self.note_sources(&batch, &outcomes);
             self.depth.on_arrived(bytes as u64);
-            // A core that hears of its record must see a queue that holds it.
+            // Publish before replying, so that a core with an outcome sees a depth that includes
+            // its record.
             self.publish_depth();
             // The core must be the last to hold the request, so that it can reuse the memory.
             drop(batch);
@@ -638,8 +642,8 @@ impl<D: Disk + Clone> QueueEngine<D> {
         count
     }
 
-    /// Returns whether the sender's channel is full. Then the sender wakes the thread when there is
-    /// room; or the channel holds dropped records, which the sender takes out next.
+    /// Returns whether the sender's channel is full. If so, the sender wakes the thread once there
+    /// is room, unless the channel holds dropped records, which the sender removes next.
     fn is_full(&self) -> bool {
         let is_full = self.requests.is_full();
         if is_full {

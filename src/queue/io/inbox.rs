@@ -18,16 +18,18 @@ use crate::queue::format::{RecordMeta, Sequence};
 use crate::queue::io::disk::DiskFault;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Takes messages from any thread without a lock. Only the holder of the queue's engine takes them out.
+/// Lock-free message queue that any thread may fill. Only the holder of the engine's lock takes
+/// messages out.
 #[derive(Debug)]
 pub struct Inbox<T> {
     line: SegQueue<T>,
     /// The first message, if [`Inbox::take_leading`] has looked at it and left it.
     put_back: SegQueue<T>,
-    /// The number of messages, and [`ENDED`]. One word has both, so that no message comes after the end.
+    /// The number of messages and the [`ENDED`] bit, in one atomic so that no message is added
+    /// after the end.
     state: AtomicUsize,
     length_max: usize,
-    /// The thread has to look around, even without a message.
+    /// The thread must wake up even if there is no message.
     is_nudged: AtomicBool,
     sleeper: OnceLock<Thread>,
 }
@@ -136,7 +138,7 @@ pub struct Append {
     /// Head and body as they are to be sent.
     pub request: WriteRequest,
     pub source: SourceKey,
-    /// A retry is recognised within its group: a sender's address may change between two tries.
+    /// Retries are deduplicated per group, because a sender's address may change between attempts.
     pub group: SourceKey,
     pub time: UnixMillis,
     /// Digest of the body, see [`WriteRequest::digest`]: made once for all queues that get the
@@ -149,7 +151,7 @@ pub struct Append {
 }
 
 impl Append {
-    /// Makes the digest, too. The source is a group of its own.
+    /// Builds an append and computes its digest. The source also serves as the group.
     pub fn of(
         request: WriteRequest,
         source: SourceKey,
@@ -166,7 +168,7 @@ impl Append {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// Stored and synced as the `sync` setting wants it: the source may be answered.
+    /// Stored and synced as the `sync` setting requires: the request may be acknowledged.
     Stored(Sequence),
     /// Stored before, or in this batch already; as good as [`AppendOutcome::Stored`].
     AlreadyStored(Sequence),

@@ -71,7 +71,7 @@ impl QueueLogger {
         }
     }
 
-    /// The endpoint does not take a request, which is dropped.
+    /// Logs that the endpoint has rejected a request, which is dropped.
     pub fn on_rejected(&mut self, message: &str, now: Millis) {
         if let Some(silent) = self.rejected.poll(now) {
             let (name, more, reason) = (&self.name, more(silent), reason(message));
@@ -92,7 +92,7 @@ impl QueueLogger {
         }
     }
 
-    /// A request will be tried again.
+    /// Logs a failed request that will be retried.
     pub fn on_refused(&mut self, message: &str, now: Millis) {
         if let Some(silent) = self.refused.poll(now) {
             let (name, more, reason) = (&self.name, more(silent), reason(message));
@@ -111,7 +111,7 @@ impl QueueLogger {
         }
     }
 
-    /// A request that was set aside has made room for a newer one.
+    /// Logs that a set-aside request was dropped to make room.
     pub fn on_dropped_aside(&mut self, now: Millis) {
         if let Some(silent) = self.dropped_aside.poll(now) {
             let (name, more) = (&self.name, more(silent));
@@ -188,7 +188,7 @@ impl QueueLogger {
     }
 }
 
-/// Returns an endpoint's words from the status on, as in "400: out of order".
+/// Returns an endpoint's error message from the status code on, as in "400: out of order".
 fn reason(message: &str) -> &str {
     message.strip_prefix("answers ").unwrap_or(message)
 }

@@ -1,4 +1,5 @@
-//! How far a queue has been sent: records in flight, the file of the mark, and numbers for readers.
+//! Tracks how far a queue has been sent: records in flight, the mark's file, and the published
+//! depth.
 //!
 //! The queue hands records out, and the sender writes the mark itself as soon as one was sent. The
 //! next record must not start before that, and this way it need not wait for another thread.
@@ -90,9 +91,9 @@ impl<D: Disk> SendProgress<D> {
         }
     }
 
-    /// Reports that a record was sent, or never will be; in any order. When this returns, the mark
-    /// covers the unbroken row of sent records, unless the disk has failed. Returns whether
-    /// somebody waits for room that is free now.
+    /// Reports that a record was sent or given up; records may finish in any order. Afterwards the
+    /// mark covers all consecutive sent records, unless the disk has failed. Returns whether this
+    /// freed room that the queue is waiting for.
     pub fn on_sent(&mut self, sequence: Sequence) -> bool {
         if !self.out_of_turn.on_sent(sequence) {
             self.cursor.on_sent(sequence);
@@ -125,14 +126,14 @@ impl<D: Disk> SendProgress<D> {
     }
 
     /// Returns whether one more record may be handed out in order. If not,
-    /// [`SendProgress::on_sent`] tells when.
+    /// [`SendProgress::on_sent`] reports when there is room.
     pub fn has_room(&mut self) -> bool {
         self.wants_room = !self.cursor.has_room();
         !self.wants_room
     }
 
-    /// Returns whether one more fresh record may overtake. If not, [`SendProgress::on_sent`] tells
-    /// when.
+    /// Returns whether one more fresh record may overtake the backlog. If not,
+    /// [`SendProgress::on_sent`] reports when there is room.
     pub fn has_room_out_of_turn(&mut self) -> bool {
         self.wants_room_out_of_turn = !self.out_of_turn.has_room();
         !self.wants_room_out_of_turn
@@ -161,12 +162,12 @@ impl<D: Disk> SendProgress<D> {
 #[derive(Debug)]
 pub struct MarkSyncer<D: Disk> {
     progress: SharedProgress<D>,
-    /// Handle of its own: writers of the next mark need not wait for a sync.
+    /// A second file handle, so that writing the next mark need not wait for a sync.
     file: D::File,
     timer: SyncTimer,
     /// No try before this time, after a fault.
     not_before: Millis,
-    /// Kept apart from the queue's own: appends do not wait for the mark.
+    /// Separate from the queue's health, so that a failing mark does not block appends.
     health: DiskHealth,
 }
 
@@ -198,8 +199,7 @@ impl<D: Disk> MarkSyncer<D> {
         self.report(kept, now)
     }
 
-    /// Syncs the mark if it covers all records up to `through`, and a power cut would make it
-    /// forget that.
+    /// Syncs the mark if the written mark has reached `through`, but the synced one has not.
     pub fn sync_through(
         &mut self,
         disk: &mut D,
@@ -261,8 +261,8 @@ impl<D: Disk> MarkSyncer<D> {
         synced
     }
 
-    /// Notes the result of a write and sync. A write alone is no success: after a failed sync the
-    /// mark is written each time, and each sync may fail like the first.
+    /// Records the result of a write and its sync. A write alone does not count as recovery: after
+    /// a failed sync the mark is rewritten each time, and the next sync may fail again.
     fn report(&mut self, kept: io::Result<()>, now: Millis) -> Option<QueueNotice> {
         let Err(error) = kept else {
             return self.health.on_success().then_some(QueueNotice::DiskRecovered);
@@ -287,7 +287,7 @@ fn mark_sync_interval(sync: Sync) -> Sync {
     }
 }
 
-/// Size of a queue, for anybody to read.
+/// Size and backlog of a queue, readable from any thread.
 #[derive(Debug)]
 pub struct Depth {
     bytes: AtomicU64,
@@ -302,7 +302,7 @@ pub struct Depth {
     /// Records that are [set aside](crate::queue::set_aside), and their bytes.
     aside_records: AtomicU64,
     aside_bytes: AtomicU64,
-    /// Sources that are set aside, while they have no room for more. Sorted.
+    /// Sorted set-aside sources whose requests are refused, because their space is used up.
     refused_sources: ArcSwap<Vec<SourceKey>>,
     waiting: ArcSwap<Vec<Waiting>>,
 }
@@ -336,8 +336,8 @@ impl Depth {
         self.bytes.load(Ordering::Relaxed) + self.aside_bytes()
     }
 
-    /// Returns whether a record of another source may lie behind this one. That is unknown, and so true,
-    /// for the records of an earlier process.
+    /// Returns whether a record of another source may follow this one. Always true for records of
+    /// an earlier process, where this is unknown.
     pub fn has_others_behind(&self, sequence: Sequence) -> bool {
         sequence.0 < self.one_source_from.load(Ordering::Relaxed)
     }
@@ -375,7 +375,7 @@ impl Depth {
         }
     }
 
-    /// Returns the last record of the unbroken row of sent or dropped ones.
+    /// Returns the record up to which all have been sent or dropped.
     pub fn sent(&self) -> Sequence {
         Sequence(self.sent.load(Ordering::Relaxed))
     }
@@ -415,7 +415,7 @@ impl Depth {
         self.bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Publishes the progress, and returns the last record of the unbroken row of sent ones.
+    /// Publishes the progress, and returns the record up to which all have been sent.
     pub fn publish<D: Disk>(&self, progress: &SendProgress<D>) -> Sequence {
         let sent = progress.cursor.sent();
         self.records.store(progress.unsent_records(), Ordering::Relaxed);
@@ -475,7 +475,7 @@ impl<F> MarkFile<F> {
         if mark.is_none() {
             disk.write(&file, written.offset(), &written.encode())?;
         }
-        // The process before may have been killed before its sync.
+        // The previous process may have been killed before it synced the mark.
         disk.sync(&file)?;
         disk.sync_directory()?;
         Ok(MarkFile {
@@ -508,7 +508,7 @@ impl<F> MarkFile<F> {
         self.is_failing = false;
     }
 
-    /// Has the mark written again, even if it has not moved.
+    /// Forces the next write of the mark, even if it has not moved.
     pub fn rewrite_next(&mut self) {
         (self.needs_rewrite, self.is_failing) = (true, false);
     }
@@ -521,12 +521,12 @@ impl<F> MarkFile<F> {
         self.written.generation != self.synced.generation
     }
 
-    /// Returns the last sent record by the written mark.
+    /// Returns the last record that the written mark covers.
     pub fn written(&self) -> Sequence {
         self.written.sent
     }
 
-    /// Returns the last sent record by the mark that survives a power cut.
+    /// Returns the last record that the synced mark covers.
     pub fn synced(&self) -> Sequence {
         self.synced.sent
     }

@@ -1,10 +1,10 @@
-//! Reads a queue's records in order, through all segments and past whatever is damaged.
+//! Reads a queue's records in order across all segments, skipping damaged parts.
 //!
 //! [`QueueReader`] goes from segment to segment, and [`SegmentWalk`] from record to record in one.
 //!
-//! A segment's file may have been an earlier segment. Its old records have lower numbers than the
-//! segment, and an empty frame marks the end of the new ones. So old records are no damage, and
-//! anything else behind the end is.
+//! Segment files are reused. Leftover records have lower numbers than the segment, and an empty
+//! frame marks the end of the new ones. So leftover records don't count as damage, but any other
+//! bytes after the end do.
 
 use std::io;
 
@@ -47,9 +47,9 @@ fn is_of_data(error: &io::Error) -> bool {
 struct DamagedPlaces(u64);
 
 impl DamagedPlaces {
-    /// Returns how many damaged places have lost records. `next` is the next good record, if there
-    /// is one, and all records up to `passed` are done. If `next` follows `passed`, the damaged
-    /// records were sent and never synced.
+    /// Resets the count, and returns it if the damage has lost records. `next` is the next good
+    /// record, if any, and all records up to `passed` are done. If `next` directly follows
+    /// `passed`, nothing is lost: the damaged records were sent and never synced.
     fn take_lost(&mut self, next: Option<Sequence>, passed: Sequence) -> u64 {
         let count = std::mem::take(&mut self.0);
         let is_lost = next.is_none_or(|next| next > passed.next());
@@ -61,13 +61,13 @@ impl DamagedPlaces {
 pub struct QueueReader<F> {
     salt: Salt,
     segment: Option<SegmentWalk<F>>,
-    /// Segment that was left last: reading goes on behind it.
+    /// The last finished segment. Reading continues with the next one.
     last_left: Sequence,
     /// Segment, and the place in it, where reading goes on.
     resume_at: Option<(Sequence, u64)>,
     /// Last record that was returned, or need not be.
     passed: Sequence,
-    /// Failed tries in a row in one segment, on a disk that works.
+    /// Consecutive failed reads in one segment while the disk was otherwise healthy.
     tries: u32,
     /// Unreadable places that were skipped in a row.
     skips: u32,
@@ -95,8 +95,8 @@ impl<F> QueueReader<F> {
         }
     }
 
-    /// Returns the next record and its segment, `None` at the end. An error leaves the place as it
-    /// was, and [`QueueReader::on_unreadable`] has to be called.
+    /// Returns the next record and its segment, or `None` at the end. After an error the position
+    /// is unchanged, and the caller must call [`QueueReader::on_unreadable`].
     pub fn next<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
@@ -193,8 +193,8 @@ impl<F> QueueReader<F> {
     /// Skips an unreadable place if several tries fail on a disk that works: the record, if its end
     /// is known; else a sector, then two, then four; or the whole segment if it can't be opened.
     ///
-    /// A place that is lost for good must not hold up what lies behind it, but a disk that is away
-    /// for a while has lost nothing.
+    /// Permanent damage must not block later records, but a temporary disk outage must not cause
+    /// records to be skipped.
     pub fn on_unreadable(
         &mut self,
         error: &io::Error,
@@ -252,8 +252,8 @@ impl<F> QueueReader<F> {
         }
     }
 
-    /// Goes on at `offset` of the segment `number`, behind the record `sequence`: the records
-    /// before were sent from memory.
+    /// Moves to `offset` in segment `number`, just after record `sequence`. The records in between
+    /// are sent from memory.
     pub fn skip_to(&mut self, number: Sequence, offset: u64, sequence: Sequence) {
         self.passed = sequence;
         match self.segment.as_mut().filter(|walk| walk.number == number) {
@@ -289,7 +289,7 @@ pub enum SegmentStep {
     End,
 }
 
-/// Place in a segment.
+/// Read position within one segment.
 #[derive(Debug)]
 pub struct SegmentWalk<F> {
     file: F,
@@ -303,7 +303,7 @@ pub struct SegmentWalk<F> {
     above: Sequence,
     /// Number of the last record, unless the walk went back.
     last: Sequence,
-    /// The writer was interrupted, so only an empty frame tells the end.
+    /// The writer was interrupted, so only an empty frame marks the end.
     is_unfinished: bool,
 }
 
@@ -322,7 +322,7 @@ impl<F> SegmentWalk<F> {
         }
     }
 
-    /// For a segment whose process ended while writing it.
+    /// Starts a walk over a segment that was still being written when its process ended.
     pub fn of_unfinished(file: F, number: Sequence, salt: Salt) -> SegmentWalk<F> {
         SegmentWalk { is_unfinished: true, ..SegmentWalk::new(file, number, salt) }
     }
@@ -345,7 +345,7 @@ impl<F> SegmentWalk<F> {
 
     /// Goes to the next record; nothing from `end` on is read. An error leaves the place as it was.
     pub fn step<D: Disk<File = F>>(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
-        let is_told = std::mem::take(&mut self.is_damage_logged);
+        let is_reported = std::mem::take(&mut self.is_damage_logged);
         self.above = self.last;
         if self.offset >= end {
             return Ok(SegmentStep::End);
@@ -363,7 +363,7 @@ impl<F> SegmentWalk<F> {
             }
         }
         match self.search(disk, end)? {
-            SegmentStep::Damage if is_told => self.step(disk, end),
+            SegmentStep::Damage if is_reported => self.step(disk, end),
             found => Ok(found),
         }
     }

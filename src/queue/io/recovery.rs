@@ -1,7 +1,7 @@
 //! Opens the directory of a queue at the start, and repairs the end of its last segment.
 //!
-//! Only the last segment is read through, because nothing tells how far it was written. The records
-//! of the others are checked when they are sent.
+//! Only the last segment is scanned, because its written length is not recorded. Records of other
+//! segments are checked when they are sent.
 
 use std::{fmt, io};
 
@@ -54,7 +54,7 @@ pub struct Recovered<F> {
     pub mark_sync_file: F,
     /// Damaged bytes that were cut off the last segment.
     pub cut_bytes: u64,
-    /// There are segments, but no mark tells how far they were sent.
+    /// There are segments, but no mark that says how far they were sent.
     pub is_mark_lost: bool,
 }
 
@@ -75,7 +75,7 @@ pub fn recover<D: Disk>(
     let mut tail = read_last(disk, &plan, salt)?;
     // Old records of a reused file are no damage.
     tail.is_damaged &= !heads.is_last_unbegun || tail.last.is_some();
-    // A record that was set aside may have survived a power cut that its segment has not.
+    // A set-aside record may have survived a power cut that destroyed its segment.
     let aside = files.iter().filter_map(|(name, _)| Some(parse_aside_name(name)?.sequence));
     let next = plan.next_sequence(aside.chain(tail.last).max());
     spare_files::delete_leftovers(disk, &files)?;
@@ -95,7 +95,7 @@ pub fn recover<D: Disk>(
 #[derive(Default)]
 struct SegmentHeads {
     salt: Option<Salt>,
-    /// The last segment is a reused file with its old head: its first write never came.
+    /// The last segment is a reused file that still has its old head, because it was never written.
     is_last_unbegun: bool,
 }
 
@@ -171,8 +171,8 @@ fn read_last<D: Disk>(disk: &mut D, plan: &StartPlan, salt: Salt) -> io::Result<
     }
 }
 
-/// Syncs the newest segments: the process before may have been killed before its sync, and nothing
-/// is appended to them any more.
+/// Syncs the newest segments. The previous process may have been killed before syncing them, and no
+/// later append will.
 fn sync_newest<D: Disk>(disk: &mut D, plan: &StartPlan) -> io::Result<()> {
     plan.unsynced().try_for_each(|segment| {
         let file = disk.open(&segment_name(segment.number))?;

@@ -1,7 +1,7 @@
 //! Sends the records of a queue to its endpoint, on the loop of a core.
 //!
-//! A core does it, not a thread of its own: a record that this core has stored is on its way at
-//! once, and the loop that waits for the endpoint's answer waits for the next request anyway.
+//! The sender has no thread of its own. On a core, a record that this core has stored is sent at
+//! once, and the event loop that awaits the endpoint's response is running anyway.
 //!
 //! [`crate::queue::dispatch`] decides which record goes when, and `sender/attempts.rs` what an answer
 //! means for it.
@@ -56,7 +56,7 @@ pub struct QueueSender {
     ended: Receiver<io::Result<()>>,
 }
 
-/// Parts that a sender is made of.
+/// Settings and shared state for a new sender.
 #[derive(Clone, Debug)]
 pub struct SenderSetup {
     pub endpoint: Arc<Endpoint>,
@@ -90,7 +90,7 @@ pub struct UnstartedSender {
     ended: Sender<io::Result<()>>,
 }
 
-/// Time at which a sender has to end, for both of its threads.
+/// Deadline for stopping a sender, shared between its core and the controlling thread.
 #[derive(Clone, Debug)]
 struct StopTime(Arc<AtomicU64>);
 
@@ -114,7 +114,7 @@ impl StopTime {
     }
 }
 
-/// A loop that runs beats ten times a second.
+/// Extra time for a sender to stop after its deadline. A healthy core ticks every 100 ms.
 const LATE: Millis = Millis(2_000);
 
 impl QueueSender {
@@ -126,7 +126,7 @@ impl QueueSender {
     /// let wake = Arc::new(move || waker.wake_if_wanted());
     /// let queue = RunningQueue::start(dir, settings, salt, wake)?;
     /// let (sender, unstarted) = QueueSender::new(&queue, wake_receiver, setup)?;
-    /// … unstarted.begin(driver)?.run().await … // on the loop of a core, which beats
+    /// … unstarted.begin(driver)?.run().await … // on the loop of a core, which ticks
     /// sender.stop(deadline); // first, so that the queue stores its last marks
     /// queue.stop();
     /// ```
@@ -138,7 +138,7 @@ impl QueueSender {
         setup: SenderSetup,
     ) -> io::Result<(QueueSender, UnstartedSender)> {
         let stop_time = StopTime::never();
-        // Holds no more than the reloads before the sender looks.
+        // Bounded by the number of reloads between two polls of the sender.
         let (endpoint_changes, changes) = unbounded();
         let (waker, clock) = (wake_receiver.waker.clone(), setup.clock);
         let timer = WakeTimer::start(waker.clone())?;
@@ -189,11 +189,11 @@ impl QueueSender {
 }
 
 impl UnstartedSender {
-    /// Begins on this thread's loop.
+    /// Starts the sender on this thread's event loop.
     pub fn begin(self, driver: DriverKind) -> io::Result<SenderTask> {
         let WakeReceiver { stream, waker, deadlines_stream } = self.wake_receiver;
         let setup = self.setup;
-        // If the sender can't begin, the age of what waits has to show.
+        // Set this first, so that the backlog's age is reported even if the sender fails to start.
         self.queue.depth().set_oldest(Some(setup.clock.unix_now()));
         stream.set_nonblocking(driver.wants_nonblocking())?;
         let wakes = UnixStream::from_std(stream)?;
@@ -256,14 +256,14 @@ impl CoreSenders {
         sender.as_ref().map(SenderHandle::send_pending).is_some()
     }
 
-    /// Has each sender look at its deadlines and send what is pending. To be called at each beat of
-    /// the core.
+    /// Checks the deadlines of each sender and sends what is pending. The core calls this every 100
+    /// ms.
     pub fn on_tick_100ms(&self) {
         let all = self.0.borrow().clone();
         all.iter().for_each(SenderHandle::on_tick_100ms);
     }
 
-    /// Has all senders end until `deadline`, without waiting for them.
+    /// Asks all senders to stop by `deadline`, without waiting for them.
     pub fn stop(&self, deadline: Millis) {
         for sender in self.0.borrow().iter() {
             sender.0.stop_time.set(deadline);
@@ -316,7 +316,7 @@ struct QueueSenderState {
     disk_replies: PendingReplies<()>,
     disk_finished: (Sender<u64>, Receiver<u64>),
     skips: Receiver<SkipRequest>,
-    /// Records that end with their present try, whatever its result.
+    /// Skipped records in flight. They are not retried, whatever the result of the current attempt.
     skipped_in_flight: RefCell<BTreeSet<Sequence>>,
     logger: RefCell<QueueLogger>,
     connections: ConnPool,
@@ -332,7 +332,7 @@ struct FailedRecord {
     meta: RecordMeta,
     /// [`WaitingPlace::Queue`] or [`WaitingPlace::SetAside`].
     place: WaitingPlace,
-    /// The pieces that the last try has left.
+    /// The parts of the request that are still unsent after the last attempt.
     redelivery: Redelivery,
     message: String,
     since: UnixMillis,
@@ -361,8 +361,8 @@ impl SenderHandle {
             } else if state.is_idle() {
                 break;
             } else {
-                // The loop outlives the sender. Requests in flight must not go on, and arrive
-                // behind those that another sender has sent by then.
+                // Cancel the requests in flight. The loop outlives the sender, so they could
+                // otherwise arrive after those of its successor.
                 state.deadlines.sweep(Millis(u64::MAX), true);
             }
             let (read, back) = wakes.read(buffer).await;
@@ -379,7 +379,7 @@ impl SenderHandle {
     pub fn on_tick_100ms(&self) {
         let now = self.0.now();
         self.0.on_tick_100ms(now);
-        // The operator of a late request has been told that nothing was done.
+        // Ignore expired skips: the operator has already been given an error.
         for skip in self.0.skips.try_iter().filter(|skip| now < skip.due) {
             self.spawn(async |state| state.skip(skip).await);
         }
@@ -416,7 +416,7 @@ impl SenderHandle {
                 (dispatch.can_start(), dispatch.waits_for_mark())
             };
             state.waker.set_wanted(can_start || waits_for_mark);
-            // Look once more: what came before `set_wanted` did not wake.
+            // Check again: records that arrived before `set_wanted` caused no wake-up.
             let sent = state.queue.depth().sent();
             let is_marked = waits_for_mark && state.dispatch.borrow_mut().on_covered(sent);
             let is_empty = state.outputs.requests.is_empty() && state.outputs.fresh.is_empty();
@@ -432,7 +432,8 @@ impl SenderHandle {
     fn start_requests(&self) {
         let (state, now) = (&*self.0, self.0.now());
         if state.aside.borrow().holds_up_queue(now) {
-            // A record in flight may be moving aside, and the round has to send it in its turn.
+            // Wait for records in flight: one may be about to be set aside, and the retry round
+            // must send it in order.
             let dispatch = state.dispatch.borrow();
             if dispatch.in_flight() > 0 || dispatch.is_paused(now) {
                 return;

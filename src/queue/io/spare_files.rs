@@ -20,8 +20,8 @@ use crate::queue::segment_list::SegmentInfo;
 /// their numbers again.
 #[derive(Debug, Default)]
 pub struct SpareFiles {
-    /// After a power cut, these may be segments again, so their content stays until the directory
-    /// is synced.
+    /// After a power cut these files may reappear as segments, so they are not overwritten until
+    /// the directory is synced.
     unsynced: Vec<SegmentInfo>,
     ready: Vec<SegmentInfo>,
     /// Segments in reused files.
@@ -69,7 +69,8 @@ impl SpareFiles {
         self.unsynced.iter().chain(&self.ready)
     }
 
-    /// The directory was synced: no power cut makes segments of the files again.
+    /// Makes the spare files reusable: the directory is synced, so no power cut turns them back
+    /// into segments.
     pub fn on_synced(&mut self) {
         self.ready.append(&mut self.unsynced);
     }

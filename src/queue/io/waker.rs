@@ -18,7 +18,7 @@ pub struct SenderWaker(Arc<WakerState>);
 #[derive(Debug)]
 struct WakerState {
     stream: net::UnixStream,
-    /// The sender would start something new.
+    /// The sender is ready for new records, and wants to be woken for them.
     is_wanted: AtomicBool,
 }
 
@@ -56,8 +56,8 @@ impl SenderWaker {
         }
     }
 
-    /// Tells whether new records shall wake the sender. Afterwards, it has to look for those that
-    /// came before.
+    /// Sets whether new records wake the sender. The sender must then check for records that
+    /// arrived before this call.
     pub fn set_wanted(&self, is_wanted: bool) {
         self.0.is_wanted.store(is_wanted, Ordering::SeqCst);
     }
@@ -91,9 +91,10 @@ impl WakeTimer {
         Ok(WakeTimer(sender))
     }
 
-    /// Wakes after `span`. Only the earliest of several times counts: the sender asks again.
+    /// Wakes the sender after `span`. Only the earliest pending time is kept; the sender then sets
+    /// the next one.
     pub fn wake_in(&self, span: Duration) {
-        // The next beat looks at later times. A core may be half a beat late.
+        // Longer waits are left to the 100 ms tick, which may be up to half a tick late.
         if span < Duration::from(TICK_100MS) * 3 / 2 {
             let _ = self.0.send(Instant::now() + span);
         }

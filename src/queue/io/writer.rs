@@ -3,14 +3,14 @@
 //! After a failed write or sync, a segment is never written again. The kernel may have dropped the
 //! data and think it is written, so a second sync would lie.
 //!
-//! A record that the endpoint has before its sync is due is not synced at all. While the endpoint
-//! keeps up, the same pages are overwritten again and again, and little of it reaches the disk. So
-//! a full segment waits for its sync like any record, and a start syncs the segments that may have
-//! waited.
+//! A record that reaches the endpoint before its sync is due is never synced. While the endpoint
+//! keeps up, the same pages are overwritten repeatedly, and little reaches the disk. So closing a
+//! full segment does not sync it early, and startup syncs the segments that may still have been
+//! unsynced.
 //!
 //! New segments reuse the files of sent ones, see [`super::spare_files`]. An empty frame follows
-//! each batch, and the next batch overwrites it: it tells the reader that the bytes behind it are
-//! old, not damaged.
+//! each batch, and the next batch overwrites it. It shows the reader that the bytes after it are
+//! leftovers, not damage.
 
 use std::io;
 
@@ -193,8 +193,8 @@ impl<F> SegmentWriter<F> {
         now: Millis,
     ) {
         segments.on_closed();
-        // The sources send the refused records again, so what is left of them after a restart is
-        // sent twice.
+        // If truncating fails, the refused records may be sent twice after a restart, because their
+        // sources retry them.
         let _ = disk.cut(&file, end);
         if self.unsynced.due().is_some() {
             // No sync here, because a core may be writing.
@@ -348,7 +348,7 @@ impl<F> SegmentWriter<F> {
     }
 }
 
-/// Records of one write: their frames, and between them the requests where they lie in memory.
+/// The records of one write: their frames, and references to the requests, which are not copied.
 #[derive(Debug, Default)]
 pub struct RecordBatch {
     /// Each frame with the index of its request.

@@ -13,7 +13,7 @@ type Quality = u16;
 
 const WANTED: Quality = 1000;
 
-/// Tells whether these headers prefer `text/html` to `application/json`.
+/// Returns whether these headers prefer `text/html` to `application/json`.
 pub fn wants_html(headers: &[Header<'_>]) -> bool {
     let lines = headers.iter().filter(|header| header.name.eq_ignore_ascii_case("accept"));
     let ranges = lines.flat_map(|header| header.value.split(|byte| *byte == b','));

@@ -1,4 +1,4 @@
-//! The head of an endpoint's answer.
+//! The head (status line and headers) of an endpoint's response.
 //!
 //! Usually its bytes go to the source unchanged. They are rewritten only if a line is about the
 //! connection to the endpoint, or if the source's connection will be closed.
@@ -12,7 +12,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::wire::http::head::{Persistence, Version, header_room};
 use crate::wire::http::rewrite::is_hop_by_hop;
 
-/// Faults of an answer. All are the endpoint's, and lead to 502.
+/// Errors in an endpoint's response. All lead to 502.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnswerError {
     /// The head is longer than [`HEAD_BYTES_MAX`] or has too many lines.
@@ -41,7 +41,7 @@ pub struct AnswerHead {
     /// Final status, never 1xx.
     pub status: u16,
     pub framing: AnswerFraming,
-    /// Tells whether the endpoint keeps the connection open.
+    /// Whether the endpoint keeps the connection open.
     pub persistence: Persistence,
     /// The head may go to the source unchanged.
     pub verbatim: bool,

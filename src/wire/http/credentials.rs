@@ -18,8 +18,8 @@ pub const CREDENTIAL_HEADERS: [&str; 4] = ["Authorization", "Api-Key", "X-Api-Ke
 /// Bytes of SHA-256 in a name: 128 bits do not collide by chance, and fit a column of the status.
 const DIGEST_BYTES: usize = 16;
 
-/// Stands for the owner of a credential in comparisons. The hash is not cryptographic, so it is
-/// never shown, stored or sent.
+/// Hash of a credential's owner, for comparisons only. It is not cryptographic, so it is never
+/// shown, stored or sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fingerprint {
     #[default]
@@ -87,7 +87,7 @@ fn place_of(header: &str) -> Option<usize> {
     CREDENTIAL_HEADERS.iter().position(|name| name.eq_ignore_ascii_case(header))
 }
 
-/// The part of a credential that tells its owner.
+/// The part of a credential that identifies its owner.
 enum Owner {
     User(Vec<u8>),
     /// The secret itself, behind its scheme in lower case and one space if it has a scheme.
@@ -105,8 +105,9 @@ impl Owner {
     }
 }
 
-/// `None` without a password: some services take a token in place of the user's name. `None` without
-/// a name too: only the password tells the owner then.
+/// Returns the user name of Basic credentials. Returns `None` if the password is empty, because
+/// some services take a token as the user name, or if the name is empty, because then only the
+/// password identifies the owner.
 fn basic_user(encoded: &[u8]) -> Option<Vec<u8>> {
     let plain = BASE64_STANDARD.decode(encoded).ok()?;
     let colon = memchr::memchr(b':', &plain)?;

@@ -1,7 +1,8 @@
-//! A proxy on the way out: the URLs that go through it, and the heads that it gets.
+//! An outbound HTTP proxy: which URLs go through it, and how requests to it are written.
 //!
-//! Go's client decides both for Prometheus. A request to an https URL goes through a tunnel, which `CONNECT`
-//! opens. One to an http URL goes to the proxy itself, with the whole URL as its target.
+//! Both follow Go's HTTP client, which Prometheus uses. A request to an https URL goes through a
+//! `CONNECT` tunnel. A request to an http URL goes to the proxy itself, with the whole URL as its
+//! target.
 
 use std::net::IpAddr;
 
@@ -25,17 +26,19 @@ pub struct ForwardProxy {
     connect_lines: Secret,
 }
 
-/// The default sends nothing through a proxy.
+/// Selects the proxy for a URL. The default uses no proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyRules {
     pub for_http: Option<ForwardProxy>,
     pub for_https: Option<ForwardProxy>,
-    /// Hosts that are reached directly, as in `NO_PROXY`. With any list, so is the loopback.
+    /// Hosts that are reached directly, as in `NO_PROXY`. If this is set at all, loopback hosts are
+    /// too.
     pub exceptions: Option<String>,
 }
 
 impl ForwardProxy {
-    /// A fault completes a sentence that begins with the URL, and has nothing of its credentials.
+    /// Parses a proxy URL. An error is worded to follow the URL in a sentence, and contains no
+    /// credentials.
     pub fn parse(url: &str, connect_lines: Secret) -> Result<ForwardProxy, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         if !scheme.eq_ignore_ascii_case("http") {

@@ -26,11 +26,12 @@ pub const fn header_room<'b>() -> HeaderRoom<'b> {
 
 /// Value of `Expect` in a relayed request whose body is in zstd.
 ///
-/// Nodes of an earlier release take zstd for no remote write: they would answer 204 and keep
-/// nothing. This makes them answer 417 instead, and the request goes to them in snappy.
+/// Older releases don't recognise zstd as remote write: they would answer 204 and discard the data.
+/// This header makes them answer 417 instead, and the request is then resent in snappy.
 pub const ZSTD_EXPECTATION: &[u8] = b"zstd";
 
-/// Value of `Expect` in a request with copies, for the same reason: an earlier release would forward it.
+/// Value of `Expect` in a request with journal copies. It makes older releases answer 417 instead
+/// of forwarding the request.
 pub const COPIES_EXPECTATION: &[u8] = b"copies";
 
 /// Faults of a request's head. All are the source's, and close the connection.
@@ -57,7 +58,7 @@ pub enum HeadError {
     /// Transfer-Encoding is not just `chunked`, or comes with HTTP/1.0.
     BadEncoding,
     LengthAndChunked,
-    /// Expect is neither `100-continue` nor `zstd`.
+    /// Expect is not `100-continue`, `zstd` or `copies`.
     BadExpectation,
 }
 
@@ -140,7 +141,8 @@ impl<'b> Head<'b> {
                 HeadError::BareLineEnd
             });
         }
-        // The relay token, which allows a longer head, stands near the end.
+        // A relayed request may have a longer head. Its token is near the end, so allow the extra
+        // bytes for now.
         let bytes_max = HEAD_BYTES_MAX + RELAYED_HEAD_EXTRA_BYTES;
         let within = &bytes[..bytes.len().min(bytes_max)];
         let Some(head_bytes) = head_end(within) else {
@@ -257,7 +259,7 @@ impl<'b> HeadFields<'b> {
                     _ if value.eq_ignore_ascii_case(b"100-continue") => {
                         self.expects_continue = true;
                     }
-                    // Another node asks whether we can read it.
+                    // Another node is checking that this release supports the feature.
                     ZSTD_EXPECTATION | COPIES_EXPECTATION => {}
                     _ => return Err(HeadError::BadExpectation),
                 }
@@ -349,8 +351,8 @@ impl<'b> HeadFields<'b> {
     }
 }
 
-/// True if more bytes of a head that was incomplete are to be parsed. A long head that comes byte by
-/// byte would else be parsed tens of thousands of times.
+/// Returns whether to parse an incomplete head again now that more bytes have arrived. Otherwise a
+/// long head that arrives byte by byte would be parsed tens of thousands of times.
 pub fn is_worth_parsing(bytes: &[u8], parsed_before: usize) -> bool {
     let new_bytes = bytes.len().saturating_sub(parsed_before);
     parsed_before < HEAD_PARSED_EVERY_BYTES
@@ -358,7 +360,7 @@ pub fn is_worth_parsing(bytes: &[u8], parsed_before: usize) -> bool {
         || head_end(&bytes[parsed_before.saturating_sub(3)..]).is_some()
 }
 
-/// The position after the first empty line. `memmem` would take longer to set out than this takes to find it.
+/// Returns the offset after the first empty line. This search is faster than the setup of `memmem`.
 fn head_end(bytes: &[u8]) -> Option<usize> {
     let mut from = 0;
     while let Some(block) = bytes[from..].first_chunk::<34>()
@@ -385,7 +387,7 @@ fn check_unfinished<'b>(bytes: &'b [u8], room: &'b mut HeaderRoom<'b>) -> Result
 
 /// Checks that every LF follows a CR. httparse checks that every CR precedes an LF.
 fn check_line_ends(bytes: &[u8]) -> Result<(), HeadError> {
-    // Without an early end, many bytes are checked at a time.
+    // No early exit, so that the loop is vectorised.
     let pairs = bytes.iter().zip(bytes.get(1..).unwrap_or_default());
     let bare = pairs.fold(bytes.starts_with(b"\n"), |any, (before, byte)| {
         any | (*byte == b'\n') & (*before != b'\r')
@@ -412,7 +414,7 @@ fn check_request_line(bytes: &[u8]) -> Result<(), HeadError> {
 
 /// Returns path and query of a target. Some clients send an absolute one to a proxy.
 fn origin_form<'b>(method: &str, target: &'b [u8]) -> Result<&'b [u8], HeadError> {
-    // Without an early end, many bytes are checked at a time.
+    // No early exit, so that the loop is vectorised.
     let is_plain =
         target.iter().fold(true, |all, byte| all & byte.is_ascii_graphic() & (*byte != b'#'));
     if method == "CONNECT" || !is_plain {

@@ -1,8 +1,8 @@
 //! Redirects of an endpoint: the URL that an answer names, and the head for it.
 //!
-//! Go's client decides for Prometheus what is followed. After 307 and 308 the same request goes to
-//! the other URL. After 301, 302 and 303 it would become a GET without the data, so these are not
-//! followed.
+//! The rules are those of Go's HTTP client, which Prometheus uses. After 307 and 308 the same
+//! request goes to the new URL. After 301, 302 and 303 it would become a GET without the data, so
+//! these are not followed.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub const HOPS_MAX: usize = 10;
 /// Reasons not to follow a redirect.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RedirectFault {
-    /// Data does not go on after this status.
+    /// This status would turn the request into a GET, or is no redirect to follow.
     Status(u16),
     /// The answer names no URL.
     NoLocation,
@@ -48,7 +48,7 @@ pub fn next_url(status: u16, location: Option<&str>, from: &Url) -> Result<Url, 
         return Err(RedirectFault::Status(status));
     }
     let location = location.ok_or(RedirectFault::NoLocation)?;
-    // A fragment is for whoever shows the page.
+    // Fragments are never sent to a server.
     let location = location.split('#').next().unwrap_or_default();
     let (scheme, authority) = (from.scheme.text(), &from.authority);
     let has_scheme = location.split(['/', '?']).next().is_some_and(|first| first.ends_with(':'));
@@ -68,8 +68,8 @@ pub fn next_url(status: u16, location: Option<&str>, from: &Url) -> Result<Url, 
     Url::parse(&whole).map_err(RedirectFault::Location)
 }
 
-/// Tells whether credentials for the first host may go to the second one: the same host, or one of
-/// its subdomains. Ports don't count.
+/// Returns whether credentials for the first host may be sent to the second: the same host, or one
+/// of its subdomains. Ports are ignored.
 pub fn may_know_credentials(first: &str, second: &str) -> bool {
     let (first, second) = (first.to_ascii_lowercase(), second.to_ascii_lowercase());
     let is_name = second.contains(|c: char| c.is_ascii_alphabetic()) && !second.starts_with('[');

@@ -50,7 +50,7 @@ pub enum Refusal {
     EndpointLacksCredentials,
     /// One endpoint has failed, and another asks for a pause of so many seconds.
     EndpointPauses(u32),
-    /// The endpoint takes only remote write 1.0, and the request can't be read to write it in that.
+    /// The endpoint accepts only remote write 1.0, and the request can't be decoded for conversion.
     EndpointTakesVersion1,
     /// The bodies under way occupy all memory that is allowed for them.
     NoBodyMemory,
@@ -91,7 +91,7 @@ pub const MISDIRECTED: u16 = 421;
 /// Header that distinguishes our own 421 from one of the endpoint.
 const LED_ELSEWHERE: &str = "X-Highlander-Lead: elsewhere\r\n";
 
-/// Tells whether an answer comes from a node that does not lead.
+/// Returns whether a response comes from a node that is not the leader.
 pub fn is_misdirected(status: u16, head: &[u8]) -> bool {
     status == MISDIRECTED && memchr::memmem::find(head, LED_ELSEWHERE.as_bytes()).is_some()
 }

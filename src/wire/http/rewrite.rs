@@ -1,12 +1,12 @@
 //! The head of a request as the endpoint gets it.
 //!
-//! Kept lines are copied with their spelling and spacing, in as few pieces as there are dropped
-//! lines. The head of a Prometheus takes three copies.
+//! Header lines that are kept are copied verbatim, each run of them in one copy. A typical
+//! Prometheus head takes three copies.
 //!
-//! A request may be held for longer than its endpoint's configuration lasts. It is then sent with a
-//! head for the new configuration: the additions of the old route are removed, and those of the new
-//! one added. This restores the common head to the byte, because a head from which a route drops
-//! anything is never written in its form, see [`Route::keeps_all`].
+//! A held request may outlive its endpoint's configuration. Its head is then rewritten: the old
+//! route's additions are removed, and the new route's are added. Removing them restores the common
+//! head exactly, because a head is stored in a route's form only if that route drops nothing, see
+//! [`Route::keeps_all`].
 
 use std::fmt;
 
@@ -46,8 +46,8 @@ impl fmt::Debug for Route {
 pub const RELAY_TOKEN_HEADER: &str = "X-Highlander-Pass";
 
 impl Route {
-    /// The route of no endpoint in particular. A request to several endpoints is stored once with
-    /// the head of this route, and each endpoint gets its own by [`Route::own_head`].
+    /// Returns the endpoint-neutral route. A request for several endpoints is stored once with this
+    /// route's head, and [`Route::own_head`] derives each endpoint's head from it.
     pub fn common() -> Route {
         Route { host: b"highlander".to_vec(), ..Route::default() }
     }
@@ -170,8 +170,8 @@ fn insert_line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Tells whether a header is about one connection and not about the message. This includes
-/// `Transfer-Encoding` and `Trailer`, because bodies are passed on in one piece.
+/// Returns whether a header applies to one connection instead of the message. This includes
+/// `Transfer-Encoding` and `Trailer`, because bodies are forwarded in one piece.
 pub fn is_hop_by_hop(name: &str) -> bool {
     let is = |other: &str| name.eq_ignore_ascii_case(other);
     match name.len() {
@@ -186,8 +186,8 @@ pub fn is_hop_by_hop(name: &str) -> bool {
     }
 }
 
-/// Tells whether the `Connection` header excludes this header. The body's length and the tenant are
-/// never excluded: the election was made for that tenant.
+/// Returns whether `Connection` lists this header as hop-by-hop. `Content-Length` and the tenant
+/// are always kept, because the election was made for that tenant.
 fn is_named_by_connection(head: &Head<'_>, name: &str) -> bool {
     !name.eq_ignore_ascii_case("content-length")
         && !name.eq_ignore_ascii_case("x-scope-orgid")
@@ -207,8 +207,8 @@ fn append_line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 
 /// Headers that the configuration adds to every request, in place of those of the same name.
 ///
-/// The lines are formatted once. A request pays for one copy, and for each of its own headers one
-/// test of a bit, which almost always rules the name out.
+/// The lines are formatted once. Each request costs one copy, and one bit test per header, which
+/// almost always rules out a match.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AddedHeaders {
     lines: Vec<u8>,
@@ -236,7 +236,7 @@ impl AddedHeaders {
         &self.lines
     }
 
-    /// Tells whether a header of this name is among them.
+    /// Returns whether a header of this name is added.
     pub fn replaces(&self, name: &str) -> bool {
         self.lengths & length_bit(name) != 0
             && self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
@@ -270,15 +270,15 @@ pub enum HeadForm {
 }
 
 impl Route {
-    /// Tells whether this route keeps everything of the source's head that the common one keeps.
-    /// Only then [`Route::common_head`] can restore the common one.
+    /// Returns whether this route keeps everything of the source's head that the common route
+    /// keeps. Only then can [`Route::common_head`] restore the common head.
     pub fn keeps_all(&self, head: &Head<'_>) -> bool {
         let replaces_any = self.authorization.is_some() || !self.added.lines().is_empty();
         self.target.keeps_path(head.target)
             && !(replaces_any && head.headers.iter().any(|header| self.replaces(header.name)))
     }
 
-    /// Tells whether the endpoint gets a configured header of this name in place of the source's.
+    /// Returns whether a configured header replaces the source's header of this name.
     pub fn replaces(&self, name: &str) -> bool {
         self.added.replaces(name)
             || (self.authorization.is_some() && name.eq_ignore_ascii_case("authorization"))

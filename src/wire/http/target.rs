@@ -65,7 +65,7 @@ impl TargetMapping {
         path.len() + self.query.len() + b"?".len()
     }
 
-    /// Tells whether the path of `target` can be restored from the mapped one.
+    /// Returns whether the path of `target` can be restored from the mapped one.
     pub fn keeps_path(&self, target: &[u8]) -> bool {
         match &self.path {
             EndpointPath::Prefix(_) => true,

@@ -23,7 +23,7 @@ use crate::wire::http::target;
 const PATH: &[u8] = b"/insert/";
 /// Parameter whose value, `name=value`, VictoriaMetrics adds to every series as a label.
 const EXTRA_LABEL: &[u8] = b"extra_label";
-/// Beginning of a name that would be too long.
+/// Prefix of the hash that replaces an overlong tenant name.
 const HASH: &[u8] = b"/hash/";
 
 /// All headers that name tenants, the configured ones too.
@@ -31,7 +31,7 @@ const HASH: &[u8] = b"/hash/";
 pub struct TenantHeaders {
     /// In lower case and sorted, so that every node makes the same name of the same headers.
     names: Vec<String>,
-    /// An `extra_label` with one of these names makes no tenant.
+    /// An `extra_label` with one of these names is not part of the tenant.
     replica_labels: Vec<String>,
 }
 
@@ -145,7 +145,7 @@ impl TenantHeaders {
         head.headers.iter().any(|header| is_other(header.name))
     }
 
-    /// Returns whether a value could be taken for a joined name.
+    /// Returns whether a plain `X-Scope-OrgID` value could be mistaken for a composite tenant name.
     fn looks_joined(&self, value: &[u8]) -> bool {
         let name = memchr::memchr(b'=', value).map(|at| &value[..at]);
         value.starts_with(HASH)
@@ -154,8 +154,8 @@ impl TenantHeaders {
     }
 }
 
-/// Returns `PREFIX/insert/TENANT` of a path that goes on behind it. The tenant is an account, and its
-/// project unless that is 0. The prefix counts, because a gateway may choose the storage by it.
+/// Returns the `PREFIX/insert/TENANT` at the start of a longer path. The tenant is an account, and
+/// its project unless that is 0. The prefix is included, because a gateway may route by it.
 fn of_path(target: &[u8]) -> Option<&[u8]> {
     let path = target::path(target);
     let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);

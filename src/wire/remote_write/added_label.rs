@@ -7,8 +7,8 @@ use super::protobuf::{FieldValue, Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
 use super::selection::count_points;
 
-/// Returns a decoded request in which the series of the samples at these places have `label`. The places ascend. A
-/// series that has a label of this name stays as it is.
+/// Adds `label` to the series of a decoded request that hold the samples with the ascending indices
+/// `places`. A series that already has a label of this name is left unchanged.
 pub fn with_label(
     protocol: Protocol,
     message: &[u8],

@@ -1,9 +1,9 @@
-//! Announcement of a body: whether a head says that remote write follows.
+//! Decides from a request's head whether its body is remote write.
 //!
-//! Heads are read as receivers read them. They take a missing `Content-Type` for version 1.0, and a
-//! missing `Content-Encoding` for snappy. A remote read has the type and the encoding of a write, and
-//! so may OTLP and Loki's logs. These would be held for nothing, or even filtered. So a head that says
-//! neither counts only at a path at which nothing but remote write is taken.
+//! Like receivers, this treats a missing `Content-Type` as version 1.0, and a missing
+//! `Content-Encoding` as snappy. Remote read has the same type and encoding as a write, and so may
+//! OTLP and Loki pushes, which must not be held or filtered. So a head that names neither its
+//! version nor its encoding counts as remote write only at a path that accepts nothing else.
 
 use super::protocol::Protocol;
 use super::write_request::VICTORIA_METRICS_VERSION_HEADER;
@@ -54,7 +54,7 @@ impl Announcement {
         let content_type = head.content_type.or_else(|| first(head, b"content-type"));
         let encoding = head.content_encoding.or_else(|| first(head, b"content-encoding"));
         let message = MessageType::of(content_type.unwrap_or_default());
-        // A probe may ask there without a body.
+        // A health probe may POST to a write path without a body.
         let is_expected =
             || head.framing != Framing::Length(0) && has_path(head.target, &WRITE_PATHS);
         let is_write =

@@ -1,7 +1,8 @@
 //! Native histograms with custom buckets, as the series of a classic histogram.
 //!
-//! Remote write 1.0 has no custom buckets: a storage takes them for exponential ones, with wrong bounds. Prometheus
-//! makes such histograms of classic ones, so writing those again loses nothing.
+//! Remote write 1.0 has no custom buckets: a storage would read them as exponential ones, with
+//! wrong bounds. Prometheus derives such histograms from classic ones, so converting back loses
+//! nothing.
 
 use super::error::BodyError;
 use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
@@ -127,7 +128,7 @@ fn read_span(span: &[u8]) -> Result<(i64, usize), ProtobufError> {
     Ok((offset, length as usize))
 }
 
-/// Protobuf allows a list one by one, or in several pieces.
+/// Appends the values of a repeated `double` field, packed or not.
 fn read_doubles(value: FieldValue<'_>, all: &mut Vec<f64>) -> Result<(), ProtobufError> {
     let FieldValue::Bytes(packed) = value else { return value.double().map(|it| all.push(it)) };
     let (doubles, rest) = packed.as_chunks();

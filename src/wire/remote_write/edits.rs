@@ -1,7 +1,7 @@
 //! Small changes to a decoded message: bytes that are cut, and lengths that are written anew.
 //!
-//! The reader notes them as it passes a replica label. They are applied only to a request that goes out, which
-//! half of all requests never do.
+//! The reader records these edits as it passes replica labels. They are applied only if the request
+//! is forwarded, which half of all requests never are.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use super::protobuf::put_varint;
 pub struct Edit {
     from: u32,
     to: u32,
-    /// A length that takes their place, or [`NOTHING`].
+    /// The varint length that replaces the bytes, or [`NOTHING`].
     length: u32,
 }
 
@@ -24,7 +24,7 @@ impl Edit {
         Edit { from: bytes.start as u32, to: bytes.end as u32, length: NOTHING }
     }
 
-    /// `bytes` are a varint of a greater length.
+    /// Replaces the varint at `bytes` with a smaller `length`.
     #[inline(always)]
     pub(super) fn length(bytes: Range<usize>, length: usize) -> Edit {
         Edit { length: length as u32, ..Edit::cut(bytes) }
@@ -44,7 +44,7 @@ impl Edit {
     }
 }
 
-/// Writes a message with its edits, which ascend and do not overlap, in place of the content of `edited`.
+/// Overwrites `edited` with the edited message. The edits must ascend and not overlap.
 pub fn apply(message: &[u8], edits: &[Edit], edited: &mut Vec<u8>) {
     edited.clear();
     edited.reserve(message.len());

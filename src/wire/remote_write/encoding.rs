@@ -1,8 +1,9 @@
 //! Encodings of a body: snappy, which every receiver takes, and zstd, which VictoriaMetrics takes
 //! too.
 //!
-//! A body is read by its first bytes, not by its `Content-Encoding`: a vmagent may send what it has
-//! stored before a restart under the wrong one, and VictoriaMetrics reads that.
+//! The encoding is detected from the body's first bytes, not from `Content-Encoding`. After a
+//! restart, vmagent may send its buffered data with the wrong header, and VictoriaMetrics accepts
+//! that.
 
 use super::error::BodyError;
 use super::{snappy, zstd};
@@ -50,7 +51,7 @@ pub struct Decoder {
     last: Decoded,
 }
 
-/// Names a message for as long as it lies in its decoder.
+/// Identifies a decoded message, as long as its decoder still holds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decoded {
     generation: u64,
@@ -59,7 +60,7 @@ pub struct Decoded {
 }
 
 impl Decoder {
-    /// Decoders of different generations never take each other's [`Decoded`] for their own.
+    /// Creates a decoder that rejects any [`Decoded`] from a decoder of another generation.
     pub fn of_generation(generation: u64) -> Decoder {
         Decoder { buffer: Vec::new(), last: Decoded { generation, ..Decoded::default() } }
     }

@@ -27,7 +27,7 @@ pub enum BodyError {
     LabelsTooLong,
     /// The list of samples would take several times the memory that a decoded body may.
     TooManySamples,
-    /// The request has series of more replicas than anybody runs.
+    /// The request has series of implausibly many replicas.
     TooManyReplicas,
 }
 

@@ -1,8 +1,8 @@
 //! The identity, target and role of each series in a request, and its replica labels.
 //!
-//! All follow from the [hashes](super::series) of its labels, in one walk. A series that the
-//! [cache](super::label_cache) knows needs none. Labels that are not written as senders do it lead to the same
-//! result through the general parser.
+//! All are derived from the [hashes](super::series) of the labels, in one pass, which is skipped
+//! for series in the [cache](super::label_cache). A fast path handles labels in the encoding that
+//! real senders use. The general parser gives the same result for any other encoding.
 
 use std::ops::Range;
 
@@ -41,7 +41,7 @@ pub struct Alias {
     pub to: Box<[u8]>,
 }
 
-/// A label as senders write it.
+/// A label in the usual encoding, which the fast path reads.
 struct UsualLabel {
     /// The hashes of its name and its value.
     hashes: [TextHash; 2],
@@ -53,7 +53,7 @@ struct UsualLabel {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Identified {
     pub identity: Identity,
-    /// Sum of the replica labels.
+    /// Sum of the hashes of the replica labels.
     pub replica: u64,
 }
 
@@ -65,29 +65,32 @@ pub(super) struct Scratch {
     pairs: KnownPairs,
 }
 
-/// Identifies the series of one request. Places are those in its message.
+/// Identifies the series of one request. All offsets refer to its decoded message.
 pub(super) struct Identifier<'r, 'b> {
     protocol: Protocol,
     body: &'b [u8],
     scratch: &'r mut Scratch,
     hasher: &'r SeriesHasher,
-    /// Hashes of the names with a meaning, some of them [short](TextHash::short).
+    /// Hashes of the label names `__name__`, `instance` and `job`, the last two
+    /// [short](TextHash::short).
     metric: TextHash,
     instance: u64,
     job: u64,
-    /// One of 64 bits for each name that is a replica label, or has an alias.
+    /// Bit filter of the label names that are replica labels or have an alias.
     marked: u64,
     replica_names: Vec<TextHash>,
     /// The name and the value of each alias, with its replacement.
     aliases: Vec<([TextHash; 2], &'r [u8], TextHash)>,
     cache: Option<&'r mut dyn LabelCache>,
     keys: LabelKeys<'r, 'b>,
-    /// Sum of the replica labels that the keys leave out.
+    /// Sum of the hashes of the replica labels that the cache keys leave out.
     expected_replica: u64,
-    /// The end of the last series that the cache has not guessed, and of the last one that is prefetched.
+    /// End offsets of the last series that the cache failed to guess, and of the last prefetched
+    /// one.
     missed_end: usize,
     prefetched_end: usize,
-    /// The edits that take the replica labels out. `None`: the references of a series are not in one piece.
+    /// The edits that remove the replica labels. `None` if a series has them in references that are
+    /// not one packed field.
     pub edits: Option<Vec<Edit>>,
 }
 
@@ -142,8 +145,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         })
     }
 
-    /// Reads the labels at the front of a series, as long as they are written as senders do. Returns the place
-    /// behind them too.
+    /// Reads the leading labels of a series, as long as they have the usual encoding. Also returns
+    /// the offset after them.
     #[inline(always)]
     pub fn identify(&mut self, series: Range<usize>) -> (Identified, usize) {
         let Some(cache) = &mut self.cache else { return self.parse(series) };
@@ -175,7 +178,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
             Some(identity) => (self.on_cached(identity), labels_end),
             None => self.parse_and_add(series.clone(), labels_end, key),
         };
-        // One miss is the next target. Two in a row are new series, or a sender with other shards.
+        // A single miss usually means the next target. Two in a row mean new series, or a sender
+        // that shards differently.
         let follows_miss = series.start - self.missed_end <= SERIES_HEAD_BYTES_MAX;
         self.missed_end = series.end;
         if follows_miss && series.end >= self.prefetched_end {
@@ -184,7 +188,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         identified
     }
 
-    /// `missed` is the key that the cache does not have.
+    /// Parses a series and adds it to the cache. `missed` is the key that was not found.
     fn parse_and_add(
         &mut self,
         series: Range<usize>,
@@ -200,7 +204,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         let was_expected = self.keys.expect(cuts);
         self.expected_replica = identified.replica;
         let key = if was_expected { missed } else { self.keys.key(series.start..labels_end) };
-        // Only a key of exactly these labels may be added: the bytes of a replica label can stand in a value too.
+        // Cache the key only if it covers exactly these labels: the bytes of a replica label may
+        // also occur inside a value.
         if let Some((key, cache)) = key.zip(self.cache.as_mut())
             && behind == labels_end
             && self.keys.left_out().eq(cuts.iter().copied())
@@ -245,7 +250,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         let (behind, first_edit) = (end - fields.rest().len(), self.edit_count());
         let from = behind - references.len();
         if self.add_pairs(sum, from..behind) < behind {
-            // The general parser reads all references again, and tells what is wrong with them.
+            // The general parser reads all references again, and reports the error.
             return at;
         }
         self.shorten(first_edit, at + 1..from, references.len());
@@ -276,7 +281,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         }
     }
 
-    /// Adds labels of version 1 as long as they are usual ones, and returns the place behind them.
+    /// Adds version 1 labels to `sum` while they have the usual encoding, and returns the offset
+    /// after them.
     #[inline(always)]
     fn add_run(&mut self, sum: &mut LabelSum, Range { start: mut at, end }: Range<usize>) -> usize {
         while let Some(UsualLabel { hashes, value, behind }) = self.usual_pair(at, end) {
@@ -290,7 +296,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
 
     #[inline(always)]
     fn usual_pair(&self, at: usize, end: usize) -> Option<UsualLabel> {
-        // Texts are hashed with the bytes behind them, which may be of the next series.
+        // The slices extend past each string, possibly into the next series, so that hashing can
+        // use fixed-size loads.
         let [TAG_LABEL, both @ ..0x80, TAG_NAME, name_bytes, name @ ..] = self.body.get(at..)?
         else {
             return (self.body.get(at) == Some(&TAG_LABEL)).then(|| self.long_pair(at, end))?;
@@ -333,7 +340,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         Some(UsualLabel { hashes, value: symbols.place(value)?, behind: end - references.len() })
     }
 
-    /// Reads all labels of a series again, wherever they stand. It has the edits from `first_edit` on.
+    /// Slow path: reads all labels of a series again, wherever they are. Discards the edits from
+    /// `first_edit` on, which belong to this series.
     #[cold]
     pub fn identify_any(
         &mut self,
@@ -391,7 +399,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         self.add(sum, [name, value].map(|it| self.hasher.text(it)), !value.is_empty(), || value)
     }
 
-    /// Returns false for a replica label.
+    /// Adds a label to `sum`. Returns `false` for a replica label.
     #[inline(always)]
     fn add<'t>(
         &self,
@@ -436,7 +444,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         self.edits.as_ref().map_or(0, Vec::len)
     }
 
-    /// Gives a field a new length, which stands at `place`, if the edits from `first` on have made it shorter.
+    /// Adds an edit that corrects the length prefix at `place`, if the edits from `first` on have
+    /// shortened that field.
     #[inline(always)]
     pub fn shorten(&mut self, first: usize, place: Range<usize>, length: usize) {
         if let Some(edits) = self.edits.as_mut().filter(|edits| edits.len() > first) {
@@ -469,7 +478,7 @@ fn bit_of(name: TextHash) -> u64 {
     1 << (name.short() % 64)
 }
 
-/// The middle bits of a product are its most even ones.
+/// Returns the middle 64 bits of a product, which are the most evenly distributed.
 #[inline(always)]
 fn short(label: u128) -> u64 {
     (label >> 32) as u64

@@ -10,7 +10,7 @@ use super::series_labels::{Label, describe};
 use super::transcode::Message;
 use super::write_request::WriteRequest;
 
-/// Series that are named; the rest is only counted.
+/// Number of series listed by name. The rest are only counted.
 const NAMED_MAX: usize = 10;
 
 /// A request in which something was invalid, made valid.
@@ -22,7 +22,7 @@ pub struct Repaired {
     pub series: usize,
     /// Number of their samples and histograms.
     pub samples: u64,
-    /// Labels of the first ones.
+    /// Labels of the first series that were removed.
     pub named: Vec<String>,
 }
 

@@ -1,7 +1,7 @@
-//! The labels that a request of version 2 has had so far, by the bytes of their two references.
+//! Per-request cache of version 2 labels, keyed by the bytes of their two symbol references.
 //!
-//! Symbols are numbered anew in each request, so the bytes of a series can't be recognized in the next one. But
-//! within a request nine labels in ten have come before. Such a label costs a look-up and an addition.
+//! Symbols are renumbered in each request, so nothing can be cached across requests. But within a
+//! request nine labels in ten are repeats, and each of those costs only a lookup and an addition.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ const SLOT_BITS: u32 = 9;
 const SLOTS: usize = 1 << SLOT_BITS;
 /// Spreads pairs over the slots: the golden ratio in 32 bits. Pairs that collide are only read again.
 const SPREAD: u32 = 0x9e37_79b9;
-/// Four bytes that all continue a number are no two references.
+/// Marks an empty slot: four varint continuation bytes can't be two references.
 const NO_PAIR: u32 = u32::MAX;
 
 /// The bytes of two references that take four at most.
@@ -36,8 +36,8 @@ impl KnownPairs {
         self.0.get_or_insert_with(|| Box::new(empty())).pairs.fill(NO_PAIR);
     }
 
-    /// Adds labels as long as they are known, and cuts the replica labels among them. Returns the place behind them,
-    /// and the pair there if it can be inserted.
+    /// Adds labels to `sum` while they are cached, and records cuts for replica labels. Returns the
+    /// offset after them, and the uncached pair there if it can be inserted.
     #[inline(always)]
     pub fn add_known(
         &self,

@@ -1,11 +1,11 @@
 //! Recognizes a series of version 1 by the bytes of its labels, so that they are parsed only once.
 //!
-//! A sender writes the labels of a series in the same way each time. Their bytes are hashed as they lie, and a
-//! [`LabelCache`] returns what the parser has found in them before. A hit proves that the bytes are whole labels,
-//! so their end may be guessed from the back.
+//! A sender encodes the labels of a series the same way each time. Their raw bytes are hashed, and
+//! a [`LabelCache`] returns the result of an earlier parse. A hit proves that the bytes are
+//! complete labels, so their end can be guessed from the end of the series.
 //!
-//! Replica labels are left out of the hash, so that the replicas of a group share their entries. They are the same
-//! bytes as in the series before, or else the series is parsed.
+//! Replica labels are left out of the hash, so that the replicas of a group share cache entries.
+//! They must have the same bytes as in the previous series, or else the series is parsed.
 //!
 //! In version 2 the same bytes mean other labels in each request, see `known_pairs.rs`.
 
@@ -17,7 +17,7 @@ use super::edits::Edit;
 pub use super::label_sum::Identity;
 use super::series::{SeriesHasher, TextHash};
 
-/// Series whose look-ups overlap, once the order of the last scrape has failed.
+/// Number of series that are prefetched together when they don't arrive in the last scrape's order.
 pub const PREFETCHED_MAX: usize = 32;
 
 /// A series with more replica labels is parsed each time. No sender has so many, and each takes 300 bytes here.
@@ -32,7 +32,7 @@ pub struct LabelKey(pub u128);
 
 /// Remembers identities. It may forget any, but must never return that of another key.
 pub trait LabelCache {
-    /// Looks only where the order of an earlier scrape leads.
+    /// Checks only the entry that the order of an earlier scrape predicts.
     fn guess(&mut self, key: LabelKey) -> Option<Identity>;
 
     fn find(&mut self, key: LabelKey) -> Option<Identity>;
@@ -54,9 +54,9 @@ pub(super) struct LabelKeys<'r, 'b> {
 
 struct ReplicaLabel<'b> {
     field: &'b [u8],
-    /// Searches for the front of the field.
+    /// Searches for the first bytes of the field.
     finder: Finder<'b>,
-    /// Its place in the last series, and the bytes from there to the end of the labels.
+    /// The field's offset in the last series, and its distance from the end of the labels.
     at: usize,
     from_end: usize,
 }
@@ -66,7 +66,8 @@ impl<'r, 'b> LabelKeys<'r, 'b> {
         LabelKeys { message, hasher, settings, replica_labels: Vec::new() }
     }
 
-    /// Returns the key of the labels at this place. `None`: they lack an expected replica label, or are very long.
+    /// Returns the key of the labels in this range, or `None` if they lack an expected replica
+    /// label or are very long.
     #[inline(always)]
     pub fn key(&mut self, Range { start, end }: Range<usize>) -> Option<LabelKey> {
         let (mut from, mut hash) = (start, self.settings);
@@ -88,7 +89,8 @@ impl<'r, 'b> LabelKeys<'r, 'b> {
         self.replica_labels.iter().map(|it| Edit::cut(it.at..it.at + it.field.len()))
     }
 
-    /// Expects the replica labels at these places in the next series too. Returns whether they were expected.
+    /// Expects the replica labels at `cuts` in the next series too. Returns whether the same labels
+    /// were already expected.
     pub fn expect(&mut self, cuts: &[Edit]) -> bool {
         let message = self.message;
         let fields = cuts.iter().map(|it| &message[it.place()]);

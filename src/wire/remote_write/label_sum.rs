@@ -11,11 +11,12 @@ impl TargetId {
     pub const NONE: TargetId = TargetId(0);
 }
 
-/// Metrics that the ledger treats specially. A series with several names has the last of their roles.
+/// Kinds of metrics that the ledger treats specially. If a series has several names, the last
+/// variant among them wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Plain,
-    /// The name ends as that of a counter, or of a part of a classic histogram or summary.
+    /// The name ends in `_total`, `_count`, `_bucket` or `_sum`.
     Counter,
     /// The metric `up`.
     Up,
@@ -49,11 +50,11 @@ pub struct Identity {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LabelSum {
     pub series: u128,
-    /// Sums of the labels of these names that have a value.
+    /// Hash sums of the non-empty `instance` and `job` labels.
     pub instance: u64,
     pub job: u64,
     pub role: Role,
-    /// Sum of the replica labels, which count for nothing else.
+    /// Hash sum of the replica labels, which are part of no other sum.
     pub replica: u64,
 }
 

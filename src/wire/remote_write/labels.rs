@@ -11,8 +11,7 @@ pub type Label<'m> = (&'m [u8], &'m [u8]);
 /// Field of a series that holds a label, or the references in version 2.
 pub(super) const SERIES_LABELS: u32 = 1;
 
-/// Most labels of a series on the slow path. A Prometheus with a hundred of them would be a strange
-/// one.
+/// Limit on the labels of a series on the slow path. Even a hundred would be unusual.
 pub(super) const LABELS_MAX: usize = 4096;
 
 /// Most bytes of a label in canonical text besides its name and value.
@@ -42,7 +41,7 @@ pub(super) fn label_pairs<'b>(
                 let (name, value) = pair(label.bytes()?)?;
                 push(&mut labels, name, value)?;
             }
-            // Protobuf allows a list one by one, or in several pieces.
+            // A repeated field may be unpacked, or packed in several pieces.
             (Protocol::V2, FieldValue::Varint(reference)) => take(&mut labels, reference)?,
             (Protocol::V2, packed) => {
                 let mut references = packed.bytes()?;

@@ -1,10 +1,10 @@
 //! Counts and times of the points in a request, without a look at any label.
 //!
-//! Unread requests are asked for their first timestamp, so that must cost next to nothing. `snap`
-//! decodes a block completely or not at all; the decoder here stops at the first sample. In version
-//! 1 that is after a few hundred bytes. In version 2 all symbols come first, some kilobytes. Every
-//! element is checked as in a full decoding, and the block may be cut off itself. A zstd frame is
-//! decoded by its blocks of up to 128 KiB, and only whole frames are read.
+//! The first timestamp is needed even of requests that are otherwise not decoded, so it must be
+//! cheap to find. `snap` decodes only whole blocks; the decoder here stops at the first sample. In
+//! version 1 that is after a few hundred bytes, and in version 2 after the symbols, some kilobytes.
+//! Every element is validated as in a full decode, and the block may be truncated. A zstd frame
+//! must be complete, and is decoded in blocks of up to 128 KiB.
 
 use super::encoding::{Decoder, Encoding};
 use super::error::BodyError;
@@ -84,8 +84,7 @@ fn all_series(
     })
 }
 
-/// Skips the labels at the front of a series by their lengths. They are most of a version 1
-/// request.
+/// Skips the leading labels of a series by their lengths. They are most of a version 1 request.
 #[inline]
 pub(super) fn after_labels(series: &[u8]) -> &[u8] {
     const LABEL: u8 = 1 << 3 | 2;
@@ -100,8 +99,8 @@ pub(super) fn after_labels(series: &[u8]) -> &[u8] {
     rest
 }
 
-/// Guesses the length of the labels at the front of a series of version 1. Behind them is one sample as a rule, whose
-/// time has six bytes, and whose value is left out if it is 0.
+/// Guesses the length of the leading labels of a version 1 series. They are usually followed by one
+/// sample with a six-byte timestamp, whose value is omitted if it is 0.
 #[inline(always)]
 pub(super) fn guess_label_bytes(series: &[u8]) -> usize {
     const SAMPLE: u8 = 2 << 3 | 2;
@@ -296,7 +295,7 @@ pub(super) struct PrefixDecoder<'b, 'm> {
     rest: &'b [u8],
     /// Decoded length that the block declares.
     declared: usize,
-    /// Bytes of the literal at the front of `rest` that have not been copied.
+    /// Bytes of the literal at the start of `rest` that have not been copied.
     literal_left: usize,
     decoded: &'m mut Vec<u8>,
 }
@@ -387,7 +386,7 @@ impl<'b, 'm> PrefixDecoder<'b, 'm> {
         true
     }
 
-    /// Tells whether this much more fits into the declared length.
+    /// Returns whether `length` more bytes fit into the declared length.
     fn fits(&self, length: usize) -> bool {
         length <= self.declared - self.decoded.len()
     }

@@ -131,7 +131,8 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-// As a call it returns its result through memory, which takes longer than to read the field.
+// Inlined: a call would return its result through memory, which takes longer than reading the
+// field.
 #[inline(always)]
 fn take_field<'a>(rest: &mut &'a [u8]) -> Result<(u32, FieldValue<'a>), ProtobufError> {
     let tag = take_varint(rest)?;

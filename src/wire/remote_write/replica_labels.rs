@@ -1,11 +1,10 @@
-//! Replica labels, counted and taken out of a request.
+//! Counts and removes the replica labels of a request.
 //!
-//! Replicas of one Prometheus give each of their series an external label such as
-//! `prometheus_replica`, with another value in each replica. Without it they send the same series;
-//! its value tells them apart. A scraped series may have a label of that name too, which must stay.
-//! So the [reader](super::samples) leaves out all values and counts them, and only a request with a value
-//! that is not its sender's is walked again, here. Everything else of a request stays byte for byte, only a
-//! symbol that no series refers to any more may be left in version 2.
+//! Prometheus replicas add an external label such as `prometheus_replica` to each series, with a
+//! different value in each replica. A scraped series may have a label of the same name, which must
+//! be kept. So the [reader](super::samples) leaves out all values and counts them. Only a request
+//! with a value other than its sender's is walked a second time, here. The rest of a request is
+//! unchanged, though version 2 may keep a symbol that no series refers to any more.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +14,11 @@ use super::labels::{Label, SERIES_LABELS, Symbols, pair, take_reference};
 use super::protobuf::{FieldValue, Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
 
-/// Replicas in one request. An agent that gathers the data of so many is none that anybody runs.
+/// Limit on the replicas in one request, far above what any real agent aggregates.
 const REPLICAS_MAX: usize = 256;
 
-/// Values that are counted in one request, twice the series of a Prometheus' batch. Further values
-/// name no sender.
+/// Limit on distinct values counted per request: twice the series in a Prometheus batch. Further
+/// values can't identify a sender.
 const TALLIES_MAX: usize = 4096;
 
 /// Names of the labels that only tell replicas apart, `--replica-labels`.
@@ -66,7 +65,8 @@ impl ReplicaLabels {
         self.names().map(|name| value(name).unwrap_or_default()).collect()
     }
 
-    /// Returns the name that a series gets back. A storage may drop labels that begin with two underscores.
+    /// Returns the label name to use when a series gets a replica label back. Prefers names without
+    /// two leading underscores, because a storage may drop those.
     pub fn name_to_keep(&self) -> Option<&[u8]> {
         self.names().min_by_key(|name| name.starts_with(b"__"))
     }
@@ -85,9 +85,9 @@ impl ReplicaLabels {
         Ok(self.strip(protocol, message)?.message)
     }
 
-    /// Makes a message for each of the `senders`, without the labels that have this sender's
-    /// values. A series belongs to the sender with exactly its values, or else to the first. Series
-    /// keep their order.
+    /// Splits a message into one per sender, each without that sender's replica labels. A series
+    /// belongs to the sender with exactly its values, or else to the first. Series keep their
+    /// order.
     pub fn part(
         &self,
         protocol: Protocol,
@@ -102,7 +102,8 @@ impl ReplicaLabels {
         }
     }
 
-    /// The name of the first label that a series with `value` keeps in a request of `sender`.
+    /// Returns the name of the first replica label that a series with `value` keeps in a request of
+    /// `sender`.
     pub fn kept_name(&self, value: &ReplicaValue, sender: &ReplicaValue) -> Option<&[u8]> {
         let is_kept = |place: &usize| !Taken::Of(sender).has(*place, value.at(*place));
         (0..self.names.len()).find(is_kept).map(|place| &*self.names[place])
@@ -143,7 +144,7 @@ impl ReplicaLabels {
         while let Some(field) = fields.next_whole() {
             let (number, bytes) = field?;
             if number != protocol.series_field() {
-                // Each part needs the symbols; metadata is said once.
+                // Each part needs the symbols, but version 1 metadata goes only into the first.
                 let takers = if protocol == Protocol::V2 { parts.len() } else { 1 };
                 parts[..takers].iter_mut().for_each(|part| part.extend_from_slice(bytes));
                 continue;
@@ -230,7 +231,7 @@ impl Taken<'_> {
 pub(super) struct Tallies<'m> {
     pub all: Vec<Tally>,
     places: HashMap<Vec<&'m [u8]>, usize>,
-    /// The place of the last series' values. It lies behind the end if they are not counted.
+    /// Index of the last series' values in `all`. Out of bounds if they are not counted.
     current: usize,
 }
 
@@ -333,7 +334,7 @@ impl<'m> SeriesCopier<'m> {
                 self.rest.extend_from_slice(bytes);
                 continue;
             }
-            // Protobuf allows a list one by one, or in several pieces.
+            // A repeated field may be unpacked, or packed in several pieces.
             match Fields::of(bytes).next().ok_or(BodyError::OddReferences)??.1 {
                 FieldValue::Varint(reference) => self.on_reference(&mut name, reference, taken)?,
                 value => {
@@ -352,7 +353,7 @@ impl<'m> SeriesCopier<'m> {
         Ok(())
     }
 
-    /// `pending` holds the reference to a name until that to its value comes.
+    /// `pending` holds a name's reference until the value's reference arrives.
     #[inline]
     fn on_reference(
         &mut self,

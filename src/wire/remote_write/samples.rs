@@ -87,16 +87,18 @@ pub struct Reading {
     pub has_metadata: bool,
     /// Identity and real labels of each series entry that has samples of [`Role::Alert`].
     pub alerts: Vec<(SeriesId, LabelSet)>,
-    /// First place and real labels of up to four series, at other positions in each request.
+    /// Index of the first sample, and the labels, of up to four series. Their positions vary
+    /// between requests.
     pub examples: Vec<(u32, LabelSet)>,
 }
 
-/// The replica labels that a request was read without.
+/// The replica labels that were left out while reading a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LeftOut {
     /// As in [`Stripped`](super::replica_labels::Stripped).
     pub tallies: Vec<Tally>,
-    /// Take the labels out of the message. `None`: it is written in a way that no sender uses.
+    /// Edits that remove the labels from the message. `None` if the message has an unusual
+    /// encoding.
     pub edits: Option<Vec<Edit>>,
 }
 
@@ -253,7 +255,8 @@ impl<'b> Walk<'_, 'b> {
         Ok(())
     }
 
-    /// Reads a series that has anything else than one sample behind its usual labels.
+    /// Slow path for a series whose labels are not followed by exactly one sample in the usual
+    /// encoding.
     fn read_rest(
         &mut self,
         series: &'b [u8],
@@ -276,7 +279,8 @@ impl<'b> Walk<'_, 'b> {
         let has_samples = self.reading.samples.len() > place;
         if !has_samples && self.reading.counts.exemplars == exemplars {
             self.reading.has_metadata = true;
-            // Nothing hangs on the labels of a series without points, unless they are rewritten.
+            // The labels of a series without points matter only if replica labels have to be
+            // removed.
             if self.replica_labels.is_empty() {
                 return Ok(());
             }
@@ -347,7 +351,7 @@ impl<'b> Walk<'_, 'b> {
         Ok(())
     }
 
-    /// Never fails: a request's fate must not depend on where the examples happen to fall.
+    /// Never fails, because the choice of examples must not decide whether a request is accepted.
     #[cold]
     fn add_example(&mut self, series: &'b [u8], place: u32) {
         if let Ok(labels) = self.labels(series)

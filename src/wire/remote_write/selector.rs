@@ -20,7 +20,7 @@ pub enum SelectorError {
     TooLong,
     /// `!=`, `=~` or `!~`.
     OtherOperator,
-    /// Holds the missing thing.
+    /// Describes the token that was expected.
     Expected(&'static str),
 }
 
@@ -84,13 +84,14 @@ fn take_matcher(rest: &mut &str) -> Result<(String, String), SelectorError> {
         (true, _) => {
             Ok((name, take_quoted(rest)?.ok_or(SelectorError::Expected("a value in quotes"))?))
         }
-        // Prometheus 3 writes a metric's name so if it has dots.
+        // Prometheus 3 quotes a metric name that contains dots.
         (false, true) => Ok((METRIC_NAME.to_owned(), name)),
         (false, false) => Err(SelectorError::Expected("= behind a label's name")),
     }
 }
 
-/// Like all of these functions, also takes the blanks that follow.
+/// Consumes `sign` if it comes next. Like all `take_*` functions, also consumes trailing
+/// whitespace.
 fn take(rest: &mut &str, sign: &str) -> bool {
     rest.strip_prefix(sign).map(|behind| *rest = behind.trim_start()).is_some()
 }

@@ -20,7 +20,7 @@ const TEXT_BYTES_MAX: usize = 4 * PAIR_BYTES;
 /// The most bytes of labels that are hashed in one piece: ten times those of a usual series.
 const PIECE_BYTES_MAX: usize = 4096;
 
-/// A window into this keeps the first bytes of a text.
+/// A window into this array masks out all but the first bytes of a text.
 static MASKS: [u8; 2 * TEXT_BYTES_MAX] = {
     let (mut masks, mut at) = ([0; 2 * TEXT_BYTES_MAX], 0);
     while at < TEXT_BYTES_MAX {
@@ -94,7 +94,8 @@ impl SeriesHasher {
         }
     }
 
-    /// Hashes the first `length` of these bytes behind those of `before`. `None`: they are too many.
+    /// Chains the hash of the first `length` bytes onto `before`. Returns `None` if `length` is too
+    /// large.
     #[inline(always)]
     pub(super) fn chain(&self, before: TextHash, bytes: &[u8], length: usize) -> Option<TextHash> {
         let blocks = bytes[..length].as_chunks::<TEXT_BYTES_MAX>().0;
@@ -127,7 +128,7 @@ impl TextHash {
     /// Returns the hash of the label with this name and that value.
     #[inline(always)]
     pub fn with(self, TextHash(value): TextHash) -> u128 {
-        // The rotation tells a=b from b=a.
+        // The rotation distinguishes a=b from b=a.
         let both = value ^ self.0.rotate_left(37);
         u128::from(both as u64) * (both >> 64)
     }

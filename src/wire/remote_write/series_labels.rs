@@ -21,12 +21,12 @@ const SERIES_CHARS_MAX: usize = 500;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewestPoint {
     pub at_ms: i64,
-    /// The series has ended: its target is gone, or does not tell it any more.
+    /// The point is a stale marker: the target is gone, or no longer exposes the series.
     pub is_stale: bool,
 }
 
-/// Calls `on` with the labels of each series, and with its newest sample or histogram, if it has any.
-/// `message` is a decoded request. After an error, the series before the fault were told.
+/// Calls `on` with the labels of each series in the decoded `message`, and with its newest sample
+/// or histogram, if any. On an error, `on` has already been called for the earlier series.
 pub fn each_series<'m>(
     protocol: Protocol,
     message: &'m [u8],
@@ -53,7 +53,7 @@ pub fn each_series<'m>(
             let (number, value) = field?;
             match (number, protocol, value) {
                 (SERIES_LABELS, Protocol::V1, label) => labels.push(pair(label.bytes()?)?),
-                // Protobuf allows a list one by one, or in several pieces.
+                // A repeated field may be unpacked, or packed in several pieces.
                 (SERIES_LABELS, Protocol::V2, FieldValue::Varint(reference)) => {
                     references.push(reference);
                 }
@@ -81,8 +81,9 @@ pub fn each_series<'m>(
     Ok(())
 }
 
-/// Adds the labels at the front of a series of version 1 to `labels`, and returns the rest of it. `last` has the field
-/// and the label that came last at each position. Most come again, and are compared, not read.
+/// Adds the leading labels of a version 1 series to `labels`, and returns the rest of the series.
+/// `last` caches the previous field and label at each position, because most repeat and only need a
+/// comparison.
 #[inline]
 fn take_leading_labels<'m>(
     mut series: &'m [u8],
@@ -134,9 +135,9 @@ mod tests {
         let labels: Vec<_> = names.iter().map(|name| (name.as_str(), "a")).collect();
         let mut request = RequestBuilder::new();
         request.push(&labels, &[]);
-        let mut told = 0;
-        let read = each_series(Protocol::V2, &request.finish(), |labels, _| told = labels.len());
-        assert_eq!((read, told), (Ok(()), 26));
+        let mut seen = 0;
+        let read = each_series(Protocol::V2, &request.finish(), |labels, _| seen = labels.len());
+        assert_eq!((read, seen), (Ok(()), 26));
     }
 
     #[test]
@@ -153,12 +154,12 @@ mod tests {
         one.push(&[("__name__", "none")], &[]);
         two.push(&[("__name__", "none")], &[]);
         for (protocol, message) in [(Protocol::V1, one.finish()), (Protocol::V2, two.finish())] {
-            let mut told = Vec::new();
+            let mut seen = Vec::new();
             let mut note = |labels: &[Label<'_>], newest: Option<NewestPoint>| {
                 let text = labels.iter().map(|(name, value)| [*name, *value].concat());
                 let text: Vec<String> =
                     text.map(|it| String::from_utf8_lossy(&it).into_owned()).collect();
-                told.push((text.join(" "), newest.map(|it| (it.at_ms, it.is_stale))));
+                seen.push((text.join(" "), newest.map(|it| (it.at_ms, it.is_stale))));
             };
             each_series(protocol, &message, &mut note).expect("it can be read");
             let cut = each_series(protocol, &message[..message.len() - 1], |_, _| {});
@@ -168,7 +169,7 @@ mod tests {
                 ("__name__up instanceb", Some((11, true))),
                 ("__name__none", None),
             ];
-            assert_eq!(told, expected.map(|(text, newest)| (text.to_owned(), newest)));
+            assert_eq!(seen, expected.map(|(text, newest)| (text.to_owned(), newest)));
         }
     }
 }

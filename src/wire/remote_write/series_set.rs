@@ -1,9 +1,8 @@
 //! Series of a request, as far as the sending order depends on them.
 //!
-//! Two requests without a common series may arrive in either order, whoever sent them and whenever.
-//! Connections can't tell that: the shards of a Prometheus share one pool of connections, and their
-//! number changes. Reading the body can, at a cost that is paid only when several requests may be
-//! in flight and the order counts.
+//! Two requests without a common series may arrive in either order. The connection does not reveal
+//! this, because the shards of a Prometheus share one connection pool, and their number changes. So
+//! the body is read, but only when several requests may be in flight and order matters.
 
 use crate::base::limits::QUEUE_CLAIM_SERIES_MAX;
 use crate::wire::remote_write::encoding::Decoder;
@@ -15,7 +14,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 pub enum SeriesSet {
     /// The request may hold any series, so it is sent alone.
     Unknown,
-    /// Sorted halves of the series' identities. Two that collide by chance only cost a wait.
+    /// The low 64 bits of each series' identity, sorted. A collision only delays a request.
     Known(Box<[u64]>),
 }
 

@@ -11,10 +11,10 @@ use std::hint::select_unpredictable;
 const MOVE_BYTES: usize = 64;
 
 const LITERAL: u8 = 0;
-/// The greatest length of a literal that its tag can tell.
+/// The longest literal whose length fits in its tag.
 const SHORT_LITERAL_MAX: usize = 60;
 
-/// The meaning of a tag for the quick loop.
+/// The meaning of a tag for the fast path.
 #[derive(Clone, Copy)]
 struct Element {
     /// Greater than any offset if the element is no usual one.
@@ -57,7 +57,8 @@ pub(super) fn decode(elements: &[u8], out: &mut [u8]) -> Option<()> {
     (written == out.len()).then_some(())
 }
 
-/// Goes on until an element is unusual or faulty, or an end is near. At least one byte is left then.
+/// Fast path: decodes until an element is unusual or malformed, or the end of either buffer is
+/// near. Leaves at least one input byte.
 #[inline(never)]
 fn decode_usual(
     elements: &[u8],

@@ -182,7 +182,7 @@ impl<'m> Transcoder<'m> {
                         }
                         (true, Point::Histogram) => match CustomHistogram::read(bytes)? {
                             Some(histogram) => {
-                                // The last one waits for the exemplars.
+                                // The last histogram is written later, together with the exemplars.
                                 if let Some(earlier) = custom.replace(histogram) {
                                     self.put_classic(labels, &earlier, &[])?;
                                 }
@@ -266,7 +266,8 @@ impl<'m> Transcoder<'m> {
         Ok(())
     }
 
-    /// Both versions have an exemplar's labels in the field in which a series has them.
+    /// Appends an exemplar. In both versions its labels have the same field number as those of a
+    /// series.
     fn put_exemplar(&mut self, exemplar: &'m [u8], series: &mut Vec<u8>) -> Result<(), BodyError> {
         let (mut labels, mut out) = (Vec::new(), Vec::new());
         self.strings.read_labels(exemplar, &mut labels)?;
@@ -353,7 +354,7 @@ impl<'m> Strings<'m> {
                     }
                 }
             };
-            // Protobuf allows a list one by one, or in several pieces.
+            // A repeated field may be unpacked, or packed in several pieces.
             if let FieldValue::Varint(reference) = value {
                 take(reference)?;
                 continue;

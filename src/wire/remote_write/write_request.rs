@@ -47,7 +47,7 @@ pub fn head_for_block(head: &[u8], block_bytes: Option<usize>) -> Vec<u8> {
         {
             out.extend_from_slice(b"Content-Encoding: snappy\r\n");
         } else if name.eq_ignore_ascii_case(VICTORIA_METRICS_VERSION_HEADER) {
-            // A vmagent says this instead of the other when it speaks zstd.
+            // vmagent sends this header instead of the Prometheus one when it uses zstd.
             out.extend_from_slice(b"X-Prometheus-Remote-Write-Version: 0.1.0\r\n");
         } else {
             out.extend_from_slice(line);
@@ -121,8 +121,8 @@ impl WriteRequest {
         WriteRequest { form, ..self }
     }
 
-    /// Declares that all series are of one replica, and still have these labels. They are taken out before
-    /// the request is sent, which few requests of standbys are.
+    /// Declares that all series are of one replica, and still have these labels. They are removed
+    /// only when the request is sent, because most standby requests never are.
     pub fn with_replica_labels(self, labels: Arc<ReplicaLabels>) -> WriteRequest {
         WriteRequest { replica_labels: Some(labels), ..self }
     }
@@ -131,7 +131,7 @@ impl WriteRequest {
         self.replica_labels.as_deref()
     }
 
-    /// Decodes the body to what is sent of it: without the replica labels that its series still have.
+    /// Decodes the body, and removes any replica labels that its series still have.
     pub fn message<'d>(
         &self,
         decoder: &'d mut Decoder,
@@ -158,18 +158,18 @@ impl WriteRequest {
         Ok(Some(self.with_body(&block).with_received_digest(self.received_digest())))
     }
 
-    /// Digest of the body as its source has sent it, whatever was taken out of it since: a source that gets
-    /// no answer sends the same again.
+    /// Returns the digest of the body as the source sent it, before any labels were removed. A
+    /// retry has the same digest.
     pub fn received_digest(&self) -> u64 {
         self.received.unwrap_or_else(|| self.digest() as u64)
     }
 
-    /// `None`: the body is the one that the source has sent.
+    /// Returns the digest of the original body, or `None` if the body is unchanged.
     pub fn declared_digest(&self) -> Option<u64> {
         self.received
     }
 
-    /// Declares that the source has sent another body.
+    /// Records the digest of the body that the source originally sent.
     pub fn with_received_digest(self, digest: u64) -> WriteRequest {
         WriteRequest { received: Some(digest), ..self }
     }
@@ -284,7 +284,7 @@ impl WriteRequest {
         &self.bytes[self.start as usize..]
     }
 
-    /// Tells whether both have the same body, as when a source retries a request.
+    /// Returns whether both have the same body, as when a source retries a request.
     pub fn has_same_body(&self, other: &WriteRequest) -> bool {
         self.body() == other.body()
     }
@@ -319,7 +319,6 @@ pub(super) const VICTORIA_METRICS_VERSION_HEADER: &[u8] = b"x-victoriametrics-re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::zstd;
     use highlander::support::bodies::in_zstd;
 
     #[test]

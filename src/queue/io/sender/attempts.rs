@@ -1,4 +1,4 @@
-//! One try to send a record, and its consequences.
+//! One attempt to send a record, and the handling of its result.
 //!
 //! | the endpoint | the record |
 //! | --- | --- |
@@ -27,7 +27,8 @@ use crate::wire::remote_write::write_request::WriteRequest;
 const QUEUE_FULL: &str = "has a full queue, which drops its oldest requests";
 
 impl QueueSenderState {
-    /// Tries a record of the queue, or moves it behind its source's records that are set aside.
+    /// Sends a record of the queue, or sets it aside if earlier records of its source are set
+    /// aside.
     pub(super) async fn send_record(&self, meta: RecordMeta, request: WriteRequest) {
         let turn = self.aside.borrow_mut().on_turn(meta.source);
         let failed = match turn {
@@ -63,7 +64,8 @@ impl QueueSenderState {
             self.now().since(since) >= QUEUE_DENIED_MAX
                 && self.queue.depth().has_others_behind(meta.sequence)
         };
-        // Only the first denied source is waited for: a hundred of them would stop the queue for minutes.
+        // Only the first denied source gets a grace period. A hundred such periods would stall the
+        // queue for minutes.
         let is_further = self.aside.borrow().records() > 0;
         match denied_since.is_some_and(|since| is_further || blocks_others(since)) {
             true => self.set_aside(meta, request, Some(failed.message)).await,
@@ -115,7 +117,8 @@ impl QueueSenderState {
         self.publish_aside();
     }
 
-    /// Sends what is left of a record. `Ok`: the record has ended, and was counted.
+    /// Sends the unsent parts of a record. `Ok` means that the record is finished, and has been
+    /// counted.
     async fn try_once(
         &self,
         meta: RecordMeta,
@@ -137,11 +140,11 @@ impl QueueSenderState {
             }
             Err(failed) => failed,
         };
-        // Without an answer, the exchange has logged why.
+        // A failure without a response has already been logged by the exchange.
         if failed.status.is_some() {
             self.logger.borrow_mut().on_refused(&failed.message, self.now());
         }
-        // The old address has no say in when a new one is asked.
+        // A `Retry-After` from the old address does not apply to the new one.
         failed.retry_after.take_if(|_| self.has_moved_from(endpoints.of(id)));
         self.note_failure(meta, redelivery, place, &failed);
         Err(failed)
@@ -188,7 +191,7 @@ impl QueueSenderState {
         all.insert(meta.sequence, record);
     }
 
-    /// Notes a failure that is not the endpoint's.
+    /// Records a local failure, such as a disk error, as a failed attempt.
     fn on_own_failure(
         &self,
         meta: RecordMeta,
@@ -227,7 +230,8 @@ impl QueueSenderState {
         Ok(())
     }
 
-    /// With `drop_oldest`, a full queue takes its room from denied sources that have more than half of it.
+    /// With `drop_oldest`, drops set-aside records while the queue is full and they take more than
+    /// half of it.
     pub(super) fn make_room_aside(&self) {
         let (depth, bytes_max) = (self.queue.depth(), self.store.bytes_max);
         while self.store.on_full == OnFull::DropOldest
@@ -243,7 +247,7 @@ impl QueueSenderState {
         }
     }
 
-    /// Lists the records that the queue's files have lost. Their groups and times are not known.
+    /// Adds dropped or damaged records to the loss list. Their groups and times are unknown.
     pub(super) fn list_loss_in(&self, notice: &QueueNotice) {
         let (requests, message) = match notice {
             QueueNotice::Dropped(records) => (*records, QUEUE_FULL),
@@ -256,7 +260,7 @@ impl QueueSenderState {
         self.setup.losses.add(Loss { requests, ..self.loss(message) });
     }
 
-    /// Returns an empty loss of a record's group and time.
+    /// Returns a [`Loss`] with the record's group and time, and zero counts.
     pub(super) fn loss_of(&self, meta: RecordMeta, message: &str) -> Loss {
         let group = self.setup.sources.group_of(meta.source);
         Loss { group, from: meta.time, to: meta.time, ..self.loss(message) }
@@ -275,11 +279,11 @@ impl QueueSenderState {
     }
 
     fn delete_aside_file(&self, meta: RecordMeta) {
-        // A file that stays is sent once more after a restart.
+        // If the deletion fails, the record is sent again after a restart.
         self.aside_jobs.push(move |files| _ = files.delete(meta));
     }
 
-    /// Tells the queue and the cores how much is set aside.
+    /// Publishes the size of the set-aside records to the queue and the cores.
     pub(super) fn publish_aside(&self) {
         let (aside, depth) = (self.aside.borrow(), self.queue.depth());
         depth.set_aside(aside.records(), aside.bytes());
@@ -289,7 +293,8 @@ impl QueueSenderState {
         depth.set_refused_sources(aside.lines().keys().copied().filter(|_| is_full).collect());
     }
 
-    /// Tells the status which records wait, and forgets those that were dropped to make room.
+    /// Publishes the waiting records for the status, and forgets those that were dropped to make
+    /// room.
     pub(super) fn publish_waiting(&self) {
         let (mut failed, aside) = (self.failed.borrow_mut(), self.aside.borrow());
         failed.retain(|sequence, record| match record.place {
@@ -309,7 +314,7 @@ impl QueueSenderState {
         self.queue.depth().set_waiting(waiting::by_source(blocking.chain(denied)));
     }
 
-    /// Has the thread of the files do some work, and waits for it.
+    /// Runs `work` on the thread for set-aside files, and awaits its result.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut AsideFiles) -> io::Result<T> + Send + 'static,

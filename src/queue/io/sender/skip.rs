@@ -1,6 +1,7 @@
 //! `highlander ctl skip`: an operator drops what an endpoint will never take.
 //!
-//! Only a request whose try has failed can be dropped, so a skip that comes a moment late costs nothing.
+//! Only a request that has already failed can be dropped, so a skip that arrives just after the
+//! endpoint recovers loses nothing.
 
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
@@ -17,7 +18,7 @@ use crate::wire::remote_write::series_labels::describe;
 use crate::wire::remote_write::transcode::Message;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Series that are named; the rest is only counted.
+/// Number of series listed by name. The rest are only counted.
 const NAMED_MAX: usize = 3;
 const SKIPPED: &str = "did not take a request, and an operator has skipped it";
 
@@ -60,7 +61,7 @@ impl QueueSenderState {
         let first =
             self.failed.borrow().values().map(|it| it.meta).find(|it| is_meant(it.source))?;
         let record = self.failed.borrow_mut().remove(&first.sequence)?;
-        // A try that is in flight may still succeed, and nothing overtakes it.
+        // An attempt in flight may still succeed, so later records must not overtake it.
         match record.place {
             WaitingPlace::SetAside => {
                 self.drop_aside(first);
