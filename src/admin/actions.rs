@@ -1,8 +1,9 @@
 //! Actions of operators: promote or pin a source, drain one for maintenance, transfer the lead,
 //! reload, skip a request in a queue.
 //!
-//! A change of the promoted source is not done here. It is left as a request at the group, and
-//! [`crate::proxy::ticker`] carries it out at its next beat. That costs no sample: the source before fills in.
+//! The promoted source is not changed here. A request is stored in the group, and
+//! [`crate::proxy::ticker`] carries it out at its next 100 ms tick. No sample is lost, because the
+//! previous source fills in.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,16 +26,16 @@ use crate::wire::http::target;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Promote,
-    /// Promotes the source, or keeps it promoted, and no bigger weight replaces it.
+    /// Promotes the source, or keeps it promoted, even against a source with a higher weight.
     Pin,
-    /// A bigger weight may replace the promoted source again.
+    /// Allows a source with a higher weight to replace the promoted source again.
     Unpin,
     /// Another source replaces this one in every group where it is promoted.
     Drain,
     /// Another node takes the lead of one group, or of all.
     TransferLead,
     Reload,
-    /// Drops a request that an endpoint does not take out of its queue.
+    /// Drops from a queue a request that its endpoint does not accept.
     Skip,
 }
 
@@ -53,7 +54,7 @@ impl Action {
     }
 }
 
-/// Reads the configuration again for the named operator. Returns the changes, or all faults.
+/// Reloads the configuration on behalf of the named operator. Returns the changes, or all errors.
 pub type ReloadConfig = Box<dyn Fn(&str) -> Result<String, Vec<String>> + Send + Sync>;
 
 /// `who` is the operator, for the log.
@@ -107,7 +108,8 @@ struct ActionArguments<'t> {
 }
 
 impl<'t> ActionArguments<'t> {
-    /// An unknown or repeated name is refused: a misspelt one must not reach another group.
+    /// Parses the query. Unknown or repeated parameters are refused, so that a typo can't affect
+    /// another group.
     fn read(action: Action, target: &'t [u8]) -> Result<ActionArguments<'t>, ActionError> {
         let mut arguments = ActionArguments::default();
         for (key, value) in target::pairs(target) {
@@ -233,7 +235,7 @@ impl ActionGroup {
         is_heard && (presence.connected || presence.silence(self.now) < source.failover_timeout())
     }
 
-    /// The heaviest living source that `may_be` allows.
+    /// Returns the live source with the highest weight among those that `may_be` accepts.
     fn highest_weight(&self, may_be: impl Fn(&SourceState) -> bool) -> Option<Arc<SourceState>> {
         let sources = self.group.sources();
         let others = sources.all.iter().filter(|it| may_be(it) && self.is_there(it));
@@ -244,7 +246,7 @@ impl ActionGroup {
         self.promoted.source == source.id
     }
 
-    /// Replaces an open request by the present state, once the right source is promoted.
+    /// Cancels a pending operator request, by replacing it with one for the current state.
     fn withdraw_request(&self, state: &AdminState) {
         if self.group.operator_request().is_some() {
             let wanted = WantedSource { source: self.promoted.source, pin: self.view.pin };
@@ -252,7 +254,7 @@ impl ActionGroup {
         }
     }
 
-    /// Leaves a request at the group.
+    /// Asks the ticker to promote `source`.
     fn request(&self, source: &SourceState, pin: PinState, state: &AdminState) {
         self.store_request(WantedSource { source: source.id, pin }, state);
     }
@@ -339,8 +341,8 @@ fn unpin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
     Ok((PageStatus::Accepted, format!("source '{called}' is pinned no more")))
 }
 
-/// Works on all groups, or on a named one. The successor is pinned if the drained source would
-/// replace it again.
+/// Drains a source in the named group, or in all groups. The successor is pinned if the drained
+/// source would otherwise replace it again.
 fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     let drained = arguments.source()?;
     let groups = arguments.find_groups(state)?;
@@ -402,7 +404,7 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
     }
 }
 
-/// Works on all groups, or on a named one.
+/// Gives the lead of the named group, or of all groups, to another node.
 fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     if arguments.source.is_some() {
         return refuse(PageStatus::BadRequest, "it is groups that are given to another node");
@@ -427,7 +429,7 @@ fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
     Ok((PageStatus::Accepted, format!("{count} of its groups are given to other nodes")))
 }
 
-/// The endpoint may be left out if only one has a queue.
+/// Drops requests from an endpoint's queue. The endpoint may be omitted if only one has a queue.
 fn skip(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     let scope = match arguments.all.as_deref() {
         None => SkipScope::First,
@@ -462,7 +464,7 @@ fn promoted_source(led: &ActionGroup) -> Result<Arc<SourceState>, ActionError> {
     }
 }
 
-/// `what` may hold control characters: its names come from outside.
+/// Logs an operator's action. `what` contains untrusted names, so control characters are replaced.
 fn log_action(state: &AdminState, who: &str, what: &str, group: &GroupName) {
     let what = what.replace(char::is_control, "\u{fffd}");
     state.log.info(&format!("{who} wants {what} in {}", describe_group(group)));

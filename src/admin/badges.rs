@@ -1,7 +1,7 @@
-//! The marks in a group's row, and the verdict above all rows.
+//! The badges in a group's row of the status, and the overall verdict above the rows.
 //!
-//! The verdict is the worst mark, so it can't contradict a row. Page and terminal show both as they come from
-//! here, and so have the same words.
+//! The verdict is the worst badge, so it can't contradict a row. The page and the terminal both
+//! show these texts unchanged, so they always agree.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -49,7 +49,8 @@ impl Badge {
         worded(self.0, self.1)
     }
 
-    /// Returns `None` for a kind that is of the node, or that the group's state shows sooner.
+    /// Returns a fault's badge. `None` for faults of the whole node, and for those that the group's
+    /// state already shows sooner.
     pub fn of_fault(kind: FaultKind) -> Option<Badge> {
         use FaultKind::*;
         let text = match kind {
@@ -71,7 +72,7 @@ impl Badge {
         Some(Badge(Severity::Wrong, text))
     }
 
-    /// The loss has to be a present one.
+    /// Returns the badge for a loss, which must be ongoing.
     pub fn of_loss(loss: &Loss) -> Option<Badge> {
         use LossCause::*;
         match loss.cause {
@@ -84,14 +85,15 @@ impl Badge {
     }
 }
 
-/// Adds the marks that a group's state shows to those of its faults and losses. The worst comes first.
+/// Adds the badges for a group's state to those for its faults and losses, and sorts them worst
+/// first.
 pub fn of_group(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> Vec<Badge> {
     let (view, sources) = (**group.view(), group.sources());
     let (promoted, others): (Vec<_>, Vec<_>) =
         sources.all.iter().partition(|it| view.is_promoted(it.id));
     let has_standby =
         others.iter().any(|it| it.presence().last_heard > Millis(0) && !it.is_lost(now));
-    let is_told = Badge::of_fault(FaultKind::LostStandby).is_some_and(|it| badges.contains(&it));
+    let has_badge = Badge::of_fault(FaultKind::LostStandby).is_some_and(|it| badges.contains(&it));
     badges.extend(match view.role {
         NodeRole::LeaderGone | NodeRole::LeaderUnknown => {
             Some(Badge(Severity::Wrong, "no node leads"))
@@ -99,7 +101,7 @@ pub fn of_group(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> Vec<
         NodeRole::Leader if view.promoted.is_none() => {
             Some(Badge(Severity::Missing, "nothing is promoted"))
         }
-        NodeRole::Leader if !has_standby && !is_told => Some(Badge(Severity::Note, "no standby")),
+        NodeRole::Leader if !has_standby && !has_badge => Some(Badge(Severity::Note, "no standby")),
         NodeRole::Leader | NodeRole::Relay(_) | NodeRole::Mirror => None,
     });
     badges.extend(promoted.iter().find(|it| it.presence().refused).map(
@@ -114,7 +116,8 @@ pub fn of_group(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> Vec<
     badges
 }
 
-/// `of_losses` also has the marks of losses whose group has no row.
+/// Returns the overall verdict. `of_losses` is the worst badge of any loss, even one whose group
+/// has no row.
 pub fn verdict(
     rows: &[(Arc<GroupState>, Vec<Badge>)],
     of_losses: Option<Badge>,

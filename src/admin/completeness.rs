@@ -1,4 +1,5 @@
-//! The completeness of a group in words and JSON: its last hour, and the targets that a replica lacks.
+//! Reports how complete a group's data is, as text and JSON: its last hour, and the targets that a
+//! replica lacks.
 
 use serde_json::{Value, json};
 
@@ -11,10 +12,10 @@ use crate::ledger::reports::timeline::{Activity, CELL, CELLS, Row, Timeline, cel
 use crate::runtime::log::local_time;
 use crate::upstream::loss_list::{Loss, LossCause};
 
-/// Stands for a target whose `up` has not come since it became odd.
+/// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
 pub const UNNAMED: &str = "a target that is named with its next scrape";
 
-/// The targets of one source that a replica has, and it lacks or has only now and then.
+/// Targets that another replica has, but one source lacks or scrapes only intermittently.
 struct Finding<'s> {
     text: String,
     worst: Vec<&'s ProblemTarget>,
@@ -36,7 +37,7 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
                 true => format!("'{other}' has"),
                 false => "other replicas have".to_owned(),
             };
-            // Agents that share out their targets each lack some of the others', on purpose.
+            // Agents that shard their targets each lack some of the others' targets on purpose.
             let lacks_too = |it: &ProblemTarget| {
                 ledger
                     .survey
@@ -86,7 +87,8 @@ pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
     findings(seat, ledger).iter().map(one).collect()
 }
 
-/// Each row is a text with one letter for each cell, the oldest first. `docs/operation.md` has the letters.
+/// Renders the last hour's timeline. Each row is a string with one character per cell, oldest
+/// first. `docs/operation.md` explains the characters.
 pub fn last_hour_json(timeline: &Timeline, losses: &[&Loss], now: UnixMillis) -> Value {
     let last = cell_of(now);
     let cells = last + 1 - CELLS as i64..=last;

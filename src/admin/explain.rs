@@ -1,7 +1,8 @@
 //! `/api/v1/explain`: who sends a series, at what interval, whose sample was stored last, and what waits.
 //!
-//! The first question begins a [search](crate::ledger::io::searches), so a client asks again while the answer
-//! says `searching`. The answer has sentences too, so that page and terminal have the same words.
+//! The first query starts a [search](crate::ledger::io::searches), so a client polls while the
+//! response says `searching`. The response includes finished sentences, so that the page and the
+//! terminal agree.
 
 use std::sync::Arc;
 use std::thread;
@@ -25,7 +26,8 @@ use crate::wire::remote_write::samples::{LabelSet, SampleReader};
 use crate::wire::remote_write::selection::stale_markers;
 use crate::wire::remote_write::selector::Selector;
 
-/// Pauses of a millisecond for the locks of all ledgers together. A core that hangs must not hang this thread.
+/// Total number of 1 ms sleeps to wait for the ledgers' locks. A hung core must not hang this
+/// thread.
 const PAUSES_MAX: u32 = 200;
 
 pub fn page(target: &[u8], state: &AdminState) -> Page {
@@ -62,7 +64,7 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     let (found, goes_on) = context.searches.ask(question, now)?;
     let (mut reader, mut pauses) = (SampleReader::new(context.hasher.clone()), 0);
     let mut series_of = |ledger: &LedgerHandle, labels: &LabelSet| {
-        // Read as a request is, so that the aliases count.
+        // Decode the labels like a request, so that the ledger's aliases apply.
         let message = stale_markers([(labels, UnixMillis(0))].into_iter());
         let bytes_max = context.settings.load().decoded_bytes_max;
         let reading = reader.read(Protocol::V1, &message, &ledger.aliases(), bytes_max).ok()?;
@@ -83,7 +85,8 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
         let facts = ledgers.get(&group.id).and_then(|ledger| facts_of(ledger, &it.labels));
         all.push(Explained { state, group }.json(&it.labels, facts, Some(it)));
     }
-    // With all of its labels a series is found at once, also one that nobody sends any more.
+    // A selector with all of a series' labels finds it at once, even if no source sends it any
+    // more.
     let whole = question.selector.as_series();
     for ledger in ledgers.values().filter(|it| question.is_about(&it.group.name)) {
         let is_new = found.iter().all(|it| it.labels != whole || it.group != ledger.group.name);
@@ -155,7 +158,7 @@ impl Explained<'_> {
         };
         let mut lines: Vec<String> = sent.iter().map(sends).collect();
         lines.push(match interval_ms {
-            // The ledger knows a step to some milliseconds.
+            // Round, because the ledger's estimate of the interval is a few milliseconds off.
             Some(interval_ms) => {
                 format!("its interval is {}", Millis((interval_ms.0 + 50) / 100 * 100))
             }

@@ -1,7 +1,7 @@
-//! Present faults of the node and its groups in plain words, for `/status`, `/-/ready` and an alert.
+//! Describes the current faults of the node and its groups, for `/status`, `/-/ready` and alerts.
 //!
-//! A message names the thing that is wrong, why, and what to set where there is something to set.
-//! Times in it are rounded, so that it stays the same for a while.
+//! A message says what is wrong, why, and which setting helps, if any. Its times are rounded, so
+//! that the text stays stable for a while.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use crate::wire::http::target::EndpointPath;
 pub struct Fault {
     pub kind: FaultKind,
     pub text: String,
-    /// The group in whose row the fault is marked.
+    /// The group whose row gets a badge for this fault.
     pub group: Option<GroupLabels>,
 }
 
-/// Kinds of faults, by which an alert tells them apart.
+/// Kinds of faults, which alerts can select by label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     CoreStuck,
@@ -53,13 +53,13 @@ pub enum FaultKind {
     SlowHandover,
     /// Requests are answered 503 again and again.
     Refusals,
-    /// Nothing would take over from the promoted source any more.
+    /// The group has lost its last standby, so failover is no longer possible.
     LostStandby,
     /// The promoted source changes again and again.
     RestlessSeat,
     /// The sources of a group are no replicas of each other.
     NoCommonSeries,
-    /// A replica has a label or series of its own.
+    /// A replica has a label or series that the others lack.
     OddReplica,
     /// A standby has other credentials than the promoted source: it may be another tenant.
     OtherCredentials,
@@ -70,7 +70,7 @@ pub enum FaultKind {
     LackingTargets,
     /// Sources of one group write to different paths or parameters, which may be two databases.
     OtherDestination,
-    /// A node of the cluster is dead, or has never come.
+    /// A node of the cluster is dead, or has never joined.
     NodeGone,
 }
 
@@ -142,15 +142,15 @@ impl FaultKind {
 impl AdminState {
     /// Lists the faults of the process itself. Empty if it is healthy.
     pub fn unhealthy_reasons(&self) -> Vec<Fault> {
-        // Cores that have ended do not beat.
+        // Cores that have shut down no longer tick.
         if self.is_ending() {
             return Vec::new();
         }
         stuck_cores(&self.cores, self.clock.now())
     }
 
-    /// Lists the reasons why this node takes no requests. Empty if it is ready. One faulty group
-    /// among several is no reason: a balancer would send all others elsewhere too.
+    /// Lists the reasons why this node is not ready. One faulty group among several is not a
+    /// reason: a load balancer would divert the healthy groups too.
     pub fn unready_reasons(&self) -> Vec<Fault> {
         let mut reasons = self.unhealthy_reasons();
         if self.is_ending() {
@@ -161,7 +161,7 @@ impl AdminState {
             reasons.push(FaultKind::Unsettled.fault(text));
         }
         let upstreams = self.upstreams.load();
-        // Requests for an endpoint with a queue are stored all the same.
+        // An endpoint with a queue needs no address yet: its requests are stored anyway.
         let is_queued =
             |it: &&Arc<Endpoint>| upstreams.queues.iter().any(|queue| queue.endpoint == it.name);
         let direct = upstreams.endpoints.iter().filter(|it| !is_queued(it));
@@ -176,8 +176,8 @@ impl AdminState {
         reasons
     }
 
-    /// True if the sources of a group are told 503 because nobody leads it, or because a hand-over
-    /// does not come on.
+    /// Returns whether a group's sources get 503 because it has no leader, or because a hand-over
+    /// is stuck.
     fn is_stopped(&self, group: &Arc<GroupState>) -> bool {
         let is_slow = || self.slow_handover(group).is_some();
         is_leaderless(group) || self.ledgers.status(group).is_failing && is_slow()
@@ -194,7 +194,7 @@ impl AdminState {
         each(&sorted(&groups), FaultKind::SlowHandover, |it| self.slow_handover(it)).collect()
     }
 
-    /// Lists all present faults, also those with which the node still takes requests.
+    /// Lists all current faults, including those that leave the node ready.
     pub fn faults(&self) -> Vec<Fault> {
         let mut faults = self.unready_reasons();
         let (losses, at) = (self.ledgers.context.losses.all(), self.clock.unix_now());
@@ -220,14 +220,15 @@ impl AdminState {
         }
         let refusals = self.groups.refusals.lasting(self.clock.now()).into_iter();
         faults.extend(refusals.map(|reason| {
-            let told = group_faults::describe_refusal(reason);
-            FaultKind::Refusals.fault(format!("some senders are told {told}"))
+            let response = group_faults::describe_refusal(reason);
+            FaultKind::Refusals.fault(format!("some senders are told {response}"))
         }));
         faults.extend(self.group_faults());
         faults
     }
 
-    /// Names the requests that wait for an endpoint, and its latest trouble if that is another.
+    /// Describes the requests that wait for an endpoint, and its latest error if that is a
+    /// different one.
     fn endpoint_faults(&self, endpoint: &Endpoint) -> Vec<Fault> {
         let (name, all) = (&endpoint.name, waiting::of_endpoint(self, endpoint));
         let last_error = endpoint.last_error.recent(self.clock.now());
@@ -283,7 +284,7 @@ impl AdminState {
     }
 }
 
-/// Faults of one kind, in any of the groups.
+/// Collects the faults of one kind from all groups.
 fn each<T: IntoIterator<Item = String>>(
     groups: &[&Arc<GroupState>],
     kind: FaultKind,
@@ -294,7 +295,7 @@ fn each<T: IntoIterator<Item = String>>(
     })
 }
 
-/// Faults for people: of each kind the first ones, and the number of the others.
+/// Shortens the list for display: the first few faults of each kind, and a count of the rest.
 pub fn shown(faults: &[Fault]) -> Vec<Fault> {
     let mut all = Vec::new();
     for of_kind in faults.chunk_by(|one, next| one.kind == next.kind) {

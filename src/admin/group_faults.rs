@@ -1,4 +1,4 @@
-//! Faults of one group in plain words.
+//! Messages that describe the faults of one group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::history::HandoverRecord;
 use crate::wire::http::reply::Refusal;
 
-/// The way to get rid of a message about sources that were taken away on purpose.
+/// Explains how to clear a message about sources that were removed on purpose.
 const FORGOTTEN: &str = "(start it again; what is to stay away is forgotten after a day, or when this \
                          node restarts)";
 
-/// Tells that none of the group's sources pushes any more. Only the leader hears of all of them.
+/// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
 pub fn nothing_promoted(group: &GroupState, now: Millis) -> Option<String> {
     let view = **group.view();
     if view.role != NodeRole::Leader || view.promoted.is_some() {
@@ -36,7 +36,7 @@ pub fn nothing_promoted(group: &GroupState, now: Millis) -> Option<String> {
     })
 }
 
-/// Tells that a group has been forgotten because none of its sources pushes any more.
+/// Reports that a group has been forgotten because none of its sources pushes any more.
 pub fn lost_group(LostGroup { name, sources }: &LostGroup, now: Millis) -> Option<String> {
     (now.since(sources.since) < STANDBY_REMEMBERED).then(|| {
         let (place, sources) = (describe_group(name), describe_sources(sources.names.clone()));
@@ -44,7 +44,7 @@ pub fn lost_group(LostGroup { name, sources }: &LostGroup, now: Millis) -> Optio
     })
 }
 
-/// Tells what a hand-over waits for that takes longer than any should.
+/// Reports an unusually slow hand-over, and what it is waiting for.
 pub fn slow_handover(
     group: &GroupState,
     under_way: Option<HandoverUnderWay>,
@@ -70,7 +70,7 @@ pub fn slow_handover(
     ))
 }
 
-/// Names the sources that are told 503, by reason.
+/// Reports the sources that get 503, grouped by reason.
 pub fn refusals(group: &GroupState, now: Millis) -> Vec<String> {
     let mut refused: Vec<(Refusal, Vec<String>)> = Vec::new();
     for source in &group.sources().all {
@@ -99,7 +99,7 @@ pub fn refusals(group: &GroupState, now: Millis) -> Vec<String> {
     registered.chain(unregistered).collect()
 }
 
-/// Tells that nothing would take over from the promoted source any more.
+/// Reports that the group has no standby left to fail over to.
 pub fn lost_standby(group: &GroupState, now: Millis) -> Option<String> {
     group.view().promoted?;
     let lost = group.lost_standby()?;
@@ -115,7 +115,7 @@ pub fn lost_standby(group: &GroupState, now: Millis) -> Option<String> {
     })
 }
 
-/// Tells that the promoted source changes again and again, and what would end that.
+/// Reports that the promoted source is flapping, and suggests a remedy.
 pub fn restless_seat(group: &GroupState, now: Millis) -> Option<String> {
     let unrest = group.seat_history().unrest(now)?;
     let (place, is_one) = (describe_group(&group.name), unrest.sources.len() == 1);
@@ -139,23 +139,23 @@ pub fn restless_seat(group: &GroupState, now: Millis) -> Option<String> {
     Some(format!("{what} ({remedy})"))
 }
 
-/// Tells that the sources of the last hand-over are no replicas of each other.
+/// Reports that the two sources of the last hand-over are not replicas of each other.
 pub fn foreign_sources(group: &GroupState, last: &HandoverRecord) -> Option<String> {
     let is_led = group.view().role == NodeRole::Leader;
     let mismatch = last.mismatch().filter(|_| is_led)?;
     Some(format!("in {} {mismatch}", describe_group(&group.name)))
 }
 
-/// Tells what is odd about the group's replicas, by their series.
+/// Reports differences between the series of the group's replicas.
 pub fn odd_replicas(group: &GroupState) -> Vec<String> {
     let is_led = group.view().role == NodeRole::Leader;
     let notes = group.replica_notes();
     notes.iter().filter(|_| is_led).map(ToString::to_string).collect()
 }
 
-/// Names the standbys whose credentials differ from the promoted source's, in a header that
-/// `is_passed_on` to an endpoint. A group with a name has no such fault: the name says that its
-/// sources are replicas.
+/// Reports standbys whose credentials differ from the promoted source's, in a header that
+/// `is_passed_on` to an endpoint. Named groups are exempt: the name declares their sources to be
+/// replicas.
 pub fn other_credentials(
     group: &GroupState,
     is_passed_on: impl Fn(&str) -> bool,
@@ -167,7 +167,7 @@ pub fn other_credentials(
     let sources = group.sources();
     let promoted = sources.all.iter().find(|source| source.id == promoted.source)?;
     let (mut names, mut headers) = (Vec::new(), BTreeSet::new());
-    // A source that awaits its place may still get a seat of its own.
+    // A source that has not been assigned to a seat yet may still get its own.
     for standby in sources
         .all
         .iter()
@@ -193,8 +193,8 @@ pub fn other_credentials(
     })
 }
 
-/// Names sources whose URLs differ in something that reaches an endpoint. In a group with a name only the path and the
-/// parameters of known databases count: the name says that its sources are replicas.
+/// Reports sources whose URLs differ in a part that reaches an endpoint. In a named group only the
+/// path and known database parameters count: the name declares its sources to be replicas.
 pub fn other_destinations(
     group: &GroupState,
     is_path_passed_on: bool,
@@ -204,7 +204,7 @@ pub fn other_destinations(
     let sources = group.sources();
     let live =
         sources.all.iter().filter(|it| group.view().role == NodeRole::Leader && !it.is_lost(now));
-    // A source that awaits its place may still get a seat of its own.
+    // A source that has not been assigned to a seat yet may still get its own.
     let placed = live.filter(|it| {
         it.is_placed() || it.newest_sample().is_none() || group.view().is_promoted(it.id)
     });
@@ -274,7 +274,7 @@ fn describe_sources(mut names: Vec<String>) -> String {
     }
 }
 
-/// A refusal as the sender is told it, and what can be done about it.
+/// Describes a refusal's status and reason as the sender sees them, with a remedy if there is one.
 pub fn describe_refusal(refusal: Refusal) -> String {
     let (status, why) = refusal.status();
     match remedy(refusal) {
@@ -315,7 +315,7 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         }
         // These refusals end by themselves.
         Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
-        // These refusals are no 503.
+        // These refusals are not 503s.
         Refusal::Head(_)
         | Refusal::EndpointTakesVersion1
         | Refusal::ProxyHeader(_)
@@ -335,7 +335,8 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
     }
 }
 
-/// A time that stays the same for a while: in steps of ten seconds, then of minutes and hours.
+/// Rounds a duration down to ten seconds, minutes or hours, so that a message stays stable for a
+/// while.
 fn rounded(span: Millis) -> Millis {
     let step = match span.0 {
         0..60_000 => 10_000,
@@ -389,15 +390,15 @@ mod tests {
         let (group, _) = promoted();
         let (from, to, began) = ("a".to_owned(), "b".to_owned(), Millis(1000));
         let under_way = HandoverUnderWay { seat: group.id, from, to, began };
-        let told = |is_failing, now| {
+        let fault_for = |is_failing, now| {
             slow_handover(&group, Some(under_way.clone()), is_failing, Millis(now))
         };
-        assert_eq!(told(true, 15_999), None);
+        assert_eq!(fault_for(true, 15_999), None);
         let text = "the hand-over from 'a' to 'b' in group 'g' has not ended after 20s: it waits for \
                     an endpoint that does not take what was held: see what that answers (the new \
                     source is told 503 meanwhile, and keeps its data)";
-        assert_eq!(told(true, 29_000).as_deref(), Some(text));
-        assert!(told(false, 29_000).is_some_and(|text| !text.contains("503")));
+        assert_eq!(fault_for(true, 29_000).as_deref(), Some(text));
+        assert!(fault_for(false, 29_000).is_some_and(|text| !text.contains("503")));
         assert_eq!(slow_handover(&group, None, true, Millis(29_000)), None);
     }
 
@@ -443,7 +444,7 @@ mod tests {
     #[test]
     fn sources_without_a_common_series_are_named_until_another_hand_over_has_one() {
         let (group, _) = promoted();
-        let told = |has_common_series| {
+        let fault_for = |has_common_series| {
             let record = HandoverRecord {
                 group: group.name.clone(),
                 from: "a".into(),
@@ -454,9 +455,9 @@ mod tests {
             };
             foreign_sources(&group, &record)
         };
-        assert_eq!((told(None), told(Some(true))), (None, None));
+        assert_eq!((fault_for(None), fault_for(Some(true))), (None, None));
         let begin = "in group 'g' sources 'a' and 'b' have no series in common";
-        assert!(told(Some(false)).is_some_and(|text| text.starts_with(begin)));
+        assert!(fault_for(Some(false)).is_some_and(|text| text.starts_with(begin)));
     }
 
     #[test]
@@ -490,16 +491,16 @@ mod tests {
     #[test]
     fn clocks_that_are_off_are_told_with_the_worst_by_name() {
         let groups = GroupRegistry::new(1, 10);
-        let told = |name, offset_ms| {
+        let fault_for = |name, offset_ms| {
             let (group, source) = attach(&groups, name);
             source.set_clock_offset_ms(offset_ms);
             clocks_off(&group)
         };
-        assert_eq!((told("a", None), told("b", Some(-3_000))), (None, None));
+        assert_eq!((fault_for("a", None), fault_for("b", Some(-3_000))), (None, None));
         let text = "the clock of source 'c' in group 'g' is 1m1s ahead of ours";
-        assert_eq!(told("c", Some(61_200)).as_deref(), Some(text));
+        assert_eq!(fault_for("c", Some(61_200)).as_deref(), Some(text));
         let two = Some(format!("{text}; further clocks that are off: 1"));
-        assert_eq!(told("d", Some(7_000)), two);
+        assert_eq!(fault_for("d", Some(7_000)), two);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The list of losses in words and JSON.
+//! Renders the list of losses as text and JSON.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
     all
 }
 
-/// Sums up a present loss. The endpoint's words are a fault of their own, and so is a silence.
+/// Summarizes an ongoing loss. The endpoint's error message and a silence are reported as separate
+/// faults.
 pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
     let fate = match loss.cause {
         _ if !loss.is_present(now) => return None,

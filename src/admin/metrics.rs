@@ -160,7 +160,7 @@ fn cores(state: &AdminState, out: &mut Exposition) {
         "Connections that a core has.",
     );
     for handle in &state.cores {
-        // Relaxed: a lone number.
+        // Relaxed: the count guards no other data.
         let connections = handle.load.connections.load(Ordering::Relaxed);
         family.sample(&core(handle.index), connections as f64);
     }
@@ -172,7 +172,7 @@ fn cores(state: &AdminState, out: &mut Exposition) {
     let help = "The longest time in the last one to two minutes for which a core's work kept new requests waiting.";
     let mut family = out.family("highlander_core_longest_turn_seconds", MetricKind::Gauge, help);
     for handle in &state.cores {
-        // Relaxed: a lone number.
+        // Relaxed: the value guards no other data.
         let nanos = handle.load.longest_turn.load(Ordering::Relaxed);
         family.sample(&core(handle.index), nanos as f64 / 1e9);
     }
@@ -261,7 +261,8 @@ fn sources(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     for group in groups {
         for source in &group.sources().all {
             let heard = source.presence().last_heard;
-            // A source known by its connection has no lasting name, and there are many.
+            // Skip sources known only by their connection: they are many, and their names do not
+            // last.
             if heard != Millis(0) && !matches!(source.name, SourceName::Connection(..)) {
                 source_sample(
                     &mut family,
@@ -278,7 +279,7 @@ fn samples(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     let mut all: Vec<(&GroupState, String, SampleCounts)> = Vec::new();
     for group in groups {
         let (ledger, sources) = (state.ledgers.status(group), group.sources());
-        // A source known by its connection has no lasting name, and there are many.
+        // Skip sources known only by their connection: they are many, and their names do not last.
         let named = sources.all.iter().filter(|it| !matches!(it.name, SourceName::Connection(..)));
         all.extend(named.filter_map(|it| {
             Some((&***group, source_name(&it.name), *ledger.counts.get(&it.id)?))
@@ -309,7 +310,7 @@ fn samples(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     }
 }
 
-/// A loss of no known group has empty labels. Other nodes have the metrics of theirs.
+/// Exports this node's own losses. A loss whose group is unknown has empty labels.
 fn losses(state: &AdminState, out: &mut Exposition) {
     let (losses, now) = (state.ledgers.context.losses.all(), state.clock.unix_now());
     let mut sums: BTreeMap<_, (u64, UnixMillis)> = BTreeMap::new();

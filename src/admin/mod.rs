@@ -57,10 +57,11 @@ use stream::AdminStream;
 const INDEX: &str =
     "highlander\n\n/status\n/api/v1/status\n/api/v1/explain\n/metrics\n/-/healthy\n/-/ready\n";
 
-/// Interval at which a waiting connection checks for the end of the listener.
+/// How often a waiting connection checks whether the listener is stopping.
 const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// A page waits so long for the node to start. Most starts take less, and a probe allows a second.
+/// How long a request waits for the node to start. Most starts take less, and a probe allows a
+/// second.
 const START_AWAITED: Duration = Duration::from_millis(500);
 
 pub struct RunningAdmin {
@@ -102,7 +103,7 @@ impl RunningAdmin {
     /// Closes the listener. Open connections end by themselves in a moment.
     pub fn stop(self) {
         drop(self.stop_signal);
-        // The thread has no panics of its own.
+        // The thread does not panic.
         let _ = self.thread.join();
     }
 }
@@ -112,7 +113,8 @@ struct AdminServer {
     node: OnceLock<StartedNode>,
     open_connections: AtomicUsize,
     is_stopping: AtomicBool,
-    /// Held while a long page is made, so that many requests at once cost one page's memory.
+    /// Held while a large page is rendered, so that concurrent requests cost only one page's
+    /// memory.
     page_lock: Mutex<()>,
 }
 
@@ -133,7 +135,7 @@ impl AdminServer {
 
     /// Idle time after which a connection is closed; short while the listener is crowded.
     fn idle_max(&self, idle_max: Millis) -> Millis {
-        // Relaxed: a lone number.
+        // Relaxed: the count guards no other data.
         match self.open_connections.load(Ordering::Relaxed) >= ADMIN_CROWDED {
             true => ADMIN_CROWDED_IDLE_MAX.min(idle_max),
             false => idle_max,
@@ -158,7 +160,7 @@ fn accept(listener: &TcpListener, stopped: &UnixStream, server: &Arc<AdminServer
                 continue;
             }
         };
-        // Relaxed, here and below: lone numbers that guard no other data.
+        // Relaxed, here and below: these values guard no other data.
         if server.open_connections.fetch_add(1, Ordering::Relaxed) >= ADMIN_CONNECTIONS_MAX {
             server.open_connections.fetch_sub(1, Ordering::Relaxed);
             refuse_connection(stream);
@@ -239,7 +241,8 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
             }
         }
         bytes.drain(..whole.min(bytes.len()));
-        // Each request is checked anew: a removed user must not go on over an old connection.
+        // Authenticate every request: a removed user must not keep access through an old
+        // connection.
         let rules = server.access.rules();
         let who = rules.users.authenticate(request.authorization.as_deref());
         let is_same = match (&rules.tls, &first.tls) {
@@ -262,7 +265,8 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
     }
 }
 
-/// Reads some bytes. False: the client has closed, time is up, or the listener ends.
+/// Reads some bytes. Returns false if the client has closed, the timeout has passed, or the
+/// listener is stopping.
 fn read_more(
     stream: &mut AdminStream,
     bytes: &mut Vec<u8>,
@@ -385,15 +389,15 @@ fn header<'h>(head: &Head<'h>, name: &str) -> Option<&'h [u8]> {
     line.map(|header| header.value)
 }
 
-/// Origin of the page that made a browser send the request, against forged requests.
+/// The origin of the page that made a browser send the request, for CSRF protection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PageOrigin {
-    /// No browser: other clients send no `Origin`.
+    /// Not a browser: other clients send no `Origin`.
     None,
     /// A page of this listener, opened by an IP address.
     Address,
-    /// A page opened by the host name of this request. The owner of a name decides where it leads,
-    /// so the page may be anybody's.
+    /// A page opened by this request's host name. It may be anybody's, since the name's owner can
+    /// point it here (DNS rebinding).
     Name,
     /// A page from elsewhere.
     Foreign,
@@ -485,7 +489,7 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
     show(state)
 }
 
-/// Names the faults with which the node still takes requests below the first line, which stays the same.
+/// Renders `/-/ready`. A ready node lists its remaining faults below the fixed first line.
 fn ready_page(state: &AdminState) -> Page {
     let reasons = state.unready_reasons();
     if !reasons.is_empty() {

@@ -1,4 +1,5 @@
-//! The faults, losses and marks of this node at one moment, and its report of them to the other nodes.
+//! A snapshot of this node's faults, losses and badges, and the report that other nodes get about
+//! them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,15 +22,15 @@ use crate::upstream::loss_list::{GroupLabels, Loss};
 
 pub struct Overview {
     pub faults: Vec<Fault>,
-    /// Those of all nodes.
+    /// The losses of all nodes.
     pub losses: Vec<Loss>,
-    /// All groups by their names, each with its marks, the worst first.
+    /// All groups in name order, each with its badges, worst first.
     pub rows: Vec<(Arc<GroupState>, Vec<Badge>)>,
     verdict: Value,
 }
 
 impl Overview {
-    /// The rows also get the marks of the faults in the other nodes' `reports`.
+    /// Takes the snapshot. The rows also get badges for the faults in other nodes' `reports`.
     pub fn of(state: &AdminState, reports: &[(SocketAddr, Value)]) -> Overview {
         let (faults, losses, now) =
             (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
@@ -56,7 +57,7 @@ impl Overview {
         Overview { faults, losses, rows, verdict }
     }
 
-    /// Returns all that the top of a page needs of this node.
+    /// Returns this node's contribution to the summary at the top of the status page.
     pub fn report(&self, state: &AdminState) -> Value {
         let (mut counts, mut filled, mut targets) = (GroupCounts::default(), (0, 0), Vec::new());
         for (group, _) in self.rows.iter().filter(|(group, _)| group.seat_of.is_none()) {
@@ -96,7 +97,8 @@ impl Overview {
         })
     }
 
-    /// Only a group's leader sees a silence end. After a restart, the group may be gone or led elsewhere.
+    /// Returns whether this node leads the group. Only the leader sees a silence end, and after a
+    /// restart the group may be gone or led elsewhere.
     fn leads(&self, labels: Option<&GroupLabels>) -> bool {
         let mut led = self.rows.iter().filter(|(group, _)| group.view().role == NodeRole::Leader);
         led.any(|(group, _)| labels == Some(&group_labels(&group.name)))

@@ -1,7 +1,8 @@
 //! The reports of the other nodes, so that each node's page gives the verdict for the whole cluster.
 //!
-//! A report is a JSON object. It travels in datagrams, so it is cut into a head and one piece for each item of its
-//! lists. All pieces come again every few seconds, and a lost one only leaves an item out of date until then.
+//! A report is a JSON object. It travels in datagrams, so it is split into a head and one piece per
+//! list item. All pieces are resent every few seconds, so a lost datagram only leaves one item
+//! stale until then.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,27 +14,27 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::runtime::log::local_time;
 
 pub const REPORT_EVERY: Millis = Millis(2_000);
-/// A node that has sent no report for so long is of an earlier release, or hangs.
+/// A node that has sent no report for this long runs an earlier release, or is hung.
 const REPORT_AWAITED: Millis = Millis(5 * REPORT_EVERY.0);
-/// The lists of a report, and the most items that each sends.
+/// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
 const LISTS: [&str; 2] = ["faults", "targets"];
 pub const ITEMS_MAX: usize = 32;
-/// More nodes than a cluster has.
+/// Limit on remembered departed nodes; more than any cluster has.
 const GONE_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
-    /// The number of nodes that `--cluster-connect` names, this one perhaps among them.
+    /// The number of nodes that `--cluster-connect` names, which may include this one.
     configured: usize,
     members: BTreeMap<SocketAddr, Member>,
     last_join: Millis,
-    /// Nodes that have gone and whose place no other has taken, the oldest first.
+    /// Nodes that have left and have not been replaced, oldest first.
     gone: Vec<(SocketAddr, Millis, UnixMillis)>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Member {
-    /// The time of its last head, or at which it joined.
+    /// When the node's last report head arrived, or when it joined.
     heard: Millis,
     head: Value,
     items: [BTreeMap<u64, Value>; LISTS.len()],
@@ -57,10 +58,10 @@ impl Peers {
         Peers { configured, ..Peers::default() }
     }
 
-    /// Takes the living nodes but this one. Returns whether one has joined.
+    /// Updates the set of other live nodes. Returns whether one has joined.
     pub fn on_members(&mut self, living: &[SocketAddr], now: Millis, unix_now: UnixMillis) -> bool {
-        // A node is not missed if enough are left, and it has said goodbye or another has joined since its last report:
-        // a rollout may start the new one first.
+        // A departed node is no fault if enough are left, and it announced its shutdown or another
+        // has joined since its last report: a rollout may start the replacement first.
         let are_enough = living.len() + 1 >= self.configured.max(2);
         for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
             let is_replaced = member.head["ending"] == true || self.last_join > member.heard;
@@ -75,7 +76,8 @@ impl Peers {
         for address in &joined {
             self.last_join = now;
             self.members.insert(*address, Member { heard: now, ..Member::default() });
-            // A pod comes back under another address.
+            // A restarted pod may have a new address, so an unknown node replaces the oldest
+            // departed one.
             let replaced = self.gone.iter().position(|it| it.0 == *address).unwrap_or(0);
             self.gone.drain(replaced..self.gone.len().min(replaced + 1));
         }
@@ -109,14 +111,14 @@ impl Peers {
         self.members.iter().filter(|(_, member)| is_fresh(member)).map(whole).collect()
     }
 
-    /// Returns the living nodes whose groups the verdict can't cover.
+    /// Returns the live nodes that send no reports, whose groups the verdict therefore can't cover.
     pub fn unreported(&self, now: Millis) -> impl Iterator<Item = SocketAddr> {
         let silent =
             self.members.iter().filter(move |(_, it)| now.since(it.heard) >= REPORT_AWAITED);
         silent.map(|(address, _)| *address)
     }
 
-    /// Names the nodes that have gone, or says that some have never come.
+    /// Describes the nodes that have left, or reports that some have never joined.
     pub fn faults(&self, now: Millis) -> Vec<String> {
         let gone = |(address, _, since): &(SocketAddr, Millis, UnixMillis)| {
             format!(

@@ -1,4 +1,4 @@
-//! Results of reading the configuration again while the program runs.
+//! The results of configuration reloads.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -15,7 +15,7 @@ pub struct ReloadStatus {
     pub refused: u64,
     /// Time at which the present configuration took effect, at the start or by a reload.
     pub taken_at: UnixMillis,
-    /// Faults of the last reload, if it was refused.
+    /// The errors of the last reload, if it was refused.
     pub faults: Vec<String>,
 }
 
@@ -69,8 +69,8 @@ mod tests {
         assert_eq!(reloads.last().fault(), None);
         reloads.on_refused(vec!["a is bad".into(), "b too".into()]);
         let last = reloads.last();
-        let told = "the configuration that was read again is refused: a is bad (1 more)";
-        assert_eq!(last.fault().as_deref(), Some(told));
+        let expected = "the configuration that was read again is refused: a is bad (1 more)";
+        assert_eq!(last.fault().as_deref(), Some(expected));
         assert_eq!((last.taken, last.refused, last.taken_at), (0, 1, UnixMillis(5)));
         reloads.on_taken(UnixMillis(9));
         let last = reloads.last();

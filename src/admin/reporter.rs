@@ -20,7 +20,7 @@ use crate::cluster::message::REPORT_BYTES_MAX;
 use crate::upstream::loss_list::Loss;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// The texts of a piece are shortened to each of these lengths, until it fits into a datagram.
+/// A piece's texts are shortened to each of these lengths in turn, until it fits into a datagram.
 const TEXT_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
 
 pub struct ReporterThread {
@@ -32,11 +32,12 @@ struct Reporter {
     state: Arc<AdminState>,
     cluster: Arc<ClusterHandle>,
     peers: Peers,
-    /// The time of the last report. Own losses that have grown since go with the next.
+    /// The time of the last report. This node's losses that have grown since are sent with the
+    /// next.
     reported: UnixMillis,
-    /// All losses are repeated in turn, one with each report: the place of the next.
+    /// Index of the next loss to resend. All losses are resent in rotation, one per report.
     next_loss: usize,
-    /// The losses before this place are repeated quickly, for a node that has joined.
+    /// Losses before this index are resent in larger batches, for a node that has just joined.
     hurry_until: usize,
 }
 
@@ -63,7 +64,7 @@ impl ReporterThread {
     /// Sends a last report.
     pub fn stop(self) {
         drop(self.nudge);
-        // The thread has no panics of its own.
+        // The thread does not panic.
         let _ = self.thread.join();
     }
 }
@@ -84,10 +85,11 @@ impl Reporter {
         }
     }
 
-    /// Returns whether a node has joined.
+    /// Processes received reports and membership changes. Returns whether a node has joined.
     fn take_in(&mut self, now: Millis) -> bool {
         let (living, unix_now) = (self.cluster.other_nodes(), self.state.clock.unix_now());
-        // The last report of a node that has left says that it ends.
+        // Read reports before updating the members: a departed node's last report announces its
+        // shutdown.
         let pieces = std::iter::from_fn(|| self.cluster.peer_reports.pop());
         let pieces = pieces.filter_map(|(from, bytes)| {
             Some((from, serde_json::from_slice::<Value>(&bytes).ok()?))
@@ -109,7 +111,8 @@ impl Reporter {
     fn report(&mut self, has_joined: bool) {
         let since = std::mem::replace(&mut self.reported, self.state.clock.unix_now());
         let overview = Overview::of(&self.state, &[]);
-        // A silence that lasts is a fault of the report. As a loss it would never end, should this node die.
+        // An ongoing silence is reported as a fault. Sent as a loss, it would never end if this
+        // node died.
         let losses: Vec<&Loss> = overview.losses.iter().filter(|it| it.noted.is_some()).collect();
         if has_joined || self.next_loss >= losses.len() {
             (self.next_loss, self.hurry_until) = (0, if has_joined { losses.len() } else { 0 });
@@ -117,13 +120,14 @@ impl Reporter {
         let count = if self.next_loss < self.hurry_until { ITEMS_MAX } else { 1 };
         let repeated = losses.iter().skip(self.next_loss).take(count);
         self.next_loss += count;
-        // Twice, so that one lost datagram leaves no stretch short.
+        // Send each update in two reports, so that one lost datagram does not leave an entry out of
+        // date.
         let has_grown =
             |it: &&&Loss| it.node.is_none() && it.noted >= Some(since.before(REPORT_EVERY));
         let sent = losses.iter().filter(has_grown).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
         for piece in pieces.chain(pieces_of(overview.report(&self.state))) {
-            // At the bound a piece is left to the next report.
+            // If the queue is full, the piece is left for the next report.
             fitted(piece).into_iter().for_each(|bytes| _ = self.cluster.own_reports.push(bytes));
         }
     }
@@ -136,7 +140,7 @@ fn fitted(mut piece: Value) -> Option<Vec<u8>> {
     })
 }
 
-/// Shortens the sentences and examples of a piece. Names stay whole, because they find a group's row.
+/// Shortens a piece's messages and examples. Names stay whole, because they identify a group's row.
 fn shorten(value: &mut Value, bytes_max: usize) {
     for (key, value) in value.as_object_mut().into_iter().flatten() {
         match (key.as_str(), value) {

@@ -1,6 +1,6 @@
 //! Shared state of the process, as the admin listener reads it.
 //!
-//! All of it is read directly and no thread is asked, so a thread that hangs hides nothing.
+//! Everything is read directly, without messaging other threads, so a hung thread hides nothing.
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,7 +90,7 @@ impl AdminState {
     }
 
     pub fn set_ending(&self) {
-        // Relaxed: a lone flag that guards no other data.
+        // Relaxed: the flag guards no other data.
         self.is_ending.store(true, Ordering::Relaxed);
     }
 
@@ -100,9 +100,9 @@ impl AdminState {
     }
 }
 
-/// Time since a core last showed that it lives.
+/// Returns the time since a core last reported that it is alive.
 pub fn core_tick_age(core: &CoreHandle, now: Millis) -> Millis {
-    // Relaxed: a lone timestamp.
+    // Relaxed: the timestamp guards no other data.
     now.since(Millis(core.load.last_tick.load(Ordering::Relaxed)))
 }
 
@@ -110,10 +110,11 @@ pub fn lossy_text(name: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(name)
 }
 
-/// Writes JSON in which nothing moves a terminal. Its values stay the same.
+/// Serializes JSON with all characters escaped that could control a terminal. The values are
+/// unchanged.
 pub fn json_text(document: &Value) -> String {
     let text = format!("{document:#}\n");
-    // The writer has escaped all others, and its own line ends must stay.
+    // serde_json has escaped the lower control characters, and its own newlines must stay.
     let is_raw = |sign: char| sign > '~' && is_hidden(sign);
     if text.bytes().all(|byte| byte <= b'~') || !text.contains(is_raw) {
         return text;

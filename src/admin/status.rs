@@ -1,6 +1,6 @@
 //! The JSON of `/status`, for the status page and for people with `jq`.
 //!
-//! Spans are milliseconds, and moments are milliseconds since 1970.
+//! Durations are in milliseconds, and timestamps in milliseconds since 1970.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +47,7 @@ pub fn document(state: &AdminState) -> String {
     let cores = state.cores.iter().map(|core| {
         json!({
             "core": core.index,
-            // Relaxed: a lone number.
+            // Relaxed: the count guards no other data.
             "connections": core.load.connections.load(Ordering::Relaxed),
             "beat_age": core_tick_age(core, state.clock.now()).0,
         })
@@ -77,7 +77,7 @@ pub fn document(state: &AdminState) -> String {
         "config": { "taken_at": last.taken_at.0, "faults": last.faults },
         "cores": cores.collect::<Vec<_>>(),
     });
-    // The macro would copy these.
+    // `json!` would copy these large values.
     document["groups"] = rows.iter().map(group).collect();
     document["losses"] = losses.iter().map(|it| losses::json(it, now)).collect();
     json_text(&document)
@@ -89,7 +89,8 @@ fn group_json(
     badges: &[Badge],
     losses: &[&Loss],
 ) -> Value {
-    // Before the view: a request that has ended must be seen with the view that has ended it.
+    // Read the request before the view, so that a completed request is seen with the view that
+    // completed it.
     let request = group.operator_request();
     let view = **group.view();
     let (lead, relayed_to) = match view.role {
@@ -239,8 +240,8 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
     each.collect()
 }
 
-/// Explains in plain words why a source is not promoted: the first question of an operator at
-/// night. `None` if it is promoted, or if another node decides. `first`: the promoted source.
+/// Explains why a source is not promoted. Returns `None` if it is, or if another node decides.
+/// `first` is the promoted source.
 fn why_not(
     source: &SourceState,
     first: Option<&Arc<SourceState>>,
@@ -257,7 +258,7 @@ fn why_not(
     }
     let silence = presence.silence(now);
     let is_lost = source.is_lost(now);
-    // Whole seconds: the reason must not change with each look.
+    // Round to whole seconds, so that the text does not change with every poll.
     let silence = Millis(silence.0 / 1000 * 1000);
     Some(match view.promoted {
         _ if !presence.connected && (is_lost || silence >= source.failover_timeout()) => {
@@ -333,7 +334,7 @@ mod tests {
         let pinned = view.step(pinned_event, Millis(0)).expect("it was loose");
         assert!(why("heavy", 50, false, &pinned).contains("pinned"));
         let set_lacking = |source: &SourceState, is_lacking| {
-            // The second census confirms the first.
+            // The second overlap count confirms the first.
             (0..2).for_each(|_| source.on_overlap_count(is_lacking));
         };
         let heavy = attach("heavy", 50).1;

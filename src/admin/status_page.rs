@@ -1,8 +1,8 @@
 //! Status page for a browser.
 //!
-//! The page is one static file that fetches `/status` for all that it shows, so no text from
-//! outside is ever put into HTML here. A browser runs only script and style with this answer's
-//! nonce: a source's name that found a way into the page would still be no script.
+//! The page is one static file that fetches all its data from `/status`, so no untrusted text is
+//! ever put into HTML here. The Content-Security-Policy allows only scripts and styles with this
+//! response's nonce, so even an injected source name could not run as a script.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -14,15 +14,15 @@ const PAGE_HTML: &str = include_str!("page.html");
 /// Stands for the nonce in [`PAGE_HTML`].
 const NONCE_PLACEHOLDER: &str = "NONCE";
 
-/// Tells caches that browsers and programs get different answers.
+/// Marks responses that differ between browsers and other clients, for caches.
 pub const VARY: &str = "Vary: Accept\r\n";
 
 pub fn page() -> Page {
-    let mut dice = [0; 16];
-    if rustix::rand::getrandom(&mut dice, rustix::rand::GetRandomFlags::empty()) != Ok(dice.len()) {
+    let mut seed = [0; 16];
+    if rustix::rand::getrandom(&mut seed, rustix::rand::GetRandomFlags::empty()) != Ok(seed.len()) {
         return Page::text(PageStatus::Unavailable, "the system has no random numbers yet\n");
     }
-    let nonce = BASE64_STANDARD.encode(dice);
+    let nonce = BASE64_STANDARD.encode(seed);
     let headers = format!(
         "{VARY}Referrer-Policy: no-referrer\r\nContent-Security-Policy: default-src 'none'; \
          style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \

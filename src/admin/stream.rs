@@ -14,14 +14,14 @@ pub enum AdminStream {
     Tls(Box<StreamOwned<ServerConnection, DeadlineSocket>>),
 }
 
-/// A socket below TLS with a deadline for each call. TLS would go on reading for as long as single
-/// bytes come.
+/// The socket under TLS, with a deadline for each call. Without it, a TLS read would continue for
+/// as long as single bytes trickle in.
 pub struct DeadlineSocket {
     stream: TcpStream,
     until: Instant,
 }
 
-/// As long as the socket itself waits for a byte.
+/// Matches the socket's own read timeout.
 const CALL_MAX: Duration = Duration::from_millis(250);
 
 impl DeadlineSocket {

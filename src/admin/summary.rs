@@ -1,6 +1,6 @@
 //! The top of the status page: whether anything is missing, what is wrong, and what the proxy has saved and filled in.
 //!
-//! All of it is of the whole cluster. Page and terminal show the sentences as they come from here.
+//! The summary covers the whole cluster. The page and the terminal show its sentences unchanged.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};
 use crate::upstream::loss_list::{Loss, LossCause};
 
-/// Older losses stay in the list, and the first line no longer counts them.
+/// Older losses stay in the list, but are not counted in the headline.
 const LOSSES_COUNTED: Millis = Millis(24 * 3_600_000);
 
 pub struct Summary<'s> {
@@ -34,7 +34,7 @@ impl Summary<'_> {
         self.reports().any(|it| it[key] == true)
     }
 
-    /// Returns whether any node still discards what it would store.
+    /// Returns whether any node is in trial mode (`--remote none`), and so discards its samples.
     pub fn is_trial(&self) -> bool {
         self.is_any("trial")
     }
@@ -63,7 +63,7 @@ impl Summary<'_> {
         own
     }
 
-    /// Answers the first question.
+    /// Returns the headline: whether any samples are missing, and how many.
     pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> Value {
         let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSSES_COUNTED);
         let (silences, lost): (Vec<&Loss>, Vec<&Loss>) =
@@ -137,7 +137,8 @@ impl Summary<'_> {
 /// Begins a sentence, as in "Up to 12 samples are".
 fn amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
     use LossCause::{Denied, Rejected, Throttled};
-    // The storage may have kept a part of a refused request, or a replica may have filled in.
+    // The count is an upper bound if the storage may have kept part of a request, or a replica may
+    // have filled in.
     let is_bound = lost.iter().any(|it| matches!(it.cause, Rejected | Denied | Throttled));
     let parts =
         [(samples, "sample"), (requests, "request")].into_iter().filter(|(count, _)| *count > 0);

@@ -1,4 +1,4 @@
-//! Requests that wait for an endpoint, as the status names them.
+//! Describes the requests that wait for an endpoint, for the status.
 
 use serde_json::{Value, json};
 

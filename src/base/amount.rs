@@ -1,4 +1,4 @@
-//! Numbers and sizes, as people and their tools type them.
+//! Parses numbers and sizes in the forms that people and their tools write.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AmountError {
     Malformed,
-    /// The comma may stand before decimals, or between thousands. Holds both readings.
+    /// The comma is ambiguous: a decimal or a thousands separator. Holds both readings.
     Comma(String, String),
 }
 
@@ -23,8 +23,8 @@ impl fmt::Display for AmountError {
     }
 }
 
-/// Splits `text` behind its first number. A comma may stand before decimals, as in `1,5`, or
-/// between thousands, as in `1,234,567`.
+/// Parses the number at the start of `text`, and returns it with the rest. A comma may be a decimal
+/// separator (`1,5`) or a thousands separator (`1,234,567`).
 pub fn split_number(text: &str) -> Result<(f64, &str), AmountError> {
     let is_part = |c: char| c.is_ascii_digit() || matches!(c, '.' | ',');
     let (number, rest) = text.split_at(text.find(|c| !is_part(c)).unwrap_or(text.len()));
@@ -44,7 +44,7 @@ pub fn split_number(text: &str) -> Result<(f64, &str), AmountError> {
     Ok((parsed.map_err(|_| AmountError::Malformed)?, rest))
 }
 
-/// Removes commas, if there are three digits behind each.
+/// Removes thousands separators, if each is followed by three digits.
 fn without_thousands(number: &str) -> Option<String> {
     let whole = number.split('.').next()?;
     let mut groups = whole.split(',');
@@ -114,8 +114,8 @@ mod tests {
         for text in malformed.into_iter().chain(["99999999999999999999", "99999999TiB"]) {
             assert_eq!(parse_size(text), Err(AmountError::Malformed), "{text}");
         }
-        let told = parse_size("1,500MiB").expect_err("it has two meanings").to_string();
-        assert_eq!(told, "can be 1.500 or 1500: write it without the comma");
+        let message = parse_size("1,500MiB").expect_err("it has two meanings").to_string();
+        assert_eq!(message, "can be 1.500 or 1500: write it without the comma");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Every bound of the program, in one place, each with its reason.
+//! All limits and timeouts of the program, each with its reason.
 //!
-//! A request beyond a bound is refused with 503 and counted, never dropped in silence: its sender
-//! keeps the data.
+//! A request that exceeds a limit is refused with 503 and counted, never silently dropped, so its
+//! sender keeps the data.
 
 use crate::base::time::Millis;
 
@@ -12,8 +12,8 @@ pub const HEAD_BYTES_MAX: usize = 64 * 1024;
 pub const HEADERS_MAX: usize = 100;
 /// Longest addition to the head of a relayed request: its relay token and its destination.
 pub const RELAYED_HEAD_EXTRA_BYTES: usize = 4 * 1024;
-/// Additional header lines of a relayed request: its relay token, an expectation, a length, and the
-/// end of its connection.
+/// Additional header lines of a relayed request: its relay token, `Expect`, `Content-Length` and
+/// `Connection`.
 pub const RELAYED_HEADERS_EXTRA: usize = 4;
 /// Longest method. The longest registered one has 17 letters.
 pub const METHOD_BYTES_MAX: usize = 64;
@@ -35,12 +35,12 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const PROXY_HEADER_BYTES_MAX: usize = 4 * 1024;
 /// Labels in `--replica-labels`. Each label of a request is compared with all of them.
 pub const REPLICA_LABELS_MAX: usize = 16;
-/// Longest answer of an endpoint to one of several parts of a request.
+/// Longest response that is buffered for one part of a request that was split by replica.
 pub const ANSWERS_CAPTURED_BYTES_MAX: usize = 64 * 1024;
 /// Headers in `--tenant-headers`. Each request is searched for all of them.
 pub const TENANT_HEADERS_MAX: usize = 16;
-/// Credentials of a source are compared once it has sent the same for this long. Signatures of single
-/// requests never last so long.
+/// A source's credentials are compared only after they have been stable for this long. Per-request
+/// signatures never are.
 pub const CREDENTIAL_SETTLED_AFTER: Millis = Millis(10_000);
 /// Time for the second replica to get new shared credentials: a secret reaches two pods minutes apart.
 pub const CREDENTIAL_CHANGE_GRACE: Millis = Millis(600_000);
@@ -56,8 +56,8 @@ pub const SOURCE_RULES_MAX: usize = 1000;
 
 /// Open connections unless `--max-connections` says otherwise.
 pub const CONNECTIONS_MAX: usize = 10_000;
-/// Groups per process unless `--max-groups` says otherwise, and the most in a cluster: the other
-/// nodes can be told about this many.
+/// Default of `--max-groups`, and its maximum in a cluster, which can gossip about only this many
+/// groups.
 pub const GROUPS_MAX: usize = 1000;
 /// Upper bound of `--max-groups`. Each new group copies the map of all groups, so this many cost
 /// some 20 s in all; and all are checked ten times a second.
@@ -72,11 +72,11 @@ pub const SOURCES_LIMIT: usize = 1000;
 
 /// First read of a connection. A head fits, and a thousand silent clients cost 4 MB.
 pub const FIRST_READ_BYTES: usize = 4 * 1024;
-/// New bytes of a longer head after which it is parsed again, though its end has not come: a wrong
-/// one is refused early, and one that comes byte by byte costs little.
+/// An incomplete head is parsed again after this many new bytes. A malformed head is thus refused
+/// early, and one that arrives byte by byte costs little.
 pub const HEAD_PARSED_EVERY_BYTES: usize = 4 * 1024;
-/// Read buffer for a head that does not fit into [`BUFFER_BYTES`]: the longest that another node
-/// relays, and what comes until it is found to be too long.
+/// Read buffer for a head that does not fit into [`BUFFER_BYTES`]: the longest relayed head, plus
+/// what may arrive before it is found to be too long.
 pub const HEAD_BUFFER_BYTES: usize =
     HEAD_BYTES_MAX + RELAYED_HEAD_EXTRA_BYTES + 2 * HEAD_PARSED_EVERY_BYTES;
 /// Read buffer of a connection that has sent a whole request before. Buffers smaller than the body
@@ -102,9 +102,9 @@ pub const INBOX_MAX: usize = 1024;
 pub const ACCEPTS_MAX: usize = 256;
 /// Descriptors that are not for connections: event loops, listeners, the log.
 pub const DESCRIPTORS_RESERVED: usize = 64;
-/// Descriptors of a queue: its folder, its lock, its sent mark for the writer and for the syncing
-/// thread, the segment being written and the one being read, the next of each, those synced later,
-/// and three that wake the sender.
+/// Descriptors of a queue: its directory, its lock, its mark for the writer and for the sync
+/// thread, the segments being written and read, the successor of each, the unsynced segments, and
+/// three for waking the sender.
 pub const QUEUE_DESCRIPTORS: usize = 12 + QUEUE_UNSYNCED_SEGMENTS_MAX;
 /// Idle connections to an endpoint that a core keeps.
 pub const UPSTREAM_IDLE_MAX: usize = 256;
@@ -120,23 +120,26 @@ pub const BODY_PROGRESS_BYTES: usize = 16 * 1024;
 /// A long body must progress by at least this fraction of itself, so that it does not occupy shared
 /// memory for hours.
 pub const BODY_PROGRESS_STEPS: usize = 8;
-/// Time in which a source must take an answer.
+/// Timeout for writing a response to a source.
 pub const ANSWER_DEADLINE: Millis = Millis(60_000);
 /// A connection without a request is closed after this. Prometheus closes after 5 minutes itself.
 pub const IDLE_DEADLINE: Millis = Millis(600_000);
-/// Time in which the remaining bytes are read away after a refusal that closes the connection. A
-/// close with unread bytes is a reset, and would destroy the answer.
+/// How long input is drained after a refusal that closes the connection. Closing with unread bytes
+/// causes a reset, which would destroy the response.
 pub const LINGER_DEADLINE: Millis = Millis(2_000);
 /// An idle connection to an endpoint is closed after this. VictoriaMetrics closes after a minute.
 pub const UPSTREAM_IDLE: Millis = Millis(30_000);
-/// The status names an endpoint's trouble for so long after its last sign: longer than the pause
-/// between two requests of most sources.
+/// How long the status shows an endpoint's last error. Longer than the gap between two requests of
+/// most sources.
 pub const ERROR_SHOWN_FOR: Millis = Millis(60_000);
-/// Stretches in the list of losses: one for each group of a full node. Beyond, the oldest is forgotten.
+/// Entries in the list of losses: one for each group of a full node. Beyond this, the oldest is
+/// dropped.
 pub const LOSSES_MAX: usize = 1_000;
-/// Pieces of status that wait to go to other nodes, or to be read. A node sends up to 100 at once, of 1 KiB each.
+/// Pieces of status reports queued for sending, or for reading. A node sends up to 100 at once, of
+/// 1 KiB each.
 pub const REPORTS_WAITING_MAX: usize = 4096;
-/// A loss counts as present for so long after its last sample, and the next one continues its stretch.
+/// A loss counts as ongoing for this long after it last grew, and further losses extend the same
+/// entry.
 pub const LOSS_PRESENT: Millis = Millis(90_000);
 /// A message about a bad value is cut to this. Messages about sane values are far shorter.
 pub const MESSAGE_BYTES_MAX: usize = 2_000;
@@ -144,13 +147,13 @@ pub const MESSAGE_BYTES_MAX: usize = 2_000;
 pub const LOG_LINE_BYTES_MAX: usize = 16 << 10;
 /// A search for a series ends after this: more than a scrape interval of two minutes and a batch's wait.
 pub const SERIES_SEARCH_MAX: Millis = Millis(130_000);
-/// Servers to which one endpoint may redirect and keep its connections. A balancer that names one
-/// of its backends has some; with more, the oldest is let go of.
+/// Redirect targets per endpoint whose connections are kept. A load balancer may redirect to
+/// several backends. Beyond this, the oldest is evicted.
 pub const REDIRECT_SERVERS_MAX: usize = 16;
-/// An endpoint that has refused zstd or remote write 2.0 gets snappy or 1.0 for so long: its server may
-/// be upgraded, and then gets each request as its source has written it.
+/// How long an endpoint that has refused zstd or remote write 2.0 gets snappy or 1.0. Then the
+/// original format is tried again, in case the server was upgraded.
 pub const UNSUPPORTED_FORMAT_REMEMBERED: Millis = Millis(3_600_000);
-/// Another node that has refused zstd gets snappy for so long. It is of an earlier release, and is
+/// How long another node that has refused zstd gets snappy. It runs an earlier release, and is
 /// about to be upgraded.
 pub const NODE_WITHOUT_ZSTD_REMEMBERED: Millis = Millis(60_000);
 /// Interval of DNS look-ups for an endpoint's name.
@@ -159,115 +162,112 @@ pub const RESOLVE_EVERY: Millis = Millis(30_000);
 pub const STATE_WRITE_DEADLINE: Millis = Millis(2_000);
 /// Interval at which every core checks its deadlines and reports that it is alive.
 pub const TICK_100MS: Millis = Millis(100);
-/// A core without a beat for this long is reported.
+/// A core that has not ticked for this long is logged as stalled.
 pub const CORE_STALLED_AFTER: Millis = Millis(5_000);
-/// A beat this late shows that the process was stopped or a core hung. No source is declared lost
-/// for a silence that nobody could have heard.
+/// A 100 ms tick this late shows that the process was suspended or a core hung. No source is then
+/// declared lost, since its requests could not have been read.
 pub const STANDSTILL: Millis = Millis(700);
-/// Longest pause of a Prometheus between two tries (`max_backoff`). A source that was refused and
-/// disconnected gets this on top of its expiry.
+/// Prometheus' longest retry backoff (`max_backoff`). A source that was refused and disconnected
+/// gets this on top of its expiry.
 pub const SENDER_BACKOFF_MAX: Millis = Millis(5_000);
 /// Longest time that a Prometheus lets an unfilled batch wait (`batch_send_deadline`).
 pub const SENDER_BATCH_WAIT_MAX: Millis = Millis(5_000);
 /// Age of samples that arrive on time: a scrape up to its usual timeout, and the wait of a batch.
 pub const SENDER_LAG_MAX: Millis = Millis(10_000 + SENDER_BATCH_WAIT_MAX.0);
-/// The pauses of a source are remembered for one to two of these spans, and until it has been heard
-/// again.
+/// The gaps between a source's requests are remembered for one to two of these periods, and at
+/// least until its next request.
 pub const RHYTHM_SPAN: Millis = Millis(300_000);
-/// Longest scrape interval whose pauses are waited for. Queries look back five minutes by default,
-/// so hardly anybody scrapes less often.
+/// Longest scrape interval that is tolerated as a normal gap between requests. Queries look back
+/// five minutes by default, so hardly anybody scrapes less often.
 pub const SCRAPE_INTERVAL_MAX: Millis = Millis(600_000);
-/// Longest pause that counts at its first appearance. A longer one may have been a hole, and has to
-/// come twice.
+/// Longest gap between requests that is accepted as normal at first sight. A longer one may have
+/// been an outage, and must occur twice.
 pub const PAUSE_ONCE_MAX: Millis = Millis(60_000);
-/// Time in which a sender is back that could not reach us: the longest wait of a Prometheus for an
-/// answer (`remote_timeout`).
+/// Time within which a sender that could not reach us retries: Prometheus' `remote_timeout`.
 pub const SENDER_RETURN_MAX: Millis = Millis(30_000);
 /// Idle time after which many clients and balancers close a connection themselves: Prometheus after
 /// 5 m, others after 60 s, a vmalert after 50 s.
 pub const SENDER_IDLE_MIN: Millis = Millis(45_000);
-/// A standby that keeps no connection is remembered for so long, if there is room: its next scrape
-/// may be [`SCRAPE_INTERVAL_MAX`] away.
+/// How long a standby that keeps no connection is remembered, if there is room. Its next scrape may
+/// be [`SCRAPE_INTERVAL_MAX`] away.
 pub const UNCONNECTED_REMEMBERED: Millis = Millis(900_000);
 /// Retry-After of a 503, in seconds. The value is random within the range, so that 50 shards do not
 /// come back at once.
 pub const RETRY_AFTER_SECONDS: std::ops::RangeInclusive<u32> = 1..=5;
 
-/// Refusals of a source for one reason that go on for so long are named as a fault. A restart, another
-/// leader, and a standby that joins a fast lone source cause some for less.
+/// Refusals of a source for one reason are reported as a fault after this long. A restart, a change
+/// of leader, or a standby joining a fast single source causes shorter runs.
 pub const REFUSALS_NAMED_AFTER: Millis = Millis(15_000);
-/// Refusals that are further apart than this have nothing to do with each other, and the fault is over
-/// after it. Whoever was refused comes again after [`PARK_MAX`] and [`RETRY_AFTER_SECONDS`] at the
-/// latest, half of this.
+/// Refusals further apart than this are unrelated, and the fault clears after this time. It is
+/// twice the longest that a refused sender takes to be refused again: [`PARK_MAX`] plus
+/// [`RETRY_AFTER_SECONDS`].
 pub const REFUSALS_APART_MAX: Millis = Millis(30_000);
 
-/// Promotions after which a seat counts as restless, if they are of the same sources. The first ones of
-/// a pair and two restarts of its heavier source make one less.
+/// Number of promotions among the same sources after which a seat counts as flapping. A pair's
+/// startup and two restarts of its higher-weight source cause one fewer.
 pub const SEAT_PROMOTIONS_NAMED: usize = 7;
-/// Longest time from the first to the last of them. Where scrapes are ten minutes apart, each change
-/// may take as long.
+/// The window within which those promotions must fall. With scrapes ten minutes apart, each change
+/// may take that long.
 pub const SEAT_UNREST_SPAN: Millis = Millis(3_600_000);
-/// Shortest rest after which a seat is at peace again. Longer is twice the longest pause between the
-/// changes.
+/// Minimum time without a promotion after which a seat stops counting as flapping. Twice the
+/// longest gap between the promotions applies if that is longer.
 pub const SEAT_REST_MIN: Millis = Millis(60_000);
-/// A group without its standby, or without any source, is named as a fault after this. A Prometheus
-/// restarts in less, and it is two scrapes at the usual interval.
+/// A group that has lost its standby, or all sources, is reported as a fault after this. Prometheus
+/// restarts in less time, and it is two scrapes at the usual interval.
 pub const SOURCE_MISSED_AFTER: Millis = Millis(30_000);
-/// A lost standby is missed for a day: somebody looks in the morning. A pair that was scaled down is
-/// taken for a single source from then on.
+/// A lost standby is reported for a day, so that somebody sees it in the morning. After that, a
+/// scaled-down pair counts as a single source.
 pub const STANDBY_REMEMBERED: Millis = Millis(86_400_000);
 /// Groups that are remembered after all of their sources were lost. Nobody reads more of them.
 pub const LOST_GROUPS_MAX: usize = 100;
 
-/// A pause longer than twice the usual, and than this, is a gap in a source's data. A busy machine
-/// delays a push by less.
+/// A pause longer than both this and twice the usual pause is a gap in a source's data. A busy
+/// machine delays a push by less.
 pub const UNUSUAL_PAUSE_MIN: Millis = Millis(2_000);
-/// Observation time, besides four of its longest pauses, before a pause of a source can be called
-/// unusual.
+/// A source must be observed for this long, and for four of its longest pauses, before a pause can
+/// count as unusual.
 pub const RHYTHM_KNOWN_MIN: Millis = Millis(4_000);
-/// After more unusual pauses than this they become the new rhythm.
+/// After more unusual pauses than this, they count as the source's new normal.
 pub const HOLES_UNUSUAL_MAX: u32 = 3;
-/// Distance from the newest sample of a source that is forwarded unread to its low mark.
-/// A shard with few samples waits five seconds for its
-/// batch (`batch_send_deadline`).
+/// How far the low mark trails the newest sample of a source that bypasses the ledger. A shard with
+/// few samples waits five seconds for its batch (`batch_send_deadline`).
 pub const LOW_MARK_SPAN: Millis = Millis(6_000);
-/// Distance to the low mark for samples that another process lets go of. A slow
-/// scrape bears the time of its start and arrives with samples of later ones. This is the usual
-/// scrape timeout.
+/// Safety margin below the low mark for samples that another process discards. A slow scrape is
+/// stamped with its start time, but arrives among later samples. This is the usual scrape timeout.
 pub const LOW_MARK_SLACK: Millis = Millis(10_000);
 /// Interval, per connection, at which the first timestamp of a forwarded request is read.
 pub const SAMPLE_EVERY: Millis = Millis(250);
-/// Requests that the status names as waiting for one endpoint without a queue. Five senders have so many
-/// shards; further requests wait unnamed.
+/// Requests that the status lists as waiting for one endpoint without a queue: the shards of five
+/// senders. Further requests are not listed.
 pub const WAITING_REQUESTS_MAX: usize = 256;
 /// Sources whose names and newest credentials are remembered. Beyond, the ones that were added first are
 /// forgotten until their next request.
 pub const KNOWN_SOURCES_MAX: usize = 32 * 1024;
-/// Wait for the body of an error whose head has come. Its source gets the head only afterwards.
+/// Timeout for the body of an error response. The source gets the head only after this wait.
 pub const ERROR_BODY_DEADLINE: Millis = Millis(5_000);
-/// Longest time for which held requests are tried again after 401, 403 and 404. Later samples of their series
-/// wait meanwhile, and wrong credentials must not stop them for good.
+/// How long held requests are retried after 401, 403 and 404. Later samples of their series wait
+/// meanwhile, so wrong credentials must not block them forever.
 pub const REPLAY_DENIED_MAX: Millis = Millis(60_000);
-/// A hand-over that takes longer is named as a fault.
+/// A hand-over that takes longer is reported as a fault.
 pub const HANDOVER_SLOW: Millis = Millis(15_000);
 /// A request that waits for a leader is refused after this. Its source gives up after 30 s.
 pub const PARK_MAX: Millis = Millis(10_000);
 /// Held requests of one group that are in flight at once. A Prometheus has up to 50 shards by default.
 pub const OWN_REQUESTS_IN_FLIGHT_MAX: usize = 64;
-/// First pause before a request is sent on again.
+/// Initial backoff before a held request is retried.
 pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
-/// Longest pause before a request is sent on again.
+/// Maximum backoff before a held request is retried.
 pub const REPLAY_BACKOFF_MAX: Millis = Millis(5_000);
-/// A request that its sender has dropped after a 429 is tried again until the 429s have lasted this long. That
-/// outlasts a burst, and fresh data waits meanwhile.
+/// A request that its sender has dropped after a 429 is retried until the 429s have lasted this
+/// long. That outlasts a burst, but fresh data waits meanwhile.
 pub const THROTTLED_WAIT_MAX: Millis = Millis(30_000);
 /// Past hand-overs that are remembered for the status page.
 pub const HANDOVERS_REMEMBERED_MAX: usize = 256;
 /// Largest decoded body unless `--max-decoded` says otherwise.
 pub const DECODED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Default of `--hold-window`: the longest that a sample waits for another source, and the most that a source
-/// runs ahead of the storage. It is longer than `--health-expiry-max`, so that a source which hangs is lost before
-/// anything gives up waiting for it.
+/// Default of `--hold-window`: the longest that a sample waits for another source, and the most
+/// that a source runs ahead of the storage. It exceeds `--health-expiry-max`, so that a hung source
+/// is declared lost before any wait for it times out.
 pub const HOLD_WINDOW: Millis = Millis(120_000);
 /// Default of `--hold-memory`: memory for the ledgers and their held requests, over all groups.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -275,36 +275,43 @@ pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// are freed whole.
 pub const HOLD_DIR_BYTES_MAX: usize = 4 * HOLD_BYTES_MAX;
 
-/// Size of a file in `--hold-dir`, unless one record is longer. One is carried over in some milliseconds.
+/// Size of a file in `--hold-dir`, unless one record is longer. Carrying one file over takes a few
+/// milliseconds.
 pub const HOLD_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
-/// A write to `--hold-dir` that takes this long has waited for the disk. The promoted source waits no longer.
+/// A write to `--hold-dir` that takes this long has blocked on the disk. The promoted source does
+/// not wait any longer.
 pub const HOLD_QUICK_WRITE: Millis = Millis(10);
 
-/// The status names `--hold-dir` when slow writes in a row have taken so long. A busy machine delays one by less.
+/// The status reports `--hold-dir` as slow once consecutive slow writes add up to this. A busy
+/// machine delays a write by less.
 pub const HOLD_SLOW_NAMED_AFTER: Millis = Millis(1_000);
 
 /// Longest wait of a standby for `--hold-dir`, and of a shutdown. Far below a Prometheus' `remote_timeout` of 30 s.
 pub const HOLD_WRITE_DEADLINE: Millis = Millis(5_000);
 
-/// Records that wait for a slow `--hold-dir`: more than five seconds of a pair with 1.5 million series. Standbys
-/// get 503 at half of it, and at all of it the promoted source goes on unrecorded.
+/// Bytes of records queued for a slow `--hold-dir`: over five seconds of a pair with 1.5 million
+/// series. Standbys get 503 at half of this. When it is full, the promoted source's requests are
+/// sent without being journaled.
 pub const HOLD_INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Copies for another node that share a request. The last one may be as long as any body.
+/// Target size of a batch of journal copies for another node. The last copy in it may be as long as
+/// any body.
 pub const COPIES_BATCH_BYTES: usize = 1024 * 1024;
 
-/// Batches of one core that wait for one node: more than fifty shards of ten sources have under way.
+/// Batches that one core queues for one node: more than ten sources with fifty shards each have in
+/// flight.
 pub const COPIES_BATCHES_MAX: usize = 32;
 
-/// Time in which another node must take a batch of copies. Requests of the promoted source wait for it.
+/// Timeout for sending a batch of copies to another node. Requests of the promoted source wait for
+/// it.
 pub const COPIES_DEADLINE: Millis = Millis(1_000);
 
-/// A node that has not taken copies gets none for so long. By then a dead one is known to be dead.
+/// How long a node gets no copies after a batch has failed. By then a dead node has been detected.
 pub const COPIES_PAUSE: Millis = Millis(3_000);
 
-/// Time after a restart in which a group waits for the source that was promoted before: twice the
-/// longest pause between two tries of a sender.
+/// How long after a restart a group waits for its previously promoted source: twice a sender's
+/// longest backoff.
 pub const PROMOTION_RESERVED: Millis = Millis(10_000);
 
 /// Processes whose datagrams are remembered, so that no datagram counts twice. No cluster has this
@@ -314,23 +321,24 @@ pub const CLUSTER_PROCESSES_MAX: usize = 256;
 pub const PROBE_PERIOD: Millis = Millis(500);
 /// Time to answer a probe. After it, the node is probed through others.
 pub const PROBE_REPLY_MAX: Millis = Millis(200);
-/// Time in which a node that has not answered can object to being dead.
+/// Time in which a suspected node can refute the suspicion before it is declared dead.
 pub const SUSPECT_MAX: Millis = Millis(700);
 /// Interval at which a node announces itself to the configured peers.
 pub const ANNOUNCE_EVERY: Millis = Millis(1_000);
-/// Shortest interval at which a node tells the others about changes in the groups it leads.
+/// Shortest interval at which a node announces changes in the groups that it leads.
 pub const GOSSIP_EVERY: Millis = Millis(200);
-/// Interval in which every group is told about once, changed or not, because datagrams get lost.
+/// Every group is announced once in this interval even if unchanged, because datagrams get lost.
 pub const GOSSIP_WHOLE: Millis = Millis(10_000);
-/// Interval at which low marks are told. Requests that they release can wait this long.
+/// Interval at which low marks are announced. Requests that they release may be held this much
+/// longer.
 pub const MARKS_EVERY: Millis = Millis(1_000);
-/// A member that has not announced its release for this long is of an earlier one. Several announcements
-/// in a row may be lost before that.
+/// A member that has not announced its release for this long is assumed to run an earlier one. This
+/// tolerates several lost announcements in a row.
 pub const ANNOUNCEMENT_AWAITED: Millis = Millis(5 * MARKS_EVERY.0);
-/// A further seat of a group that its leader has not told for this long is closed.
+/// A group's additional seat is closed if its leader has not announced it for this long.
 pub const SEAT_UNANNOUNCED_MAX: Millis = Millis(4 * MARKS_EVERY.0);
-/// Age of a group's progress when the process that has told it ends: it is told once a second, by
-/// datagrams that may get lost.
+/// How stale a group's announced progress may be when its leader exits. It is announced once a
+/// second, in datagrams that may get lost.
 pub const PROGRESS_LATE: Millis = Millis(2 * MARKS_EVERY.0);
 /// A group that no node has mentioned for this long is forgotten, unless this node leads it.
 pub const GROUP_STATUS_EXPIRY: Millis = Millis(60_000);
@@ -345,8 +353,9 @@ pub const SETTLE_MAX: Millis = Millis(5_000);
 /// A group without a leader is claimed by the first node in its order. Each further node waits this
 /// much longer, in case the ones before it cannot.
 pub const CLAIM_TIMEOUT: Millis = Millis(2_000);
-/// A node that has not run for this long may have been declared dead, and asks before it leads
-/// again. Less than [`SUSPECT_MAX`], because a suspected node may stop before it has objected.
+/// A node that has been stalled for this long may have been declared dead, and asks the others
+/// before it leads again. Less than [`SUSPECT_MAX`], because a suspected node may stall before it
+/// has refuted the suspicion.
 pub const LEAD_UNSURE: Millis = Millis(600);
 /// Time that relayed sources may be disconnected after nodes have come or gone: they look for the
 /// new leader and retry.
@@ -357,12 +366,12 @@ pub const LEASE: Millis = Millis(3_000);
 /// A lease with less time left than this was not renewed lately. Its node may be cut off from all
 /// others, and from the sources that they relay.
 pub const LEASE_OVERDUE: Millis = Millis(LEASE.0 / 2);
-/// Unused end of a lease: clocks may drift apart by two percent.
+/// Unused end of a lease, because clocks may drift apart by two percent.
 pub const LEASE_DRIFT: Millis = Millis(LEASE.0 / 50);
 /// Last moments of a lease in which no request is sent, because it must leave this machine in time.
 pub const LEASE_MARGIN: Millis = Millis(100);
-/// Time in which another node takes a group that it is offered. Asking once takes some milliseconds; with leases it
-/// may take the rest of one.
+/// Timeout for another node to take over a group that it is offered. The exchange takes
+/// milliseconds; with leases it may take the rest of the current lease.
 pub const LEAVE_MAX: Millis = Millis(3_000);
 /// Kernel buffer for unread datagrams: what a flood sends in some 30 ms.
 pub const DATAGRAM_ROOM_BYTES: usize = 4 * 1024 * 1024;
@@ -381,10 +390,10 @@ pub const TRANSFER_MAX: Millis = Millis(25_000);
 /// Time for one batch of a transfer, and for the endpoints' last answers before it. Requests of the group wait
 /// meanwhile, for [`PARK_MAX`] at most.
 pub const TRANSFER_STEP_MAX: Millis = Millis(5_000);
-/// Groups of which a transfer is under way at once. Each has a connection, and a batch in memory.
+/// Groups that may be transferred at once. Each needs a connection, and a batch in memory.
 pub const TRANSFERS_MAX: usize = 64;
-/// A mirror relays a source when the leader has not confirmed it for so long. The source's two queues may be a
-/// batch's wait apart, and datagrams get lost.
+/// A mirror relays a source's requests once the leader has not confirmed that source for this long.
+/// The source's two queues may be one batch deadline apart, and datagrams get lost.
 pub const UNCONFIRMED_MAX: Millis = Millis(2 * SENDER_BATCH_WAIT_MAX.0);
 
 /// Duration of a lease in etcd: a dead node is replaced no later than this after its last renewal.
@@ -392,13 +401,14 @@ pub const UNCONFIRMED_MAX: Millis = Millis(2 * SENDER_BATCH_WAIT_MAX.0);
 pub const LEASE_TTL: Millis = Millis(3_000);
 /// Interval at which a lease is renewed. Two tries may fail before it ends.
 pub const LEASE_RENEW_EVERY: Millis = Millis(1_000);
-/// Pause after a round in which no etcd member did what it was asked.
+/// Backoff after a request has failed at every etcd member.
 pub const LEASE_RETRY: Millis = Millis(250);
 /// Time for one answer of one etcd member. Two of three may hang, and the lease still lives.
 pub const LEASE_REQUEST_MAX: Millis = Millis(500);
 /// Time to give back all leases while the process ends.
 pub const LEASE_STOP_MAX: Millis = Millis(1_000);
-/// Longest lease that is believed. etcd may raise a requested duration, but only to a few seconds.
+/// Longest lease duration that is trusted. etcd may raise a requested duration, but only to a few
+/// seconds.
 pub const LEASE_PROMISE_MAX: Millis = Millis(60_000);
 /// Part of a lease that is not used, because two clocks do not run alike. Crystals differ by far
 /// less.
@@ -411,10 +421,9 @@ pub const LEASE_ENTRIES_PER_PAGE: usize = 2 * GROUPS_MAX;
 pub const LEASE_ENTRIES_MAX: usize = 32 * GROUPS_MAX;
 /// Longest answer of etcd: a page of keys with the longest names of cluster and node.
 pub const LEASE_ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Questions to the lease thread that it has not taken up yet.
+/// Requests queued for the lease thread.
 pub const LEASE_REQUESTS_MAX: usize = 256;
-/// Replies of the lease thread that nobody has taken yet. At the bound it waits, and renews
-/// nothing.
+/// Unread replies of the lease thread. At this limit the thread blocks, and renews no leases.
 pub const LEASE_REPLIES_MAX: usize = 4 * GROUPS_MAX;
 
 /// Longest configuration file: some ten thousand lines.
@@ -425,13 +434,14 @@ pub const CONFIG_DEPTH_MAX: usize = 16;
 pub const CONFIG_FAULTS_MAX: usize = 1000;
 /// Most endpoints. Each gets every request.
 pub const ENDPOINTS_MAX: usize = 32;
-/// Endpoint names since the start, over all reloads. Each thread has counters for every one, 300
-/// bytes each. Somebody who renames endpoints at each reload has to restart after some hundred.
+/// Distinct endpoint names since startup, over all reloads. Each thread has 300 bytes of counters
+/// for each. Renaming endpoints at every reload forces a restart eventually.
 pub const ENDPOINTS_EVER_MAX: usize = 256;
-/// Routes of the first endpoint since the start: new credentials every hour for eleven months. Each
-/// is kept, in some hundred bytes, because held requests may have been written under it.
+/// Distinct routes of the first endpoint since startup: enough for new credentials every hour for
+/// eleven months. Each is kept, at a few hundred bytes, because held requests may have been written
+/// for it.
 pub const ROUTES_EVER_MAX: usize = 8192;
-/// Time that a reload waits for a core to take it over. A core that is stuck is reported.
+/// How long a reload waits for a core to apply it. A stuck core is reported.
 pub const RELOAD_TIMEOUT: Millis = Millis(5_000);
 /// The queue of a removed endpoint stays open this long for requests on their way into it: longer
 /// than a request may wait for its endpoints, and its source for the answer.
@@ -450,33 +460,33 @@ pub const QUEUE_SENDS_MAX: usize = 50;
 /// Size of a segment, unless one record is longer. It is preallocated, and a start reads through it
 /// in 40 ms. A drained queue still takes one, and [`QUEUE_SPARES_MAX`] files as long.
 pub const QUEUE_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Least number of segments of a small queue, whose segments are smaller for it: space is freed by
-/// whole segments.
+/// Minimum number of segments per queue, since space is freed in whole segments. A small queue gets
+/// smaller segments.
 pub const QUEUE_SEGMENTS_MIN: u64 = 8;
-/// Interval at which a queue is synced, unless `sync` says otherwise: the loss at a power cut,
-/// against a sync for every request.
+/// Interval at which a queue is synced, unless `sync` says otherwise. It trades the loss in a power
+/// cut against the cost of syncing every request.
 pub const QUEUE_SYNC_EVERY: Millis = Millis(200);
-/// Unsynced records are tracked in this many stretches per sync. With an endpoint that keeps up,
-/// only the last stretch has not been sent.
+/// Unsynced records are tracked in this many ranges per sync interval. If the endpoint keeps up,
+/// only the last range is unsent.
 pub const QUEUE_STRETCHES_PER_SYNC: u64 = 8;
-/// Most stretches that are tracked on a disk that hangs.
+/// Most ranges that are tracked while a disk hangs.
 pub const QUEUE_STRETCHES_MAX: usize = 16;
-/// Full segments that wait for a sync before the next is begun: what a start has to sync, besides
-/// the last.
+/// Full segments that may await a sync before the next is started. A restart has to sync these and
+/// the last one.
 pub const QUEUE_UNSYNCED_SEGMENTS_MAX: usize = 2;
-/// Records that may be given out while an earlier one has not been sent. They are read ahead to
-/// find what may be sent beside it. A Prometheus has 50 shards at most.
+/// Records that may be handed to the sender while an earlier one is unsent. They are read ahead to
+/// find those that can be sent concurrently. A Prometheus has 50 shards at most.
 pub const QUEUE_IN_FLIGHT_MAX: usize = 64;
-/// Records that a core examines in a row. A large one takes a quarter of a millisecond to find out
-/// its series.
+/// Records that a core examines in a row. Finding the series of a large one takes a quarter of a
+/// millisecond.
 pub const QUEUE_TAKEN_PER_TURN: usize = 4;
 /// Records read ahead where they are sent one by one: enough that the sender never waits.
 pub const QUEUE_READ_AHEAD: usize = 8;
-/// Bytes of records that are out and have not been sent, one record always: the memory that
-/// draining takes.
+/// Bytes of unsent records that the sender may hold, though one record is always allowed. This
+/// bounds the memory for draining a queue.
 pub const QUEUE_IN_FLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes of new records that wait in memory because nothing lies before them. While the endpoint
-/// keeps up, nothing is read from disk.
+/// Bytes of new records that are passed to the sender in memory when there is no backlog. While the
+/// endpoint keeps up, nothing is read from disk.
 pub const QUEUE_PASSING_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Records that are written and synced together, so that they share the cost of a sync.
 pub const QUEUE_GROUP_MAX: usize = 256;
@@ -485,45 +495,45 @@ pub const QUEUE_GROUP_MAX: usize = 256;
 pub const QUEUE_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Records on their way from the cores to a queue's thread. Beyond, the answer is 503.
 pub const QUEUE_INBOX_MAX: usize = 1024;
-/// Bytes on their way to a queue's thread, one record always. A disk that hangs must not pile them
-/// up.
+/// Bytes on their way to a queue's thread, though one record is always allowed. A hung disk must
+/// not pile them up.
 pub const QUEUE_INBOX_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Records read in a row, before new ones are appended.
 pub const QUEUE_READS_PER_TURN: usize = 16;
 /// Bodies that are remembered so that none is stored twice. A hundred sources with fifty shards
 /// each retry theirs within seconds.
 pub const QUEUE_RECENT_MAX: usize = 8192;
-/// Sent segments that wait to be written again: one is filled while the one before it is sent.
+/// Sent segments that are kept for reuse: one is filled while the previous one is sent.
 pub const QUEUE_SPARES_MAX: usize = 2;
 /// A write to the page cache that takes this long has waited for the disk. Waking a thread takes a
 /// thousandth of it.
 pub const QUEUE_SLOW_WRITE: Millis = Millis(10);
-/// Time after a slow write in which no core waits for another one.
+/// How long after a slow write the cores avoid waiting for further writes.
 pub const QUEUE_SLOW_FOR: Millis = Millis(10_000);
 /// Time for which a failed or full disk is left alone.
 pub const QUEUE_RETRY: Millis = Millis(1_000);
 /// Room in the smallest queue for a request besides its body: its head and the record around it.
 pub const QUEUE_HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Tries to read a damaged place on a working disk before it is given up as lost.
+/// Attempts to read a damaged region of a working disk before it is given up as lost.
 pub const QUEUE_READ_TRIES_MAX: u32 = 10;
 /// Bytes read at a time while searching for the next record.
 pub const QUEUE_SEARCH_BYTES: usize = 64 * 1024;
-/// Series of one request whose order among others is tracked one by one. A Prometheus sends 2000
-/// samples in one request. For all requests that may be read ahead, this takes 8 MiB.
+/// Series per request that are tracked individually to keep requests in order. A Prometheus sends
+/// 2000 samples per request. For all requests that may be read ahead, this takes 8 MiB.
 pub const QUEUE_CLAIM_SERIES_MAX: usize = 16 * 1024;
-/// Longest Retry-After that is obeyed. An endpoint that says a day by mistake is asked again before
-/// anybody has noticed.
+/// Longest Retry-After that is obeyed. An endpoint that asks for a day by mistake is retried before
+/// anybody notices.
 pub const RETRY_AFTER_MAX: Millis = Millis(300_000);
-/// Bytes of the newest records that are kept in memory to be sent before a backlog, and again as
-/// many that are out: some seconds of a busy group.
+/// Bytes of the newest records that are kept in memory to overtake a backlog: a few seconds of a
+/// busy group. As many again may be in flight.
 pub const QUEUE_FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Records this much older than the newest are not fresh any more. Kept longer, they would reach an
-/// endpoint after an outage before the data that people look at.
+/// Records this much older than the newest no longer overtake a backlog. Otherwise, after an
+/// outage, they would delay the current data that people look at.
 pub const QUEUE_FRESH_AGE_MAX: Millis = Millis(5_000);
-/// Fresh records that may be out at once.
+/// Fresh records that may be in flight at once.
 pub const QUEUE_FRESH_OUT_MAX: usize = 16;
-/// Ranges of records that were sent before their turn. While the endpoint answers, all are one
-/// range. At the bound, some records are sent twice.
+/// Ranges of records that were sent ahead of the backlog. While the endpoint responds, they form
+/// one range. At this limit, some records are sent twice.
 pub const QUEUE_FRESH_RANGES_MAX: usize = 16 * 1024;
 
 /// Connections to the admin listener: a scraper or two, and people.
@@ -537,42 +547,43 @@ pub const ADMIN_IDLE_MAX: Millis = Millis(150_000);
 pub const ADMIN_TURN_MAX: Millis = Millis(10_000);
 /// Longest request body at the admin listener. No request needs one.
 pub const ADMIN_BODY_BYTES_MAX: u64 = 64 * 1024;
-/// Time for which a request that is denied holds up its queue, before its source is set aside. After a
-/// restart, the source needs about as long to show its newest credentials.
+/// How long a denied request blocks its queue before its source is set aside. After a restart, the
+/// source needs about as long to send its newest credentials.
 pub const QUEUE_DENIED_MAX: Millis = Millis(10_000);
-/// Pause between two tries of a source that is set aside. The rest of the queue is sent in it.
+/// Backoff between retries for a source that is set aside. The rest of the queue is sent meanwhile.
 pub const QUEUE_SET_ASIDE_PAUSE: Millis = Millis(5_000);
 /// A queue whose oldest request has waited for so long is behind: retries and restarts of an endpoint
 /// take less.
 pub const QUEUE_BEHIND: Millis = Millis(60_000);
-/// Faults of one kind that are told one by one. An endpoint that is down may stop each of a thousand
-/// groups.
+/// Faults of one kind that are listed individually. An endpoint that is down may stop each of a
+/// thousand groups.
 pub const FAULTS_SHOWN_MAX: usize = 10;
-/// A core without a beat for this long is stuck, and the process not healthy.
+/// A core that has not ticked for this long is stuck, and makes the process unhealthy.
 pub const CORE_STUCK: Millis = Millis(5_000);
 /// An operator's request for a group is given up after this: long enough for a source that scrapes
 /// once a minute.
 pub const OPERATOR_REQUEST_MAX: Millis = Millis(150_000);
-/// A source is a replica of another if at least this part of the series is common. Shards have none
-/// in common but those of what each of them scrapes itself.
+/// Two sources are replicas if they share at least this percentage of their series. Shards share
+/// only the series that each scrapes from itself.
 pub const REPLICA_PERCENT_MIN: usize = 25;
-/// Two promoted sources with at least this part of the series in common are replicas, and one seat is
-/// too many.
+/// Two promoted sources that share at least this percentage of their series are replicas, so their
+/// seats are merged.
 pub const JOINED_PERCENT_MIN: usize = 50;
-/// A promoted source that has less than this percentage of a replica's series gives way to that one.
+/// A promoted source with less than this percentage of a replica's series is replaced by that
+/// replica.
 pub const COVERAGE_PERCENT_MIN: usize = 80;
-/// Groups that wait to be moved. More are refused.
+/// Groups that may wait for a lead transfer. More are refused.
 pub const LEAD_TRANSFERS_MAX: usize = GROUPS_MAX;
 /// Highest bcrypt cost. A hash takes a second at this cost, and twice as long with each step; other
 /// unverified clients wait meanwhile.
 pub const BCRYPT_COST_MAX: u32 = 14;
 /// Passwords at the data listeners that wait for their hash to be checked. More are answered 503.
 pub const PASSWORDS_WAITING_MAX: usize = 1024;
-/// Waiting passwords from one address: more than a Prometheus has shards, and few enough that
-/// somebody who guesses leaves room for others.
+/// Passwords from one address that may await verification: more than a Prometheus has shards, but
+/// few enough that a password guesser leaves room for others.
 pub const PASSWORDS_WAITING_PER_ADDRESS_MAX: usize = 64;
-/// Time for which a wrong password is remembered, so that not every try of a Prometheus with an old
-/// one is hashed.
+/// How long a wrong password is cached, so that a Prometheus with an outdated one does not cost a
+/// hash per retry.
 pub const WRONG_PASSWORD_REMEMBERED: Millis = Millis(30_000);
 pub const WRONG_PASSWORDS_MAX: usize = 256;
 /// Interval at which a core logs the same handshake failure again.

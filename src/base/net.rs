@@ -21,8 +21,8 @@ pub struct Net {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetFault {
     Malformed,
-    /// The address has bits behind the prefix, so either it or the length is not what was meant.
-    /// The corrected network is inside.
+    /// The address has host bits set, so either it or the prefix length is a mistake. Holds the
+    /// corrected network.
     HostBitsSet(Net),
 }
 
@@ -180,10 +180,10 @@ mod tests {
         for text in texts {
             assert_eq!(text.parse::<Net>(), Err(NetFault::Malformed), "{text:?}");
         }
-        let told = |text: &str| text.parse::<Net>().expect_err(text).to_string();
-        assert_eq!(told("10.1.2.3/8"), "has bits behind its first 8: did you mean 10.0.0.0/8?");
-        assert_eq!(told("::1/64"), "has bits behind its first 64: did you mean ::/64?");
-        assert!(told("::ffff:10.0.0.0/90").contains("did you mean ::"));
+        let error_of = |text: &str| text.parse::<Net>().expect_err(text).to_string();
+        assert_eq!(error_of("10.1.2.3/8"), "has bits behind its first 8: did you mean 10.0.0.0/8?");
+        assert_eq!(error_of("::1/64"), "has bits behind its first 64: did you mean ::/64?");
+        assert!(error_of("::ffff:10.0.0.0/90").contains("did you mean ::"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A text that no log and no debug output shows.
+//! A string that is hidden from logs and debug output.
 
 use std::convert::Infallible;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! A number for a source that stays the same after a restart.
+//! A numeric key for a source that is stable across restarts.
 
 use std::fmt;
 

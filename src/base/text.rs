@@ -1,8 +1,8 @@
-//! Text from outside: files as editors and shells save them, and values that are shown to an operator.
+//! Decodes text files as editors and shells save them, and formats values safely for operators.
 
 use std::borrow::Cow;
 
-/// Returns whether a terminal would obey the character, or turn the text around it.
+/// Returns whether a character would control a terminal, or change the direction of text.
 pub fn is_hidden(sign: char) -> bool {
     sign.is_control()
         || matches!(sign, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -36,7 +36,8 @@ pub fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
 }
 
-/// Leaves out the middle of a longer text. A message names its place at the front, and its reason at the end.
+/// Shortens a long text by cutting out its middle, since a message starts with its location and
+/// ends with its reason.
 pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return text.into();
@@ -47,11 +48,11 @@ pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     format!("{}[… {} bytes …]{}", &text[..front], back - front, &text[back..]).into()
 }
 
-/// Decodes UTF-8, and UTF-16 as PowerShell's `>` writes it, without a byte-order mark. On failure,
-/// returns the place of the first byte that is no text.
+/// Decodes UTF-8, or UTF-16 as PowerShell's `>` writes it, and removes any byte-order mark. On
+/// failure, returns the offset of the first invalid byte.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, usize> {
     let unit: fn([u8; 2]) -> u16 = match bytes {
-        // An ASCII character beside a zero tells the encoding, as in the specification of YAML.
+        // A zero byte next to an ASCII character reveals UTF-16, as in the YAML specification.
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
         _ => {

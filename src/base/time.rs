@@ -1,7 +1,7 @@
-//! Time as numbers that one can add to.
+//! Time as plain numbers, and the parsing of durations.
 //!
-//! Decisions read no clock, they are handed `Millis`. These count from the start of the process, so
-//! that a step of the wall clock can neither expire a source nor revive one.
+//! Decision logic never reads a clock; it is given `Millis`. These count from the start of the
+//! process, so that a jump of the wall clock can neither expire a source nor revive one.
 
 use std::fmt;
 use std::time::Duration;
@@ -46,9 +46,8 @@ impl UnixMillis {
     }
 }
 
-/// Nanoseconds since the process started: the order of requests over all cores. A source sends its
-/// next request only after the answer to the last one, so two that carry the same series never
-/// share a number.
+/// Nanoseconds since the process started, or a span between two such points. Used to measure
+/// durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nanos(pub u64);
 
@@ -107,7 +106,7 @@ pub enum DurationError {
     /// A number is missing or malformed, or the unit is unknown.
     Malformed,
     Number(AmountError),
-    /// A number without a unit, which could be several.
+    /// A number without a unit, which is ambiguous.
     NoUnit(String),
     /// `M` stands for minutes or months.
     Month(String),
@@ -162,7 +161,7 @@ pub fn parse_duration(text: &str) -> Result<Millis, DurationError> {
     Ok(Millis(total))
 }
 
-/// Returns the milliseconds of a unit. The `number` before it is for faults.
+/// Returns the length of a unit in milliseconds. `number` is only used in error messages.
 fn unit_ms(unit: &str, number: &str) -> Result<f64, DurationError> {
     const DAY: f64 = 86_400e3;
     Ok(match unit.to_lowercase().as_str() {
@@ -238,8 +237,8 @@ mod tests {
             ("3M", "can be minutes or months: write 3m, or the number of days"),
             ("1,500s", "can be 1.500 or 1500: write it without the comma"),
         ];
-        for (text, told) in cases {
-            assert_eq!(parse_duration(text).map_err(|error| error.to_string()), Err(told.into()));
+        for (text, why) in cases {
+            assert_eq!(parse_duration(text).map_err(|error| error.to_string()), Err(why.into()));
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Words as people type them: in any case, with another hyphen, or nearly right.
+//! Lenient parsing of keywords: any case, hyphens or underscores, and suggestions for typos.
 
-/// Words with the same meaning: the one that is typed, and ours.
+/// Accepted synonyms, each with its canonical form.
 const SYNONYMS: [(&str, &str); 13] = [
     ("yes", "true"),
     ("y", "true"),
@@ -17,8 +17,7 @@ const SYNONYMS: [(&str, &str); 13] = [
     ("io_uring", "uring"),
 ];
 
-/// Returns the word in the form in which two spellings are equal: `Drop-Oldest` is `drop_oldest`,
-/// `WARNING` is `warn`.
+/// Normalizes a keyword: `Drop-Oldest` becomes `drop_oldest`, and `WARNING` becomes `warn`.
 pub fn plain_word(text: &str) -> String {
     let word = text.trim().to_lowercase().replace(['-', ' '], "_");
     match SYNONYMS.iter().find(|(typed, _)| *typed == word) {
@@ -47,7 +46,7 @@ pub fn nearest<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
     (near.0 <= 2).then_some(near.1)
 }
 
-/// Counts the bytes to insert, remove or change.
+/// Returns the Levenshtein distance, in bytes.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {

@@ -1,7 +1,7 @@
 //! The one thread that accepts connections, and assigns each to the core with the fewest.
 //!
-//! A Prometheus holds few connections. Listeners of their own per core (SO_REUSEPORT) put them
-//! where a hash falls: 8 connections on 2 cores all on one in one of 100 cases.
+//! A Prometheus opens few connections. With one listener per core (SO_REUSEPORT) a hash would place
+//! them, and 8 connections on 2 cores would all land on the same core in one case out of 100.
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
@@ -27,17 +27,17 @@ use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::Persistence;
 use crate::wire::http::reply::Refusal;
 
-/// Refused connections that stay open until the source has read the refusal.
+/// Limit on refused connections that are kept open so that their sources can read the 503.
 const LINGERING_MAX: usize = 1024;
-/// A pause after an accept that failed for want of descriptors or memory. The connection stays in
-/// the backlog, and a loop would only burn the core.
+/// Backoff after `accept` has run out of descriptors or memory. The connection stays in the
+/// backlog, so retrying at once would only burn CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Binds `address`; a port that is taken is an error, never a second listener.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     use socket2::{Domain, Protocol, Socket, Type};
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // As std does: a port whose last connections are still in TIME_WAIT can be bound.
+    // Like std, allow binding a port whose previous connections are still in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     // 50 shards of many Prometheus servers reconnect at once after a restart.
@@ -48,12 +48,12 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 pub struct Acceptor {
     pub listeners: Vec<TcpListener>,
-    /// The flag tells whether a core's driver wants non-blocking sockets.
+    /// Each core, and whether its I/O driver needs non-blocking sockets.
     pub cores: Vec<(Arc<CoreHandle>, bool)>,
     pub settings: SharedThreadSettings,
     pub groups: Arc<GroupRegistry>,
     pub clock: Clock,
-    /// `None`: everybody may push.
+    /// `None` if the listeners require neither a login nor TLS.
     pub password_checker: Option<Arc<PasswordChecker>>,
     pub counters: Arc<Counters>,
     pub log: Log,
@@ -68,7 +68,7 @@ impl AcceptorThread {
     /// Stops accepting and closes the listeners.
     pub fn stop(self) {
         drop(self.stop);
-        // The thread has no panics of its own; a lost thread accepts nothing either.
+        // The thread does not panic, and if it did, it would have stopped accepting too.
         let _ = self.thread.join();
     }
 }
@@ -91,7 +91,7 @@ impl Acceptor {
             polled.push(PollFd::new(stopped, PollFlags::IN));
             let timeout =
                 (!lingering.is_empty()).then_some(Timespec { tv_sec: 0, tv_nsec: 200_000_000 });
-            // An interrupted wait is a wait that ended early.
+            // Treat an interrupted poll as an early wake-up.
             let _ = poll(&mut polled, timeout.as_ref());
             let is_over = polled.last().is_some_and(|fd| !fd.revents().is_empty());
             drop(polled);
@@ -129,7 +129,7 @@ impl Acceptor {
                 }
                 Err(error) => match error.kind() {
                     io::ErrorKind::WouldBlock => return Ok(()),
-                    // The other end has gone already.
+                    // The peer has already disconnected.
                     io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted => {}
                     _ => return Err(error),
                 },
@@ -138,9 +138,10 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Gives a connection to the least loaded core, or back if there are too many.
+    /// Assigns a connection to the least loaded core. Returns it if a connection limit is reached.
     fn assign(&self, stream: TcpStream, peer: SocketAddr, number: u64) -> Option<TcpStream> {
-        // Relaxed: lone counts. Only this thread adds to them, so the limit holds.
+        // Relaxed: the counts guard no other data. Only this thread increments them, so the limit
+        // holds.
         let of = |core: &CoreHandle| core.load.connections.load(Ordering::Relaxed);
         let all: u64 = self.cores.iter().map(|(core, _)| of(core)).sum();
         if all >= self.settings.load().connections_max as u64 {
@@ -158,7 +159,7 @@ impl Acceptor {
         self.counters.add(Counter::ConnectionsRefused, 1);
         self.groups.refusals.on_refused(Refusal::TooManyConnections, self.clock.now());
         if self.password_checker.as_ref().is_some_and(|checker| checker.rules().tls.is_some()) {
-            // A refusal in the clear would only look like broken TLS.
+            // A plaintext 503 would only look like broken TLS.
             return;
         }
         let mut text = Vec::new();
@@ -174,8 +175,8 @@ impl Acceptor {
     }
 }
 
-/// Reads away what refused connections send, and closes those that are done or too old. A close
-/// with unread bytes is a reset, and the refusal would be lost.
+/// Drains refused connections, and closes those that have ended or timed out. Closing with unread
+/// bytes would reset the connection, and the source would not see the 503.
 fn release(lingering: &mut VecDeque<(Instant, TcpStream)>) {
     let mut scrap = [0; 16 * 1024];
     lingering.retain_mut(|(since, stream)| {

@@ -15,26 +15,26 @@ use crate::tls::server::name_of;
 use crate::wire::http::head::Head;
 use crate::wire::http::reply::Refusal;
 
-/// The login of one connection, and the rules that it was checked by.
+/// Authenticates one connection, and remembers the access rules that it was checked against.
 pub struct Authenticator {
     password_checker: Arc<PasswordChecker>,
     rules: Arc<AccessRules>,
     login: VerifiedIdentity,
-    /// The last `Authorization` that was right: comparing it is cheaper than looking the user up.
+    /// The last valid `Authorization` header. Comparing it is cheaper than looking the user up.
     accepted_header: Vec<u8>,
 }
 
-/// Answer to the question whether a request may come in.
+/// The result of checking a request's credentials.
 pub enum LoginStep {
     Allowed,
-    /// Ask [`Authenticator::check_password`], then check the head again.
+    /// Call [`Authenticator::check_password`], then check the head again.
     CheckPassword(UnverifiedLogin),
-    /// A reload has changed the rules, and this connection would not be let in by the new ones.
+    /// A reload has changed the access rules, and the new ones reject this connection.
     Close,
 }
 
 impl Authenticator {
-    /// `None`: the listeners let everybody in.
+    /// Returns `None` if the listeners require neither a login nor TLS.
     pub fn new(core: &Core) -> Option<Authenticator> {
         let password_checker = core.password_checker.clone()?;
         let rules = password_checker.rules().clone();
@@ -54,11 +54,11 @@ impl Authenticator {
         &self.login
     }
 
-    /// Checks a request's head by the rules in force now.
+    /// Checks a request's head against the current access rules.
     pub fn check(&mut self, head: &Head<'_>, stream: &SourceStream) -> Result<LoginStep, Refusal> {
         if !Arc::ptr_eq(&self.password_checker.rules(), &self.rules) && !self.on_new_rules(stream) {
-            // Nothing of the request was taken: a source that is still welcome sends it again on a
-            // new connection.
+            // No part of the request was accepted, so a source that is still authorized retries it
+            // on a new connection.
             return Ok(LoginStep::Close);
         }
         let users = &self.rules.users;
@@ -85,7 +85,7 @@ impl Authenticator {
         }
     }
 
-    /// Takes over the rules in force now. False if they would not have let this connection in.
+    /// Switches to the current access rules. Returns false if they reject this connection.
     fn on_new_rules(&mut self, stream: &SourceStream) -> bool {
         let before = std::mem::replace(&mut self.rules, self.password_checker.rules().clone());
         self.login.user = None;
@@ -96,7 +96,7 @@ impl Authenticator {
         }
     }
 
-    /// Has the password thread check a password that comes from the address `from`.
+    /// Verifies a password on the password thread. `from` is the client's address.
     pub async fn check_password(
         &self,
         core: &Core,
@@ -107,7 +107,7 @@ impl Authenticator {
         let asked = (login, self.rules.clone(), from);
         let is_right =
             self.password_checker.check(&core.password_checks, slot, core.now(), asked).await?;
-        // The rules may have changed meanwhile: then the head is checked again by the new ones.
+        // If the rules have changed meanwhile, the caller checks the head against the new ones.
         let is_outdated = !Arc::ptr_eq(&self.password_checker.rules(), &self.rules);
         if is_right || is_outdated { Ok(()) } else { Err(Refusal::Unauthorized) }
     }

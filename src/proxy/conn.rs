@@ -1,4 +1,4 @@
-//! One connection of a source. `serve_request` shows the whole way of a request.
+//! Serves one connection from a source. `serve_request` shows every stage of a request.
 //!
 //! The head for the endpoint is written as soon as the source's head is parsed, so that the body
 //! can be read right behind it and leave in the same buffer.
@@ -45,12 +45,12 @@ use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::{WriteRequest, buffer_capacity};
 
-/// One connection and all it owns.
+/// The state of one connection from a source.
 struct SourceConn {
     core: Rc<Core>,
     slot: Rc<DeadlineSlot>,
     stream: SourceStream,
-    /// `None`: everybody may push.
+    /// `None` if the listeners require neither a login nor TLS.
     authenticator: Option<Authenticator>,
     buffer: ReadBuffer,
     resolver: SourceResolver,
@@ -58,13 +58,13 @@ struct SourceConn {
     endpoint_head: Vec<u8>,
     /// Only a connection that has sent a whole request gets large buffers.
     has_sent_request: bool,
-    /// Length of the last request, if the next one is to be read into a buffer for just that.
+    /// Length of the previous request, if the next read buffer should have exactly that size.
     expected_bytes: Option<usize>,
-    /// The time from which the next request that is forwarded unread is asked for its first timestamp.
+    /// When to next read a timestamp from a request that is otherwise forwarded without decoding.
     next_sampling: Millis,
 }
 
-/// A request's head, without the bytes that it was parsed from: those may move.
+/// A parsed request head. It does not borrow from the read buffer, whose bytes may move.
 struct InboundRequest {
     config: ConfigSnapshot,
     head_bytes: usize,
@@ -74,7 +74,7 @@ struct InboundRequest {
     persistence: Persistence,
     expects_continue: bool,
     body_use: BodyUse,
-    /// The endpoint that the written head is for, or the common form.
+    /// Whether `endpoint_head` was written for a specific endpoint, or in the common form.
     form: HeadForm,
     announcement: Announcement,
     began: Nanos,
@@ -82,13 +82,13 @@ struct InboundRequest {
 
 enum HeadProgress {
     Partial,
-    /// The head is whole, and its password has to be checked first.
+    /// The head is complete, but its password must be verified first.
     NeedsLogin(UnverifiedLogin),
     Complete(InboundRequest),
 }
 
 impl InboundRequest {
-    /// `None`: it is no remote write that can be read.
+    /// Returns `None` unless the request is remote write in a format that we can decode.
     fn protocol(&self) -> Option<Protocol> {
         protocol_of(self.announcement)
     }
@@ -117,10 +117,10 @@ fn protocol_of(announcement: Announcement) -> Option<Protocol> {
 #[derive(Default)]
 struct ReceivedBody {
     bytes: usize,
-    /// Chunks, and bodies that had no room behind their head, have a buffer of their own. Other
-    /// bodies lie where they were read.
+    /// A separate buffer for a chunked body, or for a body that did not fit after its head. Other
+    /// bodies stay in the read buffer.
     gathered: Option<Vec<u8>>,
-    /// The gathered buffer begins with the endpoint's head, and may be kept as it is.
+    /// `gathered` starts with the endpoint's head, so it can become a request without a copy.
     may_be_kept: bool,
     share: Option<BudgetShare>,
     /// See [`WriteRequest::with_replica_labels`].
@@ -137,7 +137,7 @@ struct ReceivedBody {
 #[derive(Debug)]
 enum RequestError {
     Refused(Refusal),
-    /// The source is gone, and gets no answer.
+    /// The source has disconnected, so no response is sent.
     Gone,
 }
 
@@ -151,11 +151,11 @@ impl From<Refusal> for RequestError {
 enum NextStep {
     Continue,
     Close,
-    /// Read away what else comes, then close.
+    /// Drain any remaining input, then close.
     Linger,
 }
 
-/// Serves a connection to its end.
+/// Serves a connection until it closes.
 pub async fn serve(core: Rc<Core>, stream: TcpStream, peer: SocketAddr, number: u64) {
     let mut conn = SourceConn {
         slot: core.deadlines.slot(),
@@ -187,7 +187,7 @@ pub async fn serve(core: Rc<Core>, stream: TcpStream, peer: SocketAddr, number: 
 }
 
 impl SourceConn {
-    /// Serves one request, from its first byte to the last of its answer.
+    /// Serves one request, from reading its first byte to writing the last byte of the response.
     async fn serve_request(&mut self) -> NextStep {
         self.buffer.rewind(self.next_buffer_size());
         let request = match self.read_head().await {
@@ -203,7 +203,7 @@ impl SourceConn {
         let followed = match request.protocol() {
             _ if self.resolver.brings_copies() => self.take_copies(&request, body).await,
             Some(protocol) if has_labels && request.body_use == BodyUse::Keep => {
-                // Boxed: the usual way must not get longer for it.
+                // Boxed to keep the future of the common case small.
                 Box::pin(self.follow_route_by_replica(&request, body, protocol)).await
             }
             Some(_) | None => self.follow_route(&request, body).await,
@@ -225,7 +225,7 @@ impl SourceConn {
         body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
         journaling::on_copies(&self.core, self.content(&body)).await?.wait(&self.core).await?;
-        // The idle time of the connection counts from here.
+        // Refresh the cached clock: the connection's idle timeout starts here.
         self.core.now();
         self.write(reply::accepted(self.core.date.get(), request.version, request.persistence))
             .await?;
@@ -233,7 +233,7 @@ impl SourceConn {
     }
 
     fn next_buffer_size(&self) -> BufferSize {
-        // Relaxed: a rule of thumb.
+        // Relaxed: the count only feeds a heuristic.
         let connections = self.core.handle.load.connections.load(Ordering::Relaxed);
         let all = |bytes: usize| connections.saturating_mul(bytes as u64);
         let fits = |bytes| all(bytes) <= (LARGE_READ_CONNECTIONS_MAX * BUFFER_BYTES) as u64;
@@ -246,11 +246,10 @@ impl SourceConn {
     }
 
     async fn read_head(&mut self) -> Result<InboundRequest, RequestError> {
-        // A connection that has never sent a request is not waited on for long: silent ones must
-        // not use up the descriptors.
+        // A connection that has never sent a request gets a short timeout, so that silent
+        // connections cannot use up the file descriptors.
         let mut due = match self.has_sent_request {
-            // The last answer was this connection's, a moment ago: the clock need not be read
-            // again.
+            // The clock was read for the previous response a moment ago.
             true => self.core.just_now().after(IDLE_DEADLINE),
             false => self.core.now().after(HEAD_DEADLINE),
         };
@@ -271,7 +270,8 @@ impl SourceConn {
                         if let Some(authenticator) = &self.authenticator {
                             let from = self.resolver.peer().ip();
                             let (core, slot) = (&self.core, &self.slot);
-                            // Boxed: it is rare, and would make every connection larger.
+                            // Boxed: this future is rarely needed, and would enlarge every
+                            // connection's task.
                             Box::pin(authenticator.check_password(core, slot, login, from)).await?;
                         }
                         parsed_bytes = 0;
@@ -314,8 +314,8 @@ impl SourceConn {
                 Ok(LoginStep::Allowed) => {}
                 Ok(LoginStep::CheckPassword(login)) => return Ok(HeadProgress::NeedsLogin(login)),
                 Ok(LoginStep::Close) => return Err(RequestError::Gone),
-                // A node with another cluster key may have relayed it, without the password. A 401
-                // would have its source drop the samples.
+                // A node with a different cluster key may have relayed the request without its
+                // password. A 401 would make the source drop the samples.
                 Err(Refusal::Unauthorized) if self.resolver.has_relay_token(&head) => {
                     return Err(Refusal::RelayTokenForeign.into());
                 }
@@ -327,9 +327,10 @@ impl SourceConn {
         let announcement = Announcement::of(&head);
         let protocol = protocol_of(announcement);
         let config = self.core.config();
-        // This only predicts how to read the body. `follow_route` decides when all of it has come.
+        // This only predicts how to read the body. `follow_route` decides once it is complete.
         let likely_route = self.resolver.judge(payload_of(protocol, config.merge));
-        // The response to 2.0 has counts, and replica labels may name another source.
+        // The body is needed for the counts in a 2.0 response, or because its replica labels may
+        // name a different source.
         let is_needed = protocol == Some(Protocol::V2)
             || protocol.is_some() && !config.identity_config.replica_labels.is_empty();
         let (body_use, form) = match likely_route {
@@ -367,9 +368,9 @@ impl SourceConn {
         Ok(HeadProgress::Complete(request))
     }
 
-    /// Reads a body to its end. One that is larger than `body_bytes_max` is refused: here if its head
-    /// announces the length, by [`ReadBuffer::read_chunks`] if it comes in chunks. Copies of another node
-    /// get room for a batch besides.
+    /// Reads a whole body. A body larger than `body_bytes_max` is refused: here if the head
+    /// declares its length, by [`ReadBuffer::read_chunks`] if it is chunked. Journal copies from
+    /// another node get extra room for their batch.
     async fn read_body(&mut self, request: &InboundRequest) -> Result<ReceivedBody, RequestError> {
         let of_copies = if self.resolver.brings_copies() { 2 * COPIES_BATCH_BYTES } else { 0 };
         let bytes_max = request.config.body_bytes_max + of_copies;
@@ -381,16 +382,17 @@ impl SourceConn {
         if request.expects_continue && self.buffer.bytes().is_empty() {
             self.write(reply::CONTINUE).await?;
         }
-        // Leave room before the body for the endpoint's head, with the length that replaces chunks.
+        // Leave room before the body for the endpoint's head, including the `Content-Length` that
+        // replaces chunked encoding.
         let front = self.endpoint_head.len() + LENGTH_LINE_BYTES_MAX;
         let at_once = if self.has_sent_request { BUFFER_BYTES_TRUSTED } else { BUFFER_BYTES };
         let length = self.trusted_length(request);
         let is_zero_copy = || matches!(request.form, HeadForm::Own(_)) && self.is_unread(request);
         let is_kept = request.protocol().is_some() && !is_zero_copy();
-        // A small one is copied: its own head and the room for the endpoint's would be kept with
-        // it.
+        // Small bodies are copied instead: keeping their buffer would also keep the original head
+        // and the headroom.
         let kept = length.filter(|bytes| is_kept && *bytes >= DIRECT_BYTES_MIN);
-        // In a pooled buffer most of a large one would have to be moved.
+        // If a large body began in a pooled buffer, most of it would have to be moved.
         let large = length.filter(|bytes| *bytes >= BUFFER_BYTES);
         self.expected_bytes = kept.or(large).map(|bytes| request.head_bytes + bytes);
         let apart = kept.filter(|bytes| !self.buffer.has_room(*bytes));
@@ -414,7 +416,8 @@ impl SourceConn {
                 let bytes = length as usize;
                 let read = self.buffer.read_body(stream, slot, (front, bytes), at_once).await;
                 read.map(|()| {
-                    // Used up at once: whatever becomes of it, the next request lies behind it.
+                    // Consume the body now, so that the next request is found however this one
+                    // ends.
                     self.buffer.consume(bytes);
                     ReceivedBody { bytes, ..ReceivedBody::default() }
                 })
@@ -447,12 +450,12 @@ impl SourceConn {
         })
     }
 
-    /// True if remote write of the promoted source goes past the ledger.
+    /// Returns whether this source's remote write bypasses the ledger, without being decoded.
     fn is_unread(&self, request: &InboundRequest) -> bool {
         request.config.merge == MergeMode::Off || self.resolver.is_unread()
     }
 
-    /// The length of a body that is to be kept and for which memory is taken at once.
+    /// Returns the body's length if the body is needed and its memory may be allocated up front.
     fn trusted_length(&self, request: &InboundRequest) -> Option<usize> {
         let Framing::Length(length) = request.framing else { return None };
         let is_trusted = self.has_sent_request && length <= BUFFER_BYTES_TRUSTED as u64;

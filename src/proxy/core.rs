@@ -1,8 +1,8 @@
-//! One core: the state that the tasks on its loop share, the handle that other threads have, and
+//! The state that a core's tasks share, the handle through which other threads reach the core, and
 //! the settings that a reload gives it.
 //!
-//! A request takes a snapshot of the settings when its head has been read, and keeps it to its end.
-//! So nothing in them changes: a reload makes new ones.
+//! A request takes a snapshot of the settings when its head has been read, and keeps it until it
+//! ends. Settings are therefore immutable: a reload replaces them.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -77,12 +77,12 @@ pub struct Core {
     pub deadlines: Deadlines,
     pub read_pool: ReadPool,
     pub conn_pool: ConnPool,
-    /// Name of its thread in log lines.
+    /// The name of the core's thread in log lines.
     pub name: String,
     pub ledgers: Arc<LedgerRegistry>,
-    /// Number of all cores.
+    /// Total number of cores.
     pub cores: usize,
-    /// Number of the cores that have stopped serving connections.
+    /// Number of cores that have stopped serving connections.
     pub drained_cores: Arc<AtomicUsize>,
     /// Number of held requests that this core is sending.
     pub replays: Cell<usize>,
@@ -96,20 +96,20 @@ pub struct Core {
     pub failed_replays: FailedReplays,
     /// The queue senders that run on this core.
     pub senders: CoreSenders,
-    /// `None`: everybody may push.
+    /// `None` if the listeners require neither a login nor TLS.
     pub password_checker: Option<Arc<PasswordChecker>>,
     pub password_checks: PendingChecks,
-    /// Time of the last log line about each kind of handshake fault.
+    /// When each kind of TLS handshake error was last logged.
     pub tls_faults_logged: RefCell<HashMap<Discriminant<TlsFault>, Millis>>,
-    /// Nodes of an earlier release, which can't read zstd, and when they have said so.
+    /// Nodes of an earlier release that can't read zstd, and when they last refused it.
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
     pub body_scratch: RefCell<BodyReader>,
     pub side_reader: SideReader,
-    /// The core only finishes what is in flight.
+    /// The core is shutting down, and only finishes requests in flight.
     pub draining: Cell<bool>,
     /// See [`Core::just_now`].
     pub last_reading: Cell<Millis>,
-    /// The `Date` of answers, made anew at each beat and not for each answer.
+    /// The `Date` header for responses, refreshed every 100 ms.
     pub date: Cell<HttpDate>,
     /// State of the generator behind [`Core::retry_after_seconds`].
     pub jitter: Cell<u64>,
@@ -118,7 +118,7 @@ pub struct Core {
 /// Work for a ledger on its home core. At most one task of each kind runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LedgerTask {
-    /// A tick that has found the ledger taken.
+    /// A tick that is waiting for the ledger's lock.
     Tick,
     Jobs,
     Sending,
@@ -128,11 +128,11 @@ pub enum LedgerTask {
 #[derive(Default)]
 pub struct CoreJournal {
     pub hold_dir: Option<Arc<HoldDirWriter>>,
-    /// `None`: no other node gets copies.
+    /// The cluster mode, or `None` if no journal copies are sent to other nodes.
     pub copies: Option<ClusterMode>,
     pub outboxes: RefCell<HashMap<SocketAddr, Outbox>>,
     pub copied: PendingReplies<()>,
-    /// Begin of the last batch of copies that got no answer at all.
+    /// Start time of the last batch of copies that timed out.
     pub unanswered_since: Cell<Option<Millis>>,
     pub token: LastRelayToken,
     /// Number of groups whose transfers this core is sending.
@@ -145,20 +145,21 @@ impl CoreJournal {
     }
 }
 
-/// A sealed token, and when it was made.
+/// A cached sealed relay token, and its creation time.
 pub type LastRelayToken = RefCell<Option<(UnixMillis, Rc<[u8]>)>>;
 
 impl Core {
-    /// The configuration for a request that comes, or is replayed, now.
+    /// Returns the current settings, for a new or replayed request.
     pub fn config(&self) -> ConfigSnapshot {
         self.config.borrow().clone()
     }
 
-    /// Takes over a new configuration. Requests under way end under the one before.
+    /// Applies new settings. Requests in flight finish with the previous ones.
     pub fn on_config(&self, settings: Arc<CoreSettings>) {
         self.conn_pool.close_unused(|to| settings.endpoints.is_current(to));
         let mut reader = self.body_scratch.borrow_mut();
-        // Held requests were read under the earlier limit, and are decoded again.
+        // Never lower the limit: held requests were accepted under the old one, and are decoded
+        // again.
         reader.decoded_bytes_max = reader.decoded_bytes_max.max(settings.decoded_bytes_max);
         self.config.replace(Rc::new(settings));
     }
@@ -172,7 +173,7 @@ impl Core {
         self.side_reader.run((place, &self.body_scratch), work).await
     }
 
-    /// Takes a lock. While another thread has it, this core runs its other tasks.
+    /// Acquires a lock. While another thread holds it, this core runs its other tasks.
     pub async fn lock<'l, T>(&self, lock: &'l CoreLock<T>) -> CoreLockGuard<'l, T> {
         poll_fn(|context| {
             let guard = lock.lock_or_wake(&self.handle.waker);
@@ -197,7 +198,7 @@ impl Core {
         self.with_reader(place, move |_| work(&mut shared.ledger.lock_blocking())).await
     }
 
-    /// Samples and more in a request. `None`: it can't be read.
+    /// Counts a request's samples, histograms and exemplars. Returns `None` if decoding fails.
     pub async fn counts_of(&self, request: &WriteRequest) -> Option<Counts> {
         let (limit, request) = (self.config().decoded_bytes_max, request.clone());
         self.with_reader(ReaderPlace::of(request.body()), move |reader| {
@@ -218,7 +219,7 @@ impl Core {
             counters: &self.handle.counters,
             log: &self.log,
             thread_name: &self.name,
-            // The listeners of all nodes are alike.
+            // All nodes are assumed to configure their listeners alike.
             nodes_tls: nodes_tls.filter(|_| listeners_speak_tls()),
             decoded_bytes_max: config.decoded_bytes_max,
             sources: &self.known_sources,
@@ -241,19 +242,19 @@ impl Core {
         nanos
     }
 
-    /// The last reading of the clock. There is one at each beat, and several for each request. Enough for a deadline:
-    /// each reading costs half a percent of a small request.
+    /// Returns the cached time, which is refreshed every 100 ms and several times per request. That
+    /// is precise enough for deadlines, and reading the clock costs 0.5 % of a small request.
     pub fn just_now(&self) -> Millis {
         self.last_reading.get()
     }
 
-    /// Applies an event of a request to the view of its group, see [`publish`]. Silence
-    /// is the ticker's business.
+    /// Applies a request's event to its group's view, see [`publish`]. Only the ticker reports
+    /// silence.
     pub fn publish(&self, group: &Arc<GroupState>, event: Event) {
         publish(&self.groups, &self.log, group, event, Millis(0));
     }
 
-    /// Logs a fault of a handshake, each kind once in a while: anybody can make handshakes fail.
+    /// Logs a TLS handshake error. Each kind is rate-limited, since anybody can cause one.
     pub fn log_tls_fault(&self, fault: TlsFault, whom: &str) {
         let (now, kind) = (self.now(), discriminant(&fault));
         let last = self.tls_faults_logged.borrow().get(&kind).copied();
@@ -263,7 +264,8 @@ impl Core {
         }
     }
 
-    /// The last token while it is young, else a new one of this node. `None`: there are no other nodes.
+    /// Returns the cached relay token while it is fresh, or else seals a new one. Returns `None`
+    /// outside a cluster.
     pub fn relay_token(
         &self,
         last: &LastRelayToken,
@@ -290,13 +292,13 @@ impl Core {
         refused.is_none_or(|since| self.now().since(since) >= NODE_WITHOUT_ZSTD_REMEMBERED)
     }
 
-    /// Counts a request whose head was read at `began`. To be called before the answer is written:
-    /// a client that has its answer finds the request in `/metrics`.
+    /// Counts a request whose head was read at `began`. Call this before writing the response, so
+    /// that a client that has its response also finds the request in `/metrics`.
     pub fn on_answer(&self, outcome: RequestOutcome, began: Nanos) {
         self.handle.counters.add_request(outcome, self.nanos().since(began));
     }
 
-    /// Seconds for a Retry-After, different each time.
+    /// Returns a jittered Retry-After value.
     pub fn retry_after_seconds(&self) -> u32 {
         // A multiplicative generator: good enough to spread 50 shards over five seconds.
         let next = self.jitter.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -306,12 +308,12 @@ impl Core {
     }
 }
 
-/// A change of the configuration, for a core that runs.
+/// A configuration change for a running core.
 #[derive(Debug)]
 pub enum ConfigChange {
-    /// New settings. The channel is told when the core has taken them over.
+    /// New settings. The core signals on the channel once it has applied them.
     Settings(Arc<CoreSettings>, Sender<()>),
-    /// One more queue to send from.
+    /// Another queue sender for this core to run.
     Queue(Box<UnstartedSender>),
 }
 
@@ -321,7 +323,7 @@ pub struct Accepted {
     /// The socket is set up for the core's driver.
     pub stream: TcpStream,
     pub peer: SocketAddr,
-    /// Counts the connections of this process.
+    /// The connection's serial number within this process.
     pub number: u64,
 }
 
@@ -358,7 +360,7 @@ impl CoreHandle {
 
     /// Offers a connection to the core, and gives it back if the inbox is full.
     pub fn offer(&self, accepted: Accepted) -> Result<(), Accepted> {
-        // Relaxed: a lone count; the queue publishes the connection itself.
+        // Relaxed: the count guards no other data; the inbox publishes the connection itself.
         self.load.connections.fetch_add(1, Ordering::Relaxed);
         match self.inbox.push(accepted) {
             Ok(()) => {
@@ -372,28 +374,28 @@ impl CoreHandle {
         }
     }
 
-    /// The next connection; for the core itself.
+    /// Pops the next accepted connection. Only the core itself calls this.
     pub fn take(&self) -> Option<Accepted> {
         self.inbox.pop()
     }
 
-    /// Needs no bound: changes come from reloads, and from queues that are begun.
+    /// Sends the core a change. The queue is unbounded: only reloads and new queues add to it.
     pub fn change(&self, change: ConfigChange) {
         self.changes.push(change);
         self.wake();
     }
 
-    /// The next change; for the core itself.
+    /// Pops the next configuration change. Only the core itself calls this.
     pub fn take_change(&self) -> Option<ConfigChange> {
         self.changes.pop()
     }
 
-    /// Wakes the core: for a beat, or because something waits for it.
+    /// Wakes the core, for the 100 ms tick or because it has work.
     pub fn wake(&self) {
         self.waker.wake();
     }
 
-    /// Tells the core to finish what is in flight, until `deadline` at the latest.
+    /// Asks the core to finish what is in flight, until `deadline` at the latest.
     pub fn stop(&self, deadline: Millis) {
         self.stop_at.store(deadline.0, Ordering::Relaxed);
         // Release: a core that sees the flag sees the deadline.
@@ -411,16 +413,16 @@ impl CoreHandle {
 
 #[derive(Debug)]
 pub struct CoreSettings {
-    /// At least one.
+    /// Never empty.
     pub endpoints: Endpoints,
-    /// Endpoints that get a request at once, and answer it themselves.
+    /// Endpoints without a queue, whose responses the source waits for.
     pub direct: Vec<EndpointId>,
-    /// Endpoints that get their requests out of a queue.
+    /// Endpoints whose requests pass through a queue on disk.
     pub queued: Vec<(EndpointId, QueueHandle)>,
     /// The first direct endpoint, and its route. Requests other than remote write go there.
     pub first: Option<(EndpointId, RouteId)>,
     pub routes: RouteTable,
-    /// The form of heads that are kept until their endpoints are known.
+    /// The route for heads in the common form, which is not yet specific to an endpoint.
     pub common_route: Route,
     pub identity_config: Arc<IdentityConfig>,
     pub merge: MergeMode,
@@ -429,13 +431,12 @@ pub struct CoreSettings {
     pub body_budget: LargeBodyBudget,
     /// The largest message that a body may decode to.
     pub decoded_bytes_max: usize,
-    /// `None`: there are no other nodes.
+    /// `None` outside a cluster.
     pub relay: Option<Arc<RelaySettings>>,
 }
 
-/// All routes that heads were written for, by their numbers. The process has one table, and it only
-/// grows: a core may get a request that another has written under settings which it has not taken
-/// over yet.
+/// Every route that a head has been written for, by ID. The table is process-wide and only grows,
+/// because a core may get a request that another core wrote under settings it has not applied yet.
 #[derive(Clone, Debug)]
 pub struct RouteTable(Arc<[OnceLock<Arc<Route>>]>);
 
@@ -457,14 +458,14 @@ impl RouteTable {
         self.0.last().is_some_and(|last| last.get().is_none())
     }
 
-    /// Adds a route, if it is new. `None`: there is no room. Only one thread at a time may call
-    /// this.
+    /// Adds a route if it is new. Returns `None` if the table is full. Only one thread at a time
+    /// may call this.
     pub fn add(&self, route: &Arc<Route>) -> Option<RouteId> {
         if let Some(id) = self.find(route) {
             return Some(id);
         }
         let free = self.0.iter().find(|place| place.get().is_none())?;
-        // No other thread adds one.
+        // This cannot fail, since no other thread is adding a route.
         let _ = free.set(route.clone());
         self.find(route)
     }
@@ -475,8 +476,8 @@ impl RouteTable {
     }
 }
 
-/// The settings of one request, from its head to its end. The outer count belongs to the core, so
-/// that no two cores write to the same one.
+/// The settings that one request uses from start to end. The outer `Rc` is per core, so that cores
+/// do not contend on one reference count.
 pub type ConfigSnapshot = Rc<Arc<CoreSettings>>;
 
 impl CoreSettings {
@@ -485,9 +486,9 @@ impl CoreSettings {
         self.first.filter(|_| self.direct.len() == 1 && self.queued.is_empty())
     }
 
-    /// The form of a head that was just read: the endpoint's own, if one alone gets the request.
-    /// Remote write may be kept for longer than these settings last, so its own form must be
-    /// reversible.
+    /// Chooses the form for a newly read head: the endpoint's own, if only one endpoint gets the
+    /// request. Remote write may outlive these settings, so it gets that form only if the head can
+    /// be converted back without loss.
     pub fn head_form(&self, head: &Head<'_>, protocol: Option<Protocol>) -> HeadForm {
         let route = match protocol {
             Some(_) => {
@@ -498,7 +499,7 @@ impl CoreSettings {
         route.map_or(HeadForm::Common, |(_, route)| HeadForm::Own(route))
     }
 
-    /// The route for a form that these settings have given.
+    /// Returns the route for a `form` that these same settings have chosen.
     pub fn route(&self, form: HeadForm) -> &Route {
         match (form, self.first) {
             (HeadForm::Own(_), Some((first, _))) => &self.endpoints.of(first).route,
@@ -506,7 +507,7 @@ impl CoreSettings {
         }
     }
 
-    /// The request with the common head, whatever form it has. An error: the head is none of ours.
+    /// Converts the request's head to the common form. Fails only for a head that we did not write.
     pub fn with_common_head(&self, request: &WriteRequest) -> Result<WriteRequest, HeadError> {
         Ok(match self.common_head(request)? {
             Cow::Borrowed(_) => request.clone(),
@@ -527,7 +528,7 @@ impl CoreSettings {
     }
 }
 
-/// Settings for relaying requests to other nodes, and for taking theirs.
+/// Settings for relaying requests to other nodes, and for accepting relayed requests.
 #[derive(Debug)]
 pub struct RelaySettings {
     /// Seals relay tokens.
@@ -535,6 +536,6 @@ pub struct RelaySettings {
     /// The address of this node.
     pub node: SocketAddr,
     pub mode: ClusterMode,
-    /// Used if our own listeners have TLS: those of other nodes are like ours.
+    /// Used only if our own listeners have TLS, since all nodes are assumed to be configured alike.
     pub tls: Option<ClientTls>,
 }

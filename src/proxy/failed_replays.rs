@@ -1,5 +1,5 @@
-//! State that a replay keeps between its tries: the denials of a source, and the pieces
-//! that are left of a halved request. All replayed requests of a group come to one core.
+//! State kept between retries of a replayed request: how long an endpoint has denied its source,
+//! and the remaining pieces of a split request. All replays of a group run on the same core.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -11,24 +11,26 @@ use crate::election::source::GroupId;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::redelivery::Redelivery;
 
-/// A replay that has not been tried for so long has ended: longer than the longest pause and a timeout.
+/// State is dropped after this long without a retry. Longer than the longest backoff plus a
+/// timeout.
 const FORGOTTEN_AFTER: Millis = Millis(2 * RETRY_AFTER_MAX.0);
 
-/// Replays that an endpoint has not taken yet, on one core.
+/// One core's replays that an endpoint has not accepted yet.
 #[derive(Default)]
 pub struct FailedReplays(RefCell<HashMap<GroupId, FailedReplay>>);
 
 #[derive(Default)]
 pub struct FailedReplay {
     last_try: Millis,
-    /// Requests by their digests, as far as they are left for each endpoint.
+    /// What remains to be sent, by endpoint and request digest.
     pub unfinished: HashMap<(EndpointId, u128), Redelivery>,
-    /// The first and the latest of the denials in a row.
+    /// Times of the first and the latest of consecutive denials.
     denied: HashMap<(EndpointId, SourceKey), (Millis, Millis)>,
 }
 
 impl FailedReplay {
-    /// Returns the time for which the endpoint has denied every request of this source.
+    /// Records an attempt, and returns how long the endpoint has denied every request of this
+    /// source.
     pub fn on_try(
         &mut self,
         source: (EndpointId, SourceKey),
@@ -45,7 +47,8 @@ impl FailedReplay {
         now.since(*first)
     }
 
-    /// Returns the time since which all of these endpoints deny their source. `None`: one does not.
+    /// Returns the time since which all these endpoints have been denying their source, or `None`
+    /// if any of them is not.
     pub fn denied_since(
         &mut self,
         mut sources: impl Iterator<Item = (EndpointId, SourceKey)>,
@@ -55,7 +58,7 @@ impl FailedReplay {
         sources.try_fold(Millis(0), |since, it| Some(since.max(self.denied.get(&it)?.0)))
     }
 
-    /// An earlier hand-over's denials say nothing about this one.
+    /// Denials during an earlier hand-over say nothing about the current one.
     fn forget_old_denials(&mut self, now: Millis) {
         self.denied.retain(|_, (_, latest)| now.since(*latest) < REPLAY_DENIED_MAX);
     }

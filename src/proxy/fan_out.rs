@@ -1,9 +1,8 @@
-//! Sends a source's remote write request to all endpoints: one body for all of them, each with a head
-//! of its own.
+//! Sends a source's remote write request to all endpoints, with a shared body and separate heads.
 //!
-//! All endpoints get it at once, and all are waited for: their answers, or their queues. The source
-//! gets the worst answer, and may send the same again to all. An endpoint that has it already then
-//! gets the same samples once more; a queue that holds it does not.
+//! The sends run concurrently, and we wait for every endpoint's response or queue. The source gets
+//! the worst response, and its retry goes to all endpoints again. A direct endpoint that has
+//! accepted the request then gets duplicate samples; a queue recognises the retry and skips it.
 
 use std::cmp::Reverse;
 use std::future::{Future, poll_fn};
@@ -43,11 +42,11 @@ pub struct FanOutResult {
 /// The outcome of a request that was not sent, or not answered.
 pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
 
-/// The answer for the source, with the connection that it came on. `None`: the request was taken, and
-/// this program says so itself.
+/// The response for the source, with the connection that it arrived on. `None` means that the
+/// request was accepted and we write the 2xx ourselves.
 pub type SourceAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
 
-/// The party that has a request after a 429. A Prometheus drops it then, by default.
+/// The party that retries a request after a 429. By default Prometheus does not, and drops it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryOwner {
     Source,
@@ -56,8 +55,8 @@ pub enum RetryOwner {
 
 pub type Boxed<'s, T> = Pin<Box<dyn Future<Output = T> + 's>>;
 
-/// Sends a request to every endpoint, as long as this node leads the group. With `recorded_for`, it is
-/// written to the journal as that source's.
+/// Sends a request to every endpoint, as long as this node leads the group. If `recorded_for` is
+/// set, the request is journaled under that source.
 pub async fn send(
     core: &Rc<Core>,
     slot: &DeadlineSlot,
@@ -71,7 +70,7 @@ pub async fn send(
             return FanOutResult { answer: Err(refusal), outcome: UNANSWERED };
         }
     };
-    // The configuration of now: the request may have waited for long.
+    // Use the current settings: the request may have waited for a long time.
     let config = core.config();
     let only = config.only_endpoint().filter(|(_, own)| request.form() == HeadForm::Own(*own));
     let result = match only {
@@ -82,15 +81,15 @@ pub async fn send(
             let delivery = Delivery::of(&RequestFormats::of(request), to).await;
             EndpointResult::of(delivery, to, request, retry_owner).alone(core)
         }
-        // Boxed: the way to one endpoint must not get longer for it.
+        // Boxed to keep the future of the single-endpoint case small.
         None => Box::pin(send_to_each(core, &config, group, request, retry_owner)).await,
     };
     journaling::on_answered(core, due_answer, result.outcome);
     result
 }
 
-/// Writes to the journal that a request goes out, and waits for a quick disk and for its copy. Fails if
-/// the lead is lost meanwhile.
+/// Journals that a request is about to be sent, and waits for the disk (unless it is slow) and for
+/// the copy to the next leader. Fails if this node loses the lead meanwhile.
 pub async fn record_sending(
     core: &Rc<Core>,
     group: &Arc<GroupState>,
@@ -105,7 +104,8 @@ pub async fn record_sending(
     if let Some(copy) = copy {
         let began = core.now();
         copy.received().await;
-        // After a short wait it is a request under way, which a leader that gives up its group still ends.
+        // After a short wait the request counts as in flight, and a leader that is giving up its
+        // group still completes those.
         let has_waited_long = core.now().since(began).times(2) >= COPIES_DEADLINE;
         if has_waited_long && !group.may_send(|| core.now()) {
             return Err(Refusal::NoLeader);
@@ -126,17 +126,17 @@ async fn send_to_each(
 ) -> FanOutResult {
     let request = match config.with_common_head(request) {
         Ok(request) => request,
-        // No head of ours is unreadable, and no endpoint would take it.
+        // This does not happen to a head that we wrote, and no endpoint would accept it.
         Err(error) => return EndpointResult::own(Err(Refusal::Head(error))).alone(core),
     };
     let (context, formats) = (core.send_context(config), RequestFormats::of(&request));
     let may_send = || group.may_send(|| core.now());
     let direct = async |id| {
-        // Storing the request before it may have waited for the disk.
+        // Check the lead again: queueing the previous request may have waited for the disk.
         if !config.queued.is_empty() && !may_send() {
             return (id, EndpointResult::own(Err(Refusal::NoLeader)));
         }
-        // A deadline each: an endpoint that hangs costs the others nothing.
+        // Each endpoint has its own deadline, so that a hanging one does not affect the others.
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
         (id, EndpointResult::of(Delivery::of(&formats, to).await, to, &request, retry_owner))
@@ -150,14 +150,14 @@ async fn send_to_each(
         all.push(Box::pin(async move { (id, EndpointResult::own(append.await)) }));
     }
     let results = join_all(all).await;
-    // Some senders try again after 401 too.
+    // A denied request is not finished, because some senders retry after a 401 too.
     if results.iter().all(|(_, result)| result.grade() < Grade::Answered(WriteStatus::Denied)) {
         queueing.on_stored_everywhere();
     }
     worst_answer(core, &context, results)
 }
 
-/// Runs all futures side by side, and returns their results in the order in which they end.
+/// Runs all futures concurrently, and returns their results in order of completion.
 pub async fn join_all<T>(mut under_way: Vec<Boxed<'_, T>>) -> Vec<T> {
     let mut results = Vec::with_capacity(under_way.len());
     poll_fn(|context| {
@@ -174,8 +174,8 @@ pub async fn join_all<T>(mut under_way: Vec<Boxed<'_, T>>) -> Vec<T> {
     results
 }
 
-/// Returns the worst answer, and the outcome at all endpoints together. Among equals the endpoint
-/// that is configured first counts.
+/// Returns the worst response, and the combined outcome of all endpoints. Ties go to the endpoint
+/// that is configured first.
 fn worst_answer(
     core: &Core,
     context: &SendContext<'_>,
@@ -195,7 +195,7 @@ fn worst_answer(
     if !matches!(outcome, Answer::Throttled { .. } | Answer::Failed { .. }) {
         core.handle.counters.add(Counter::SamplesRefused, invalid_samples);
     }
-    // The retry goes to all endpoints, so it has to keep the longest pause that one asks for.
+    // The retry goes to all endpoints, so it must honour the longest Retry-After.
     let answer = match pause.filter(|_| pause > worst.retry_after) {
         Some(pause) => {
             discard(context, worst.answer);
@@ -206,7 +206,7 @@ fn worst_answer(
     FanOutResult { answer, outcome }
 }
 
-/// Returns the outcome of a request at two endpoints.
+/// Combines a request's outcomes at two endpoints.
 pub fn together(one: Answer, other: Answer) -> Answer {
     let pause = |answer| match answer {
         Answer::Throttled { retry_after, .. } | Answer::Failed { retry_after } => retry_after,
@@ -222,19 +222,20 @@ pub fn together(one: Answer, other: Answer) -> Answer {
             Answer::Throttled { retry_after, quota }
         }
         (Answer::Stored, Answer::Stored) | (Answer::Denied, Answer::Denied) => one,
-        // Another source's samples would be stored twice where these were taken.
+        // A mixed outcome is final: filling the round from another source would store it twice at
+        // the endpoint that accepted the request.
         _ => Answer::Rejected,
     }
 }
 
-/// Gives back the connection of an answer that nobody reads.
+/// Discards a response, and releases its connection.
 fn discard(context: &SendContext<'_>, answer: SourceAnswer) {
     if let Ok(Some((upstream, head))) = answer {
         exchange::discard(context, upstream, &head);
     }
 }
 
-/// The refusal for a source whose endpoint did not answer.
+/// Maps a failure to send to the error response for the source.
 pub fn refusal_of(error: SendError) -> Refusal {
     match error {
         SendError::Unreachable | SendError::Tls(_) | SendError::Proxy(_) => {
@@ -254,14 +255,15 @@ pub fn refusal_of(error: SendError) -> Refusal {
 pub struct EndpointResult {
     answer: SourceAnswer,
     invalid_samples: u64,
-    /// The pause that a 429 or 5xx asks for.
+    /// The Retry-After of a 429 or 5xx.
     retry_after: Option<Millis>,
     /// The limit that a 429 names.
     quota: Quota,
 }
 
 impl EndpointResult {
-    /// Also tells the status whether the request waits at its source now, or is lost.
+    /// Classifies a delivery, and records for the status whether the request is lost or awaits a
+    /// retry by its source.
     pub fn of(
         delivery: Delivery,
         to: Recipient<'_>,
@@ -300,7 +302,7 @@ impl EndpointResult {
         EndpointResult { answer: result.map_err(refusal_of), invalid_samples, retry_after, quota }
     }
 
-    /// A result that no endpoint has answered: that of a queue, or a refusal.
+    /// Wraps a result that did not come from an endpoint: a queue's, or our own refusal.
     pub fn own(result: Result<(), Refusal>) -> EndpointResult {
         EndpointResult {
             answer: result.map(|()| None),
@@ -325,11 +327,11 @@ impl EndpointResult {
             Err(refusal) => *refusal == Refusal::EndpointTakesVersion1,
         };
         match self.grade() {
-            // The source may send the same samples in another form.
+            // The source may resend the same samples in another format.
             _ if is_unsupported => Answer::Denied,
             Grade::Stored | Grade::Answered(WriteStatus::Taken) => Answer::Stored,
             Grade::Answered(WriteStatus::Rejected) => Answer::Rejected,
-            // The source gets this answer and drops the request. Another source's may be taken.
+            // The source drops the request on this response, but another source's may be accepted.
             Grade::Answered(WriteStatus::TooLarge | WriteStatus::Denied) => Answer::Denied,
             Grade::Answered(WriteStatus::Throttled) => {
                 Answer::Throttled { retry_after, quota: self.quota }
@@ -344,20 +346,21 @@ impl EndpointResult {
         match &self.answer {
             Ok(None) => Grade::Stored,
             Ok(Some((conn, answer))) => Grade::Answered(exchange::write_status(conn, answer)),
-            // In doubt, the ledger would try these for ever.
+            // These errors are permanent. As `Unanswered`, the ledger would retry them forever.
             Err(Refusal::QueueTooSmall | Refusal::Head(_) | Refusal::EndpointTakesVersion1) => {
                 Grade::Answered(WriteStatus::Rejected)
             }
-            // A failed connect is a doubt too: the source tries again, and if it dies, the ledger does.
+            // Even a failed connect counts as an unknown outcome: the source retries, and if it
+            // dies, the ledger does.
             Err(_) => Grade::Unanswered,
         }
     }
 }
 
-/// An endpoint's result, by its consequence for the source. The worst is the greatest.
+/// The severity of an endpoint's result for the source, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Grade {
-    /// The request lies in the endpoint's queue, or was taken in another form.
+    /// The request is in the endpoint's queue, or was accepted in another format.
     Stored,
     Answered(WriteStatus),
     Unanswered,

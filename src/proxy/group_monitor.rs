@@ -1,4 +1,4 @@
-//! The ticker's memory of one group from beat to beat: the pauses and clocks of its sources.
+//! What the ticker remembers about one group: each source's request gaps and clock offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,17 +19,16 @@ pub struct GroupMonitor {
     histories: BTreeMap<SourceId, Box<SourceHistory>>,
     candidates: Vec<Candidate>,
     is_lead_certain: bool,
-    /// The promoted source at the last beat.
+    /// The promoted source at the previous 100 ms tick.
     promoted: Option<SourceId>,
     companions: StandbyTracker,
 }
 
-/// Memory of one source.
 #[derive(Clone, Copy, Debug)]
 struct SourceHistory {
     pauses: PauseHistory,
     clock: ClockOffset,
-    /// The log has named its clock as wrong.
+    /// A warning about this source's clock has been logged.
     is_clock_named: bool,
 }
 
@@ -43,12 +42,12 @@ impl SourceHistory {
     }
 }
 
-/// Memory of sources that have left one group, and may have their seat in another.
+/// Histories of sources that have left one seat, and may have moved to another.
 #[derive(Debug, Default)]
 pub struct MovedSources(BTreeMap<SourceId, Box<SourceHistory>>);
 
 impl GroupMonitor {
-    /// Passes on the memory of sources that have gone.
+    /// Moves the histories of sources that have left this group into `moved`.
     pub fn give_up_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
         let sources = group.sources();
         let is_there = |id: SourceId| sources.all.iter().any(|source| source.id == id);
@@ -57,7 +56,7 @@ impl GroupMonitor {
         moved.0.extend(gone.iter().filter_map(|id| self.histories.remove_entry(id)));
     }
 
-    /// Takes over the memory of sources that have come.
+    /// Adopts from `moved` the histories of sources that have joined this group.
     pub fn take_in_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
         if moved.0.is_empty() {
             return;
@@ -67,7 +66,7 @@ impl GroupMonitor {
         }
     }
 
-    /// Looks at all sources.
+    /// Updates each source's history, and rebuilds the list of candidates.
     pub fn update(&mut self, group: &GroupState, now: Millis) {
         self.is_lead_certain = group.is_lead_certain(now);
 
@@ -75,7 +74,7 @@ impl GroupMonitor {
         let may_reconnect = group.reconnects(now);
         for source in &group.sources().all {
             let mut presence = presence_of(source, may_reconnect);
-            // A source that has not sent a whole request yet has not been heard.
+            // Skip a source that has not sent a complete request yet.
             if presence.last_heard == Millis(0) {
                 continue;
             }
@@ -112,7 +111,8 @@ impl GroupMonitor {
         self.update_seat_history(group, now);
     }
 
-    /// Notes a promotion. An operator's is wanted, and a new leader knows none: then it begins anew.
+    /// Records a change of the promoted source. The history restarts after an operator's order,
+    /// which is intentional, and after a change of leader.
     fn update_seat_history(&mut self, group: &GroupState, now: Millis) {
         let view = **group.view();
         let promoted = view.promoted.map(|promoted| promoted.source);
@@ -130,7 +130,7 @@ impl GroupMonitor {
         });
     }
 
-    /// Publishes whether the group has lost its last standby. Only the leader hears of all sources.
+    /// Publishes whether the group has lost its last standby. Only the leader sees all sources.
     pub fn publish_lost_standby(&mut self, group: &GroupState, expiry: &Expiry, now: Millis) {
         if group.view().role != NodeRole::Leader {
             self.companions = StandbyTracker::default();
@@ -153,7 +153,8 @@ impl GroupMonitor {
         group.set_lost_standby(self.companions.on_tick(live, known, now));
     }
 
-    /// Sources whose clock has gone wrong since the last call, with the fault, or is right again.
+    /// Returns the sources whose clock has become skewed (with a description) or has recovered
+    /// (`None`) since the last call.
     pub fn take_clock_news(&mut self) -> Vec<(SourceId, Option<String>)> {
         let mut news = Vec::new();
         for (source, history) in &mut self.histories {
@@ -165,7 +166,8 @@ impl GroupMonitor {
         news
     }
 
-    /// Publishes the silence after which each source is lost, here and on a next leader.
+    /// Publishes how long each source may be silent before it counts as lost, on this node and on
+    /// the next leader.
     pub fn publish_silence_limits(&self, group: &GroupState, expiry: &Expiry) {
         let connected = Presence { connected: true, ..Presence::default() };
         for source in &group.sources().all {
@@ -180,7 +182,7 @@ impl GroupMonitor {
         }
     }
 
-    /// Tells the ledger of the sources that are lost: their samples are awaited no more.
+    /// Marks lost sources, so that the ledger stops waiting for their samples.
     pub fn publish_lost(&self, group: &GroupState, expiry: &Expiry, now: Millis) {
         let lost =
             self.candidates.iter().filter(|it| self.is_lead_certain && !it.is_live(now, expiry));
@@ -217,7 +219,8 @@ impl GroupMonitor {
     }
 }
 
-/// A source that was lost before nodes came or went has not lost its connections by that.
+/// Returns a source's presence. Only a live source gets time to reconnect after the cluster's nodes
+/// change: a source that was already lost did not lose its connections to that change.
 fn presence_of(source: &SourceState, may_reconnect: bool) -> Presence {
     Presence { may_reconnect: may_reconnect && source.is_live(), ..source.presence() }
 }

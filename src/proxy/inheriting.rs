@@ -1,4 +1,5 @@
-//! Gives the records of another process to the ledgers: those of `--hold-dir`, copies and transfers.
+//! Feeds another process's journal records to the ledgers: from `--hold-dir`, or copied or
+//! transferred by another node.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ use crate::wire::remote_write::samples::Reading;
 
 type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
 
-/// A request of another node. Each record is read, and then taken in while its ledger is borrowed.
+/// A batch of records from another node. Each record is decoded first, and then applied while its
+/// ledger is locked.
 pub struct InheritedBatch<'b> {
     ledgers: &'b LedgerRegistry,
     labels: &'b Arc<ReplicaLabels>,
@@ -35,7 +37,7 @@ pub struct ReadRecord<'b> {
     record: Record<'b>,
     seat: Arc<GroupState>,
     source: Arc<SourceState>,
-    /// `None`: the record is a chunk of a table.
+    /// `None` if the record is a chunk of a series table.
     request: Option<(Inherited, Option<Reading>)>,
 }
 
@@ -50,7 +52,7 @@ impl<'b> InheritedBatch<'b> {
         InheritedBatch { ledgers, labels, records, has_room, is_transfer: false, slots: Vec::new() }
     }
 
-    /// Returns the next record with its ledger, or `None` when the whole batch has been taken.
+    /// Returns the next record with its ledger, or `None` when the whole batch has been processed.
     pub fn read_next(
         &mut self,
         reader: &mut BodyReader,
@@ -69,7 +71,8 @@ impl<'b> InheritedBatch<'b> {
                     let slot = u16::try_from(record.content.id);
                     self.slots.extend(slot.map(|slot| (Slot(slot), source.id)));
                 }
-                // Sent and answered requests cover held ones, and so make room.
+                // Without room, skip only held requests: the others cover held samples and so free
+                // memory.
                 (_, Some(Inherited::Held(_))) if !self.has_room => {}
                 (_, inherited) => {
                     let shared = self.ledgers.of(&seat);
@@ -84,7 +87,7 @@ impl<'b> InheritedBatch<'b> {
         if self.records.rest().is_empty() { Ok(None) } else { Err(Refusal::CopiesUnreadable) }
     }
 
-    /// Returns the record with its seat if it belongs in `--hold-dir`.
+    /// Applies a record to the ledger. Returns it with its seat if it belongs in `--hold-dir`.
     pub fn take_in(
         &self,
         ReadRecord { record, seat, source, request }: ReadRecord<'b>,
@@ -102,7 +105,7 @@ impl<'b> InheritedBatch<'b> {
         } else {
             ledger.on_inherited(&source, &inherited, reading, at);
         }
-        // After all nodes have restarted, this one may be the first to lead.
+        // Persist the record: after all nodes have restarted, this one may be the first to lead.
         Ok(Some((Record { time: at.unix_now, ..record }, seat)))
     }
 }
@@ -120,7 +123,7 @@ pub fn inherit(
     shared.ledger.lock_blocking().on_inherited(seated.1, &inherited, reading, at);
 }
 
-/// Gives a record's request its source's key, and reads its samples.
+/// Tags a record's request with its source's key, and decodes its samples.
 fn read(
     ledger: &LedgerHandle,
     reader: &mut BodyReader,

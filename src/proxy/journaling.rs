@@ -1,8 +1,8 @@
-//! Writes the [journal](crate::journal) on the way of a request, and exchanges records with other nodes.
+//! Writes requests to the [journal](crate::journal), and exchanges records with other nodes.
 //!
-//! A standby waits until its request is in `--hold-dir`. If that fails or takes too long it is refused, and keeps
-//! the request. Nothing else is refused: the data of the promoted source goes on whatever a disk or another node
-//! does, unless this node may be cut off.
+//! A standby's request is acknowledged only once it is in `--hold-dir`. If the write fails or times
+//! out, the request is refused and the standby retries. The promoted source's data is sent even if
+//! the disk or another node fails, unless this node may be partitioned from the cluster.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -38,14 +38,14 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::copies_head;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Copies have a connection of their own: no source's has this number.
+/// The connection number reserved for journal copies. No source connection has it.
 const COPIES_CONNECTION: u64 = u64::MAX;
 const NO_ANSWER: &str = "it does not answer in time";
 
-/// Ends when the other node has a copy, or has failed.
+/// Completes when the other node has received the copy, or sending has failed.
 pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
 
-/// A record on its way to `--hold-dir`, if there is such a folder.
+/// A pending write to `--hold-dir`. Empty if that flag is not set.
 #[derive(Default)]
 #[must_use]
 pub struct PendingWrite(Option<(WriteTicket, WriteWait)>);
@@ -65,7 +65,7 @@ impl PendingWrite {
             {
                 return Poll::Ready(());
             }
-            // The writer wakes the core, and so does each beat.
+            // The writer wakes the core, and so does the 100 ms tick.
             core.parked.add(context.waker());
             Poll::Pending
         })
@@ -79,7 +79,7 @@ impl PendingWrite {
     }
 }
 
-/// The record that is due when the endpoints have answered a request for good.
+/// The record to write once the endpoints have given a request its final response.
 pub struct DueAnswer {
     seat: Arc<GroupState>,
     source: Arc<SourceState>,
@@ -98,12 +98,13 @@ pub fn on_held<'c>(
     let record =
         record_of(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
     let written = append(core, &record, Some(request), seat, wait);
-    // In mirror mode each node gets it from its source, unless a node had to relay it.
+    // In mirror mode every node gets the request from its source, unless it had to be relayed.
     let is_copied = core.journal.copies == Some(ClusterMode::Relay) || path == Path::ThroughMirror;
     Ok((written, if is_copied { copy(core, seat, &record) } else { None }))
 }
 
-/// To be called before a request goes to the endpoints. `seat` is any of the source's group.
+/// Journals a request before it is sent to the endpoints. `seat` may be any seat of the source's
+/// group.
 pub fn on_sent<'c>(
     core: &'c Rc<Core>,
     seat: &Arc<GroupState>,
@@ -122,17 +123,19 @@ pub fn on_sent<'c>(
     Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, written, copied))
 }
 
-/// Returns whether a request may go although the next leader may not know of it.
+/// Returns whether a request may be sent although the next leader may not know about it.
 ///
-/// A leader that is cut off from all nodes has some seconds of its lease left. The next one would store
-/// another replica's samples beside those of that time. A renewal of the lease shows that this is no such cut.
+/// A partitioned leader still has a few seconds of its lease left. Without copies of what it sends
+/// in that time, the next leader would store another replica's samples for the same rounds. A
+/// renewed lease proves that there is no partition.
 pub fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) -> bool {
     let unanswered = core.journal.unanswered_since.get().zip(group.lease_ends());
     let is_renewed = unanswered.is_none_or(|(since, end)| end >= since.after(LEASE));
     is_renewed && (has_copy || core.journal.copies.is_none() || group.is_lead_certain(core.now()))
 }
 
-/// Nobody waits for this record: without it the request is sent again, with the same values.
+/// Journals a final response without waiting for the write. If the record is lost, the request is
+/// merely resent with the same values.
 pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
     if let Some(due) = due.filter(|_| matches!(answer, Answer::Stored | Answer::Rejected)) {
         let record = record_of(&due.seat, &due.source, due.content, core.clock.unix_now());
@@ -141,7 +144,8 @@ pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
     }
 }
 
-/// Takes in the records of another node. Returns the write of the last one, which ends after all others.
+/// Applies another node's records. Returns the last record's write, which completes after all
+/// others.
 pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusal> {
     let (config, mut written) = (core.config(), PendingWrite::default());
     let mut batch =
@@ -192,12 +196,12 @@ pub fn on_tick_100ms(core: &Core) {
     report_hold_dir(core);
 }
 
-/// Returns whether the next process finds all held requests that were acknowledged.
+/// Returns whether all acknowledged held requests would survive a restart.
 pub fn is_held_on_disk(core: &Core) -> bool {
     core.journal.hold_dir.as_ref().is_some_and(|writer| !writer.may_lose_acknowledged())
 }
 
-/// Hands a record to the writer of `--hold-dir`. With the record's `request`, its body need not be copied.
+/// Submits a record to the `--hold-dir` writer. Passing `request` avoids copying its body.
 fn append(
     core: &Core,
     record: &Record<'_>,
@@ -225,7 +229,8 @@ fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> Pendi
     outbox.is_awaited().then_some(pending)
 }
 
-/// Sends batches until there are none. A task of its own does it: no request has to stay for those of others.
+/// Sends batches of copies until the outbox is empty. This runs as its own task, so that no request
+/// has to wait for the copies of others.
 async fn send_copies(core: Rc<Core>, to: SocketAddr) {
     let next_batch =
         || core.journal.outboxes.borrow_mut().get_mut(&to).and_then(Outbox::next_batch);
@@ -255,7 +260,7 @@ async fn send_copies(core: Rc<Core>, to: SocketAddr) {
     }
 }
 
-/// `None`: the node has not answered in time.
+/// Sends a batch of records to another node. Returns `None` on timeout.
 async fn send_batch(
     core: &Core,
     to: SocketAddr,
@@ -290,7 +295,7 @@ async fn post(
     taken
 }
 
-/// Counts and logs the writer's faults, on whichever core asks first.
+/// Counts and logs the `--hold-dir` writer's errors, on whichever core polls first.
 fn report_hold_dir(core: &Core) {
     let Some(writer) = &core.journal.hold_dir else { return };
     let FaultReport { fault, unwritten } = writer.take_report();
@@ -300,7 +305,7 @@ fn report_hold_dir(core: &Core) {
     }
 }
 
-/// Notes a fault for the status, and logs it when it begins.
+/// Records an error for the status, and logs it unless there has been another recently.
 fn report_error(core: &Core, last_error: &LastError, text: String) {
     if last_error.recent(core.now()).is_none() {
         core.log.warn(&format!("{text} ({})", core.name));

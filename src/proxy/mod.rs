@@ -1,26 +1,27 @@
-//! The way of a request on one core.
+//! The path of a request, which stays on one core.
 //!
 //! 1. [`acceptor`] assigns the connection to a core, and [`worker`] runs that core's loop.
 //! 2. [`conn`] reads a request from the [`source_stream`]. `read_body` refuses one that is too large.
 //! 3. [`source_resolver`] finds its source and decides its route.
-//! 4. `conn/route.rs` follows the route. On the leader, and on a mirror, `conn/merge.rs` reads the
-//!    body and asks the group's [`ledger`](crate::ledger) which samples go now. [`fan_out`] sends those to the
-//!    endpoints over [`upstream::delivery`](crate::upstream::delivery), and `queueing.rs` puts them into their
-//!    queues, which [`queue::io::sender`](crate::queue::io::sender) empties. Elsewhere the request is relayed
-//!    to the leader, or waits for one ([`parking`]).
-//! 5. `conn/answer.rs` sends the answer back.
+//! 4. `conn/route.rs` follows the route. On the leader, and on a mirror, `conn/merge.rs` decodes
+//!    the body and asks the group's [`ledger`](crate::ledger) which samples to send now.
+//!    [`fan_out`] sends them to the endpoints through
+//!    [`upstream::delivery`](crate::upstream::delivery), and `queueing.rs` appends them to the
+//!    queues, which [`queue::io::sender`](crate::queue::io::sender) drains. Other nodes relay the
+//!    request to the leader, or wait until there is one ([`parking`]).
+//! 5. `conn/answer.rs` writes the response.
 //!
-//! A large body is read and written by the core's [`side_reader`]. Samples that have waited are
-//! sent by [`replay`], on their group's home core. With `--hold-dir`, and in a
-//! cluster, [`journaling`] records each request that is held or sent. A thread of its own
+//! Large bodies are decoded and encoded by the core's [`side_reader`]. Held samples are sent by
+//! [`replay`], on their group's home core. With `--hold-dir`, and in a cluster, [`journaling`]
+//! records each request that is held or sent. A separate thread
 //! [writes](crate::journal::io::writer) the files.
 //!
 //! A request reads the group's published [view](crate::election::group_view) without a lock. It borrows its group's
 //! ledger, and with `--replica-labels` their values, through a [lock that no event loop sleeps
 //! on](crate::runtime::core_lock). `docs/performance.md` describes all that the cores share.
 //!
-//! Beside the cores runs the [`ticker`]. At every beat it wakes them, and has the election check each group
-//! with what its [`group_monitor`] remembers.
+//! The [`ticker`] thread wakes the cores every 100 ms, and has the election check each group
+//! against the history in its [`group_monitor`].
 
 pub mod acceptor;
 pub mod authenticator;

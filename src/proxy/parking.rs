@@ -8,11 +8,11 @@ use std::task::{Poll, Waker};
 use crate::base::time::Millis;
 use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
 
-/// Tasks that wait for their core to be woken, each once, in the order in which they came.
+/// Tasks that wait for their core to be woken, in arrival order and without duplicates.
 #[derive(Default)]
 pub struct ParkedTasks {
     wakers: RefCell<Vec<Waker>>,
-    /// Addresses of the same tasks.
+    /// The addresses of those tasks, to detect duplicates.
     tasks: RefCell<HashSet<usize>>,
 }
 
@@ -30,7 +30,7 @@ impl ParkedTasks {
         slot.within(due, WaitKind::Busy, turned).await
     }
 
-    /// Wakes a task together with the parked ones. For a poll that other things wake too.
+    /// Registers a task for the next wake-up. For futures that also have other reasons to wake.
     pub fn add(&self, waker: &Waker) {
         if self.tasks.borrow_mut().insert(waker.data().addr()) {
             self.wakers.borrow_mut().push(waker.clone());

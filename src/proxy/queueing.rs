@@ -1,7 +1,7 @@
 //! Puts a remote write request into the queues of all endpoints that have one.
 //!
-//! A request comes again when another endpoint has failed. A queue recognises it by a hash, and does not
-//! store it twice.
+//! A source retries its request when any endpoint has failed. A queue recognises the retry by a
+//! hash, and does not store it twice.
 
 use std::future::{Future, ready};
 use std::hash::Hasher as _;
@@ -21,14 +21,15 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Ends when a queue has the request, or has refused it.
+/// Completes when a queue has stored or refused the request.
 pub type PendingAppend<'s> = Pin<Box<dyn Future<Output = Result<(), Refusal>> + 's>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appender {
-    /// The source keeps a request that is refused.
+    /// A live request, which its source retries if the queue refuses it.
     Source,
-    /// All sources of the group wait for a replay, so a denied source's share of a queue does not bound it.
+    /// A held request. It is exempt from a denied source's limit in the queue, because all sources
+    /// of the group wait for the replay.
     Replay,
 }
 
@@ -38,7 +39,7 @@ pub struct Queueing<'s> {
     config: &'s CoreSettings,
     request: &'s WriteRequest,
     group: SourceKey,
-    /// Both are zero without queues.
+    /// `digest` and `hash` are zero if there are no queues.
     digest: u128,
     hash: u128,
 }
@@ -91,18 +92,19 @@ impl<'s> Queueing<'s> {
         })
     }
 
-    /// Every endpoint is done with the request. If the same comes again, its source means it.
+    /// Marks the request as finished at every endpoint. An identical request after this is not a
+    /// retry, and is stored again.
     pub fn on_stored_everywhere(&self) {
         let queues = self.config.queued.iter();
         queues.for_each(|(_, queue)| queue.stored_everywhere(self.group, self.hash));
     }
 }
 
-/// Hashes everything that gives a request its meaning: its target, its body, and the headers about
-/// that. The same samples with another target, tenant or credentials are another request.
+/// Hashes everything that identifies a request: its target, body, format headers, tenant and
+/// credentials.
 ///
-/// All other headers are left out: a proxy before us may write some of them anew at each try, to
-/// trace it, and each try would be stored.
+/// Other headers are ignored. A proxy in front of us may change tracing headers on every retry, and
+/// each retry would then be stored.
 fn hash_of(head: &[u8], digest: u128, tenant_headers: &TenantHeaders) -> u128 {
     let mut meaning = XxHash3_64::default();
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
@@ -117,7 +119,7 @@ fn hash_of(head: &[u8], digest: u128, tenant_headers: &TenantHeaders) -> u128 {
     XxHash3_128::oneshot_with_seed(meaning.finish(), &digest.to_le_bytes())
 }
 
-/// Headers that tell a body's format.
+/// Headers that describe a body's format.
 const MEANINGFUL: [&[u8]; 3] =
     [b"content-type", b"content-encoding", b"x-prometheus-remote-write-version"];
 

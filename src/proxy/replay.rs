@@ -1,7 +1,7 @@
-//! Ticks the ledgers whose home is this core, runs their jobs, and sends the samples that have waited in them.
+//! Ticks the ledgers whose home is this core, runs their jobs, and sends their held samples.
 //!
-//! Their sources have had their answers, so this program does what a source would do: the ledger has a request
-//! tried until every endpoint has answered it for good.
+//! The sources of held samples already have their 2xx, so retrying is our job: the ledger has a
+//! request retried until every endpoint has given a final response.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub fn on_tick_100ms(core: &Rc<Core>) {
 }
 
 fn tick(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
-    // With a journal on disk, the next process goes on waiting.
+    // If the journal is on disk, the next process continues to hold the samples.
     if core.draining.get() && !journaling::is_held_on_disk(core) {
         ledger.on_stopping();
     }
@@ -57,7 +57,7 @@ fn tick(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) 
     }
 }
 
-/// Returns whether a core that stops has sent all that would end with the process.
+/// Returns whether a stopping core has sent everything that would be lost when the process exits.
 pub fn is_done(core: &Core) -> bool {
     // Acquire: until it has drained, another core may add to these ledgers.
     let are_drained = core.drained_cores.load(Ordering::Acquire) == core.cores;
@@ -123,7 +123,7 @@ fn send_due(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriv
     });
 }
 
-/// Returns whether more may be due.
+/// Starts sending the next due request, if there is one. Returns whether more may be due.
 fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) -> bool {
     let Some(outgoing) = ledger.poll_outgoing(core.moment()) else {
         return ledger.has_due(core.now());
@@ -142,14 +142,14 @@ fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDri
     true
 }
 
-/// Tries a request once.
+/// Makes one attempt to send a held request to all endpoints.
 async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
-    // The configuration of now: the request may have been held for long.
+    // Use the current settings: the request may have been held for a long time.
     let config = core.config();
     let (held, content) = (outgoing.request.clone(), outgoing.content.clone());
     let place = ReaderPlace::of(held.body());
     let written = core.with_reader(place, move |reader| reader.write(&held, None, &content)).await;
-    // The request was read when it came, and no head of ours is unreadable.
+    // This should not fail: the body was decoded on arrival, and we wrote the head ourselves.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
         return Answer::Rejected;
     };
@@ -189,8 +189,8 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     answer
 }
 
-/// Returns whether a request's source has pushed after all endpoints began to deny it. All count, because a
-/// replica can fill only a round that no endpoint has taken.
+/// Returns whether a request's source has pushed again since all endpoints began to deny it. It
+/// must be all of them, because a replica can only fill a round that no endpoint has accepted.
 fn has_pushed_since_denial(core: &Core, group: GroupId, outgoing: &Outgoing) -> bool {
     let (config, now) = (core.config(), core.now());
     let endpoints = config.direct.iter().chain(config.queued.iter().map(|(id, _)| id));
@@ -199,7 +199,8 @@ fn has_pushed_since_denial(core: &Core, group: GroupId, outgoing: &Outgoing) -> 
     since.is_some_and(|since| outgoing.source.presence().last_heard > since)
 }
 
-/// Returns the endpoint's answer, and the number of samples of invalid series that were taken out.
+/// Makes one attempt at one endpoint. Returns the outcome, and the number of samples that were
+/// removed because their series are invalid.
 async fn send_to_one(
     core: &Core,
     group: GroupId,
@@ -221,7 +222,7 @@ async fn send_to_one(
         Err(FailedTry { message, retry_after, status }) => {
             let is_throttled = status == Some(WriteStatus::Throttled);
             let quota = if is_throttled { Quota::named_in(&message) } else { Quota::Rate };
-            // At a limit of series the ledger may give the request up, and nobody would take it out of here.
+            // At a series limit the ledger may give the request up, which would leak this entry.
             if quota != Quota::Series {
                 core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
             }

@@ -1,10 +1,11 @@
-//! A thread beside each core, for bodies that are too large to be read between other requests.
+//! A helper thread for each core, which decodes and encodes bodies too large for the event loop.
 //!
-//! A body of 64 MiB takes a tenth of a second, and an event loop can't put it aside halfway. The kernel can: the
-//! thread runs on its core's processor, and gives way whenever the core has something to do.
+//! A 64 MiB body takes 100 ms, and an event loop can't preempt that work. The kernel can: the
+//! thread runs on its core's CPU, and is preempted whenever the core has work.
 //!
-//! The thread has one job at a time. A task that has just had its turn gets the next one too, if it asks without
-//! a wait in between. So the samples of only one large body lie in memory on their way to the ledger.
+//! The thread runs one job at a time. A task that submits its next job without awaiting anything
+//! else keeps the thread. So only one large body's samples are in memory on their way to the
+//! ledger.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
@@ -18,7 +19,8 @@ use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::LedgerContext;
 use crate::wire::remote_write::encoding::{self, Decoder};
 
-/// Three times a request of 2000 samples, and 2 to 8 ms of work.
+/// The largest decoded body that the event loop handles itself: three times a request of 2000
+/// samples, or 2 to 8 ms of work.
 const DECODED_ON_CORE_BYTES_MAX: usize = 2 << 20;
 /// The thread frees its memory after this time without a job.
 const IDLE: Duration = Duration::from_secs(1);
@@ -26,7 +28,7 @@ const IDLE: Duration = Duration::from_secs(1);
 type Wake = dyn Fn() + Send + Sync;
 type Job = Box<dyn FnOnce(&mut BodyReader) + Send>;
 
-/// The thread on which a body is read and written.
+/// The thread on which a body is decoded and encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReaderPlace {
     Core,
@@ -45,13 +47,13 @@ impl ReaderPlace {
 pub struct SideReader {
     context: Arc<LedgerContext>,
     wake: Arc<Wake>,
-    /// The thread starts with the first large body. `None`: the system has refused it.
+    /// The thread's inbox, created with the first large body. `None` if spawning has failed.
     jobs: OnceCell<Option<Sender<Job>>>,
     is_busy: Cell<bool>,
     waiting: RefCell<Vec<Waker>>,
 }
 
-/// Frees the thread for the next task.
+/// A guard that frees the thread for the next task when dropped.
 struct Turn<'s>(&'s SideReader);
 
 impl SideReader {
@@ -61,7 +63,7 @@ impl SideReader {
         SideReader { context, wake, jobs, is_busy, waiting }
     }
 
-    /// Runs `work` with the reader of this place. `own` is the core's.
+    /// Runs `work` on the thread that `place` selects. `own` is the core's reader.
     pub async fn run<T: Send + 'static>(
         &self,
         (place, own): (ReaderPlace, &RefCell<BodyReader>),
@@ -104,7 +106,7 @@ impl Drop for Turn<'_> {
 }
 
 fn start(wake: Arc<Wake>, context: Arc<LedgerContext>) -> Option<Sender<Job>> {
-    // A job is sent only when the one before is done.
+    // Unbounded is safe: a job is sent only after the previous one has finished.
     let (jobs, inbox) = unbounded();
     let thread = std::thread::Builder::new().name("side reader".into());
     thread.spawn(move || run(&inbox, &*wake, &context)).ok().map(|_| jobs)

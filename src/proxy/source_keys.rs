@@ -1,8 +1,8 @@
 //! The key that ties a queued or held request to its source, and so to that source's newest credentials.
 //!
-//! The key has the path and the user in it, besides tenant, group and source. Another user may be
-//! another tenant, whose credentials must never be lent. And after its path or user was corrected, a
-//! source does not wait in a queue behind its own requests with the wrong one.
+//! The key covers the URL path and the user, besides tenant, group and source. A different user may
+//! be a different tenant, whose credentials must never be borrowed. Also, once a source's path or
+//! user is corrected, its new requests do not queue behind its own misconfigured ones.
 
 use crate::base::source_key::SourceKey;
 use crate::election::group_state::GroupState;

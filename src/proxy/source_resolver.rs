@@ -1,7 +1,7 @@
-//! The source behind a connection: resolved once, kept while the requests say the same.
+//! Identifies the source behind a connection, and caches the result while its requests agree.
 //!
-//! A Prometheus sends the same target for as long as it lives, so identifying a request costs it a
-//! comparison of two short texts.
+//! A Prometheus always sends the same request target, so identifying a request usually costs only a
+//! comparison of two short strings.
 
 use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
@@ -36,10 +36,10 @@ use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
 /// The source behind one connection.
 pub struct SourceResolver {
     core: Rc<Core>,
-    /// The other end, or the client that a trusted proxy has named in its PROXY header.
+    /// The peer's address, or the client that a trusted proxy has named in its PROXY header.
     peer: SocketAddr,
     connection: u64,
-    /// Parts of the last head that identify its source, compared with those of the next.
+    /// The identifying parts of the previous head, to compare with the next head.
     target: Vec<u8>,
     tenant_lines: Vec<u8>,
     relay_token: Vec<u8>,
@@ -49,23 +49,26 @@ pub struct SourceResolver {
     /// The peer is a trusted proxy, whose headers may name the client.
     is_through_proxy: bool,
     relay_token_made: Option<UnixMillis>,
-    /// The beat at which the age of the relay token was checked.
+    /// The 100 ms tick at which the relay token's age was last checked.
     token_checked_at: Millis,
-    /// The rules that `claimed` was found by.
+    /// The identity rules from which `claimed` was derived.
     identity_config: Arc<IdentityConfig>,
-    /// `claimed` has the tenant's name of an earlier release.
+    /// `claimed` names the tenant as an earlier release does, because such a node is in the
+    /// cluster.
     has_earlier_node: bool,
     claimed: Option<ClaimedIdentity>,
-    /// With replica labels only: the identity without them, and the last request's replica.
+    /// Only with replica labels: the identity from the head alone. `replica` is the sender of the
+    /// previous request.
     by_head: Option<ClaimedIdentity>,
     replica: Option<Sender>,
-    /// The value that named the sender of the last request, unless the head has named another client since.
+    /// The replica label value of the previous request's sender. Cleared when the head names
+    /// another client.
     sender_value: Option<ReplicaValue>,
-    /// The rules have changed since it was named.
+    /// The identity rules have changed since the replica was last identified.
     has_new_rules: bool,
     login: VerifiedIdentity,
     credentials: CredentialReader,
-    /// The connection has carried requests of several sources: a balancer holds it, no source.
+    /// The connection has carried requests of several sources, so it belongs to a load balancer.
     is_shared: bool,
     /// `--cluster-mode mirror`.
     is_mirror: bool,
@@ -74,7 +77,7 @@ pub struct SourceResolver {
     own_relay_token: LastRelayToken,
 }
 
-/// The last hop of a request on its way here.
+/// Where a request came from directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hop {
     FromSource,
@@ -82,7 +85,7 @@ enum Hop {
     CopiesOfNode,
 }
 
-/// The source that a head names. No source is registered for a head alone.
+/// The identity that a head claims. The source is registered only once a request is complete.
 #[derive(Clone, PartialEq, Eq)]
 struct ClaimedIdentity {
     group: GroupName,
@@ -95,7 +98,7 @@ struct ClaimedIdentity {
 }
 
 impl ClaimedIdentity {
-    /// Names the source by its replica labels where an address would have to do.
+    /// Names the source after its replica labels, if it would otherwise be known only by address.
     fn of_replica(
         &self,
         sender: Option<&Sender>,
@@ -132,12 +135,12 @@ impl ClaimedIdentity {
     }
 }
 
-/// The registered source, after the first whole request.
+/// The registered source, available after the first complete request.
 struct ResolvedSource {
     group: Arc<GroupState>,
     source: Arc<SourceState>,
     weight: Weight,
-    /// Made at the first remote write request: other payloads need none.
+    /// Created by the first remote write request; other payloads need no ledger.
     ledger: OnceCell<Arc<LedgerHandle>>,
 }
 
@@ -153,8 +156,8 @@ impl Drop for ResolvedSource {
     fn drop(&mut self) {
         self.source.detach();
         if let SourceName::Connection(..) = self.source.name {
-            // No connection will ever be this source again. If it is promoted, the tick finds it
-            // lost.
+            // A source named after its connection can never return. If it is promoted, keep it
+            // until the health tick finds it lost.
             let promoted = self.group.view().promoted.map(|promoted| promoted.source);
             let id = self.source.id;
             self.group.forget(|source| source.id == id && promoted != Some(id));
@@ -162,7 +165,7 @@ impl Drop for ResolvedSource {
     }
 }
 
-/// Marks a request as on its way to the endpoint until it is dropped.
+/// Counts a request as in flight to the endpoint until this guard is dropped.
 pub struct InFlightGuard {
     source: Arc<SourceState>,
     core: usize,
@@ -221,13 +224,13 @@ impl SourceResolver {
     pub fn on_login(&mut self, login: &VerifiedIdentity) {
         if self.login != *login {
             self.login = login.clone();
-            // The next head is identified anew.
+            // Invalidate the cache, so that the next head is identified again.
             self.target.clear();
         }
     }
 
-    /// A trusted proxy has sent a PROXY header. Without a client in it, no later header of the
-    /// proxy may name one.
+    /// Records a trusted proxy's PROXY header. If it names no client, the proxy's HTTP headers are
+    /// not trusted to name one either.
     pub fn on_proxy_header(&mut self, client: Option<SocketAddr>) {
         match client {
             Some(client) => {
@@ -238,8 +241,8 @@ impl SourceResolver {
         self.is_through_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
     }
 
-    /// True if a node of this cluster has made the relay token. A token that is too old or
-    /// unreadable counts too: [`SourceResolver::identify`] refuses it with the right status.
+    /// Returns whether a node of this cluster has sealed the relay token. That includes an expired
+    /// or unreadable token, which [`SourceResolver::identify`] then refuses with the right status.
     pub fn has_valid_relay_token(&self, head: &Head<'_>) -> bool {
         let config = self.core.config();
         let Some((token, relay)) = head.relay_token.zip(config.relay.as_ref()) else {
@@ -273,7 +276,7 @@ impl SourceResolver {
             self.identity_config = config.identity_config.clone();
             self.is_through_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
         }
-        // With this identity the operator has said that users are sources, and so no tenants.
+        // In `User` mode the operator has declared that users identify sources, not tenants.
         if self.identity_config.identity != IdentityMode::User {
             self.credentials.on_head(head);
         }
@@ -322,7 +325,8 @@ impl SourceResolver {
         Ok(())
     }
 
-    /// True if another node has named the source, and so has taken the sender's labels out already.
+    /// Returns whether the relaying node has already named the source and removed its replica
+    /// labels.
     pub fn is_stripped(&self) -> bool {
         let is_named = |it: &ClaimedIdentity| it.login_of_unnamed.is_none();
         self.by_head.as_ref().is_some_and(|it| it.hop == Hop::FromNode && is_named(it))
@@ -352,9 +356,9 @@ impl SourceResolver {
         found.senders
     }
 
-    /// Names the source by the replica labels of its samples, if nothing else does. `None`: the request has no
-    /// samples, such as the metadata that a Prometheus sends by itself; it comes from the same replica as the
-    /// last one. False: there was none.
+    /// Names the source after the replica labels of its samples, unless it already has a name.
+    /// `sender` is `None` for a request without samples, such as Prometheus' metadata, which is
+    /// attributed to the previous request's replica. Returns false if no source is known for it.
     pub fn on_replica(&mut self, sender: Option<Sender>) -> bool {
         let Some(by_head) = &self.by_head else { return true };
         if sender.is_none() {
@@ -370,12 +374,13 @@ impl SourceResolver {
         true
     }
 
-    /// With `is_renamed` another name means the same sender, and no connection that several share.
+    /// Adopts an identity. `is_renamed` means that a new name still denotes the same sender, and is
+    /// no sign of a shared connection.
     fn claim(&mut self, claimed: ClaimedIdentity, is_renamed: bool) {
         if let Some(same) =
             self.claimed.as_mut().filter(|before| before.differs_in_port_only(&claimed))
         {
-            // A balancer names the port too; the source is the same.
+            // A load balancer also reports the client's port, which may vary for the same source.
             *same = claimed;
         } else if self.claimed.as_ref() != Some(&claimed) {
             let is_other = |resolved: &&ResolvedSource| {
@@ -392,14 +397,15 @@ impl SourceResolver {
         }
     }
 
-    /// The client that trusted proxies name in their headers. A balancer sends requests of several
-    /// clients on one connection, so it may be another one each time.
+    /// Returns the client that trusted proxies name in their headers. It may differ for each
+    /// request, since a load balancer sends several clients' requests on one connection.
     fn forwarded_client(&self, head: &Head<'_>) -> Option<SocketAddr> {
         let is_trusted = |ip| self.identity_config.trusts(ip);
         self.is_through_proxy.then(|| forwarded::client(head.headers, self.peer, is_trusted))
     }
 
-    /// Checks the age of the last relay token, once a beat: that spares each request the clock.
+    /// Checks the age of the cached relay token once per 100 ms tick, to save a clock read per
+    /// request.
     fn is_token_fresh(&mut self) -> bool {
         // Relaxed: this thread writes it.
         let last_tick = Millis(self.core.handle.load.last_tick.load(Ordering::Relaxed));
@@ -430,7 +436,8 @@ impl SourceResolver {
                 let RelayToken { client, group, source, weight, .. } = token;
                 let claimed = ClaimedIdentity {
                     group,
-                    // A node of an older release, or without these labels, has left them in the samples.
+                    // A node of an older release, or without replica labels configured, has left
+                    // the labels in the samples.
                     login_of_unnamed: matches!(source, SourceName::Address(..)).then(String::new),
                     name: source,
                     weight,
@@ -443,15 +450,15 @@ impl SourceResolver {
         };
         self.core.handle.counters.add(Counter::RelayTokensForged, 1);
         match error {
-            // Anybody can send such a header: it means nothing.
+            // Anybody can send this header, so ignore a token that is not from our cluster.
             RelayTokenError::Foreign => Ok(None),
-            // A node whose clock differs has relayed the request, and has taken off what names its
-            // source.
+            // A node with a skewed clock has relayed the request, and has removed the parameters
+            // that name its source.
             RelayTokenError::Stale | RelayTokenError::Unreadable => Err(Refusal::RelayTokenStale),
         }
     }
 
-    /// The identity that the head names itself, after the operator's rules.
+    /// Derives the identity from the head, using the configured identity rules.
     fn claimed_by_head(
         &self,
         head: &Head<'_>,
@@ -486,7 +493,7 @@ impl SourceResolver {
         Ok(ClaimedIdentity { group, name, login_of_unnamed, weight, address, hop })
     }
 
-    /// The token for requests that this node relays. `None`: there are no other nodes.
+    /// Returns the token for requests that this node relays, or `None` outside a cluster.
     pub fn own_relay_token(&self) -> Option<Rc<[u8]>> {
         self.core.relay_token(&self.own_relay_token, |node| {
             let ClaimedIdentity { group, name, weight, address, .. } = self.claimed.clone()?;
@@ -494,12 +501,12 @@ impl SourceResolver {
         })
     }
 
-    /// True if the request has no source: its body has copies from the node that leads.
+    /// Returns whether the request carries journal copies from the leader, not a source's data.
     pub fn brings_copies(&self) -> bool {
         self.claimed.as_ref().is_some_and(|claimed| claimed.hop == Hop::CopiesOfNode)
     }
 
-    /// The route of a request by the view of now, without effect.
+    /// Returns the route that the current view gives a request, without side effects.
     pub fn judge(&self, payload: Payload) -> RouteDecision {
         let Some(resolved) = &self.resolved else { return RouteDecision::Elect };
         resolved.group.judge((&resolved.source, resolved.weight), payload, || self.core.now())
@@ -513,7 +520,7 @@ impl SourceResolver {
         if self.is_relayed() && self.is_mirror { Path::ThroughMirror } else { Path::Usual }
     }
 
-    /// A whole request has come. Its source is registered if it is new, then the route is decided.
+    /// Handles a complete request: registers its source if it is new, then decides the route.
     pub fn on_request(&mut self, payload: Payload) -> Result<RouteDecision, Refusal> {
         self.attach()?;
         let source = self.source();
@@ -533,7 +540,7 @@ impl SourceResolver {
         self.decide(payload)
     }
 
-    /// Finds the source and its present seat.
+    /// Looks up or registers the source, and finds its current seat.
     pub fn attach(&mut self) -> Result<(), Refusal> {
         let is_current = |resolved: &ResolvedSource| resolved.source.is_in(resolved.group.id);
         if !self.resolved.as_ref().is_some_and(is_current) {
@@ -556,9 +563,11 @@ impl SourceResolver {
         refusal
     }
 
-    /// Decides the route of a whole request. The election hears of a source that could be promoted.
+    /// Decides the route of a complete request. A source that could be promoted is reported to the
+    /// election.
     pub fn decide(&self, payload: Payload) -> Result<RouteDecision, Refusal> {
-        // One hop, never two, and no mirror holds it: the node that relayed it will soon know the leader.
+        // A follower neither relays a request a second time, nor holds it as a mirror. The node
+        // that relayed it will soon learn who leads.
         let follows =
             || !matches!(self.group().view().role, NodeRole::Leader | NodeRole::LeaderUnknown);
         match self.judge(payload) {
@@ -589,12 +598,11 @@ impl SourceResolver {
         &self.resolved().source
     }
 
-    /// Returns the time that the source of the last request has reached.
+    /// Returns the newest sample timestamp of the last request's source.
     pub fn newest_sample(&self) -> Option<UnixMillis> {
         self.resolved.as_ref()?.source.newest_sample()
     }
 
-    /// True if the source's data goes out.
     pub fn is_promoted(&self) -> bool {
         let ResolvedSource { group, source, .. } = self.resolved();
         group.view().is_promoted(source.id)
@@ -605,12 +613,12 @@ impl SourceResolver {
         ledger.get_or_init(|| self.core.ledgers.of(group))
     }
 
-    /// True if the source is alone in its group, so that its requests are forwarded unread.
+    /// Returns whether the source is alone in its group, so that its requests need no decoding.
     pub fn is_unread(&self) -> bool {
         self.resolved.is_some() && self.ledger().is_unread() && self.is_promoted()
     }
 
-    /// Marks a request as on its way to the endpoint: its source waits, and is not silent.
+    /// Marks a request as in flight. Its source is waiting for us, so it does not count as silent.
     pub fn in_flight(&self) -> InFlightGuard {
         let (source, core) = (self.source().clone(), self.core.handle.index);
         source.on_sent(core);
@@ -623,14 +631,14 @@ impl SourceResolver {
         }
     }
 
-    /// A request was answered 503.
+    /// Records a 503 for the source, or for its group or this node if the source is unknown.
     pub fn on_refused(&self, refusal: Refusal) {
         let now = self.core.now();
         let groups = self.core.groups.all();
         let group = || groups.get(&self.claimed.as_ref()?.group);
         match (&self.resolved, refusal) {
             (Some(resolved), _) => resolved.source.refusals.on_refused(refusal, now),
-            // Anybody can open a connection and say nothing.
+            // Not recorded: anybody can open a connection and stall.
             (None, Refusal::HeadTimedOut) => {}
             (None, _) => match group() {
                 Some(group) => group.refusals.on_refused(refusal, now),
@@ -639,7 +647,7 @@ impl SourceResolver {
         }
     }
 
-    /// An answer has been sent, after which the connection stays or ends.
+    /// Records whether the connection stays open after a response.
     pub fn on_connection(&self, persistence: Persistence) {
         if let Some(resolved) = &self.resolved {
             resolved.source.on_connection(persistence);
@@ -661,7 +669,7 @@ impl SourceResolver {
     }
 }
 
-/// True if `whole` is these parts, one after the other.
+/// Returns whether `whole` is the concatenation of `parts`.
 fn is_joined_of<'p>(whole: &[u8], mut parts: impl Iterator<Item = &'p [u8]>) -> bool {
     parts.try_fold(whole, |rest, part| rest.strip_prefix(part)).is_some_and(<[u8]>::is_empty)
 }

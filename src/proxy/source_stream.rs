@@ -1,12 +1,12 @@
-//! A source's connection as bytes: plain or with TLS, read into a buffer that holds heads, bodies
-//! and pipelined requests.
+//! Byte-level I/O on a source's connection, with or without TLS, and the read buffer for heads,
+//! bodies and pipelined requests.
 //!
-//! Without TLS nothing stands between a read and the socket. With TLS the records are opened right
-//! into the caller's buffer, never more than it has room for.
+//! Without TLS, reads go straight to the socket. With TLS, records are decrypted directly into the
+//! caller's buffer, only as far as it has room.
 //!
-//! Memory is taken as bytes arrive. A head is awaited in 4 KB. Only a connection that has sent a
-//! whole request before gets a pooled 64 KB buffer, and only small bodies get all of their memory
-//! at once.
+//! Memory is allocated as bytes arrive. A new connection starts with 4 KB for its head. Only a
+//! connection that has sent a complete request gets a pooled 64 KB buffer, and only small bodies
+//! get all their memory up front.
 
 use std::io;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ use crate::wire::remote_write::write_request::buffer_capacity;
 pub struct SourceStream {
     stream: TcpStream,
     tls: Option<Box<TlsState>>,
-    /// Answers that are not to be written yet, and the room that is left for them.
+    /// If set, responses are buffered here instead of being written to the socket.
     captured: Option<Box<CapturedAnswer>>,
 }
 
@@ -44,7 +44,8 @@ struct CapturedAnswer {
 }
 
 impl CapturedAnswer {
-    /// Once there is no room, nothing more is taken: half an answer is none.
+    /// Appends bytes. On overflow the whole response is discarded, since a truncated one is
+    /// useless.
     fn push(&mut self, bytes: &[u8]) {
         match self.room.checked_sub(bytes.len()) {
             Some(room) => {
@@ -58,7 +59,7 @@ impl CapturedAnswer {
 
 struct TlsState {
     session: TlsSession,
-    /// Bytes as received; those from `opened` on have not been opened yet.
+    /// Received ciphertext. The bytes from `opened` on have not been decrypted yet.
     sealed: Vec<u8>,
     opened: usize,
     has_received: bool,
@@ -69,37 +70,39 @@ impl SourceStream {
         SourceStream { stream, tls: None, captured: None }
     }
 
-    /// `received` was read already. The next call must be [`SourceStream::handshake`].
-    pub fn start_tls(&mut self, session: TlsSession, came: &[u8]) {
+    /// Switches to TLS. `received` holds the bytes that were already read from the socket. The next
+    /// call must be [`SourceStream::handshake`].
+    pub fn start_tls(&mut self, session: TlsSession, received: &[u8]) {
         self.tls = Some(Box::new(TlsState {
             session,
-            sealed: came.to_vec(),
+            sealed: received.to_vec(),
             opened: 0,
-            has_received: !came.is_empty(),
+            has_received: !received.is_empty(),
         }));
     }
 
-    /// The certificates that the source has shown, its own first; none without TLS.
+    /// Returns the source's certificate chain, leaf first. Empty without TLS.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         self.tls.as_ref().map(|tls| tls.session.peer_certificates()).unwrap_or_default()
     }
 
-    /// True if anything has come since TLS began.
+    /// Returns whether any TLS bytes have been received.
     pub fn has_received(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.has_received)
     }
 
-    /// Goes on without TLS, only to be closed.
+    /// Drops the TLS session, so that the raw socket can be drained and closed.
     pub fn drop_tls(&mut self) {
         self.tls = None;
     }
 
-    /// After a fault an alert has been sent, and the connection may only be closed.
+    /// Performs the TLS handshake. On error an alert has been sent, and the connection must be
+    /// closed.
     pub async fn handshake(&mut self) -> Result<(), TlsFault> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         loop {
             tls.opened += tls.session.handshake(&tls.sealed[tls.opened..]);
-            // If writing fails, reading tells why.
+            // If the write fails, the next read reports why.
             let _ = tls.write_due(&mut self.stream).await;
             match tls.session.end() {
                 Some(end) => return Err(end.err().unwrap_or(TlsFault::Closed)),
@@ -112,8 +115,8 @@ impl SourceStream {
         }
     }
 
-    /// Reads once; 0 bytes are the end. The slice must begin where the bytes of its buffer end.
-    /// With TLS an end without notice is an error.
+    /// Reads once; 0 means end of stream. The slice must start at the end of its buffer's content.
+    /// With TLS, an end without close_notify is an error.
     pub async fn read(&mut self, buffer: SliceMut<Vec<u8>>) -> BufResult<usize, SliceMut<Vec<u8>>> {
         match &mut self.tls {
             None => self.stream.read(buffer).await,
@@ -127,12 +130,13 @@ impl SourceStream {
         }
     }
 
-    /// Keeps the next answer back, of at most `room` bytes.
+    /// Starts buffering the next response, up to `room` bytes, instead of writing it.
     pub fn capture_answers(&mut self, room: usize) {
         self.captured = Some(Box::new(CapturedAnswer { bytes: Vec::new(), room }));
     }
 
-    /// Ends the capture. Empty: nothing was written, or too much.
+    /// Ends the capture and returns the response, which is empty if none was written or it
+    /// overflowed.
     pub fn captured_answer(&mut self) -> Vec<u8> {
         self.captured.take().map(|captured| captured.bytes).unwrap_or_default()
     }
@@ -166,7 +170,7 @@ impl SourceStream {
         }
     }
 
-    /// Ends the writing side.
+    /// Shuts down the write side.
     pub async fn shutdown(&mut self) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.session.send_close_notify();
@@ -177,7 +181,8 @@ impl SourceStream {
 }
 
 impl TlsState {
-    /// Opens records behind the bytes in `plain`, until there are more of them, up to `to` bytes.
+    /// Decrypts records and appends them to `plain`, up to a length of `to`. Returns as soon as
+    /// there is new data.
     async fn read(
         &mut self,
         stream: &mut TcpStream,
@@ -203,13 +208,13 @@ impl TlsState {
         }
     }
 
-    /// Reads more records, when all before them are opened: about as many as `room` bytes come
-    /// from.
+    /// Reads about enough ciphertext for `room` bytes of plaintext. All earlier ciphertext must
+    /// have been decrypted.
     async fn read_sealed(&mut self, stream: &mut TcpStream, room: usize) -> io::Result<()> {
         let wanted = sealed_bytes_max(room.min(BUFFER_BYTES)).max(FIRST_READ_BYTES);
         let mut sealed = std::mem::take(&mut self.sealed);
         self.opened = 0;
-        // A stream that waits for little must not keep much.
+        // Shrink the buffer too, so that a stream that expects little data holds little memory.
         if sealed.capacity() < wanted || sealed.capacity() > wanted.max(FIRST_READ_BYTES) * 8 {
             sealed = Vec::with_capacity(wanted);
         }
@@ -261,11 +266,11 @@ pub enum BufferSize {
     Small,
     /// Room for a usual request.
     Large,
-    /// Room for a request of so many bytes and little more: then the buffer can be kept with it.
+    /// Room for a request of this size and little more, so that the request can keep the buffer.
     Exactly(usize),
 }
 
-/// A body in chunks, put together.
+/// A reassembled chunked body.
 #[derive(Debug)]
 pub struct ChunkedBody {
     /// Headroom, then the data if it was to be kept.
@@ -277,13 +282,13 @@ pub struct ChunkedBody {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyUse {
     Keep,
-    /// Count the bytes and forget them.
+    /// Count the bytes and discard them.
     Skip,
 }
 
 pub struct ReadBuffer {
     core: Rc<Core>,
-    /// Headroom, then used bytes, then from `start` on unused ones.
+    /// Headroom, then consumed bytes, then unconsumed bytes from `start` on.
     buffer: Vec<u8>,
     start: usize,
     share: Option<BudgetShare>,
@@ -295,18 +300,18 @@ impl ReadBuffer {
         ReadBuffer { core, buffer: Vec::new(), start: 0, share: None }
     }
 
-    /// The bytes that were read and not used yet.
+    /// Returns the bytes that have been read but not consumed.
     pub fn bytes(&self) -> &[u8] {
         &self.buffer[self.start..]
     }
 
-    /// Marks `bytes` as used. They stay in front of the rest until the next rewind or skip.
+    /// Marks `bytes` as consumed. They stay in the buffer until the next rewind or skip.
     pub fn consume(&mut self, bytes: usize) {
         self.start += bytes;
         assert!(self.start <= self.buffer.len(), "only what was read can be used up");
     }
 
-    /// Prepares for the next request: unused bytes move to the front of a buffer of the wanted
+    /// Prepares for the next request: unconsumed bytes move to the front of a buffer of the wanted
     /// size.
     pub fn rewind(&mut self, wanted: BufferSize) {
         self.share = None;
@@ -328,8 +333,8 @@ impl ReadBuffer {
         }
     }
 
-    /// Makes room for a head that is longer than the buffer. Beyond the usual buffer it takes part
-    /// of the memory for large bodies, so that many half-sent heads have a bound together.
+    /// Grows the buffer if a head has filled it. Growth beyond the pooled size is charged to the
+    /// budget for large bodies, which bounds the total memory of incomplete heads.
     pub fn grow_for_head(&mut self) -> Result<(), ReadError> {
         if self.buffer.len() < self.buffer.capacity() {
             return Ok(());
@@ -343,7 +348,7 @@ impl ReadBuffer {
         Ok(())
     }
 
-    /// Reads once, behind the unused bytes. There must be room.
+    /// Reads once, appending to the unconsumed bytes. The buffer must have room.
     pub async fn read(
         &mut self,
         stream: &mut SourceStream,
@@ -387,7 +392,8 @@ impl ReadBuffer {
         Ok(())
     }
 
-    /// Reads a body of `length` bytes behind the content of another buffer, which has room for it.
+    /// Reads a body of `length` bytes into the separate buffer `piece`, which must have the
+    /// capacity.
     pub async fn read_apart(
         &mut self,
         stream: &mut SourceStream,
@@ -480,19 +486,19 @@ impl ReadBuffer {
         self.start + length <= self.buffer.capacity()
     }
 
-    /// Number of bytes before the unused ones.
+    /// Returns the offset of the first unconsumed byte.
     pub fn used_bytes(&self) -> usize {
         self.start
     }
 
-    /// The last `length` of the used bytes: a body that was read and used up.
+    /// Returns the last `length` consumed bytes, that is, the body that was just read.
     pub fn last_used(&self, length: usize) -> &[u8] {
         &self.buffer[self.start - length..self.start]
     }
 
-    /// Gives the buffer away with the body in it, the last `length` used bytes, and tells where the
-    /// body begins. `None`: the buffer is larger than it has to be. Bytes behind the body move to a
-    /// new buffer.
+    /// Gives up the buffer, whose last `length` consumed bytes are a body, and returns it with the
+    /// body's offset. Returns `None` if the buffer is oversized. Bytes after the body move to a new
+    /// buffer.
     pub fn give_away(&mut self, length: usize) -> Option<(Vec<u8>, usize)> {
         let (start, end) = (self.start - length, self.start);
         if self.buffer.capacity() > buffer_capacity(end) {
@@ -507,18 +513,18 @@ impl ReadBuffer {
         Some((given, start))
     }
 
-    /// Lends the buffer for a request that is sent from it, and tells where the unused bytes begin.
+    /// Lends the buffer out for sending. Also returns the offset of the unconsumed bytes.
     pub fn lend(&mut self) -> (Vec<u8>, usize) {
         (std::mem::take(&mut self.buffer), std::mem::take(&mut self.start))
     }
 
-    /// Takes the buffer back; the last `rest` bytes are unused.
+    /// Takes the buffer back. Its last `rest` bytes are unconsumed.
     pub fn restore(&mut self, buffer: Vec<u8>, rest: usize) {
         self.start = buffer.len() - rest;
         self.buffer = buffer;
     }
 
-    /// Begins anew after the buffer was lost. `rest` is the beginning of the next request.
+    /// Allocates a new buffer after the old one was lost. `rest` is the start of the next request.
     pub fn replace(&mut self, rest: &[u8]) {
         let mut buffer = self.core.read_pool.make(0, FIRST_READ_BYTES.max(rest.len()));
         self.start = buffer.len();
@@ -526,7 +532,8 @@ impl ReadBuffer {
         self.buffer = buffer;
     }
 
-    /// Makes room for the next read of a body. Beyond `at_once` it gets twice what has arrived.
+    /// Makes room for the next read of a body. Beyond `at_once` bytes, the buffer doubles when
+    /// full.
     fn make_room(&mut self, front: usize, length: usize, at_once: usize) -> Result<(), ReadError> {
         let is_full = self.buffer.len() == self.buffer.capacity();
         let have = if is_full { self.bytes().len() * 2 } else { 0 };
@@ -540,7 +547,8 @@ impl ReadBuffer {
         Ok(())
     }
 
-    /// Makes `share` cover a buffer of `bytes`.
+    /// Reserves a buffer of `bytes` from the budget for large bodies, unless `share` already covers
+    /// it.
     fn take_share(&self, bytes: usize, share: &mut Option<BudgetShare>) -> Result<(), ReadError> {
         if bytes <= BUFFER_BYTES || share.as_ref().is_some_and(|s| s.bytes() >= bytes) {
             return Ok(());
@@ -581,7 +589,7 @@ impl Drop for ReadBuffer {
     }
 }
 
-/// The pace of a body. It must make progress before each deadline.
+/// A deadline that is extended whenever the body has made enough progress.
 struct BodyDeadline {
     due: Millis,
     next_step: usize,

@@ -1,5 +1,5 @@
-//! The thread that keeps time. It wakes all cores at every beat, has the election check every
-//! group, and reports cores that stand still.
+//! The timer thread. Every 100 ms it wakes all cores and has the election check every group. It
+//! also reports stalled cores.
 
 use std::collections::HashMap;
 use std::io;
@@ -33,7 +33,7 @@ pub struct Ticker {
     pub log: Log,
     pub counters: Arc<Counters>,
     pub shared_settings: SharedThreadSettings,
-    /// The settings at the last beat.
+    /// The settings as of the latest 100 ms tick.
     pub settings: Arc<ThreadSettings>,
     pub ledgers: Arc<LedgerRegistry>,
     pub state_file: Option<StateFileThread>,
@@ -45,10 +45,10 @@ pub struct TickerThread {
 }
 
 impl TickerThread {
-    /// Ends the thread. Cores are not woken any more, so they must have ended before.
+    /// Stops the thread. The cores rely on its wake-ups, so they must have exited first.
     pub fn stop(self) {
         drop(self.stop);
-        // The thread has no panics of its own; without it there is nothing left to keep time for.
+        // The thread does not panic, and if it did, nothing would be left to clean up.
         let _ = self.thread.join();
     }
 }
@@ -73,8 +73,8 @@ impl Ticker {
             let now = self.clock.now();
             self.settings = self.shared_settings.load_full();
             if self.has_stood_still(now, last_core_tick) {
-                // Requests that came meanwhile have not been read: the silence of their sources is
-                // our own.
+                // Requests that arrived during the stall are still unread, so their sources only
+                // seem silent.
                 distrust_until = now.after(self.settings.tick.times(2));
             }
             last_core_tick = now;
@@ -97,10 +97,10 @@ impl Ticker {
         self.state_file.into_iter().for_each(StateFileThread::stop);
     }
 
-    /// True if this process, or one of its cores, has not run for a while.
+    /// Returns whether this process, or one of its cores, has been stalled.
     fn has_stood_still(&self, now: Millis, last_core_tick: Millis) -> bool {
-        let has_stood = |beat: Millis| now.since(beat) > STANDSTILL;
-        // Relaxed: lone timestamps.
+        let has_stood = |tick: Millis| now.since(tick) > STANDSTILL;
+        // Relaxed: the timestamps guard no other data.
         has_stood(last_core_tick)
             || self
                 .cores
@@ -108,7 +108,8 @@ impl Ticker {
                 .any(|core| has_stood(Millis(core.load.last_tick.load(Ordering::Relaxed))))
     }
 
-    /// Looks at all groups. At a tick, silent sources are found lost, and old ones are forgotten.
+    /// Checks all groups. On a health tick (`is_tick`) it also marks silent sources as lost, and
+    /// forgets old ones.
     pub fn beat(
         &self,
         monitors: &mut HashMap<GroupId, GroupMonitor>,
@@ -164,7 +165,7 @@ impl Ticker {
         let event = snapshot(**group.view())
             .check_replacement(&self.settings.expiry, self.settings.lag_max);
         self.publish(group, event.map(|event| (event, Millis(0))));
-        // A request that has just come about is ended at once.
+        // Clear an operator's request at once if it has just been fulfilled.
         self.wanted_source(group, now);
         if is_tick {
             let event = snapshot(**group.view()).check_silence(&self.settings.expiry);
@@ -173,7 +174,8 @@ impl Ticker {
         }
     }
 
-    /// The source that an operator wants promoted, until it is, or the request is given up.
+    /// Returns the source that an operator wants promoted. Clears the request once it is fulfilled
+    /// or abandoned.
     fn wanted_source(&self, group: &GroupState, now: Millis) -> Option<WantedSource> {
         let request = group.operator_request()?;
         let (wanted, view) = (request.wanted, **group.view());
@@ -201,36 +203,37 @@ impl Ticker {
         publish(&self.groups, &self.log, group, event, silence);
     }
 
-    /// Forgets standbys that have been silent for longer than any limit: they make room for others.
+    /// Forgets standbys that have been silent for longer than any expiry, to make room for others.
     fn forget(&self, group: &GroupState, candidates: &[Candidate], now: Millis) {
         let promoted = group.view().promoted.map(|promoted| promoted.source);
         let span = self.settings.expiry.expiry_max.max(self.settings.expiry.expiry);
         let has_room = self.groups.is_at_most_half_full(group);
         let is_over = |candidate: &Candidate| {
-            // Forgotten between two scrapes, its rhythm could never be learned.
+            // If the source were forgotten between two scrapes, its push interval could never be
+            // learned.
             let keeps_none = candidate.presence.connected || candidate.presence.ends_connections;
             let span = if keeps_none && has_room { span.max(UNCONNECTED_REMEMBERED) } else { span };
             candidate.silence(now) >= span
         };
         group.forget(|source| {
             let candidate = candidates.iter().find(|c| c.heard.source == source.id);
-            // A source with a connection is not forgotten, whatever this says.
+            // `forget` keeps a connected source regardless of this result.
             Some(source.id) != promoted
                 && !source.was_inherited_within(span, now)
                 && candidate.map_or_else(|| source.presence().last_heard == Millis(0), is_over)
         });
     }
 
-    /// An error in a core's wait shows nowhere else.
+    /// Logs cores that have stalled or recovered. A hung event loop would be visible nowhere else.
     fn check_cores(&self, missed: &mut [bool], now: Millis) {
         for (core, missed) in self.cores.iter().zip(missed) {
-            // Relaxed: a lone timestamp.
-            let beat = Millis(core.load.last_tick.load(Ordering::Relaxed));
-            let is_missed = now.since(beat) >= CORE_STALLED_AFTER;
+            // Relaxed: the timestamp guards no other data.
+            let last_tick = Millis(core.load.last_tick.load(Ordering::Relaxed));
+            let is_missed = now.since(last_tick) >= CORE_STALLED_AFTER;
             if std::mem::replace(missed, is_missed) == is_missed {
                 continue;
             }
-            let (number, silence) = (core.index, now.since(beat));
+            let (number, silence) = (core.index, now.since(last_tick));
             match is_missed {
                 true => self.log.error(&format!("core {number} has not moved for {silence}")),
                 false => self.log.warn(&format!("core {number} moves again")),

@@ -1,4 +1,4 @@
-//! The thread of one core: a loop that serves its connections until it is told to stop.
+//! The thread of one core: a loop that serves its connections until shutdown.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -48,20 +48,20 @@ pub struct WorkerSettings {
     /// Free bytes in front of every request buffer.
     pub headroom: usize,
     pub ledgers: Arc<LedgerRegistry>,
-    /// Number of all cores.
+    /// Total number of cores.
     pub cores: usize,
-    /// Number of the cores that have stopped serving connections.
+    /// Number of cores that have stopped serving connections.
     pub drained_cores: Arc<AtomicUsize>,
-    /// `None`: everybody may push.
+    /// `None` if the listeners require neither a login nor TLS.
     pub password_checker: Option<Arc<PasswordChecker>>,
-    /// `None`: the core is not pinned.
+    /// The CPU to pin the core's thread to, if any.
     pub cpu: Option<usize>,
     /// See [`CoreJournal::copies`].
     pub copies: Option<ClusterMode>,
     pub hold_dir: Option<Arc<HoldDirWriter>>,
 }
 
-/// A core that runs.
+/// A running core.
 pub struct Worker {
     pub handle: Arc<CoreHandle>,
     pub driver: DriverKind,
@@ -69,13 +69,14 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Returns when the core's loop runs.
+    /// Spawns the core's thread, and returns once its event loop is running.
     pub fn start(index: usize, start: WorkerSettings) -> io::Result<Worker> {
         let (waker, wake_reader) = UnixStream::pair()?;
         waker.set_nonblocking(true)?;
         let own_waker = waker.try_clone()?;
         let handle = Arc::new(CoreHandle::new(index, waker));
-        // Relaxed: a lone timestamp. Without it a core would count as stuck after a long start.
+        // Relaxed: the timestamp guards no other data. Without it a core would look stalled after a
+        // slow start.
         handle.load.last_tick.store(start.clock.now().0, Ordering::Relaxed);
         let (ready, started) = bounded(1);
         let own_handle = handle.clone();
@@ -119,7 +120,7 @@ fn new_core(
     waker: UnixStream,
     driver: DriverKind,
 ) -> Core {
-    // Any odd start will do; the time makes two processes differ.
+    // Any odd seed will do; the process ID makes it differ between processes.
     let seed = u64::from(std::process::id()) << 8 | handle.index as u64 | 1;
     let wake = || {
         let handle = handle.clone();
@@ -169,7 +170,7 @@ fn new_core(
     }
 }
 
-/// Runs until the core is told to stop and its last connection has ended.
+/// Runs until shutdown is requested and its last connection has ended.
 async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()> {
     let mut wakes = vec![0; 64];
     let (mut last_core_tick, mut is_drained) = (Millis(0), false);
@@ -201,7 +202,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         let now = core.now();
         let stops_at = core.handle.stops_at();
         core.draining.set(stops_at.is_some());
-        // Where endpoints have queues the core is woken far more often than it beats.
+        // With queues, the core is woken far more often than every 100 ms.
         let is_tick_100ms = now.since(last_core_tick) >= Millis(TICK_100MS.0 / 2);
         if is_tick_100ms || core.draining.get() {
             replay::on_tick_100ms(&core);
@@ -215,17 +216,19 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
             core.date.set(HttpDate::at(core.clock.unix_now()));
             last_core_tick = now;
         }
-        // Relaxed: lone numbers; the beat is read by a watcher that is late anyway.
+        // Relaxed: these numbers guard no other data, and their readers tolerate stale values.
         core.handle.load.last_tick.store(now.0, Ordering::Relaxed);
         core.handle.load.longest_turn.store(core.turns.longest(now).0, Ordering::Relaxed);
         let has_connections = core.handle.load.connections.load(Ordering::Relaxed) > 0;
         if core.draining.get() && !has_connections && !std::mem::replace(&mut is_drained, true) {
-            // Release: whoever sees this finds all requests of this core in their ledgers.
+            // Release: a reader that sees this also sees all of this core's requests in their
+            // ledgers.
             core.drained_cores.fetch_add(1, Ordering::Release);
         }
         let idle = is_drained && !has_connections && replay::is_done(&core);
         if let Some(deadline) = stops_at.filter(|deadline| idle || now >= *deadline) {
-            // This core stores no more requests. Those of other cores are sent after the restart.
+            // This core queues no more requests. Whatever other cores still queue is sent after the
+            // restart.
             core.senders.stop(deadline);
             if core.senders.are_gone() || now >= deadline.after(TICK_100MS.times(2)) {
                 core.conn_pool.close_all();
@@ -251,7 +254,7 @@ fn start_sender(core: &Rc<Core>, unstarted: UnstartedSender) {
     turns.spawn(async move {
         task.run().await;
         core.senders.remove(&sender);
-        // A thread that waits for the last sender looks now.
+        // Wake the core, whose shutdown may be waiting for the last sender.
         core.handle.wake();
     });
 }
@@ -261,7 +264,7 @@ struct ConnectionCount(Rc<Core>);
 
 impl Drop for ConnectionCount {
     fn drop(&mut self) {
-        // Relaxed: a lone count, see `CoreHandle::offer`.
+        // Relaxed: the count guards no other data, see `CoreHandle::offer`.
         self.0.handle.load.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -288,7 +291,7 @@ fn pin(cpu: Option<usize>) {
     if let Some(cpu) = cpu {
         let mut set = rustix::thread::CpuSet::new();
         set.set(cpu);
-        // A core that is not pinned works as well, only its cache is colder.
+        // Pinning is optional: an unpinned core only has a colder cache.
         let _ = rustix::thread::sched_setaffinity(None, &set);
     }
 }

@@ -1,7 +1,7 @@
-//! Buffers of requests, used again and again.
+//! Reusable request buffers.
 //!
-//! [`ReadPool`] has those that requests are read into, with room in front for a rewritten head, and
-//! a budget over all cores for the large ones.
+//! [`ReadPool`] holds the buffers that requests are read into, with headroom for a rewritten head.
+//! Larger bodies draw on a [`LargeBodyBudget`] that all cores share.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct BudgetShare {
 impl LargeBodyBudget {
     /// Reserves `bytes`, or returns `None` if the budget does not allow it.
     pub fn take(&self, bytes: usize) -> Option<BudgetShare> {
-        // Relaxed: a lone count that guards no other data.
+        // Relaxed: the count guards no other data.
         let taken = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |taken| {
             taken.checked_add(bytes).filter(|sum| *sum <= LARGE_BODIES_BYTES_MAX)
         });
@@ -66,8 +66,8 @@ impl ReadPool {
         self.idle.borrow_mut().pop().unwrap_or_else(|| self.make(self.headroom, BUFFER_BYTES))
     }
 
-    /// Makes a buffer of another size, with `front` bytes of zeros or the headroom, whichever is
-    /// more. They are its length.
+    /// Allocates an unpooled buffer with room for `bytes`. It starts with `front` zeros, or the
+    /// headroom if that is more.
     pub fn make(&self, front: usize, bytes: usize) -> Vec<u8> {
         let front = front.max(self.headroom);
         let mut buffer = Vec::with_capacity(front + bytes);

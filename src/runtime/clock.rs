@@ -1,13 +1,13 @@
 //! The server's clock, the same on every core, and the deadlines of connections.
 //!
-//! A timer per read and write would be set and cleared four times a request. Here a deadline is one
-//! number in a cell that belongs to the connection, and a sweep over all cells, ten times a second,
-//! wakes those that are due. So deadlines are late by up to a beat, and none is shorter than a
-//! second.
+//! A timer per read and write would be set and cleared four times per request. Instead, each
+//! connection stores its deadline in a cell, and a sweep over all cells every 100 ms wakes those
+//! that are due. A timeout can therefore fire up to 100 ms late, which suits timeouts of a second
+//! or more.
 //!
-//! Connections that never wait are noticed here too. On epoll, a read of bytes that have already
-//! arrived completes at once, and a client that sends without end would keep the core for itself.
-//! After a number of such reads, the connection yields until the core has run all others.
+//! This module also keeps busy connections from starving others. On epoll, a read of bytes that
+//! have already arrived completes at once, so a client that sends without pause would monopolize
+//! the core. After a number of such reads, the connection yields until the core has run all others.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -38,7 +38,8 @@ impl Clock {
         Clock(Timer::Since(Instant::now()))
     }
 
-    /// A clock that shows what a simulation sets, as the time since the start and as the time of day.
+    /// Creates a clock that a simulation controls. `nanos` is both the uptime and the wall-clock
+    /// time.
     pub fn simulated(nanos: &'static AtomicU64) -> Clock {
         Clock(Timer::Simulated(nanos))
     }
@@ -52,7 +53,7 @@ impl Clock {
             Timer::Since(start) => {
                 Nanos(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
             }
-            // Relaxed: a lone number.
+            // Relaxed: the timestamp guards no other data.
             Timer::Simulated(nanos) => Nanos(nanos.load(Ordering::Relaxed)),
         }
     }
@@ -103,15 +104,15 @@ pub struct DeadlineSlot {
     yielded: Rc<YieldedTasks>,
 }
 
-/// Tasks that let others go first, and the socket that wakes the core to run them again.
+/// Tasks that have yielded, and the socket that wakes the core to resume them.
 #[derive(Debug)]
 struct YieldedTasks {
     wakers: RefCell<Vec<Waker>>,
     wake_socket: UnixStream,
 }
 
-/// Operations that may complete at once before other tasks get their turn. A pipeline of small
-/// requests is still quick, and a core runs all tasks within a millisecond.
+/// Number of operations that may complete immediately before the task must yield. Pipelined small
+/// requests stay fast, and a core still runs all tasks within a millisecond.
 const WORKS_WITHOUT_WAIT_MAX: u32 = 64;
 
 const NEVER: Millis = Millis(u64::MAX);
@@ -144,8 +145,8 @@ impl DeadlineSlot {
         done
     }
 
-    /// Waits until the core has run its other tasks. A task that woke itself would be the next to
-    /// run.
+    /// Waits until the core has run its other tasks. Simply waking itself would not do, because the
+    /// task would be the next to run.
     pub async fn yield_to_others(&self) {
         let mut is_back = false;
         let round = poll_fn(|context| {
@@ -215,24 +216,25 @@ impl Deadlines {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until no other task has worked on a backlog since the core last looked at its sockets.
+    /// Waits for permission to process one request of a backlog. Only one task gets it per pass of
+    /// the event loop.
     ///
-    /// A request passes the core's loop several times. With a millisecond or two for each request of a backlog that is
-    /// ready, each pass would take tens.
+    /// A live request needs several passes of the loop. If every ready backlog request took its one
+    /// or two milliseconds in the same pass, each pass would take tens of milliseconds.
     pub async fn take_turn(&self) {
         poll_fn(|context| {
             if self.is_turn_taken.replace(true) {
                 self.yielded.wakers.borrow_mut().push(context.waker().clone());
                 return Poll::Pending;
             }
-            // The core then ends this turn. A full pipe means that it will be woken anyway.
+            // Wake the core, so that it ends this turn. If the socket is full, it will wake anyway.
             let _ = (&self.yielded.wake_socket).write(&[1]);
             Poll::Ready(())
         })
         .await;
     }
 
-    /// Makes the slot of a new connection, which is given up by dropping it.
+    /// Registers a new deadline slot. Dropping the slot unregisters it.
     pub fn slot(&self) -> Rc<DeadlineSlot> {
         let slot = Rc::new(DeadlineSlot {
             due: Cell::new(NEVER),

@@ -1,6 +1,7 @@
 //! A small value that all cores read and change without a lock, such as the list of losses.
 //!
-//! A change replaces the value with a changed copy. That suits lists which only faults change.
+//! An update replaces the value with a modified copy. That suits lists which change only when
+//! something fails.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ impl<T: Clone> CopyOnWrite<T> {
         self.0.load()
     }
 
-    /// `change` is called again, on a new copy, if another thread has changed the value meanwhile.
+    /// Applies `change` to a copy and swaps it in. `change` runs again if another thread has
+    /// updated the value meanwhile.
     pub fn update<R>(&self, mut change: impl FnMut(&mut T) -> R) -> R {
         loop {
             let current = self.0.load_full();

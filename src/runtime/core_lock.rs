@@ -1,7 +1,8 @@
-//! A lock that no event loop sleeps on.
+//! A lock that never blocks an event loop.
 //!
-//! A task that finds it taken leaves its core's waker behind, and the core serves its other connections until the
-//! holder wakes it. Threads that are no event loops may sleep. Nobody holds the lock across a wait.
+//! A task that finds it locked registers its core's waker, and the core serves other connections
+//! until the holder wakes it. Threads without an event loop may block. The lock is never held
+//! across an await.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{Ordering, fence};
@@ -35,11 +36,12 @@ impl<T> CoreLock<T> {
         self.value.try_lock().ok().map(|value| self.guard(value))
     }
 
-    /// `None`: the lock is taken, and `core` will be woken when it is released.
+    /// Tries to lock. Returns `None` if the lock is held, and `core` is then woken on its release.
     pub fn lock_or_wake(&self, core: &Arc<CoreWaker>) -> Option<CoreLockGuard<'_, T>> {
         self.try_lock().or_else(|| {
             self.waiting.push(core.clone());
-            // With the fence of `WakeOnDrop`: either this sees the release, or the holder sees the waker.
+            // Pairs with the fence in `WakeOnDrop`: either this sees the release, or the holder
+            // sees the waker.
             fence(Ordering::SeqCst);
             self.try_lock()
         })
@@ -73,7 +75,8 @@ impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
         // See `CoreLock::lock_or_wake`.
         fence(Ordering::SeqCst);
-        // All are taken out first: a woken core may come back at once, and would keep this loop going.
+        // Drain the queue before waking: a woken core may register again at once, and keep this
+        // loop going.
         let mut cores: Vec<_> = std::iter::from_fn(|| self.0.pop()).collect();
         cores.sort_unstable_by_key(Arc::as_ptr);
         cores.dedup_by_key(|core| Arc::as_ptr(core));

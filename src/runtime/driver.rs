@@ -30,8 +30,8 @@ pub enum DriverKind {
 }
 
 impl DriverKind {
-    /// Tells whether this driver needs non-blocking sockets. A ring waits by itself, and returns
-    /// EAGAIN for a non-blocking one.
+    /// Returns whether this driver needs non-blocking sockets. io_uring does its own waiting, and
+    /// would return EAGAIN for them.
     pub fn wants_nonblocking(self) -> bool {
         self == DriverKind::Epoll
     }

@@ -62,21 +62,22 @@ impl Log {
         Ok(Log { level, format, lines, dropped: Arc::default() })
     }
 
-    /// Writes a line if `level` is enabled. At the bound the line is dropped and counted.
+    /// Writes a line if `level` is enabled. If the log's queue is full, the line is dropped and
+    /// counted.
     pub fn write(&self, level: Level, message: &str) {
-        // Relaxed: a lone number.
+        // Relaxed: the level guards no other data.
         if level as u8 > self.level.load(Ordering::Relaxed) {
             return;
         }
         let line = format_line(self.format, level, message, &Local::now());
         if self.lines.try_send(LogEntry::Line(line)).is_err() {
-            // Relaxed: a lone count.
+            // Relaxed: the count guards no other data.
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     pub fn set_level(&self, level: Level) {
-        // Relaxed: a lone number.
+        // Relaxed: the level guards no other data.
         self.level.store(level as u8, Ordering::Relaxed);
     }
 
@@ -110,7 +111,7 @@ impl Log {
 fn write_lines(received: &Receiver<LogEntry>) {
     while let Ok(entry) = received.recv() {
         match entry {
-            // Without stderr there is nobody left to tell.
+            // If stderr fails, there is nowhere to report that.
             LogEntry::Line(line) => drop(std::io::stderr().write_all(line.as_bytes())),
             LogEntry::Flush(done) => drop(done.try_send(())),
         }

@@ -165,7 +165,7 @@ impl Counter {
     }
 }
 
-/// Answers of one endpoint to one thread.
+/// One thread's counters for one endpoint.
 #[derive(Debug, Default)]
 pub struct EndpointCounters {
     answers: [AtomicU64; AnswerClass::ALL.len()],
@@ -247,9 +247,9 @@ fn add(place: &AtomicU64, amount: u64) {
 pub struct CoreLoad {
     /// Connections that the core has, or that are on their way to it.
     pub connections: CachePadded<AtomicU64>,
-    /// Time of the core's last beat, in milliseconds.
+    /// Time of the core's last tick, in milliseconds.
     pub last_tick: CachePadded<AtomicU64>,
-    /// Its longest [turn](crate::runtime::turns) of late, in nanoseconds, as of the last beat.
+    /// The core's longest recent [turn](crate::runtime::turns) in nanoseconds, as of its last tick.
     pub longest_turn: AtomicU64,
 }
 
@@ -305,7 +305,7 @@ labels! {
     Forbidden = "403",
     /// The path or the tenant is wrong.
     NotFound = "404",
-    /// Samples are out of order, as Thanos says it.
+    /// Thanos' status for out-of-order samples.
     Conflict = "409",
     TooLarge = "413",
     /// The endpoint does not support this version or this compression.

@@ -1,5 +1,5 @@
-//! Surroundings of a core: event loop, clock, deadlines, buffers and log, and the counters of each
-//! thread.
+//! Runtime support for the cores: event loop, clock, deadlines, buffers, log and per-thread
+//! counters.
 
 pub mod buffers;
 pub mod clock;

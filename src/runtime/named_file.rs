@@ -7,8 +7,9 @@ use std::path::Path;
 use crate::base::limits::NAMED_FILE_BYTES_MAX;
 use crate::base::text::decode;
 
-/// Reads a short file, and returns UTF-8 however it was saved. A byte-order mark would become a part
-/// of a password. Bytes that are no text stay as they are. A device without an end is refused.
+/// Reads a short text file and converts it to UTF-8. A byte-order mark is removed, since it would
+/// become part of a password. Content that is not text is returned unchanged. Oversized files and
+/// endless devices are refused.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(NAMED_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;

@@ -1,11 +1,11 @@
-//! Questions of a core's tasks to other threads, and the tasks that wait for the replies.
+//! Matches replies from other threads to the tasks that wait for them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Open questions of one core, by number.
+/// One core's outstanding requests to other threads, by number.
 #[derive(Debug)]
 pub struct PendingReplies<T> {
     open: RefCell<HashMap<u64, ReplySlot<T>>>,
@@ -18,11 +18,11 @@ struct ReplySlot<T> {
     waker: Option<Waker>,
 }
 
-/// One open question. Dropping it withdraws the question.
+/// One outstanding request. Dropping it stops waiting for the reply.
 #[derive(Debug)]
 pub struct PendingReply<'a, T> {
     replies: &'a PendingReplies<T>,
-    /// Number of the question, never used twice.
+    /// The request's number, which is never reused.
     pub number: u64,
 }
 
@@ -31,7 +31,7 @@ impl<T> PendingReplies<T> {
         PendingReplies { open: RefCell::default(), next: Cell::new(0) }
     }
 
-    /// Opens a question. Its number travels with it to the other thread.
+    /// Registers a request. Send its number along to the other thread.
     pub fn open(&self) -> PendingReply<'_, T> {
         let number = self.next.get();
         self.next.set(number + 1);

@@ -1,7 +1,8 @@
-//! Limits and statistics of this process, as the system tells them.
+//! Resource limits and statistics of this process.
 //!
-//! The usual soft limit of descriptors is 1024. Beyond it no connection is accepted, not even to be
-//! refused, and the promoted source's request finds no descriptor for a connection to the endpoint.
+//! The usual soft limit is 1024 file descriptors. Once it is reached, no connection can be
+//! accepted, not even to refuse it, and the promoted source's request can't connect to the
+//! endpoint.
 
 use std::fs;
 

@@ -1,6 +1,6 @@
 //! DNS look-ups of endpoints and peers.
 //!
-//! A look-up blocks, so each host has a thread for it. It is repeated all the time, because the
+//! A look-up blocks, so each host has its own thread. It is repeated periodically, because the
 //! addresses behind a name change.
 
 use std::io;
@@ -25,7 +25,7 @@ impl ResolvedAddresses {
     /// Starts the look-ups of `host`. A name that can't be resolved yet is no error: requests are
     /// answered 502 until it can.
     ///
-    /// `whose` names the host's role in the log.
+    /// `role` describes the host in log lines.
     pub fn start(
         role: &'static str,
         host: &str,
@@ -54,7 +54,7 @@ impl ResolvedAddresses {
                 was_failing = error.is_some();
                 let wait = if was_failing { RESOLVE_EVERY.0 / 10 } else { RESOLVE_EVERY.0 };
                 let wait = std::time::Duration::from_millis(wait);
-                // The server has ended when its last handle is gone.
+                // All handles have been dropped, so the addresses are no longer needed.
                 if retries.recv_timeout(wait)
                     == Err(crossbeam::channel::RecvTimeoutError::Disconnected)
                 {

@@ -1,7 +1,8 @@
 //! Measures the turns of an event loop. A turn is the work on all events that were ready at once.
 //!
-//! The runtime does not tell when it waits, and two readings of the clock for each poll would cost a small request
-//! 3 %. So the first poll of a turn reads the clock, and puts a task at the end of the queue that reads it again.
+//! The runtime has no hook for when it waits, and reading the clock twice per poll would cost a
+//! small request 3 %. So the first poll of a turn reads the clock, and schedules a task at the end
+//! of the run queue that reads it again.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -14,7 +15,8 @@ use crate::runtime::clock::Clock;
 /// A turn is remembered for one to two such periods, so that a scrape each minute sees every one.
 const PERIOD: Millis = Millis(60_000);
 
-/// A turn takes on no further body after this time. A usual request takes about as long.
+/// Once a turn has lasted this long, no further body is decoded in it. A typical request takes
+/// about as long.
 const FULL_AFTER: Nanos = Nanos(1_000_000);
 
 pub struct Turns {
@@ -48,7 +50,7 @@ impl Turns {
         turns
     }
 
-    /// Runs a task whose polls count.
+    /// Spawns a task whose polls count towards the turn.
     pub fn spawn(self: &Rc<Turns>, task: impl Future<Output = ()> + 'static) {
         let (turns, mut task) = (self.clone(), Box::pin(task));
         monoio::spawn(poll_fn(move |context| {

@@ -1,14 +1,14 @@
 //! Connections to endpoints and other nodes: opened, used, and pooled while idle.
 //!
-//! A connection is always being read, even while idle. A byte that arrives then belongs to no
-//! request; taken for the start of the next answer, it would hand every later answer to the wrong
-//! source. With TLS this is true of the records as well. Both directions share one TLS session,
-//! which is borrowed between two waits and never across one.
+//! A connection is always being read, even while idle. A byte that arrives while it is idle belongs
+//! to no request. If it were taken for the start of the next response, every later response would
+//! go to the wrong source. The same holds for TLS records. Both directions share one TLS session,
+//! which is never borrowed across an await.
 //!
-//! A head and a body that lie apart would be two packets on the ring, and two turns of the event
-//! loop. So such a connection gets a second handle of its socket, without TLS only, which writes as
-//! much of both as there is room for in one call. A request in one piece is left to the ring, which
-//! sends those of several connections in one call.
+//! A head and a body in separate buffers would cost two io_uring writes, two packets and two turns
+//! of the event loop. A plaintext connection therefore has a second handle to its socket, which
+//! writes as much of both as fits in one system call. A contiguous request is left to io_uring,
+//! which batches the writes of several connections.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -41,22 +41,22 @@ use crate::tls::fault::TlsFault;
 use crate::tls::session::{SEAL_CHUNK_BYTES, TlsSession};
 use crate::wire::http::answer::AnswerHead;
 
-/// Number of an endpoint's name, for as long as the process lives.
+/// Identifies an endpoint's name for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct EndpointId(pub usize);
 
-/// Counts the changes of endpoints by reloads. A connection to an older edition may lead elsewhere,
-/// or was opened with another certificate.
+/// Incremented when a reload changes an endpoint. A connection from an older version may lead to
+/// another server, or use another certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ConfigVersion(pub u32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Destination {
     Endpoint(EndpointId, ConfigVersion),
-    /// The server with this number to which an endpoint has redirected.
+    /// A server to which an endpoint has redirected, identified by its number.
     Redirected(EndpointId, ConfigVersion, u32),
-    /// A node's data listener, for the requests of one source connection only: the leader sees it
-    /// open and close as the source's own.
+    /// Another node's data listener, dedicated to one source connection, so that the leader sees it
+    /// open and close along with the source's.
     Node(SocketAddr, u64),
 }
 
@@ -64,14 +64,13 @@ pub struct UpstreamConn {
     pub destination: Destination,
     pub reader: UpstreamReader,
     pub writer: UpstreamWriter,
-    /// The last request was written to its end.
+    /// The last request was written completely.
     pub wrote_all: bool,
 }
 
 /// The reading side. At most one read is under way at a time.
 pub struct UpstreamReader {
-    /// Received bytes that have not been used. Without TLS they are empty while a read is under
-    /// way.
+    /// Received bytes that have not been consumed. Without TLS, empty while a read is in progress.
     pub bytes: Vec<u8>,
     socket: ReadSocket,
     tls: Option<Box<TlsReader>>,
@@ -84,13 +83,13 @@ pub struct UpstreamWriter {
 }
 
 enum WriteMode {
-    /// Unencrypted. The second handle writes a head and a body that lie apart, see
+    /// Unencrypted. The second handle writes a separate head and body in one call, see
     /// [`crate::upstream::conn`].
     Plain(Option<SecondHandle>),
     Tls(Rc<RefCell<TlsSession>>),
 }
 
-/// The socket, or the read that has it.
+/// The socket's read half, or the pending read that owns it.
 struct ReadSocket {
     half: Option<OwnedReadHalf<TcpStream>>,
     pending: Option<Pin<Box<PendingRead>>>,
@@ -101,7 +100,7 @@ type PendingRead = dyn Future<Output = (io::Result<usize>, Vec<u8>, OwnedReadHal
 /// Decrypts received records.
 struct TlsReader {
     session: Rc<RefCell<TlsSession>>,
-    /// Received records, empty while a read is under way and before the next one.
+    /// The buffer for ciphertext, which is empty except while it is being decrypted.
     sealed: Vec<u8>,
 }
 
@@ -135,8 +134,8 @@ impl UpstreamConn {
         self.reader.bytes.get(..answer.bytes).unwrap_or_default()
     }
 
-    /// Tells whether the next request may be written: the last one was written and answered to the
-    /// end, and nothing has arrived since, not even the end of the stream.
+    /// Returns whether the connection can take another request: the last exchange is complete, and
+    /// nothing has arrived since, not even the end of the stream.
     pub fn is_reusable(&mut self) -> bool {
         self.wrote_all
             && self.reader.bytes.is_empty()
@@ -144,8 +143,8 @@ impl UpstreamConn {
             && self.reader.is_between_records()
     }
 
-    /// Completes the TLS handshake. After a fault the other end has been told, and the connection
-    /// may only be closed.
+    /// Completes the TLS handshake. On error an alert has been sent, and the connection must be
+    /// closed.
     pub async fn shake_hands(&mut self) -> Result<(), TlsFault> {
         let UpstreamReader { bytes, socket, tls: Some(tls) } = &mut self.reader else {
             return Ok(());
@@ -154,7 +153,7 @@ impl UpstreamConn {
             let mut due = Vec::new();
             tls.session.borrow_mut().write_pending(&mut due);
             if !due.is_empty() {
-                // If this can't be written, the next read tells why.
+                // If the write fails, the next read reports why.
                 let _ = self.writer.half.write_all(due).await;
             }
             let (end, is_handshaking) = {
@@ -171,7 +170,7 @@ impl UpstreamConn {
         }
     }
 
-    /// The TLS fault that has ended the connection, if one has.
+    /// Returns the TLS error that has ended the connection, if any.
     pub fn tls_fault(&self) -> Option<TlsFault> {
         let tls = self.reader.tls.as_ref()?;
         tls.session.borrow().end()?.err()
@@ -179,8 +178,9 @@ impl UpstreamConn {
 }
 
 impl UpstreamReader {
-    /// Reads behind the bytes that are there. Ready with the number of new bytes, 0 at the end. A
-    /// read goes on when its caller is gone. With TLS, an end without close_notify is an error.
+    /// Appends to `bytes`, and returns the number of new bytes, or 0 at the end of the stream. The
+    /// read continues even if the caller stops polling. With TLS, an end without close_notify is an
+    /// error.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         match &mut self.tls {
             None => self.socket.poll(&mut self.bytes, context),
@@ -238,7 +238,7 @@ impl UpstreamWriter {
 }
 
 impl ReadSocket {
-    /// Reads behind the content of `bytes`. All calls during one read must pass the same vector.
+    /// Appends to `bytes`. All polls of one read must pass the same vector.
     fn poll(&mut self, bytes: &mut Vec<u8>, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let pending = match &mut self.pending {
             Some(pending) => pending,
@@ -271,8 +271,8 @@ impl TlsReader {
                 return Poll::Ready(end.map(|()| 0).map_err(io::Error::other));
             }
             match self.poll(socket, plain, context) {
-                // The records held tickets, or a part of one record. The session ends a peer that
-                // sends these without end.
+                // The records held only tickets, or were incomplete. The session cuts off a peer
+                // that keeps sending such records.
                 Poll::Ready(Ok(0)) => {}
                 done => return done,
             }
@@ -334,7 +334,7 @@ async fn read(
     (result, slice.into_inner(), half)
 }
 
-/// Makes room for a read. An answer's head must fit, however small its parts.
+/// Grows a full buffer. A response's head must fit, even if it arrives in small pieces.
 fn with_room(mut bytes: Vec<u8>) -> Vec<u8> {
     if bytes.capacity() == bytes.len() {
         bytes.reserve(bytes.len().clamp(FIRST_READ_BYTES, HEAD_BYTES_MAX));
@@ -405,8 +405,8 @@ impl ConnPool {
         });
     }
 
-    /// Closes idle connections to destinations that are not used any more. A connection that is
-    /// under way comes back later, and is closed when it has been idle for long.
+    /// Closes idle connections to destinations that are no longer used. A busy connection returns
+    /// to the pool later, and is closed by the idle timeout.
     pub fn close_unused(&self, is_used: impl Fn(&Destination) -> bool) {
         self.idle.borrow_mut().retain(|to, _| is_used(to));
     }
@@ -415,8 +415,8 @@ impl ConnPool {
         self.idle.borrow_mut().clear();
     }
 
-    /// Records whether an endpoint fails now, and its TLS fault if there is one. Returns whether
-    /// that is news, so that a change is logged once and not per request.
+    /// Records whether an endpoint is failing, and its TLS error if any. Returns whether that is a
+    /// change, so that it is logged once and not per request.
     pub fn note_result(&self, id: EndpointId, is_failing: bool, tls: Option<TlsFault>) -> bool {
         let cell = &self.health[id.0];
         let logged = cell.get();
@@ -428,7 +428,7 @@ impl ConnPool {
     }
 }
 
-/// A second handle of a socket, for writes that do not wait.
+/// A duplicate handle to a socket, for non-blocking vectored writes.
 #[derive(Debug)]
 pub struct SecondHandle(Handle);
 
@@ -442,7 +442,7 @@ impl SecondHandle {
     }
 }
 
-/// Opens a connection without Nagle's delay, for an event loop of this kind.
+/// Opens a connection with TCP_NODELAY, set up for the given I/O driver.
 pub async fn dial(
     address: SocketAddr,
     driver_kind: DriverKind,

@@ -1,11 +1,12 @@
-//! One try to deliver a remote write request to one endpoint.
+//! One attempt to deliver a remote write request to one endpoint.
 //!
-//! A 5xx never costs a valid sample: it may mean that a part of the storage is down, and then a
-//! Prometheus tries again for ever. But some storages also answer 500 to a request with an invalid
-//! series, for ever. So after a 5xx the request is checked here, and sent once more if it had one.
+//! A 5xx never costs a valid sample: part of the storage may be down, and Prometheus would retry
+//! forever. But some storages also respond 500 to every request that has an invalid series. So
+//! after a 5xx we validate the request, and resend it without any invalid series.
 //!
-//! The storage is never asked which series it dislikes. Its answers to pieces of a request, or to a
-//! series of our own, can't tell a series that it never takes from one whose receiver is restarting.
+//! We never probe the storage to find the offending series. Its responses to parts of a request, or
+//! to a test series, can't distinguish a series that it will never accept from one whose receiver
+//! is restarting.
 
 use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::time::Millis;
@@ -19,10 +20,11 @@ use crate::wire::remote_write::invalid_series::{self, Repaired};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// The end of one try.
+/// The result of one attempt.
 pub struct Delivery {
     pub result: WriteResult,
-    /// Samples of invalid series that were left out. 0 if the request has to be tried again.
+    /// Number of samples dropped because their series are invalid. 0 if the request must be
+    /// retried.
     pub invalid_samples: u64,
 }
 
@@ -31,13 +33,13 @@ impl Delivery {
         Delivery::after(formats.request, to, formats.send(to).await).await
     }
 
-    /// Returns whether a request that its caller has sent as it is needs [`Delivery::resume`].
+    /// Returns whether a request that the caller has sent itself needs [`Delivery::resume`].
     #[inline]
     pub fn is_unfinished(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
         write_status(conn, answer) != WriteStatus::Taken || refuses_version(protocol, conn, answer)
     }
 
-    /// Goes on with a request in snappy that its caller has sent as it is.
+    /// Continues the delivery of a snappy request that the caller has already sent unchanged.
     pub async fn resume(request: &WriteRequest, to: Recipient<'_>, sent: SendResult) -> Delivery {
         let result = match sent {
             Ok((conn, answer)) => RequestFormats::of(request).after_answer(to, conn, answer).await,
@@ -48,7 +50,7 @@ impl Delivery {
 
     async fn after(request: &WriteRequest, to: Recipient<'_>, result: WriteResult) -> Delivery {
         let delivery = match result {
-            // Boxed: the usual way must not get longer for it.
+            // Boxed to keep the future of the common case small.
             Ok(Some((conn, answer))) if answer.status >= 500 => {
                 Box::pin(Delivery::without_invalid_series(request, to, conn, answer)).await
             }
@@ -69,7 +71,8 @@ impl Delivery {
         answer: AnswerHead,
     ) -> Delivery {
         let repaired = invalid_series::repair(request, to.context.decoded_bytes_max).ok().flatten();
-        // An endpoint that asks for a pause is busy. Sorted labels are no reason to break that pause.
+        // An endpoint that sends Retry-After is busy. Do not resend early if the repair has only
+        // sorted labels.
         let pause = answer::retry_after(conn.head_of(&answer), to.context.clock.unix_now());
         let is_worth_a_try = |it: &Repaired| (it.series > 0 || pause.is_none()) && (to.may_send)();
         let Some(repaired) = repaired.filter(is_worth_a_try) else {
@@ -90,7 +93,7 @@ impl Delivery {
             let (samples, examples) = (repaired.samples, repaired.named);
             to.context.losses.add(Loss { samples, examples, ..loss });
         }
-        // The counts in a 2xx would be those of a part.
+        // Discard the 2xx, whose counts cover only a part of the request.
         if delivery.status() == Some(WriteStatus::Taken)
             && let Ok(Some((conn, answer))) = std::mem::replace(&mut delivery.result, Ok(None))
         {
@@ -99,13 +102,13 @@ impl Delivery {
         delivery
     }
 
-    /// `None`: there is no answer.
+    /// Classifies the response. Returns `None` if there was none.
     pub fn status(&self) -> Option<WriteStatus> {
         let answer = self.result.as_ref().ok()?.as_ref();
         Some(answer.map_or(WriteStatus::Taken, |(conn, answer)| write_status(conn, answer)))
     }
 
-    /// Returns the endpoint's behaviour, as in "answers 503: no ingester" or "can't be reached".
+    /// Describes the result, as in "answers 503: no ingester" or "can't be reached".
     pub fn message(&self) -> String {
         match &self.result {
             Ok(Some((conn, answer))) => error_message(conn, answer),
@@ -114,7 +117,7 @@ impl Delivery {
         }
     }
 
-    /// Returns the pause that a 429 or 5xx asks for, within [`RETRY_AFTER_MAX`].
+    /// Returns the Retry-After of a 429 or 5xx, capped at [`RETRY_AFTER_MAX`].
     pub fn retry_after(&self, to: Recipient<'_>) -> Option<Millis> {
         let answered = self.result.as_ref().ok()?.as_ref();
         let (conn, answer) = answered.filter(|_| self.status() >= Some(WriteStatus::Throttled))?;

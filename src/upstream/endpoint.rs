@@ -30,29 +30,29 @@ pub struct Endpoint {
     pub config_version: ConfigVersion,
     /// Name in the log and in metrics.
     pub name: String,
-    /// `--remote none`: it takes everything, and nothing is sent.
+    /// `--remote none`: every request succeeds, and nothing is sent.
     pub is_trial: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
     pub credentials: Option<CredentialRenewer>,
     pub way_out: WayOut,
-    /// The addresses of the proxy, if there is one.
+    /// The endpoint's addresses, or its outbound proxy's if it has one.
     pub addresses: ResolvedAddresses,
     pub tls: Option<ClientTls>,
-    /// Longest wait for the endpoint to connect, to take a request and to answer, each.
+    /// The timeout for each of connecting, writing a request and awaiting the response.
     pub remote_timeout: Millis,
     pub history: AnswerHistory,
     pub redirects: Redirects,
     pub last_error: LastError,
 }
 
-/// The latest trouble with an endpoint, in plain words, for people who look.
+/// The latest error message, for display in the status.
 #[derive(Debug, Default)]
 pub struct LastError(ArcSwapOption<(Millis, String)>);
 
 impl LastError {
-    /// Notes what the endpoint does, as in "answers 400: out of order". Under load every request
-    /// may fail, so there is at most one note a second.
+    /// Records an error, such as "answers 400: out of order". Under load every request may fail, so
+    /// the message is updated at most once a second.
     pub fn note(&self, now: Millis, text: impl FnOnce() -> String) {
         let noted = self.0.load();
         if noted.as_ref().is_none_or(|noted| now.since(noted.0) >= Millis(1000)) {
@@ -60,7 +60,7 @@ impl LastError {
         }
     }
 
-    /// Trouble that is not older than [`ERROR_SHOWN_FOR`].
+    /// Returns the error message, unless it is older than [`ERROR_SHOWN_FOR`].
     pub fn recent(&self, now: Millis) -> Option<String> {
         let noted = self.0.load();
         let recent = noted.as_ref().filter(|noted| now.since(noted.0) <= ERROR_SHOWN_FOR);
@@ -68,7 +68,7 @@ impl LastError {
     }
 }
 
-/// Lessons from an endpoint's answers, for all threads that send to it.
+/// What has been learned from an endpoint's responses, shared by all threads that send to it.
 #[derive(Debug, Default)]
 pub struct AnswerHistory {
     pub zstd_unsupported: UnsupportedFormat,
@@ -79,33 +79,34 @@ pub struct AnswerHistory {
     pub refusals: ErrorStreak,
 }
 
-/// Limits log lines about a loss that each scrape may bring again. Holds the time of the next one.
+/// Rate-limits log lines about a loss that may recur with every scrape. Holds the earliest time of
+/// the next line.
 #[derive(Debug, Default)]
 pub struct LinePause(AtomicU64);
 
 impl LinePause {
-    /// Returns true once a minute.
+    /// Returns true at most once a minute.
     pub fn allows(&self, now: Millis) -> bool {
         let next = |due| (now.0 >= due).then_some(now.after(ERROR_SHOWN_FOR).0);
-        // Relaxed: a lone number.
+        // Relaxed: the timestamp guards no other data.
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }
 
-/// An endpoint's refusal to take an encoding or a version.
+/// Remembers for a while that an endpoint has refused an encoding or a protocol version.
 #[derive(Debug, Default)]
 pub struct UnsupportedFormat {
-    /// The end of the refusal, in milliseconds. 0: there has been none.
+    /// When to try the format again, in milliseconds. 0 if it has never been refused.
     until: AtomicU64,
 }
 
 impl UnsupportedFormat {
     pub fn is_on(&self, now: Millis) -> bool {
-        // Relaxed, as all of these: a lone number.
+        // Relaxed, here and below: the timestamp guards no other data.
         now.0 < self.until.load(Ordering::Relaxed)
     }
 
-    /// Begins a refusal. Returns whether it is the first.
+    /// Marks the format as unsupported. Returns true if it has never been refused before.
     pub fn begin(&self, now: Millis) -> bool {
         self.until.swap(now.after(UNSUPPORTED_FORMAT_REMEMBERED).0, Ordering::Relaxed) == 0
     }
@@ -122,8 +123,8 @@ impl Endpoint {
             || self.credentials.is_some() && name.eq_ignore_ascii_case("authorization")
     }
 
-    /// Tells whether both lead to the same address. Then the same server answers, though perhaps by
-    /// other rules.
+    /// Returns whether both endpoints have the same URL, and so the same server, though their other
+    /// settings may differ.
     pub fn has_same_address(&self, other: &Endpoint) -> bool {
         self.tls.is_some() == other.tls.is_some()
             && self.route.host == other.route.host
@@ -167,7 +168,7 @@ impl Endpoints {
         self.places.get(id.0).copied().flatten().map(usize::from)
     }
 
-    /// Tells whether a connection leads to an endpoint as it is configured now.
+    /// Returns whether a connection's destination still matches the current configuration.
     pub fn is_current(&self, to: &Destination) -> bool {
         match to {
             Destination::Endpoint(id, config_version)
@@ -179,8 +180,8 @@ impl Endpoints {
     }
 }
 
-/// The context for sending a request. A core, or the sender of a queue, lends it while the
-/// request is under way; its requests share one pool of connections.
+/// Everything needed to send a request, borrowed from a core or a queue's sender. All requests of
+/// that owner share one connection pool.
 #[derive(Clone, Copy)]
 pub struct SendContext<'o> {
     /// Endpoints of the configuration under which the request is sent.
@@ -205,9 +206,8 @@ impl SendContext<'_> {
         self.clock.now()
     }
 
-    /// Longest wait for the destination to connect, to take a request and to answer, each. For
-    /// another node, and for an endpoint that has been removed meanwhile, it is the longest of all
-    /// endpoints.
+    /// Returns the timeout for each of connecting, writing and awaiting the response. Another node,
+    /// or an endpoint that has since been removed, gets the longest timeout of all endpoints.
     pub fn remote_timeout(&self, to: Destination) -> Millis {
         let known = match to {
             Destination::Endpoint(id, _) | Destination::Redirected(id, ..) => {

@@ -1,20 +1,22 @@
-//! The time in which an endpoint refuses requests, so that the log has its begin and its end.
+//! Tracks a run of error responses from an endpoint, so that only its start and end are logged.
 //!
-//! A storage that refuses every tenth request must not fill the log, so a streak ends only after a pause.
+//! A storage that refuses every tenth request must not flood the log, so a streak ends only after a
+//! quiet period.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::time::Millis;
 
-/// A streak ends with the first taken request so long after its last refusal.
+/// A streak ends with the first accepted request at least this long after the last error.
 const QUIET: Millis = Millis(10_000);
-/// The same for a streak that began within this time after the last: one bad sample in each scrape is one streak.
+/// Replaces `QUIET` for a streak that began within this time of the previous one, so that one bad
+/// sample in every scrape makes a single streak.
 const QUIET_AFTER_RELAPSE: Millis = Millis(300_000);
 
 /// All accesses are relaxed: a race between two cores costs a log line or a count.
 #[derive(Debug, Default)]
 pub struct ErrorStreak {
-    /// A bit for each status that the log has. 0: there is no streak.
+    /// One bit for each status already logged in this streak. 0 if there is no streak.
     statuses: AtomicU64,
     count: AtomicU64,
     first: AtomicU64,
@@ -38,7 +40,7 @@ impl ErrorStreak {
         before & bit == 0
     }
 
-    /// Returns the number of refusals and their span, if this ends a streak.
+    /// Records a success. If that ends a streak, returns its error count and duration.
     #[inline]
     pub fn on_taken(&self, now: impl FnOnce() -> Millis) -> Option<(u64, Millis)> {
         let read = |time: &AtomicU64| Millis(time.load(Ordering::Relaxed));

@@ -1,8 +1,8 @@
 //! Sending a request to an endpoint or to another node, over keep-alive connections of one thread.
 //!
-//! The answer is awaited while the request is still being written. An endpoint may refuse a body
-//! early, with an answer and a close; a sender that writes to the end first would find the answer
-//! lost to a reset.
+//! The response is awaited while the request is still being written. An endpoint may refuse a body
+//! early, by responding and closing. A sender that finished writing first would lose that response
+//! to a connection reset.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -33,32 +33,33 @@ use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::rewrite::Route;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Reasons for a request without an answer.
+/// Why a request got no usable response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// No address accepted a connection, or it broke off before an answer.
+    /// No address accepted a connection, or the connection broke before a response.
     Unreachable,
     Tls(TlsFault),
-    /// The proxy on the way has refused with this status.
+    /// The outbound proxy refused with this status.
     Proxy(u16),
-    /// The issuer has given none, or the endpoint has denied one that is being replaced.
+    /// The issuer has not supplied a credential, or the endpoint has denied one that is being
+    /// renewed.
     NoCredentials,
     /// The answer is not HTTP.
     Unreadable,
     /// The endpoint did not connect, read or answer in time.
     TimedOut,
-    /// This node lost the lead before the request was written, or written again.
+    /// This node lost the lead before the request was sent or resent.
     NotLeading,
-    /// The endpoint redirects, and that can't be followed.
+    /// The endpoint sent a redirect that can't be followed.
     Redirected,
-    /// The request's common head is none of ours.
+    /// The request's common head can't be rewritten for the endpoint.
     Head(HeadError),
-    /// The endpoint takes only remote write 1.0, and the request in 2.0 can't be read.
+    /// The endpoint accepts only remote write 1.0, and the 2.0 request can't be decoded.
     NotConvertible,
 }
 
 impl SendError {
-    /// Returns whether the request is at fault, so that another try can't help.
+    /// Returns whether the request itself is at fault, so that a retry can't help.
     pub fn is_final(self) -> bool {
         matches!(self, SendError::Head(_) | SendError::NotConvertible)
     }
@@ -84,15 +85,15 @@ impl fmt::Display for SendError {
     }
 }
 
-/// Head of an answer, and its connection, whose reader's `bytes` start with that head.
+/// A response's head and its connection, whose `reader.bytes` start with that head.
 pub type SendResult = Result<(UpstreamConn, AnswerHead), SendError>;
 
 /// A request as it is written: `head`, then `bytes[range]`.
 #[derive(Clone, Debug)]
 pub struct OutgoingRequest {
-    /// A head of its own, where `bytes` are shared with other endpoints.
+    /// A separate head, used when `bytes` are shared with other endpoints.
     pub head: Option<Arc<Vec<u8>>>,
-    /// Shared, because the caller may keep them. A write that timed out holds them until the kernel
+    /// Shared, because the caller may keep the bytes. A timed-out write holds them until the kernel
     /// is done.
     pub bytes: Arc<Vec<u8>>,
     pub range: Range<usize>,
@@ -100,7 +101,7 @@ pub struct OutgoingRequest {
 }
 
 impl OutgoingRequest {
-    /// A request whose head and body lie in one piece.
+    /// Creates a request whose head and body are contiguous.
     pub fn whole(
         bytes: Arc<Vec<u8>>,
         range: Range<usize>,
@@ -109,7 +110,7 @@ impl OutgoingRequest {
         OutgoingRequest { head: None, bytes, range, method }
     }
 
-    /// Remote write with the head of `route` before its body, which other endpoints may share.
+    /// Creates a remote write request with a head for `route`. The body is shared, not copied.
     pub fn with_head_of(
         route: &Route,
         request: &WriteRequest,
@@ -120,7 +121,7 @@ impl OutgoingRequest {
         Ok(OutgoingRequest { head, bytes, range, method: RequestMethod::Other })
     }
 
-    /// The request's head, wherever it lies.
+    /// Returns the head, whether it is separate or part of `bytes`.
     pub(super) fn head(&self) -> &[u8] {
         match &self.head {
             Some(head) => head,
@@ -132,7 +133,7 @@ impl OutgoingRequest {
         &self.bytes[self.body_start()..self.range.end]
     }
 
-    /// Puts the body behind another head.
+    /// Returns a request with the same body and a different head.
     pub(super) fn with_other_head(&self, head: Vec<u8>) -> OutgoingRequest {
         let range = self.body_start()..self.range.end;
         OutgoingRequest { head: Some(Arc::new(head)), range, ..self.clone() }
@@ -151,29 +152,29 @@ impl OutgoingRequest {
     }
 }
 
-/// Position of a head and its body in memory.
+/// Whether a head and its body are contiguous in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Layout {
     InOnePiece,
-    /// The head is not in front of its body, see [`crate::upstream::conn`].
+    /// The head is in a separate buffer, see [`crate::upstream::conn`].
     Apart,
 }
 
 /// Result of one exchange on one connection.
 enum ExchangeResult {
     Answered(AnswerHead),
-    /// The connection closed or broke before the first byte of an answer. If it was a reused one,
-    /// the endpoint may just have closed it.
+    /// The connection closed or broke before the first byte of a response. If it was reused, the
+    /// endpoint may simply have closed it while idle.
     Dead,
     Failed(SendError),
 }
 
-/// A live node accepts a connection in this time. A source that waits longer finds another leader
-/// first.
+/// Connect timeout for another node. A live node accepts sooner, and a longer wait would outlast
+/// the election of a new leader.
 const NODE_CONNECTS_MAX: Millis = Millis(2000);
 
-/// Reads without an answer while the request is being written. Beyond, the rest is read after the
-/// write, because interim answers without end would occupy the core.
+/// Limit on reads that yield no final response while the request is being written. Reading then
+/// pauses until the write is done, because endless 1xx responses would occupy the core.
 const EARLY_READS_MAX: u32 = 64;
 
 /// Time for an endpoint that has answered early to read the rest of the request.
@@ -181,8 +182,8 @@ const EARLY_ANSWER_TIMEOUT: Millis = Millis(2000);
 
 /// Sends a request to an endpoint, or to a server to which it has redirected.
 ///
-/// Much time may pass between a reused connection that turns out dead and a fresh one. So
-/// `may_send` is asked again before the request is written to the latter.
+/// A pooled connection may turn out to be dead, and reconnecting can take long. So `may_send` is
+/// checked again before the request is written to a new connection.
 pub(super) async fn send_to(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -196,14 +197,14 @@ pub(super) async fn send_to(
         let span = result.is_ok().then(|| context.clock.nanos().since(begun));
         context.counters.add_endpoint_answer(endpoint.0, class, span);
     }
-    // A redirect is judged by its last answer.
+    // For a redirect, only the final response is logged.
     if !result.as_ref().is_ok_and(|(_, answer)| (300..=399).contains(&answer.status)) {
         log_if_changed(context, endpoint, result.as_ref().err());
     }
     result
 }
 
-/// Label of a result in the metrics, `None` if no request was written.
+/// Returns a result's metric label, or `None` if the result is not counted.
 fn answer_class(result: &SendResult) -> Option<AnswerClass> {
     match result {
         Ok((_, answer)) => Some(AnswerClass::of_status(answer.status)),
@@ -221,7 +222,7 @@ fn answer_class(result: &SendResult) -> Option<AnswerClass> {
     }
 }
 
-/// Sends a request to another node, for the source connection with this number.
+/// Sends a request to another node, on the connection dedicated to source connection `connection`.
 pub async fn relay(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -232,8 +233,8 @@ pub async fn relay(
     try_send(context, slot, (to, context.now()), || true, &outgoing).await
 }
 
-/// Returns a connection to the pool without using the answer's body. Only a body that has already
-/// arrived is skipped; a longer one costs the connection.
+/// Discards a response. The connection returns to the pool if the whole body has already arrived,
+/// and is closed otherwise.
 pub fn discard(context: &SendContext<'_>, mut conn: UpstreamConn, answer: &AnswerHead) {
     let is_whole = body_end(&conn.reader.bytes, answer) == Some(conn.reader.bytes.len());
     if is_whole && answer.persistence == Persistence::KeepAlive {
@@ -242,7 +243,8 @@ pub fn discard(context: &SendContext<'_>, mut conn: UpstreamConn, answer: &Answe
     }
 }
 
-/// Returns the end of an answer's body in `bytes`, which begin with its head. `None`: more has to come.
+/// Returns where a response's body ends in `bytes`, which begin with its head, or `None` if it is
+/// incomplete.
 fn body_end(bytes: &[u8], answer: &AnswerHead) -> Option<usize> {
     let body = bytes.get(answer.bytes..)?;
     let length = match answer.framing {
@@ -299,8 +301,8 @@ async fn try_send(
     }
 }
 
-/// Names the error of a fresh connection that broke off. Only at this point does TLS report that
-/// our certificate was refused.
+/// Classifies the failure of a new connection. TLS reports a rejected client certificate only at
+/// this point.
 fn broken_conn_error(conn: &UpstreamConn) -> SendError {
     match conn.tls_fault() {
         None | Some(TlsFault::Truncated) => SendError::Unreachable,
@@ -338,7 +340,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         Some(SendError::TimedOut) => {
             context.log.warn(&format!("endpoint does not answer in time ({place})"));
         }
-        // A redirect is logged by itself, and the others say nothing about the endpoint.
+        // Redirects are logged elsewhere, and the other errors say nothing about the endpoint.
         Some(
             SendError::NotLeading
             | SendError::NoCredentials
@@ -350,7 +352,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
     }
 }
 
-/// Reads more of an answer behind the bytes that are there.
+/// Reads more of a response, appending to `conn.reader.bytes`.
 pub async fn read_more(
     conn: &mut UpstreamConn,
     slot: &DeadlineSlot,
@@ -372,7 +374,7 @@ async fn connect_to_any(
 ) -> Result<UpstreamConn, SendError> {
     let addresses = resolved.now();
     let mut error = SendError::Unreachable;
-    // All addresses together share the time of one.
+    // The addresses share one timeout.
     let each = context.remote_timeout(to).0 / addresses.len().max(1) as u64;
     for address in addresses.iter() {
         let timeout = Millis(each.max(1000));
@@ -419,7 +421,8 @@ async fn connect(
     Box::pin(shake_hands(slot, due, UpstreamConn::over_tls(to, stream, session))).await
 }
 
-/// In TLS the client speaks first, so nothing may follow the proxy's answer.
+/// Opens a CONNECT tunnel through a proxy. In TLS the client speaks first, so no bytes may follow
+/// the proxy's response.
 async fn open_tunnel(stream: &mut TcpStream, connect: Vec<u8>) -> Result<(), SendError> {
     stream.write_all(connect).await.0.map_err(|_| SendError::Unreachable)?;
     let mut came = Vec::new();
@@ -491,7 +494,7 @@ async fn read_head(
             Ok(ParsedAnswer::Partial) => {}
             Err(_) => return ExchangeResult::Failed(SendError::Unreadable),
         }
-        // Most heads arrive in one piece, and need no clock.
+        // Most heads arrive in one piece and never get here, which saves reading the clock.
         let now = context.now();
         let due = *due.get_or_insert_with(|| now.after(context.remote_timeout(conn.destination)));
         // A read of bytes that have already arrived does not check the deadline.
@@ -518,8 +521,8 @@ async fn write_and_read(
     let OutgoingRequest { head, bytes, range, method } = outgoing;
     let answer_timeout = match conn.destination {
         Destination::Endpoint(..) | Destination::Redirected(..) => timeout,
-        // The other node parks the request, connects, sends and waits itself, and has to be the
-        // first to give up.
+        // The other node must time out first. It may park the request, and then connect, write and
+        // wait.
         Destination::Node(..) => timeout.times(3).after(PARK_MAX),
     };
     let UpstreamConn { reader, writer, wrote_all, .. } = conn;
@@ -552,7 +555,7 @@ async fn write_and_read(
     }
     let read = match (early, written) {
         (Some(read), _) => read,
-        // The endpoint neither reads nor answers.
+        // The endpoint neither reads nor responds.
         (None, Err(Elapsed)) => return Err(SendError::TimedOut),
         (None, Ok(_)) => {
             let due = context.now().after(answer_timeout);
@@ -565,8 +568,8 @@ async fn write_and_read(
     read.map_err(|_| SendError::Unreachable)
 }
 
-/// Tells whether `bytes` hold the head of an answer, or bytes that can't become one. Interim
-/// answers are dropped: an endpoint that says `100 Continue` wants the rest.
+/// Returns whether `bytes` hold a final response head, or can never become one. Removes 1xx
+/// responses: an endpoint that sends `100 Continue` wants the rest of the request.
 fn has_answered(bytes: &mut Vec<u8>, method: RequestMethod) -> bool {
     loop {
         match answer::parse(bytes, method) {
@@ -577,16 +580,16 @@ fn has_answered(bytes: &mut Vec<u8>, method: RequestMethod) -> bool {
     }
 }
 
-/// Characters of an answer in log and status.
+/// Characters of a response body that are shown in the log and the status.
 const MESSAGE_CHARS_MAX: usize = 1000;
 /// A character takes at most four bytes.
 const MESSAGE_BYTES_MAX: usize = 4 * MESSAGE_CHARS_MAX;
 
-/// Longer answers are not read to their end, which costs the connection.
+/// Longer responses are not read to their end; the connection is closed instead.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// Reads an answer to its end, and returns the connection to the pool. Faults of the body do not
-/// change what the status means.
+/// Reads a response to its end, and returns the connection to the pool. Errors in the body are
+/// ignored, since they do not change the status.
 pub async fn drain(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -608,7 +611,7 @@ pub async fn await_error_message(
     read_body(context, slot, conn, answer, MESSAGE_BYTES_MAX).await;
 }
 
-/// Reads behind the head until the body is complete, has `bytes_max` bytes, or is late.
+/// Reads the body until it is complete, reaches `bytes_max` bytes, or times out.
 async fn read_body(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -622,7 +625,7 @@ async fn read_body(
     {
         let timeout = ERROR_BODY_DEADLINE.min(context.remote_timeout(conn.destination));
         let due = *due.get_or_insert_with(|| context.now().after(timeout));
-        // A read that times out keeps its buffer, so it gets an empty one.
+        // A read that times out keeps its buffer, so give it an empty one.
         let mut bytes = std::mem::take(&mut conn.reader.bytes);
         let read = read_more(conn, slot, due).await;
         bytes.append(&mut conn.reader.bytes);
@@ -639,13 +642,13 @@ pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     format!("answers {}: {}{remedy}", answer.status, answer_text(conn, answer))
 }
 
-/// The status with which a storage may have dropped the request.
+/// 202 Accepted, which a storage's HA tracker also sends for a request that it has dropped.
 pub const ACCEPTED: u16 = 202;
 
 const HA_TRACKER_REMEDY: &str = " (the storage elects a replica itself, and has stored nothing of this one: name \
                                  its replica label, such as __replica__, in --replica-labels)";
 
-/// Returns the meaning of an answer to remote write, after [`await_error_message`].
+/// Classifies a response to remote write. Call [`await_error_message`] first.
 #[inline]
 pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
     match is_dropped_by_ha_tracker(conn, answer) {
@@ -654,14 +657,15 @@ pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
     }
 }
 
-/// Mimir, Cortex and Amazon answer 202 to a replica that they have not elected. Other storages answer it to all.
+/// Mimir, Cortex and Amazon respond 202 to a replica that they have not elected. Other storages
+/// respond 202 to every request, so the body decides.
 #[inline]
 fn is_dropped_by_ha_tracker(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
     // Earlier releases of Cortex write "mach".
     answer.status == ACCEPTED && answer_text(conn, answer).contains("replicas did not ma")
 }
 
-/// Logs when an endpoint begins to refuse remote write with a status, and when it stops.
+/// Logs the start and the end of an endpoint's streak of error responses.
 #[inline]
 pub fn log_answer(
     context: &SendContext<'_>,
@@ -705,7 +709,7 @@ pub(super) fn answer_text(conn: &UpstreamConn, answer: &AnswerHead) -> String {
 fn in_one_line(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(MESSAGE_BYTES_MAX)]);
     let signs = text.trim().chars().take(MESSAGE_CHARS_MAX);
-    // An endpoint's text must not look like a log line of this program.
+    // Replace control characters, so that an endpoint can't forge lines in our log.
     signs.map(|sign| if sign.is_control() { ' ' } else { sign }).collect()
 }
 

@@ -1,11 +1,13 @@
-//! Remote write in zstd or in version 2.0, on its way to endpoints that may take neither.
+//! Falls back to snappy or to remote write 1.0 for endpoints that refuse zstd or 2.0.
 //!
-//! An endpoint refuses zstd with 415, or with 400 where it never looks at the encoding. It refuses 2.0
-//! with 415, or with a 400 or a 2xx that counts nothing: such a storage reads the request as an empty one of 1.0.
-//! The request then goes to it again in snappy or in 1.0, and so do later ones without being asked.
+//! An endpoint refuses zstd with 415, or with 400 if it ignores `Content-Encoding`. It refuses 2.0
+//! with 415, or with a 400 or 2xx that has no written counts: such a storage reads the request as
+//! an empty 1.0 request. The request is then resent in snappy or in 1.0, and later requests are
+//! converted straight away.
 //!
-//! The source does not see the refusal. Most senders would drop the data, a queue has answered its source
-//! long before, and of several endpoints those that take the format would get the same samples twice.
+//! The source never sees the refusal. Most senders would drop the data; a queued request was
+//! acknowledged long ago; and a retry would send duplicates to the endpoints that do accept the
+//! format.
 
 use std::cell::OnceCell;
 
@@ -22,15 +24,15 @@ use crate::wire::remote_write::write_request::WriteRequest;
 const BAD_REQUEST: u16 = 400;
 const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
 
-/// An endpoint's answer for the source. `None`: the endpoint has taken the request in a form whose
-/// answer would mislead the source.
+/// An endpoint's response for the source. `None` means that the endpoint accepted a converted
+/// request, and its response would mislead the source.
 pub type WriteResult = Result<Option<(UpstreamConn, AnswerHead)>, SendError>;
 
-/// A request, and its other formats. Each is made once, for the first endpoint that needs it.
+/// A request and its cached conversions, each made when an endpoint first needs it.
 #[derive(Debug)]
 pub struct RequestFormats<'r> {
     pub request: &'r WriteRequest,
-    /// `None`: the body can't be read.
+    /// Holds `None` if the body can't be decoded.
     in_snappy: OnceCell<Option<WriteRequest>>,
     in_version_1: OnceCell<Option<WriteRequest>>,
 }
@@ -49,7 +51,7 @@ impl<'r> RequestFormats<'r> {
         let refusal = &to.endpoint().history.version_2_unsupported;
         if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
             match self.send_version_1(to).await? {
-                // Another server has the address now.
+                // A different server, which refuses 1.0, now has this address.
                 Some((conn, answer)) if answer.status == UNSUPPORTED_MEDIA_TYPE => {
                     exchange::discard(to.context, conn, &answer);
                     refusal.end();
@@ -71,7 +73,7 @@ impl<'r> RequestFormats<'r> {
         conn: UpstreamConn,
         answer: AnswerHead,
     ) -> WriteResult {
-        // A 400 may also be about the samples. Then 1.0 changes nothing.
+        // A 400 may instead be about the samples, in which case 1.0 won't help.
         let is_certain = answer.status != BAD_REQUEST;
         if !refuses_version(self.request.protocol(), &conn, &answer)
             || !is_certain && self.version_1(to).is_none()
@@ -101,7 +103,8 @@ impl<'r> RequestFormats<'r> {
         if write_status(&conn, &answer) != WriteStatus::Taken {
             return Ok(Some((conn, answer)));
         }
-        // Without counts in its answer, a sender of 2.0 takes everything for failed.
+        // A 1.0 response has no written counts, so a 2.0 sender would assume that everything
+        // failed.
         exchange::discard(to.context, conn, &answer);
         Ok(None)
     }
@@ -122,7 +125,7 @@ impl<'r> RequestFormats<'r> {
         let Some(in_snappy) = in_snappy() else { return Ok((conn, answer)) };
         exchange::discard(context, conn, &answer);
         let sent = to.send_again(in_snappy, Counter::Reencoded).await;
-        // A 400 may also have been about the samples. Then snappy changes nothing.
+        // The 400 may have been about the samples, in which case snappy has not helped.
         let is_taken = sent.as_ref().is_ok_and(|(_, answer)| (200..300).contains(&answer.status));
         if (is_taken || answer.status == UNSUPPORTED_MEDIA_TYPE)
             && history.zstd_unsupported.begin(context.now())

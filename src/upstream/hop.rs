@@ -1,7 +1,8 @@
-//! One request to one server, with the credential of that moment and in the form that a proxy needs.
+//! Sends one request to one server, adding the current credential and adapting it for an outbound
+//! proxy.
 //!
-//! Both go into a copy of the head, which lives for this attempt alone. Most endpoints have neither, and their
-//! requests pass untouched.
+//! Both changes go into a copy of the head that lives for this attempt only. Most endpoints need
+//! neither, and their requests pass unchanged.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
 use crate::wire::http::forward_proxy::{ForwardProxy, PROXY_AUTHENTICATION_REQUIRED};
 
-/// A request waits so long for the first credential after a start.
+/// How long a request waits for the first credential after startup.
 const FIRST_CREDENTIAL_MAX: Millis = Millis(2_000);
 
 /// The server of one attempt.
@@ -23,7 +24,7 @@ pub(super) struct Hop<'h> {
     pub endpoint: EndpointId,
     pub to: Destination,
     pub credentials: Option<&'h CredentialRenewer>,
-    /// The proxy that gets the request itself. A tunnel needs no other head.
+    /// The outbound proxy for plain HTTP. A tunnel needs no change to the head.
     pub proxy: Option<&'h ForwardProxy>,
 }
 
@@ -46,7 +47,7 @@ pub async fn send(
     if hop.credentials.is_none() && hop.proxy.is_none() {
         return exchange::send_to(context, slot, (to, id), may_send, outgoing).await;
     }
-    // Boxed: the usual way must not get longer for it.
+    // Boxed to keep the future of the common case small.
     Box::pin(hop.send(context, slot, may_send, outgoing)).await
 }
 
@@ -80,7 +81,8 @@ impl Hop<'_> {
         let (mut conn, answer) =
             exchange::send_to(context, slot, (self.to, self.endpoint), may_send, &outgoing).await?;
         let last_error = &context.endpoints.of(self.endpoint).last_error;
-        // As a 4xx of the storage it would drop the data.
+        // Report the proxy's 407 as an error: passed on as a 4xx, it would make the source drop the
+        // data.
         if self.proxy.is_some() && answer.status == PROXY_AUTHENTICATION_REQUIRED {
             let error = SendError::Proxy(answer.status);
             last_error.note(context.now(), || error.to_string());

@@ -1,12 +1,12 @@
 //! The name and the newest credentials of each source, by the key that its requests carry.
 //!
-//! A request in a queue can outlive its token, its source's connection and the process. It has only
-//! its [`SourceKey`], which leads here to the token that the same source shows now. Nothing of this
-//! table is written to disk.
+//! A queued request can outlive its token, its source's connection and the process. Its
+//! [`SourceKey`] is used to look up the token that the same source sends now. This table is never
+//! written to disk.
 //!
-//! Two senders with a token each may be one source, as two `remote_write` entries of one Prometheus are.
-//! Their tokens may be those of two tenants, and must not be exchanged. A sender never goes back to an
-//! earlier token, so a source that does gets none replaced.
+//! Two senders with different tokens may count as one source, such as two `remote_write` entries of
+//! one Prometheus. Their tokens may belong to different tenants, and must not be swapped. A single
+//! sender never returns to an earlier token, so if a source does, its tokens are not replaced.
 
 use std::sync::Arc;
 
@@ -21,16 +21,17 @@ use crate::wire::http::credentials::Credentials;
 
 /// Sources in one bucket. A change copies its bucket, and a request reads it without a lock.
 const BUCKET_SOURCES_MAX: usize = 32;
-/// Common gateways take no longer header line.
+/// Common gateways accept no longer header line.
 const CREDENTIAL_BYTES_MAX: usize = 8 * 1024;
-/// Senders with tokens of their own that are recognised in one source.
+/// Number of earlier credentials remembered per source, to detect senders that share it.
 const REPLACED_MAX: usize = 32;
-/// After a new token, other shards of the sender may still bring the old one for so long.
+/// How long a sender's other shards may still use the old token after a new one appears.
 const STRAGGLERS_END: Millis = Millis(1_000);
-/// Longer than the longest scrape interval, after which each sender has pushed again.
+/// How long a source counts as shared by several senders. Longer than the longest scrape interval,
+/// so that each sender pushes again in this time.
 const SHARED_FOR: Millis = Millis(660_000);
 
-/// A source as the status calls it.
+/// The names under which the status shows a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceNames {
     pub tenant: Box<[u8]>,
@@ -45,11 +46,12 @@ pub struct KnownSource {
     /// Empty if there are none, or if they are too long to keep.
     newest: Credentials,
     newest_since: Millis,
-    /// Digests of the credentials before the newest, the latest first.
+    /// Digests of earlier credentials, most recent first.
     replaced: Vec<u64>,
-    /// The source has gone back to earlier credentials. It may be several senders until then.
+    /// The source has returned to earlier credentials, so until this time it may be several
+    /// senders.
     shared_until: Millis,
-    /// Digest of credentials that an endpoint has denied, while it took newer ones.
+    /// Digest of credentials that an endpoint has denied while accepting newer ones.
     expired: Option<u64>,
 }
 
@@ -64,7 +66,7 @@ impl KnownSource {
         self.expired == Some(digest_of(credentials))
     }
 
-    /// Returns `None` if the credentials change nothing.
+    /// Returns this entry updated with the credentials `shown`, or `None` if nothing changes.
     fn with_newest(&self, shown: &Credentials, now: Millis) -> Option<KnownSource> {
         let is_earlier = self.replaced.contains(&digest_of(shown));
         if self.newest == *shown || is_earlier && now.since(self.newest_since) < STRAGGLERS_END {
@@ -98,7 +100,7 @@ impl Default for KnownSources {
 }
 
 impl KnownSources {
-    /// A request of this source has come with these credentials.
+    /// Records the credentials of a source's request.
     pub fn on_request(
         &self,
         key: SourceKey,
@@ -144,7 +146,7 @@ impl KnownSources {
         self.bucket(key).load().iter().find(|known| known.key == key).cloned()
     }
 
-    /// Names a source by its key if it has sent nothing since the start.
+    /// Returns a source's name, or its key if it has sent nothing since startup.
     pub fn source_name(&self, key: SourceKey) -> String {
         self.find(key).map_or_else(|| key.to_string(), |known| known.names.source.clone())
     }

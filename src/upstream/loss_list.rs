@@ -1,6 +1,7 @@
-//! The list of losses: each stretch in which samples of a group were refused or missed, or nobody pushed.
+//! The list of losses. Each entry is a period in which a group's samples were refused or missed, or
+//! no source pushed.
 //!
-//! The list lies this low because a queue's sender adds to it, as well as the ledger.
+//! The list is in this module because both the ledger and the queue senders add to it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,15 +27,15 @@ pub enum LossCause {
     Rejected,
     /// 401, 403, 404 or 413. A replica may have filled in.
     Denied,
-    /// 429, to a source that does not try again or is forwarded unread.
+    /// 429 to a source that does not retry, or whose requests bypass the ledger.
     Throttled,
     /// The series breaks the specification.
     Invalid,
-    /// The sample came when its series had gone on.
+    /// The sample arrived after later samples of its series were stored.
     Late,
     /// A queue was full or damaged, or an operator has skipped a request in it.
     Dropped,
-    /// No source of the group pushed. Sources that have gone on scraping send that time later.
+    /// No source of the group pushed. Sources that kept scraping send those samples later.
     Silence,
 }
 
@@ -44,7 +45,7 @@ impl LossCause {
         [Rejected, Denied, Throttled, Invalid, Late, Dropped, Silence]
     };
 
-    /// The word in status, metrics and the file of losses.
+    /// The name used in the status, in metrics and in the file of losses.
     pub fn name(self) -> &'static str {
         match self {
             LossCause::Rejected => "rejected",
@@ -63,7 +64,7 @@ pub type GroupLabels = (String, String);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// `None`: not known, as for the records that a full queue drops.
+    /// `None` if unknown, as for the records that a full queue drops.
     pub group: Option<GroupLabels>,
     pub cause: LossCause,
     pub endpoint: Option<String>,
@@ -71,16 +72,18 @@ pub struct Loss {
     pub from: UnixMillis,
     pub to: UnixMillis,
     pub samples: u64,
-    /// Requests whose samples nobody has counted.
+    /// Number of lost requests whose samples could not be counted.
     pub requests: u64,
-    /// The latest reason. It completes a sentence that begins with the endpoint's name, if there is one.
+    /// The latest error message. If `endpoint` is set, it completes a sentence that begins with
+    /// that name.
     pub message: String,
     pub examples: Vec<String>,
-    /// The last time at which the stretch grew. `None`: a silence that lasts.
+    /// When this entry last grew. `None` for an ongoing silence.
     pub noted: Option<UnixMillis>,
-    /// The time at which the stretch was listed. With group, cause and endpoint it names the stretch on all nodes.
+    /// When this entry was created. With group, cause and endpoint, it identifies the entry on all
+    /// nodes.
     pub listed: UnixMillis,
-    /// The node that has told of it. `None`: it is this node's own.
+    /// The node that reported this loss, or `None` for this node's own.
     pub node: Option<String>,
 }
 
@@ -104,7 +107,7 @@ impl Loss {
         }
     }
 
-    /// Returns the form in which the file of losses and other nodes get it.
+    /// Serializes the loss for the file of losses and for other nodes.
     pub fn to_json(&self) -> Value {
         let mut json = json!({
             "group": self.group, "cause": self.cause.name(), "endpoint": self.endpoint, "from": self.from.0,
@@ -149,7 +152,7 @@ impl Loss {
         Loss { from, to, ..self }
     }
 
-    /// Takes the number of samples, their times and examples from a request.
+    /// Fills in the sample count, the time range and examples from a request.
     pub fn of_request(mut self, request: &WriteRequest, decoded_bytes_max: usize) -> Loss {
         let (mut decoder, mut times) = (Decoder::default(), (i64::MAX, i64::MIN));
         let read = request.message(&mut decoder, decoded_bytes_max).and_then(|message| {
@@ -165,7 +168,7 @@ impl Loss {
             Ok(counts) if times.0 <= times.1 => {
                 Loss { samples: counts.dated().into(), ..self.between(times.0, times.1) }
             }
-            // Metadata comes again.
+            // A request without samples is no loss: metadata is resent regularly.
             Ok(_) => self,
             Err(_) => Loss { requests: 1, ..self },
         }
@@ -190,26 +193,28 @@ impl Loss {
 #[derive(Debug, Default)]
 pub struct LossList {
     stretches: CopyOnWrite<Stretches>,
-    /// The last 429 of each group whose samples wait in a ledger, as a loss without samples. The latest comes first.
+    /// The last 429 of each group whose samples wait in a ledger, as a loss without samples. Most
+    /// recent first.
     throttlings: CopyOnWrite<VecDeque<Arc<Loss>>>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Stretches {
-    /// The one that has grown last is at the front.
+    /// Most recently updated first.
     all: VecDeque<Arc<Loss>>,
     changes: u64,
 }
 
 impl LossList {
-    /// Continues a present stretch of the same group, cause and endpoint, or begins one.
+    /// Extends an ongoing entry with the same group, cause and endpoint, or starts a new one.
     pub fn add(&self, loss: Loss) {
         if loss.samples > 0 || loss.requests > 0 || loss.cause == LossCause::Silence {
             self.stretches.update(|list| list.add(loss.clone()));
         }
     }
 
-    /// Keeps an endpoint's words for the loss that a ledger reports if the throttling lasts.
+    /// Saves an endpoint's error message for the loss that a ledger reports if the throttling
+    /// lasts.
     pub fn on_throttling(&self, loss: Loss) {
         let loss = Arc::new(loss);
         self.throttlings.update(|all| {
@@ -229,7 +234,7 @@ impl LossList {
         self.add(Loss { group: Some(group), noted: None, ..loss });
     }
 
-    /// Does nothing unless the group has a silence that lasts.
+    /// Ends the group's ongoing silence, if it has one.
     pub fn end_silence(&self, group: &GroupLabels, now: UnixMillis) {
         let is_its = |it: &Loss| it.noted.is_none() && it.group.as_ref() == Some(group);
         if !self.stretches.load().all.iter().any(|it| is_its(it)) {
@@ -243,7 +248,7 @@ impl LossList {
         });
     }
 
-    /// Takes a stretch that another node knows, unless this list has it as far.
+    /// Merges an entry from another node, unless this list's copy is at least as recent.
     pub fn on_reported(&self, loss: Loss) {
         if self.stretches.load().place_for(&loss).is_none() {
             return;
@@ -258,7 +263,7 @@ impl LossList {
         });
     }
 
-    /// Takes the stretches of an earlier process, in the order of [`LossList::all`].
+    /// Restores the entries of an earlier process, given in the order of [`LossList::all`].
     pub fn restore(&self, earlier: Vec<Loss>) {
         self.stretches.update(|list| {
             list.all.extend(earlier.iter().cloned().map(Arc::new));
@@ -266,7 +271,7 @@ impl LossList {
         });
     }
 
-    /// The one that has grown last comes first.
+    /// Returns all entries, most recently updated first.
     pub fn all(&self) -> Vec<Loss> {
         self.stretches.load().all.iter().map(|it| Loss::clone(it)).collect()
     }
@@ -278,7 +283,8 @@ impl LossList {
 }
 
 impl Stretches {
-    /// Returns the place of a reported stretch's earlier state, and its new place. `None`: it is no news.
+    /// Returns the index of our copy of a reported entry, if any, and the entry's new index.
+    /// Returns `None` if the report adds nothing.
     fn place_for(&self, loss: &Loss) -> Option<(Option<usize>, usize)> {
         let known =
             self.all.iter().position(|it| it.listed == loss.listed && it.is_of_same_kind(loss));
@@ -324,8 +330,8 @@ mod tests {
             list.add(rejected(group, at));
         }
         let all = list.all();
-        let told: Vec<_> = all.iter().map(|it| (it.from.0, it.to.0, it.samples)).collect();
-        assert_eq!(told, [(later, later, 10), (1, 4, 40), (1, 1, 10)]);
+        let listed: Vec<_> = all.iter().map(|it| (it.from.0, it.to.0, it.samples)).collect();
+        assert_eq!(listed, [(later, later, 10), (1, 4, 40), (1, 1, 10)]);
         assert_eq!(
             (&all[1].message[..], &all[1].examples.join(" ")[..]),
             ("answers 400: 4", "up1 up2 up3")
@@ -362,8 +368,8 @@ mod tests {
         assert!(list.all()[0].is_present(UnixMillis(i64::MAX)));
         list.end_silence(&group, UnixMillis(9));
         list.begin_silence(group, UnixMillis(10));
-        let told: Vec<_> = list.all().iter().map(|it| (it.from.0, it.noted)).collect();
-        assert_eq!(told, [(10, None), (5, Some(UnixMillis(9)))]);
+        let listed: Vec<_> = list.all().iter().map(|it| (it.from.0, it.noted)).collect();
+        assert_eq!(listed, [(10, None), (5, Some(UnixMillis(9)))]);
     }
 
     #[test]

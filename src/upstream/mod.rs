@@ -2,14 +2,14 @@
 //!
 //! Each layer calls the next:
 //!
-//! | file | its part |
+//! | file | job |
 //! | --- | --- |
-//! | [`redelivery`] | a queued or held request: newer credentials after 401, halves after 413 |
-//! | [`delivery`] | any request: invalid series are taken out after a 5xx |
+//! | [`redelivery`] | a queued or held request: newer credentials after 401, splitting after 413 |
+//! | [`delivery`] | any request: removes invalid series after a 5xx |
 //! | [`formats`] | snappy in place of zstd, and 1.0 in place of 2.0 |
 //! | [`redirect`] | 307 and 308 |
-//! | [`hop`] | the credential of the moment, and the form for a proxy |
-//! | [`exchange`] | one request and the head of its answer, over a pooled [`conn`] |
+//! | [`hop`] | the current credential, and the head for an outbound proxy |
+//! | [`exchange`] | one request and the head of its response, over a pooled [`conn`] |
 
 pub mod conn;
 pub mod delivery;

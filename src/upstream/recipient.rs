@@ -28,7 +28,8 @@ impl Recipient<'_> {
         self.context.endpoints.of(self.id)
     }
 
-    /// Sends a request as it is. A head that is not common must be this endpoint's.
+    /// Sends a request unchanged. Its head must be in the common form, or written for this
+    /// endpoint.
     pub(super) async fn send(self, request: &WriteRequest) -> SendResult {
         let outgoing = match request.form() {
             HeadForm::Own(_) => {
@@ -41,17 +42,18 @@ impl Recipient<'_> {
         redirect::send_write(self.context, self.slot, self.id, self.may_send, outgoing).await
     }
 
-    /// Sends a request that follows a refused one, which may have taken long.
+    /// Resends a request in another format. Checks the lead again, since the refused attempt may
+    /// have taken long.
     pub(super) async fn send_again(self, request: &WriteRequest, counter: Counter) -> SendResult {
         if !(self.may_send)() {
             return Err(SendError::NotLeading);
         }
         self.context.counters.add(counter, 1);
-        // Boxed: the usual way must not get longer for it.
+        // Boxed to keep the future of the common case small.
         Box::pin(self.send(request)).await
     }
 
-    /// Tells the status that a request has failed, and will be tried again.
+    /// Records for the status that a request has failed and will be retried.
     pub fn on_failed(
         self,
         request: &WriteRequest,
@@ -73,7 +75,7 @@ impl Recipient<'_> {
         self.context.losses.add(loss.of_request(request, self.context.decoded_bytes_max));
     }
 
-    /// The endpoint has answered 429 to samples that go on waiting in a ledger.
+    /// Records a 429 for samples that the ledger continues to hold.
     #[cold]
     pub fn on_throttling(self, request: &WriteRequest, message: String) {
         self.context.losses.on_throttling(self.loss_in(request, LossCause::Throttled, message));
@@ -88,7 +90,7 @@ impl Recipient<'_> {
         }
     }
 
-    /// Tells the status that a request waits no more.
+    /// Records for the status that a request no longer awaits a retry.
     #[inline]
     pub fn on_ended(self, request: &WriteRequest) {
         self.endpoint().history.waiting.on_ended(|| request.digest(), || self.context.now());

@@ -1,8 +1,8 @@
-//! Delivery of a request whose source has had its answer: one out of a queue, or a held one.
+//! Delivers a queued or held request, which has already been acknowledged to its source.
 //!
-//! The source will not send it again, so this program does what the source would do. After 401, 403 or
-//! 404 it uses the newest credentials of the same source. After 413 it halves the request. A try that
-//! fails leaves the pieces that are still to be sent, so that the next try repeats none that was stored.
+//! The source will not resend it, so retrying is our job. After 401, 403 or 404 we use the same
+//! source's newest credentials. After 413 we split the request in half. A failed attempt keeps only
+//! the unsent pieces, so that the retry repeats nothing that was stored.
 
 use std::fmt;
 
@@ -17,14 +17,14 @@ use crate::wire::http::answer::{WriteStatus, names_series_limit};
 use crate::wire::http::credentials::Credentials;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Single samples in a row that an endpoint may call too large. Beyond, it says so of everything, and
-/// halving on would cost two requests a sample.
+/// Limit on consecutive single-sample requests that get 413. Beyond it the endpoint evidently
+/// refuses everything, and further splitting would cost two requests per sample.
 const TOO_LARGE_ALONE_MAX: u32 = 16;
 
 /// One request on its way to one endpoint.
 #[derive(Clone, Debug, Default)]
 pub struct Redelivery {
-    /// A stack: its last piece is sent next. All have the common head.
+    /// A stack of unsent pieces; the last is sent next. All have the common head.
     pieces: Vec<WriteRequest>,
     too_large_alone: u32,
     losses: Losses,
@@ -34,13 +34,13 @@ pub struct Redelivery {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
     pub invalid_samples: u64,
-    /// The reason of the last rejection.
+    /// The reason for the last rejection.
     pub rejection: Option<Rejection>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// Holds the endpoint's words.
+    /// Holds the endpoint's error message.
     ByEndpoint(String),
     Unsendable(SendError),
 }
@@ -55,7 +55,7 @@ impl fmt::Display for Rejection {
     }
 }
 
-/// A try after which something is left to send.
+/// An attempt that has left something to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedTry {
     /// `None`: there was no answer.
@@ -77,7 +77,7 @@ impl Redelivery {
         Redelivery { pieces: vec![request], ..Redelivery::default() }
     }
 
-    /// Sends what is left, piece by piece, until a piece has to be tried again later.
+    /// Sends the remaining pieces in order, and stops at the first that must be retried later.
     pub async fn try_once(&mut self, to: Recipient<'_>) -> Result<Losses, FailedTry> {
         let bytes_max = to.context.decoded_bytes_max;
         while let Some(piece) = self.pieces.pop() {
@@ -129,8 +129,9 @@ impl Redelivery {
         Ok(self.losses.clone())
     }
 
-    /// Like [`Redelivery::try_once`], but drops each piece that meets the endpoint's limit of series, as a Prometheus
-    /// does. Mimir has stored the known series then, and a retry would keep all later requests waiting.
+    /// Like [`Redelivery::try_once`], but drops each piece that hits the endpoint's series limit,
+    /// as Prometheus does. Mimir has already stored the known series, and a retry would block all
+    /// later requests.
     pub async fn try_within_series_limit(
         &mut self,
         to: Recipient<'_>,
@@ -153,7 +154,7 @@ impl Redelivery {
         }
     }
 
-    /// Gives up what is left, as if the endpoint had rejected it with these words.
+    /// Gives up the remaining pieces, as if the endpoint had rejected them with `message`.
     pub fn give_up(mut self, message: &str, to: Recipient<'_>) -> Losses {
         while let Some(piece) = self.pieces.pop() {
             self.on_rejected(

@@ -1,8 +1,8 @@
 //! Sending remote write, and following the redirects of an endpoint.
 //!
-//! Each request goes to the endpoint first, and then once more to where that sends it, as in
-//! Prometheus: an endpoint may name another server each time. The log and the status name the last
-//! URL, which saves the way round.
+//! As in Prometheus, every request goes to the endpoint first and then to the redirect's target,
+//! since an endpoint may name a different server each time. The log and the status show the final
+//! URL, so that an operator can configure it and avoid the detour.
 
 use std::future::pending;
 
@@ -21,8 +21,8 @@ use crate::wire::http::redirect::{
 };
 use crate::wire::http::url::{Scheme, Url, redacted};
 
-/// Sends remote write to an endpoint and waits for the head of its answer. Redirects are followed
-/// as in Prometheus. The beginning of an error's body is waited for too.
+/// Sends remote write to an endpoint, follows redirects as Prometheus does, and waits for the
+/// response's head. For an error it also waits for the start of the body.
 pub async fn send_write(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -32,7 +32,7 @@ pub async fn send_write(
 ) -> SendResult {
     let (mut conn, mut answer) = send(context, slot, endpoint, &may_send, &outgoing).await?;
     if (300..=399).contains(&answer.status) {
-        // Boxed: the usual way must not get longer for it.
+        // Boxed to keep the future of the common case small.
         let followed = follow(context, slot, endpoint, may_send, &outgoing, (conn, answer));
         (conn, answer) = Box::pin(followed).await?;
     }
@@ -46,8 +46,8 @@ pub async fn send_write(
     Ok((conn, answer))
 }
 
-/// Takes a request on from an answer that redirects it. Whatever can't be followed is an error, so
-/// that the source tries again: it must neither drop the data nor go past this program.
+/// Follows redirects, starting with `answer`. A redirect that can't be followed becomes an error,
+/// so that the source retries: it must neither drop the data nor bypass this proxy.
 async fn follow(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -86,7 +86,7 @@ async fn follow(
         if endpoint.credentials.is_some() && scheme == Scheme::Https && url.scheme == Scheme::Http {
             return Err(give_up("the credentials would go without TLS"));
         }
-        // As in Go, they stay away once the request has left their host.
+        // As in Go, credentials stay removed once the request has left their host.
         if !may_know_credentials(&first_host, &url.host) {
             credentials = Credentials::Removed;
         }
@@ -124,7 +124,7 @@ async fn follow(
     Err(give_up(answer.status, None, "there is no end of them"))
 }
 
-/// Waits for the first look-up of a new server, and for its TLS files.
+/// Waits until a new server's name is resolved and its TLS files are loaded.
 async fn wait_until_known(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,

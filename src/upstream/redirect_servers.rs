@@ -23,14 +23,15 @@ pub struct Redirects {
     servers: ArcSwap<Vec<Arc<RedirectServer>>>,
 }
 
-/// A server that is no endpoint itself.
+/// The target of a redirect.
 #[derive(Clone, Debug)]
 pub struct RedirectServer {
     pub(super) number: u32,
     place: (Scheme, String, u16),
     pub(super) way_out: WayOut,
     pub(super) addresses: ResolvedAddresses,
-    /// Filled by a thread, because it reads files. An error names what is wrong with them.
+    /// Loaded by a separate thread, because that reads files. An error describes what is wrong with
+    /// them.
     pub(super) tls: Arc<OnceLock<Result<Option<ClientTls>, String>>>,
 }
 
@@ -41,7 +42,7 @@ impl fmt::Debug for Redirects {
 }
 
 impl RedirectServer {
-    /// Addresses to connect to, the TLS to use, and the way.
+    /// Returns the addresses to connect to, the TLS settings, and the outbound proxy settings.
     pub fn address(&self) -> (&ResolvedAddresses, Option<&ClientTls>, &WayOut) {
         let tls = self.tls.get().and_then(|tls| tls.as_ref().ok());
         (&self.addresses, tls.and_then(Option::as_ref), &self.way_out)
@@ -49,7 +50,7 @@ impl RedirectServer {
 }
 
 impl Redirects {
-    /// Redirects that are followed, with this TLS where they lead to https.
+    /// Enables following redirects, with this TLS for https targets.
     pub fn followed(tls: TlsForHost, proxies: ProxyRules) -> Redirects {
         Redirects { tls: Some(tls), proxies, servers: ArcSwap::default() }
     }
@@ -85,7 +86,7 @@ impl Redirects {
         }
         let made = RedirectServer { number: 0, place: place.clone(), way_out, addresses, tls };
         let before = self.servers.rcu(|servers| {
-            // Another core may have been quicker.
+            // Another core may have added the server meanwhile.
             if known(servers).is_some() {
                 return servers.clone();
             }

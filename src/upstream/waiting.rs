@@ -1,4 +1,4 @@
-//! Requests that an endpoint has not taken and that are tried again, for the status.
+//! Tracks requests that an endpoint has not accepted and that will be retried, for the status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ pub struct Waiting {
     pub place: WaitingPlace,
     pub source: SourceKey,
     pub requests: u64,
-    /// The first failed try; of requests that are set aside, the arrival of the oldest.
+    /// Time of the first failed attempt. For requests that are set aside, the arrival of the
+    /// oldest.
     pub since: UnixMillis,
-    /// The end of the last try, as in "answers 503: no ingester".
+    /// The last attempt's error message, such as "answers 503: no ingester".
     pub message: String,
 }
 
@@ -28,7 +29,7 @@ pub enum WaitingPlace {
     Hold,
     /// The request is at the front of a queue.
     Queue,
-    /// The endpoint denies the source, and its requests lie beside the queue.
+    /// The endpoint denies the source, whose requests were moved out of the queue's way.
     SetAside,
 }
 
@@ -53,12 +54,13 @@ pub struct WaitingRequests(CopyOnWrite<Vec<Arc<FailedRequest>>>);
 struct FailedRequest {
     digest: u128,
     waiting: Waiting,
-    /// Without another try until then, its source has given up.
+    /// If no retry has been seen by this time, the source is assumed to have given up.
     forgotten_at: Millis,
 }
 
 impl WaitingRequests {
-    /// A try has failed. The next one has ended by `next_answer`, but for its backoff.
+    /// Records a failed attempt. `next_answer` is when the retry should have finished, not counting
+    /// backoff.
     pub fn on_failed(&self, digest: u128, waiting: Waiting, next_answer: Millis, now: Millis) {
         let forgotten_at = next_answer.after(ERROR_SHOWN_FOR);
         self.0.update(|all| {
@@ -72,7 +74,8 @@ impl WaitingRequests {
         });
     }
 
-    /// The endpoint has answered a request for good. A healthy endpoint's requests need no digest.
+    /// Removes a request that has had its final response. `digest` is only called if some request
+    /// is waiting.
     #[inline]
     pub fn on_ended(&self, digest: impl FnOnce() -> u128, now: impl FnOnce() -> Millis) {
         let all = self.0.load();

@@ -1,4 +1,4 @@
-//! The way to one server: straight to it, or through a proxy.
+//! How to reach a server: directly, or through an outbound proxy.
 
 use crate::wire::http::forward_proxy::{ForwardProxy, ProxyRules};
 use crate::wire::http::url::Scheme;

@@ -1,7 +1,7 @@
-//! Answers on their way to the source: the endpoint's, the leader's, our own 2xx, and refusals.
+//! Writes responses to the source: the endpoint's, the leader's, our own 2xx, and our own errors.
 //!
-//! An answer that has come whole and says nothing about its connection is one write of the bytes as
-//! they came. Longer answers are copied piece by piece, never gathered.
+//! A response that has arrived complete and has no connection headers is passed on verbatim in one
+//! write. Longer responses are streamed, never buffered whole.
 
 use monoio::buf::{IoBuf, IoBufMut as _};
 
@@ -21,7 +21,7 @@ use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Counters of a request and of its bytes, and the label of its duration.
+/// The request counter, the byte counter, and the label for the duration histogram.
 pub(super) type RequestCounters = (Counter, Counter, RequestOutcome);
 
 pub(super) const FORWARDED: RequestCounters =
@@ -30,8 +30,8 @@ pub(super) const RELAYED: RequestCounters =
     (Counter::Relayed, Counter::RelayedBytes, RequestOutcome::Relayed);
 
 impl SourceConn {
-    /// Sends the answer of an endpoint, or of another node, to the source. The answer stands at the
-    /// start of `upstream.reader.bytes`; `upstream` goes back to its pool if it can be used again.
+    /// Passes the response of an endpoint or another node on to the source. The response starts at
+    /// the beginning of `upstream.reader.bytes`. `upstream` returns to its pool if it is reusable.
     pub(super) async fn forward_answer(
         &mut self,
         request: &InboundRequest,
@@ -43,7 +43,7 @@ impl SourceConn {
         let effect = SenderReaction::of_status(answer.status);
         self.resolver.on_answered(effect);
         self.count(requests, bytes, body_bytes);
-        // The leader counts refusals of what was relayed to it.
+        // Error responses to relayed requests are counted by the leader.
         if requests == Counter::Forwarded && effect != SenderReaction::Done {
             self.core.handle.counters.add(Counter::EndpointRefused, 1);
         }
@@ -102,8 +102,7 @@ impl SourceConn {
         self.answer_accepted(request, counts, outcome).await
     }
 
-    /// Answers that all of a request was taken. `counts` is what the answer to version 2 has to
-    /// say.
+    /// Acknowledges the whole request. `counts` are the written counts for a 2.0 response.
     pub(super) async fn answer_accepted(
         &mut self,
         request: &InboundRequest,
@@ -153,8 +152,7 @@ impl SourceConn {
                 return self.copy_until_close(&mut upstream, answer.bytes, version).await;
             }
         };
-        // A byte behind the answer belongs to no request: the next one could be given it as its
-        // answer.
+        // Surplus bytes after the response could be mistaken for the response to the next request.
         if surplus == 0 && answer.persistence == Persistence::KeepAlive {
             self.core.conn_pool.give(upstream, self.core.now());
         }
@@ -240,7 +238,7 @@ impl SourceConn {
     async fn read_more(&self, upstream: &mut UpstreamConn) -> Result<(), RequestError> {
         let bytes = &mut upstream.reader.bytes;
         if bytes.is_empty() && bytes.capacity() < BUFFER_BYTES {
-            // The answer is long: take larger pieces.
+            // The response is long, so read it in larger pieces.
             bytes.reserve(BUFFER_BYTES);
         }
         match exchange::read_more(upstream, &self.slot, self.answer_due(upstream)).await {
@@ -267,9 +265,9 @@ impl SourceConn {
     }
 }
 
-/// Framing of the body towards the source. A body that ends with the endpoint's connection is sent
-/// in chunks, so that the source keeps its own connection. HTTP/1.0 knows no chunks: only a close
-/// ends their data.
+/// Chooses how to frame the response body for the source. A body that the endpoint ends by closing
+/// is sent chunked, so that the source can keep its connection. HTTP/1.0 has no chunked encoding,
+/// so there a chunked body is ended by closing.
 fn framing_for(answer: &AnswerHead, version: Version) -> AnswerFraming {
     match (answer.framing, version) {
         (AnswerFraming::UntilClose, Version::Http11) => AnswerFraming::Chunked,
@@ -278,8 +276,8 @@ fn framing_for(answer: &AnswerHead, version: Version) -> AnswerFraming {
     }
 }
 
-/// Makes one chunk of all from `data_start` on. An empty chunk would be the last, so nothing stays
-/// nothing.
+/// Wraps the bytes from `data_start` on in one chunk. Does nothing if there are none, because an
+/// empty chunk would end the body.
 fn make_chunk(bytes: &mut Vec<u8>, data_start: usize) {
     let data_bytes = bytes.len() - data_start;
     if data_bytes > 0 {
@@ -289,7 +287,7 @@ fn make_chunk(bytes: &mut Vec<u8>, data_start: usize) {
     }
 }
 
-/// Refusals, and the end of a connection.
+/// Error responses, and closing the connection.
 impl SourceConn {
     /// Refuses a request that was read to its end.
     pub(super) async fn refuse(&mut self, refusal: Refusal, request: &InboundRequest) -> NextStep {
@@ -312,11 +310,12 @@ impl SourceConn {
         }
     }
 
-    /// Refuses a request whose end was not found: nothing behind it can be trusted.
+    /// Refuses a request that was not read to its end. The connection must close, because the start
+    /// of the next request is unknown.
     pub(super) async fn refuse_unread(&mut self, error: RequestError) -> NextStep {
         let RequestError::Refused(refusal) = error else { return NextStep::Close };
         if refusal.status().0 == 503 {
-            // The source is alive and tries again when we say: it must not be taken for lost.
+            // The source is alive and will obey Retry-After, so it must not count as lost.
             self.resolver.on_refused_unread();
             self.resolver.on_refused(refusal);
         }
@@ -346,17 +345,17 @@ impl SourceConn {
         self.write(text).await
     }
 
-    /// Ends the writing side, and reads away what the source still sends. Closing with unread bytes
-    /// would reset the connection, and our answer would be lost.
+    /// Shuts down the write side, and drains what the source still sends. Closing with unread bytes
+    /// would reset the connection, and our response would be lost.
     pub(super) async fn linger(&mut self) {
         let due = self.core.now().after(LINGER_DEADLINE);
-        // With TLS this writes an alert, and a source that does not read would hold it up.
+        // With TLS this writes an alert, which blocks if the source is not reading.
         let ending = self.slot.within(due, WaitKind::Idle, self.stream.shutdown()).await;
         if !matches!(ending, Ok(Ok(()))) {
             return;
         }
         let mut buffer = Vec::with_capacity(4096);
-        // A source that sends fast enough is never waited for, so the loop looks at the time too.
+        // Reads from a fast sender never wait and so never time out: check the clock here too.
         while self.core.now() < due && !self.core.draining.get() {
             let room = buffer.capacity();
             let work = self.stream.read(buffer.slice_mut(..room));

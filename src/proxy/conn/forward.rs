@@ -33,21 +33,22 @@ use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 
 /// The buffer of a request that is on its way to the endpoint.
 struct LentBuffer {
-    /// The endpoint's head, if there was no room for it before the body.
+    /// The endpoint's head, if it did not fit in front of the body.
     head: Arc<Vec<u8>>,
     bytes: Arc<Vec<u8>>,
     range: Range<usize>,
-    /// Number of bytes behind the body: the beginning of the next request.
+    /// Number of bytes after the body, which belong to the next request.
     rest: usize,
-    /// A copy of these bytes, should the buffer be lost to a timeout.
+    /// A copy of those bytes, in case the buffer is lost to a timeout.
     spare: Vec<u8>,
-    /// Only the connection's own buffer goes back to it. That of a gathered body is freed.
+    /// Whether this is the connection's read buffer, which is given back. A body's separate buffer
+    /// is freed.
     is_connections: bool,
     _share: Option<BudgetShare>,
 }
 
 impl SourceConn {
-    /// Sends a request of the promoted source that is no remote write to the first endpoint.
+    /// Forwards a promoted source's request that is not remote write to the first endpoint.
     pub(super) async fn forward_other(
         &mut self,
         request: &InboundRequest,
@@ -58,7 +59,7 @@ impl SourceConn {
         let Some((first, _)) = first else {
             return Err(Refusal::RemoteWriteOnly.into());
         };
-        // The other endpoints would miss its samples.
+        // Only the first endpoint would get this request, so the others would miss its samples.
         if request.announcement == Announcement::UnknownWrite
             && request.config.only_endpoint().is_none()
         {
@@ -67,7 +68,7 @@ impl SourceConn {
         let body_bytes = body.bytes;
         let framing = match request.form {
             HeadForm::Own(_) => request.framing,
-            // The request might have gone to another node.
+            // The head is in the common form because the request might have been relayed.
             HeadForm::Common => self.write_own_head(request, body_bytes, first)?,
         };
         let (sent, lent) = self.send(request, framing, body, first).await;
@@ -153,7 +154,7 @@ impl SourceConn {
             }
             sent => sent,
         };
-        // Only now is it copied: it has to be sent again, or the status has to name it.
+        // Copy the request only now that it may have to be resent, or shown in the status.
         let mut bytes = Vec::with_capacity(lent.head.len() + sent_bytes);
         bytes.extend_from_slice(&lent.head);
         bytes.extend_from_slice(&lent.bytes[lent.range.clone()]);
@@ -184,8 +185,8 @@ impl SourceConn {
         self.answer_forwarded((request, write), result.answer?, None).await
     }
 
-    /// Makes a common head the endpoint's own. It then names the body's length, also where the body
-    /// came in chunks.
+    /// Rewrites a common head for the endpoint `to`. The result has a `Content-Length`, even if the
+    /// body arrived chunked.
     fn write_own_head(
         &mut self,
         request: &InboundRequest,
@@ -212,7 +213,7 @@ impl SourceConn {
         let may_send = || self.resolver.group().may_send(|| self.core.now());
         let context = self.core.send_context(&request.config);
         let sent = match request.announcement {
-            // A browser follows its redirects itself.
+            // Not remote write: the client follows redirects itself, as a browser does.
             Announcement::Other => hop::send(&context, &self.slot, to, may_send, &outgoing).await,
             Announcement::Write(_) | Announcement::UnknownWrite => {
                 redirect::send_write(&context, &self.slot, to, may_send, outgoing).await
@@ -221,7 +222,7 @@ impl SourceConn {
         (sent, lent)
     }
 
-    /// The request as it goes out, and its buffer, to be taken back after the answer.
+    /// Builds the outgoing request. Pass the returned buffer to `take_back` after the response.
     fn lend(
         &mut self,
         request: &InboundRequest,
@@ -245,8 +246,8 @@ impl SourceConn {
         }
     }
 
-    /// Puts the endpoint's head right before the body, if there is room for it. The second number
-    /// counts the bytes of the next request behind the body.
+    /// Puts the endpoint's head directly before the body, if it fits. Also returns the number of
+    /// bytes after the body, which belong to the next request.
     fn head_before_body(
         &mut self,
         request: &InboundRequest,
@@ -268,9 +269,8 @@ impl SourceConn {
         }
         let (end, method) = (start + body.bytes, request.method);
         let rest = buffer.len() - end;
-        // A body that was read behind its own head has room for the endpoint's in that and the
-        // headroom, unless a reload has made the route longer. Where the body was moved,
-        // `read_body` left room.
+        // The endpoint's head fits into the original head plus the headroom, unless a reload has
+        // made the route longer. If the body was moved, `read_body` has left room.
         let Some(head_start) = start.checked_sub(self.endpoint_head.len()) else {
             let head = Some(Arc::new(std::mem::take(&mut self.endpoint_head)));
             let bytes = Arc::new(buffer);

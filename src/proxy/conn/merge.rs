@@ -1,8 +1,8 @@
-//! The way of a remote write request through its group's ledger.
+//! Passes a remote write request through its group's ledger.
 //!
-//! The body is decoded once. If all of its samples go, it goes on byte for byte, and its source gets the
-//! endpoint's answer. If a part goes, that is written anew, and a 2xx of the endpoint becomes one of our own
-//! with the counts of the whole.
+//! The body is decoded once. If all samples are to be sent, it is forwarded byte for byte, and the
+//! source gets the endpoint's response. If only some are, they are re-encoded, and the endpoint's
+//! 2xx is replaced by our own, with the counts of the whole request.
 
 use std::sync::Arc;
 
@@ -37,11 +37,12 @@ use crate::wire::remote_write::write_request::WriteRequest;
 struct Arrival {
     request: WriteRequest,
     path: Path,
-    /// `None`: the body can't be decoded, or nobody has tried yet.
+    /// The decoded body. `None` if decoding has failed or has not been tried yet.
     opened: Option<Opened>,
-    /// The whole request as it would go out, if it was written while the ledger was taken.
+    /// The whole outgoing request, if it was encoded in advance while the ledger was locked.
     written: Option<WriteRequest>,
-    /// The replica label, until the ledger has been asked which [series get it back](crate::ledger::io::shard_series).
+    /// The replica labels. Cleared once they are restored on the
+    /// [series that need them](crate::ledger::io::shard_series).
     shard_label: Option<Arc<ReplicaLabels>>,
     ledger: Arc<LedgerHandle>,
     seat: Arc<GroupState>,
@@ -55,22 +56,22 @@ struct Arrival {
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
 enum Reply {
     Intake(Intake, Option<Counts>),
-    /// The series of the samples at these places need the replica label with this value first.
+    /// The series of the samples at these indices must first get the replica label with this value.
     NeedsLabel(Vec<u32>, String),
 }
 
-/// A request that the ledger has taken.
+/// A request that the ledger has accepted.
 struct Taken {
-    /// The samples that go now, and the request that has them.
+    /// The samples to send now, and the request that contains them.
     goes: Option<(Outgoing, WriteRequest)>,
     is_held: bool,
     counts: Option<Counts>,
-    /// The whole request as the ledger has it. Some of its series may have got a label.
+    /// The whole request as the ledger stores it. Some series may have had a label restored.
     request: WriteRequest,
 }
 
 impl SourceConn {
-    /// Lets the ledger decide about each sample, sends those that go now, and responds.
+    /// Lets the ledger decide about each sample, sends those that are due now, and responds.
     pub(super) async fn merge(
         &mut self,
         inbound: &InboundRequest,
@@ -80,7 +81,7 @@ impl SourceConn {
         let write = self.write_request(inbound, body, protocol);
         let (core, in_flight) = (self.core.clone(), self.resolver.in_flight());
         let path = self.resolver.path();
-        // A body that is decoded already has waited before.
+        // An already decoded body has waited for its turn before.
         if body.opened.is_none() {
             self.wait_to_decode().await;
         }
@@ -100,7 +101,7 @@ impl SourceConn {
         };
         let Taken { goes, is_held, counts, request } = self.ask_ledger(arrival).await?;
         let (seat, source) = (self.resolver.group(), self.resolver.source());
-        // The data of the promoted source goes on whatever a disk does.
+        // A slow or failing disk must not block the promoted source's data.
         let is_promoted = self.resolver.is_promoted();
         let wait = if is_promoted { WriteWait::WhileFast } else { WriteWait::UntilWritten };
         let recorded = (is_held && core.journal.is_on())
@@ -129,13 +130,14 @@ impl SourceConn {
         self.answer_write((inbound, &write), counts, outcome).await
     }
 
-    /// Reads the request, lets the ledger decide, and writes what goes.
+    /// Decodes the request, lets the ledger decide, and encodes the samples to send.
     async fn ask_ledger(&self, arrival: Arrival) -> Result<Taken, Refusal> {
         let SourceConn { core, resolver, .. } = self;
         let (place, shared) = (ReaderPlace::of(arrival.request.body()), resolver.ledger());
         let mut arrival = core.with_reader(place, |reader| arrival.read(reader)).await;
         loop {
-            // During a wait, the core's next request would take the place of this message in the decoder.
+            // Encode now: while we wait for the lock, the core's next request would overwrite this
+            // message in the decoder.
             if place == ReaderPlace::Core
                 && resolver.is_promoted()
                 && shared.ledger.try_lock().is_none()
@@ -160,7 +162,7 @@ impl SourceConn {
         }
     }
 
-    /// Sends the samples that go now, and tells the ledger what has become of them.
+    /// Sends the samples that are due now, and reports the outcome to the ledger.
     async fn send_batch(
         &self,
         outgoing: Outgoing,
@@ -170,7 +172,8 @@ impl SourceConn {
         let SourceConn { core, resolver, slot, .. } = self;
         let (seat, is_part) = (resolver.group(), outgoing.content != Content::Whole);
         core.handle.counters.add(Counter::Filtered, u64::from(is_part));
-        // A lone source sends again whatever is not answered, and nobody holds what its requests cover.
+        // A group's only source needs no journal record: it retries unanswered requests itself, and
+        // no held samples depend on them.
         let is_recorded = core.journal.is_on()
             && (is_held
                 || core.journal.copies == Some(ClusterMode::Mirror)
@@ -181,7 +184,7 @@ impl SourceConn {
         self.give_way_if_behind().await;
         core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
         match answer {
-            // A 2xx to a part is no answer to the whole.
+            // The endpoint's 2xx covers only a part of the request, so we respond ourselves.
             Ok(Some((upstream, head))) if is_part && outcome == Answer::Stored => {
                 exchange::discard(&core.send_context(&core.config()), upstream, &head);
                 Ok(None)
@@ -217,7 +220,8 @@ impl Arrival {
         let reading = opened.as_mut().and_then(|it| it.reading.take());
         let counts = reading.as_ref().map(|reading| reading.counts);
         match &reading {
-            // One target with times of its own must not speak for the source's clock.
+            // Use the middle sample, so that one target with its own timestamps does not distort
+            // the estimate of the source's clock.
             Some(reading) => (reading.samples.get(reading.samples.len() / 2).iter())
                 .for_each(|middle| source.on_sample(core.index, middle.time, at.unix_now)),
             None => core.counters.add(Counter::Unreadable, 1),
@@ -250,13 +254,14 @@ impl Arrival {
             let (content, message) = (&outgoing.content, opened.as_ref().map(|it| &it.message));
             let written = written.filter(|_| *content == Content::Whole);
             let written = written.or_else(|| reader.write(&request, message, content).ok());
-            // A message that was read can be written. One that can't be read goes as it is.
+            // A decoded message can always be encoded. An undecodable request is sent unchanged.
             (outgoing, written.unwrap_or_else(|| request.clone()))
         });
         Ok(Taken { goes, is_held, counts, request })
     }
 
-    /// Gives the series at these places their replica label back. `None`: the message can't take it.
+    /// Restores the replica label on the series at these indices. Returns `None` if the label can't
+    /// be added, for example because the message would grow too large.
     fn add_shard_label(
         &mut self,
         places: &[u32],
@@ -278,7 +283,8 @@ impl Arrival {
 }
 
 impl SourceConn {
-    /// Lets the core look at its sockets first, if it has worked for a while. A sender's shards push at one moment.
+    /// Yields to the event loop first if the core has been busy for a while. A sender's shards all
+    /// push at the same moment.
     pub(super) async fn wait_to_decode(&self) {
         self.give_way_if_behind().await;
         while self.core.turns.is_full() {
@@ -286,7 +292,7 @@ impl SourceConn {
         }
     }
 
-    /// Lets other requests go first if the source catches up: its next one is always ready.
+    /// Yields to other requests if this source is catching up, since it always has another ready.
     async fn give_way_if_behind(&self) {
         let in_time = self.core.clock.unix_now().before(SENDER_LAG_MAX);
         if self.resolver.newest_sample().is_some_and(|newest| newest < in_time) {

@@ -1,4 +1,4 @@
-//! The opening of a connection: a trusted proxy's header, then the TLS handshake.
+//! Connection setup: a trusted proxy's PROXY header, then the TLS handshake.
 
 use crate::base::limits::HEAD_DEADLINE;
 use crate::proxy::conn::{NextStep, RequestError, SourceConn};
@@ -11,8 +11,8 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::proxy_protocol::{self, ProxyHeader};
 
 impl SourceConn {
-    /// Reads the header of the PROXY protocol, if there is one, and nothing behind it. Only trusted
-    /// proxies may send one: anybody else's is parsed, and refused, as a request.
+    /// Consumes the PROXY protocol header, if there is one. Only trusted proxies may send it: from
+    /// any other peer it is parsed as an HTTP request, and refused.
     pub(super) async fn read_proxy_header(&mut self) -> NextStep {
         if !self.core.config().identity_config.trusts(self.resolver.peer().ip()) {
             return NextStep::Continue;
@@ -57,7 +57,7 @@ impl SourceConn {
         }
     }
 
-    /// Makes the TLS handshake, if this listener has TLS.
+    /// Performs the TLS handshake, if this listener has TLS.
     pub(super) async fn start_tls(&mut self) -> Result<(), RequestError> {
         let Some(authenticator) = &mut self.authenticator else { return Ok(()) };
         let Some(tls) = &authenticator.rules().tls else { return Ok(()) };
@@ -65,7 +65,7 @@ impl SourceConn {
         self.stream.start_tls(session, self.buffer.bytes());
         self.buffer.replace(b"");
         let due = self.core.now().after(HEAD_DEADLINE);
-        // Boxed: it is rare, and would make every connection larger.
+        // Boxed: this future is rarely needed, and would enlarge every connection's task.
         let handshake = Box::pin(self.stream.handshake());
         let fault = match self.slot.within(due, WaitKind::Idle, handshake).await {
             Ok(Ok(())) => {
@@ -76,15 +76,15 @@ impl SourceConn {
             Ok(Err(fault)) => Some(fault),
             Err(Elapsed) => None,
         };
-        // Silent probes, and connections that a shutdown ends, are no faults.
+        // Probes that send nothing, and connections ended by a shutdown, are not failed handshakes.
         if !self.stream.has_received() || self.core.draining.get() {
             return Err(RequestError::Gone);
         }
         self.core.handle.counters.add(Counter::HandshakesFailed, 1);
         let client = format!("a client at {}", self.resolver.peer());
         self.core.log_tls_fault(fault.unwrap_or(TlsFault::Slow), &client);
-        // Unread bytes, perhaps a whole request, would have the close reset the connection, and the
-        // alert would be lost.
+        // Closing with unread bytes, perhaps a whole request, would reset the connection, and the
+        // TLS alert would be lost.
         self.stream.drop_tls();
         self.linger().await;
         Err(RequestError::Gone)

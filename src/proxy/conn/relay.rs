@@ -77,7 +77,7 @@ impl SourceConn {
         to: SocketAddr,
     ) -> Result<(Vec<u8>, Option<WriteRequest>, Encoding), Refusal> {
         let Some(protocol) = request.protocol() else {
-            // This node led when the head was read, and has written it for its own endpoint.
+            // This node was the leader when the head was read, and rewrote it for its own endpoint.
             if request.form != HeadForm::Common {
                 return Err(Refusal::NoLeader);
             }
@@ -92,7 +92,7 @@ impl SourceConn {
         let mut write = config.with_common_head(&write).map_err(Refusal::Head)?;
         let mut encoding = write.encoding();
         if encoding == Encoding::Zstd && !self.core.takes_zstd(to) {
-            // A body that can't be decoded goes as it is.
+            // A body that can't be decoded is relayed unchanged.
             encoding = Encoding::Snappy;
             if let Ok(in_snappy) = write.in_snappy(config.decoded_bytes_max) {
                 self.core.handle.counters.add(Counter::Reencoded, 1);
@@ -134,7 +134,7 @@ impl SourceConn {
         LeaderAnswer::Elsewhere
     }
 
-    /// Does `work`, but only as long as the node that takes requests at `to` leads the group.
+    /// Runs `work`, and cancels it as soon as the node at `to` no longer leads the group.
     async fn while_led_by<T>(&self, to: SocketAddr, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         poll_fn(|context| {

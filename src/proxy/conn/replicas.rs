@@ -1,11 +1,11 @@
-//! Requests whose series have replica labels: parted by sender, each without its sender's labels.
+//! Splits requests whose series have replica labels by sender, and removes each sender's labels.
 //!
-//! A body is decoded once. Nearly all requests have one sender and no other value: such a body
-//! stays as it came, beside its samples and the edits that take the labels out, so that only samples
-//! that go out are ever copied and encoded.
+//! A body is decoded once. Nearly all requests have one sender and no other replica label value.
+//! Such a body is kept unchanged, with its samples and a list of edits that remove the labels, so
+//! that only outgoing samples are ever copied and encoded.
 //!
-//! The answer to several parts is written when each of them has its place. Only a standby's part
-//! may do without, while there is no room for it.
+//! A split request is acknowledged once every part is sent, queued or held. The only exception is a
+//! standby's part for which there is no room.
 
 use crate::base::limits::ANSWERS_CAPTURED_BYTES_MAX;
 use crate::election::replica_values::Sender;
@@ -21,22 +21,23 @@ use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue, Tally};
 use crate::wire::remote_write::write_request::{digest_of, head_for_block};
 
-/// A request, read for its senders.
+/// A request after its senders have been identified.
 enum Parted {
     /// All replica labels are the sender's. A request without series has no sender.
     Whole { sender: Option<Sender>, opened: Opened, has_labels: bool },
-    /// A label stays, or there are several senders. Counts are those of the whole request.
+    /// The request was re-encoded, because a label must stay or there are several senders. The
+    /// counts are those of the whole request.
     Anew(Vec<ReplicaBody>, Counts),
 }
 
 type MessageAndBlock = [Vec<u8>; 2];
 
-/// All of one sender in a request, ready to go on.
+/// One sender's part of a request, ready to be routed.
 struct ReplicaBody {
     sender: Sender,
-    /// Digest of the whole request, as it came.
+    /// Digest of the whole request as it was received.
     digest: u64,
-    /// The message without the sender's labels, decoded and in snappy.
+    /// The message without the sender's labels. `block` is its snappy encoding.
     message: Vec<u8>,
     block: Vec<u8>,
 }
@@ -57,7 +58,8 @@ impl SourceConn {
             Ok(Parted::Anew(parts, counts)) => (parts, counts),
             Ok(Parted::Whole { sender, opened, has_labels }) => {
                 if !self.resolver.on_replica(sender) {
-                    // Metadata comes again every minute, then most likely after samples.
+                    // Metadata from a replica that is not known yet can be discarded: it is resent
+                    // every minute, by then most likely after samples.
                     let counts = (protocol == Protocol::V2).then(Counts::default);
                     return self.answer_accepted(request, counts, RequestOutcome::Standby).await;
                 }
@@ -66,7 +68,7 @@ impl SourceConn {
                 body.opened = Some(opened);
                 return self.follow_route(request, body).await;
             }
-            // Like any unreadable request, it goes on as it is.
+            // Like any undecodable request, it is routed unchanged.
             Err(_) => return self.follow_route(request, body).await,
         };
         let share = body.share.take();
@@ -103,15 +105,15 @@ impl SourceConn {
             }
         }
         drop(share);
-        // Nobody else brings the promoted replica's data: if all of this came again until there is
-        // room for the standby's, none would go on. What was stored just now covers that, but for a
-        // scrape at most.
+        // A standby's part may be dropped if the same group's promoted part was just stored, which
+        // covers all but one scrape at most. Having the whole request retried until there is room
+        // would stall the promoted replica's data, which has no other way in.
         if !without_room.iter().all(|group| stored.contains(group)) {
             return Err(Refusal::HoldFull.into());
         }
         let answer = match worst {
             Some((300.., answer)) => answer,
-            // A part's own counts would make the rest of version 2 look unwritten.
+            // With the counts of one part, the rest of a 2.0 request would look unwritten.
             _ => match protocol {
                 Protocol::V1 => reply::accepted(self.core.date.get(), request.version, persistence),
                 Protocol::V2 => reply::accepted_with_counts(
@@ -174,7 +176,7 @@ impl SourceConn {
         ReplicaBody { sender, digest, message, block }: ReplicaBody,
     ) -> Result<Persistence, RequestError> {
         self.resolver.on_replica(Some(sender));
-        // The length of chunks is added later.
+        // For a chunked request, `Content-Length` is added later.
         let length = matches!(request.framing, Framing::Length(_)).then_some(block.len());
         self.endpoint_head = head_for_block(head, length);
         let body = ReceivedBody {
@@ -188,7 +190,8 @@ impl SourceConn {
     }
 }
 
-/// Reads a body, and returns whether it has replica labels too.
+/// Decodes a body and tallies its replica label values. The flag is true if it has labels to
+/// remove.
 fn open(
     reader: &mut BodyReader,
     body: (Protocol, &[u8]),
@@ -203,7 +206,7 @@ fn open(
     Ok((opened, tallies, has_labels))
 }
 
-/// Cuts a body that has been opened into a message and a block for each sender.
+/// Splits a decoded body into one message and its snappy block for each sender.
 fn cut(
     BodyReader { decoder, encoder, decoded_bytes_max, .. }: &mut BodyReader,
     (protocol, body, opened): (Protocol, &[u8], Message),
@@ -225,7 +228,7 @@ fn cut(
     Ok((parts.collect::<Result<_, _>>()?, counts))
 }
 
-/// Status of a written answer. One that was too long to be captured is no success.
+/// Parses the status of a captured response. A response too long to be captured counts as 500.
 fn status_of(answer: &[u8]) -> u16 {
     let text = answer.get(9..12).and_then(|digits| str::from_utf8(digits).ok());
     text.and_then(|digits| digits.parse().ok()).unwrap_or(500)
