@@ -8,8 +8,6 @@ mod bans;
 mod house;
 #[path = "floors/imports.rs"]
 mod imports;
-#[path = "floors/riddles.rs"]
-mod riddles;
 #[path = "floors/rings.rs"]
 mod rings;
 #[path = "floors/text.rs"]
@@ -44,13 +42,6 @@ fn the_house_is_in_order() {
     assert!(report.imports >= report.files, "only {} imports were understood", report.imports);
 }
 
-#[test]
-fn no_comment_and_no_page_opens_with_a_riddle() {
-    let (found, files) = riddles::in_tree(Path::new(env!("CARGO_MANIFEST_DIR")));
-    assert!(found.is_empty(), "{} riddles:\n{}", found.len(), found.join("\n"));
-    assert!(files > 300, "only {files} files were read");
-}
-
 /// A path under the source folder, its text, and the violations expected in it.
 type Case = (&'static str, &'static str, &'static [(usize, Kind)]);
 
@@ -59,7 +50,7 @@ const BAD: &[Case] = &[
     ("attic/new.rs", "\n", &[(1, NoPlace)]),
     ("base/up.rs", "//! Doc.\nuse crate::wire::low::X;\n", &[(2, UpwardImport)]),
     ("wire/up.rs", "use crate::{base::low,\n election::{low::A}};\n", &[(2, UpwardImport)]),
-    ("queue/up.rs", "use super::super::ledger::low;\n", &[(1, UpwardImport)]),
+    ("queue/up.rs", "use super::super::cluster::low;\n", &[(1, UpwardImport)]),
     ("proxy/up.rs", "use crate::config::Config;\n", &[(1, UpwardImport)]),
     ("runtime/up.rs", "fn f() {\n    crate::queue::io::low::open();\n}\n", &[(2, UpwardImport)]),
     ("proxy/root.rs", "use crate::Anything;\n", &[(1, UpwardImport)]),

@@ -2,7 +2,7 @@
 //! the requests that its buttons name, and copes with many groups and a small window.
 //!
 //! `tests/run` installs Chromium and its driver; if one is missing the test fails.
-//! `HIGHLANDER_SCREENS=DIR` saves pictures of the page there.
+//! `take_pictures` saves pictures of the page.
 
 mod driver;
 mod fake;
@@ -294,8 +294,9 @@ fn nothing_sticks_out_on_a_phone() {
 }
 
 #[test]
-fn pictures_are_taken_if_they_are_wanted() {
-    let Some(dir) = std::env::var_os("HIGHLANDER_SCREENS").map(PathBuf::from) else { return };
+#[ignore = "a tool, and no test: it saves pictures of the page in $HIGHLANDER_SCREENS"]
+fn take_pictures() {
+    let dir = PathBuf::from(std::env::var_os("HIGHLANDER_SCREENS").expect("it names a folder"));
     let browser = Browser::start(&fresh_dir("browser-screens"));
     for (name, groups, width, height) in [
         ("one", 1, 1180, 900),

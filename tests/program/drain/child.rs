@@ -37,7 +37,7 @@ impl Process {
         let from: Vec<String> = task.from.iter().map(u64::to_string).collect();
         let program = std::env::current_exe().expect("this one");
         let mut child = Command::new(program)
-            .args(["drain::child::the_child", "--exact", "--nocapture"])
+            .args(["drain::child::the_child", "--exact", "--ignored", "--nocapture"])
             .env("DRAIN_TASK", task.name)
             .env("DRAIN_DIR", task.dir)
             .env("DRAIN_SINK", task.sink.to_string())
@@ -83,10 +83,10 @@ fn variable(name: &str) -> String {
     std::env::var(name).expect("the parent says")
 }
 
-/// Runs the task that a parent process of this program has set; without one it does nothing.
 #[test]
+#[ignore = "a tool, and no test: other tests start it as a child process, with a task"]
 fn the_child() {
-    let Ok(task) = std::env::var("DRAIN_TASK") else { return };
+    let task = variable("DRAIN_TASK");
     let began = Instant::now();
     let sink = variable("DRAIN_SINK").parse().expect("an address");
     let in_flight = variable("DRAIN_IN_FLIGHT");

@@ -296,3 +296,13 @@ fn a_clock_that_is_ahead_is_measured_and_counted_as_a_fault() {
     assert_eq!(value(&metrics_of(&proxy), "highlander_faults{kind=\"clock_off\"}"), Some(1.0));
     proxy.running.stop();
 }
+
+#[test]
+fn the_manual_lists_each_served_metric_with_its_type() {
+    let endpoint = Endpoint::storage();
+    let (served, page) = (metrics_of(&with_admin(&endpoint)), crate::dist::read("docs/metrics.md"));
+    let types = served.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split_once(' '));
+    let rows: Vec<_> = types.map(|(name, kind)| format!("| `{name}` | {kind} |")).collect();
+    let unlisted: Vec<_> = rows.iter().filter(|row| !page.contains(*row)).collect();
+    assert!(rows.len() > 80 && unlisted.is_empty(), "{} metrics: {unlisted:?}", rows.len());
+}
