@@ -3,13 +3,15 @@
 #![allow(dead_code, reason = "each benchmark, and `perf/`, uses a part")]
 
 pub mod fleet;
+#[path = "../../tests/support/v2.rs"]
+mod v2;
 pub mod pages;
 
 use fleet::{Batch, Fleet, INTERVAL_MS, Replica};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-use highlander::wire::remote_write::v2::RequestBuilder;
+use v2::RequestBuilder;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 /// The limit of a decoded body.

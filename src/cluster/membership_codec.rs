@@ -123,6 +123,8 @@ impl foca::Codec<Node> for MembershipCodec {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use super::*;
     use foca::Codec as _;
 

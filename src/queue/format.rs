@@ -474,7 +474,7 @@ mod tests {
         let frame = Frame::decode(&bytes, SALT).expect("it is whole");
         assert_eq!((frame.meta, frame.record_bytes()), (meta(7), bytes.len()));
         let read = frame.request(bytes[FRAME_BYTES..].to_vec(), SALT).expect("it is whole");
-        assert!(read.has_same_body(&request) && read.protocol() == Protocol::V2);
+        assert!(read.body() == request.body() && read.protocol() == Protocol::V2);
         assert_eq!(Frame::decode(&bytes, Salt(0)), None, "it is of another queue");
     }
 

@@ -106,6 +106,7 @@ impl TlsSession {
     }
 
     /// Returns whether an earlier session was resumed. Valid after the handshake.
+    #[cfg(test)]
     pub fn is_resumed(&self) -> bool {
         self.tls.handshake_kind() == Some(rustls::HandshakeKind::Resumed)
     }

@@ -23,3 +23,5 @@ mod released;
 mod sample_log;
 mod support;
 mod verify;
+#[path = "../support/v2.rs"]
+mod v2;

@@ -13,3 +13,5 @@ mod seeds;
 /// A tenth faster than the system's.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+#[path = "../support/v2.rs"]
+mod v2;

@@ -2,3 +2,4 @@
 
 pub mod bodies;
 pub mod reference;
+pub mod v2;

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
     use crate::wire::remote_write::series_labels::{describe, each_series};
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-    use crate::wire::remote_write::v2::RequestBuilder;
+    use highlander::support::v2::RequestBuilder;
 
     #[test]
     fn the_named_series_get_the_label_in_its_place_in_both_versions() {

@@ -31,7 +31,6 @@ pub mod snappy;
 mod snappy_decoder;
 pub mod transcode;
 pub mod v1;
-pub mod v2;
 pub mod write_request;
 pub mod zstd;
 

@@ -10,7 +10,7 @@ use super::samples::{Alias, SampleReader};
 use super::series::{SeriesHasher, SeriesId};
 use super::snappy;
 use super::v1::{Sample, WriteRequestBuilder};
-use super::v2::RequestBuilder;
+use highlander::support::v2::RequestBuilder;
 use highlander::support::bodies::{MadeSeries, Random, Style, in_zstd, make_series, write};
 use highlander::support::reference::{
     Labels, PlainCache, check, check_cached, check_without, decode, identity,
@@ -94,7 +94,7 @@ fn one_cache_serves_all_bodies_replica_labels_and_aliases() {
         let labels = &names[seed as usize % names.len()];
         check_cached(Protocol::V1, &[&body, &spoiled, &body], labels, &aliases, &mut cache);
     }
-    assert!(cache.len() > 5000, "{}", cache.len());
+    assert!(cache.0.len() > 5000, "{}", cache.0.len());
 }
 
 /// Writes a message of version 1 with one sample for each of these series.
@@ -111,7 +111,7 @@ fn replicas_share_the_entries_of_their_series_whatever_the_samples_are() {
         let of = |name, zone| [("__name__", name), ("replica", replica), ("zone", zone)];
         let body = message_of(&[&of("up", "z"), &of("other", "z"), &of("up", "longer")], value);
         check_cached(Protocol::V1, &[&body], &labels, &[], &mut cache);
-        assert_eq!(cache.len(), 3);
+        assert_eq!(cache.0.len(), 3);
     }
 }
 
@@ -145,7 +145,7 @@ fn a_series_that_repeats_a_replica_label_again_and_again_stays_out_of_the_cache(
         &[],
         &mut cache,
     );
-    assert_eq!(cache.len(), 1);
+    assert_eq!(cache.0.len(), 1);
 }
 
 #[test]
@@ -292,3 +292,18 @@ fn a_series_has_one_identity_in_both_versions_and_in_any_order_and_no_other_has_
     }
     assert!(owners.len() > 500, "only {} series", owners.len());
 }
+
+    #[test]
+    fn the_bytes_of_the_builder_for_version_2_are_those_of_a_prometheus() {
+        let mut builder = RequestBuilder::new();
+        let sample = |timestamp_ms| Sample { value: 1.0, timestamp_ms };
+        builder.push(&[("job", "a"), ("__name__", "up")], &[sample(1000)]);
+        builder.push(&[("__name__", "up"), ("job", "up")], &[sample(0), sample(1)]);
+        let expected = b"\x22\x00\x22\x08__name__\x22\x02up\x22\x03job\x22\x01a\
+            \x2a\x14\x0a\x04\x01\x02\x03\x04\
+            \x12\x0c\x09\0\0\0\0\0\0\xf0\x3f\x10\xe8\x07\
+            \x2a\x1e\x0a\x04\x01\x02\x03\x02\
+            \x12\x09\x09\0\0\0\0\0\0\xf0\x3f\
+            \x12\x0b\x09\0\0\0\0\0\0\xf0\x3f\x10\x01";
+        assert_eq!(builder.finish(), expected);
+    }

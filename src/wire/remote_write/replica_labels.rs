@@ -388,7 +388,7 @@ impl<'m> SeriesCopier<'m> {
 mod tests {
     use super::*;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-    use crate::wire::remote_write::v2::RequestBuilder;
+    use highlander::support::v2::RequestBuilder;
     use highlander::support::reference::{self, Labels};
 
     type Series<'s> = &'s [(&'s str, &'s str)];

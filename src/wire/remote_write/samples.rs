@@ -408,7 +408,7 @@ mod tests {
 
     use super::super::protobuf::{put_bytes, put_varint};
     use super::super::v1::{self, WriteRequestBuilder};
-    use super::super::v2::RequestBuilder;
+    use highlander::support::v2::RequestBuilder;
     use super::*;
     use highlander::support::reference::check;
 

@@ -127,7 +127,7 @@ fn newest(protocol: Protocol, series: &[u8], at_ms: i64) -> NewestPoint {
 mod tests {
     use super::*;
     use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
-    use crate::wire::remote_write::v2::RequestBuilder;
+    use highlander::support::v2::RequestBuilder;
 
     #[test]
     fn a_request_of_short_symbols_is_read() {

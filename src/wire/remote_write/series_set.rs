@@ -75,7 +75,8 @@ impl SeriesSetReader {
 mod tests {
     use super::*;
     use crate::wire::remote_write::protocol::Protocol;
-    use crate::wire::remote_write::{snappy, v1, v2};
+    use crate::wire::remote_write::{snappy, v1};
+    use highlander::support::v2;
 
     const SAMPLE: v1::Sample = v1::Sample { value: 1.0, timestamp_ms: 5 };
 

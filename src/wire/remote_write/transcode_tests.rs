@@ -1,7 +1,7 @@
 use super::*;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
-use crate::wire::remote_write::v2::RequestBuilder;
+use highlander::support::v2::RequestBuilder;
 
 fn message(protocol: Protocol, bytes: &[u8]) -> Message<'_> {
     Message { protocol, bytes, decoded_bytes_max: 1 << 20 }

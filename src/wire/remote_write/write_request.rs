@@ -284,11 +284,6 @@ impl WriteRequest {
         &self.bytes[self.start as usize..]
     }
 
-    /// Returns whether both have the same body, as when a source retries a request.
-    pub fn has_same_body(&self, other: &WriteRequest) -> bool {
-        self.body() == other.body()
-    }
-
     /// Memory of the request, as the allocator counts it.
     pub fn bytes_allocated(&self) -> usize {
         allocator_bytes(self.bytes.capacity()) + OVERHEAD_BYTES
@@ -335,7 +330,7 @@ mod tests {
             Protocol::V2,
         );
         assert!(
-            behind.has_same_body(&request)
+            behind.body() == request.body()
                 && behind.bytes().0[behind.bytes().1] == request.bytes[..]
         );
         assert_eq!(behind.with_body(b"0").bytes, request.with_body(b"0").bytes);
@@ -343,7 +338,7 @@ mod tests {
         let expected = head.replace("content-length: 3", "Content-Length: 18");
         assert_eq!(&bytes[range], format!("{expected}longer than before").as_bytes());
         assert_eq!(other.protocol(), Protocol::V2);
-        assert!(!request.has_same_body(&other) && request.has_same_body(&request.clone()));
+        assert!(request.body() != other.body());
     }
 
     #[test]

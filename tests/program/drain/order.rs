@@ -100,14 +100,14 @@ fn one_by_one_on_a_slow_disk_the_next_goes_when_the_mark_is_written() {
     let place = Place::new("slow-mark");
     let sink = Sink::start(|_, _| NO_CONTENT.to_vec());
     let rig = Rig::start(&place.0, &Plan::before(sink.address));
-    let pace = rig.queue.queue.pace();
-    pace.measure(pace.now(), || std::thread::sleep(Duration::from_millis(20)));
+    let speed = rig.queue.queue.speed();
+    speed.measure(speed.now(), || std::thread::sleep(Duration::from_millis(20)));
     let ids: Vec<Id> = (0..600).map(|it| (1, it)).collect();
     rig.append(1, &ids, 50);
     // If the sender noticed it at its ticks only, this would take a minute.
     until("all have come", || {
         // Counts as a write that has lasted since the start, so the disk stays slow.
-        pace.measure(Millis(0), || ());
+        speed.measure(Millis(0), || ());
         sink.count() >= ids.len()
     });
     rig.await_drained();

@@ -15,7 +15,7 @@ use crate::proxy::handover::now_ms;
 use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, scrape};
 use crate::support::*;
 
-pub fn await_status(proxy: &Proxy, is_so: impl Fn(&Value) -> bool) -> Value {
+pub fn await_status(proxy: &Proxy, mut is_so: impl FnMut(&Value) -> bool) -> Value {
     let (mut status, deadline) = (Value::Null, std::time::Instant::now() + PATIENCE);
     while !is_so(&status) {
         assert!(std::time::Instant::now() < deadline, "{status:#}");

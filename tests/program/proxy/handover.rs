@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
-use highlander::wire::remote_write::v2::RequestBuilder;
+use crate::v2::RequestBuilder;
 use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::support::*;

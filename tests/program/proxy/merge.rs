@@ -10,7 +10,7 @@ use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64}
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::{self, STALE_MARKER, Sample, WriteRequestBuilder};
-use highlander::wire::remote_write::v2::RequestBuilder;
+use crate::v2::RequestBuilder;
 
 use crate::proxy::admin::{admin, get, text, value, with_admin_and};
 use crate::proxy::handover::{await_hand_overs, now_ms};

@@ -9,7 +9,7 @@ use highlander::config::Config;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-use highlander::wire::remote_write::v2::RequestBuilder;
+use crate::v2::RequestBuilder;
 use highlander::wire::remote_write::write_request::digest_of;
 use highlander::wire::remote_write::{encoding, snappy};
 

@@ -310,7 +310,7 @@ impl Node {
     pub fn steps(&self, group: Group) -> u64 {
         let all = self.ledgers.all();
         let own = all.values().filter(|it| Group::of(&it.group.name) == group);
-        own.map(|it| it.ledger.lock_blocking().steps()).sum()
+        own.map(|it| it.ledger.lock_blocking().work_done()).sum()
     }
 
     /// The cluster has given the node the lead: it may have no group yet.

@@ -254,7 +254,8 @@ fn request(protocol: Protocol, body: Vec<u8>) -> WriteRequest {
 
 #[test]
 fn requests_are_those_of_the_builders() {
-    use highlander::wire::remote_write::{v1::WriteRequestBuilder, v2::RequestBuilder};
+    use crate::v2::RequestBuilder;
+    use highlander::wire::remote_write::v1::WriteRequestBuilder;
 
     let points = [(3, 0), (0, -7), (3, 70_000)].map(|(series, at)| Point { series, at });
     let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());

@@ -1,12 +1,12 @@
 //! Remote write 2.0, `io.prometheus.write.v2.Request`: building.
 //!
 //! Each string is written once as a symbol, and a series refers to its labels by number. Reading is
-//! the work of [`samples`](super::samples).
+//! the work of `wire/remote_write/samples.rs`.
 
 use std::collections::HashMap;
 
-use super::protobuf::{put_bytes, put_double, put_int64, put_varint};
-use super::v1::Sample;
+use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64, put_varint};
+use highlander::wire::remote_write::v1::Sample;
 
 // Field numbers of io.prometheus.write.v2.Request, TimeSeries and Sample.
 const REQUEST_SYMBOL: u32 = 4;
@@ -85,25 +85,5 @@ impl RequestBuilder {
 impl Default for RequestBuilder {
     fn default() -> RequestBuilder {
         RequestBuilder::new()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bytes_are_those_of_a_prometheus() {
-        let mut builder = RequestBuilder::new();
-        let sample = |timestamp_ms| Sample { value: 1.0, timestamp_ms };
-        builder.push(&[("job", "a"), ("__name__", "up")], &[sample(1000)]);
-        builder.push(&[("__name__", "up"), ("job", "up")], &[sample(0), sample(1)]);
-        let expected = b"\x22\x00\x22\x08__name__\x22\x02up\x22\x03job\x22\x01a\
-            \x2a\x14\x0a\x04\x01\x02\x03\x04\
-            \x12\x0c\x09\0\0\0\0\0\0\xf0\x3f\x10\xe8\x07\
-            \x2a\x1e\x0a\x04\x01\x02\x03\x02\
-            \x12\x09\x09\0\0\0\0\0\0\xf0\x3f\
-            \x12\x0b\x09\0\0\0\0\0\0\xf0\x3f\x10\x01";
-        assert_eq!(builder.finish(), expected);
     }
 }
