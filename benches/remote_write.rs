@@ -14,7 +14,7 @@ use highlander::base::time::{Millis, UnixMillis};
 use highlander::credentials::credential::Credential;
 use highlander::credentials::issued;
 use highlander::credentials::sigv4::Signer;
-use highlander::ledger::io::body_reader::{BodyReader, Content};
+use highlander::ledger::io::body_reader::{BodyReader, OutgoingContent};
 use highlander::ledger::io::label_table::LabelTable;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
@@ -93,8 +93,11 @@ fn one_body(criterion: &mut Criterion) {
             time(name, &mut |reader, both| {
                 let opened = reader.read(&both[place], None, &[]).ok()?;
                 let half = (0..opened.reading?.samples.len() as u32).step_by(2);
-                let content =
-                    if place == 1 { Content::Whole } else { Content::samples(half.collect()) };
+                let content = if place == 1 {
+                    OutgoingContent::Whole
+                } else {
+                    OutgoingContent::samples(half.collect())
+                };
                 Some(reader.write(&both[place], Some(&opened.message), &content).ok()?.body().len())
             });
         }

@@ -10,7 +10,7 @@ mod spelling;
 use argh::{ArgsInfo, FromArgs};
 
 use crate::base::secret::Secret;
-use spelling::{PlainArgs, meant, plain_args};
+use spelling::{PlainArgs, plain_args, suggested_flag};
 
 /// Highly available reverse proxy for Prometheus remote_write. Several Prometheus servers that
 /// scrape the same targets push to it; one of them, the promoted source, reaches the storage.
@@ -544,15 +544,15 @@ fn fault(output: &str, args: &[&str]) -> String {
     if let Some(rest) = output.strip_prefix("Error parsing option '") {
         return format!("{} is given twice", rest.split('\'').next().unwrap_or_default());
     }
-    let Some(told) = output.strip_prefix("Unrecognized argument: ").map(str::trim_end) else {
+    let Some(argument) = output.strip_prefix("Unrecognized argument: ").map(str::trim_end) else {
         return output.to_owned();
     };
-    let at = args.iter().position(|arg| told.trim_matches('"') == *arg).unwrap_or(args.len());
+    let at = args.iter().position(|arg| argument.trim_matches('"') == *arg).unwrap_or(args.len());
     let is_password = |arg: &&str| matches!(*arg, "-p" | "--remote-password");
-    if !told.starts_with("--") && args[..at].iter().any(is_password) {
+    if !argument.starts_with("--") && args[..at].iter().any(is_password) {
         return "an argument behind the password is none: a value with a blank needs quotes".into();
     }
-    match meant(told.trim_matches('"'), &Cli::get_args_info()) {
+    match suggested_flag(argument.trim_matches('"'), &Cli::get_args_info()) {
         Some(near) => format!("{}: did you mean {near}?", output.trim_end()),
         None => output.to_owned(),
     }
@@ -610,8 +610,10 @@ mod tests {
             let Err(Exit::Fault(found)) = parse(args) else { panic!("{args:?} is no fault") };
             assert!(found.starts_with(expected) && !found.contains("geheim"), "{args:?}: {found}");
         }
-        for (args, told) in [(["check", "a.yml", "b.yml"], "b.yml"), (["check", "-p", "a"], "-p")] {
-            let expected = Exit::Fault(format!("Unrecognized argument: {told}\n"));
+        for (args, argument) in
+            [(["check", "a.yml", "b.yml"], "b.yml"), (["check", "-p", "a"], "-p")]
+        {
+            let expected = Exit::Fault(format!("Unrecognized argument: {argument}\n"));
             assert_eq!(parse(&args).err(), Some(expected));
         }
     }

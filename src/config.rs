@@ -31,12 +31,12 @@ use std::path::PathBuf;
 use crate::base::limits::MESSAGE_BYTES_MAX;
 use crate::base::limits::{
     BODY_BYTES_MAX, CONNECTIONS_MAX, CORES_LIMIT, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX,
-    GROUPS_LIMIT, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_DIR_BYTES_MAX, HOLD_WINDOW,
-    LARGE_BODIES_BYTES_MAX, SOURCES_LIMIT, SOURCES_MAX,
+    GROUPS_CONFIGURABLE_MAX, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_DIR_BYTES_MAX, HOLD_WINDOW,
+    LARGE_BODIES_BYTES_MAX, SOURCES_CONFIGURABLE_MAX, SOURCES_MAX,
 };
 use crate::base::text::{plain, shortened};
 use crate::base::time::Millis;
-use crate::base::word::plain_word;
+use crate::base::word::normalize_keyword;
 use crate::cli::Cli;
 use crate::election::expiry::Expiry;
 use crate::election::identity::IdentityConfig;
@@ -114,12 +114,12 @@ impl Config {
     /// Reads the command line and the file that it names; flags win over the file. On failure,
     /// returns every fault, with its flag or its line in the file.
     pub fn from_cli(flags: &Cli) -> Result<Config, Vec<String>> {
-        Config::read(flags, random_id).map_err(presentable)
+        Config::read(flags, random_id).map_err(sanitize_errors)
     }
 
     /// Reads the configuration again for a reload. A generated instance ID is kept.
     pub fn read_again(&self, flags: &Cli) -> Result<Config, Vec<String>> {
-        Config::read(flags, || self.instance_id.clone()).map_err(presentable)
+        Config::read(flags, || self.instance_id.clone()).map_err(sanitize_errors)
     }
 
     fn read(flags: &Cli, unnamed: impl FnOnce() -> String) -> Result<Config, Vec<String>> {
@@ -182,20 +182,20 @@ impl Config {
             connections_max: faults
                 .number("--max-connections", &cli.max_connections)
                 .unwrap_or(CONNECTIONS_MAX),
-            groups_max: faults.number_to(
+            groups_max: faults.bounded_number(
                 "--max-groups",
                 &cli.max_groups,
-                (GROUPS_MAX, GROUPS_LIMIT),
+                (GROUPS_MAX, GROUPS_CONFIGURABLE_MAX),
             ),
-            sources_max: faults.number_to(
+            sources_max: faults.bounded_number(
                 "--max-sources",
                 &cli.max_sources,
-                (SOURCES_MAX, SOURCES_LIMIT),
+                (SOURCES_MAX, SOURCES_CONFIGURABLE_MAX),
             ),
             cores: cli
                 .cores
                 .as_ref()
-                .map(|_| faults.number_to("--cores", &cli.cores, (1, CORES_LIMIT))),
+                .map(|_| faults.bounded_number("--cores", &cli.cores, (1, CORES_LIMIT))),
             driver: faults.choice(
                 "--driver",
                 &cli.driver,
@@ -229,7 +229,7 @@ impl Config {
             faults.add("--max-body", format_args!("is more than the {max}MiB for all bodies"));
         }
         let deliveries = config.endpoints.iter().map(|endpoint| &endpoint.delivery);
-        queue::refuse_small(deliveries, config.body_bytes_max, &mut faults);
+        queue::reject_small_queues(deliveries, config.body_bytes_max, &mut faults);
         refuse_hold_dir(&config, cli, &mut faults);
         let has_no_key = config.cluster.is_some() && cli.cluster_key_file.is_none();
         if config.web.is_some() && has_no_key {
@@ -275,7 +275,7 @@ fn clear_defaults(cli: &mut Cli) {
         }
     }
     for list in [&mut cli.trusted_proxies, &mut cli.tenant_headers, &mut cli.replica_labels] {
-        list.retain(|text| plain_word(text) != "none");
+        list.retain(|text| normalize_keyword(text) != "none");
     }
 }
 
@@ -314,9 +314,11 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
         faults.add("--admin", what);
     }
     for (index, endpoint) in config.endpoints.iter().enumerate() {
-        let is_itself =
-            |at: &SocketAddr| address_clash::is_itself(&endpoint.host, endpoint.port, *at);
-        if let Some(own) = config.listen.iter().find(|at| is_itself(at) && !endpoint.is_trial) {
+        let points_to_listener =
+            |at: &SocketAddr| address_clash::points_to_listener(&endpoint.host, endpoint.port, *at);
+        if let Some(own) =
+            config.listen.iter().find(|at| points_to_listener(at) && !endpoint.is_trial)
+        {
             let url = &endpoint.url;
             let what = format_args!("'{url}' is this program itself, which listens on {own}");
             faults.add(&url_of(index), what);
@@ -391,7 +393,7 @@ fn endpoints(
     warnings: &mut Vec<String>,
 ) -> Vec<EndpointSetting> {
     let timeout = faults.duration("--remote-timeout", &cli.remote_timeout, TIMEOUT.0);
-    remote_write::refuse_short("--remote-timeout", timeout, faults);
+    remote_write::reject_short_timeout("--remote-timeout", timeout, faults);
     let written = file.and_then(|file| file.endpoints(timeout, faults));
     let Some(written) = written.filter(|_| flags.remote.is_none()) else {
         if file.is_some_and(ConfigFile::has_endpoints) {
@@ -401,9 +403,9 @@ fn endpoints(
         // A URL that could not be read may be https.
         let https_host = at.tls.is_some().then_some(at.host.as_str());
         let is_read = !at.url.is_empty();
-        let tls = is_read.then(|| tls::of_flags(cli, https_host, faults, warnings)).flatten();
+        let tls = is_read.then(|| tls::from_flags(cli, https_host, faults, warnings)).flatten();
         let endpoint = EndpointSetting {
-            authorization: authorization::of_flags(cli, faults, warnings),
+            authorization: authorization::from_flags(cli, faults, warnings),
             tls,
             remote_timeout: timeout,
             ..at
@@ -457,7 +459,7 @@ fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
         Err(why) => why.to_string(),
     };
     faults.add("--remote", format_args!("'{}' {why}", redacted(text)));
-    EndpointSetting::nowhere()
+    EndpointSetting::placeholder()
 }
 
 fn instance_id(
@@ -488,6 +490,6 @@ fn random_id() -> String {
 mod tests;
 
 /// Truncates and sanitises error messages for a terminal, because they quote arbitrary user input.
-fn presentable(faults: Vec<String>) -> Vec<String> {
+fn sanitize_errors(faults: Vec<String>) -> Vec<String> {
     faults.iter().map(|fault| plain(&shortened(fault, MESSAGE_BYTES_MAX)).into_owned()).collect()
 }

@@ -25,7 +25,7 @@ use crate::admin;
 use crate::admin::reloads::ReloadHistory;
 use crate::admin::reporter::{self, ReporterThread};
 use crate::admin::state::{AdminState, Upstreams};
-use crate::base::limits::{ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, PROMOTION_RESERVED};
+use crate::base::limits::{ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, RESTART_PROMOTION_GRACE};
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
@@ -83,7 +83,7 @@ pub struct RunningServer {
 
 /// Starts a server that can't reload its configuration. Returns when it takes connections.
 pub fn start(config: Config) -> Result<RunningServer, StartError> {
-    start_with(config, reload::no_source())
+    start_with(config, reload::not_reloadable())
 }
 
 /// Starts a server that reloads its configuration with `read`. Returns when it takes connections.
@@ -94,9 +94,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let log = Log::start(config.log_level, config.log_format).map_err(StartError::Thread)?;
     let bound = config.listen.iter().map(|address| bind(*address));
     let (listeners, addresses): (Vec<_>, Vec<_>) = bound.collect::<Result<_, _>>()?;
-    let access = listener_access::of_admin(config.admin.as_ref(), &log)?;
+    let access = listener_access::admin_access(config.admin.as_ref(), &log)?;
     let SourceAccess { password_checker, password_thread, nodes_tls } =
-        listener_access::of_sources(&config, &log)?;
+        listener_access::source_access(&config, &log)?;
     let admin = config.admin.as_ref().map(|admin| bind(admin.address)).transpose()?;
     let admin = admin.map(|(listener, _)| admin::start(listener, access, &log));
     let admin = admin.transpose().map_err(StartError::Thread)?;
@@ -140,7 +140,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let mut reader = ledgers.context.body_reader(config.decoded_bytes_max);
     for (seat, source, record, time) in inherited {
         let at = Moment { now: clock.now(), unix_now: time };
-        inheriting::inherit(&ledgers, &mut reader, (&seat, &source), record, at);
+        inheriting::inherit_at_startup(&ledgers, &mut reader, (&seat, &source), record, at);
     }
     // Only now do the groups know which files they still need.
     let hold_dir = hold_dirs.into_iter().next().map(|dir| WriterThread::start(dir, clock));
@@ -190,7 +190,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         mirrors: Default::default(),
     };
     if cluster.is_none() {
-        cluster_sync.resume_alone(clock.now());
+        cluster_sync.resume_without_cluster(clock.now());
     }
     let state = state.map(|state| state.start(groups.clone(), log.clone()));
     let state = state.transpose().map_err(StartError::Thread)?;
@@ -336,7 +336,7 @@ impl RunningServer {
     /// lets the cores finish their requests, at most for `--shutdown-timeout`. Returns when all
     /// threads have ended.
     pub fn stop(self) {
-        self.admin_state.set_ending();
+        self.admin_state.set_shutting_down();
         self.reporter.iter().for_each(ReporterThread::report_now);
         self.reloader.end();
         if let Some(gossip) = &self.gossip {
@@ -429,14 +429,13 @@ fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedGroups {
     let Some(state) = state else { return ReservedGroups::default() };
     let groups = state.written().iter();
     let groups = groups.map(|(group, promoted)| (group.clone(), promoted.name.clone()));
-    ReservedGroups { groups: groups.collect(), until: clock.now().after(PROMOTION_RESERVED) }
+    ReservedGroups { groups: groups.collect(), until: clock.now().after(RESTART_PROMOTION_GRACE) }
 }
 
 /// Returns each group's progress before the restart, from the state file. The file is updated once
 /// per tick, so `interval_max` is extended by one tick.
 fn progress_before(state: &Option<StateFile>, tick: Millis) -> HashMap<GroupName, GroupProgress> {
-    let pad =
-        |it: GroupProgress| GroupProgress { interval_max: it.interval_max.after(tick), ..it };
+    let pad = |it: GroupProgress| GroupProgress { interval_max: it.interval_max.after(tick), ..it };
     let all = state.iter().flat_map(StateFile::progress);
     all.map(|(group, progress)| (group.clone(), pad(progress.with_announcement_slack()))).collect()
 }

@@ -3,16 +3,16 @@
 #![allow(dead_code, reason = "each benchmark, and `perf/`, uses a part")]
 
 pub mod fleet;
+pub mod pages;
 #[path = "../../tests/support/v2.rs"]
 mod v2;
-pub mod pages;
 
 use fleet::{Batch, Fleet, INTERVAL_MS, Replica};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-use v2::RequestBuilder;
 use highlander::wire::remote_write::write_request::WriteRequest;
+use v2::RequestBuilder;
 
 /// The limit of a decoded body.
 pub const DECODED_BYTES_MAX: usize = 64 << 20;

@@ -35,6 +35,6 @@ fuzz_target!(|data: &[u8]| {
             String::from_utf8(credential.head_for(head.as_bytes(), data, NOW)).expect("text");
         assert_eq!(made.find("\r\n\r\n"), Some(made.len() - 4));
         assert_eq!(made.matches("\nAuthorization: ").count(), 1);
-        credential.hide_in(&mut data.to_vec());
+        credential.redact_in(&mut data.to_vec());
     }
 });

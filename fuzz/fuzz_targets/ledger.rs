@@ -9,7 +9,7 @@
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{
-    Admission, Answer, Batch, GroupLedger, LedgerSettings, Quota, Room,
+    Admission, Answer, Batch, GroupLedger, LedgerSettings, LimitKind, Room,
 };
 use highlander::ledger::state::sources::RankedSource;
 use highlander::base::out_of_order::{OutOfOrder};
@@ -60,8 +60,8 @@ fn run(new_ledger: fn(LedgerSettings) -> GroupLedger, bytes: &[u8]) -> Vec<Strin
                     1 => choices.one_of(&[
                         Answer::Denied,
                         Answer::Rejected,
-                        Answer::Throttled { retry_after, quota: Quota::Rate },
-                        Answer::Throttled { retry_after, quota: Quota::Series },
+                        Answer::Throttled { retry_after, quota: LimitKind::Rate },
+                        Answer::Throttled { retry_after, quota: LimitKind::Series },
                     ]),
                     _ => Answer::Stored,
                 };

@@ -21,7 +21,7 @@ use crate::base::limits::{
     PASSWORD_DEADLINE, PASSWORDS_WAITING_MAX, PASSWORDS_WAITING_PER_ADDRESS_MAX,
 };
 use crate::base::time::Millis;
-use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::pending_replies::PendingReplies;
 use crate::wire::http::reply::Refusal;
@@ -60,7 +60,7 @@ impl PasswordChecker {
         let checker = Arc::new(PasswordChecker { access, checks, waiting: CopyOnWrite::default() });
         let weak = Arc::downgrade(&checker);
         let thread = std::thread::Builder::new().name("password".into());
-        let thread = thread.spawn(move || check_all(&received, &weak))?;
+        let thread = thread.spawn(move || run_password_checks(&received, &weak))?;
         Ok((checker, thread))
     }
 
@@ -77,7 +77,7 @@ impl PasswordChecker {
         now: Millis,
         (login, rules, from): (UnverifiedLogin, Arc<AccessRules>, IpAddr),
     ) -> Result<bool, Refusal> {
-        let _place = WaitingPlace::take(self, from).ok_or(Refusal::PasswordChecksBusy)?;
+        let _place = PendingCheckPermit::take(self, from).ok_or(Refusal::PasswordChecksBusy)?;
         let question = pending.waiting.open();
         let until = Instant::now() + Duration::from(PASSWORD_DEADLINE);
         let (number, reply) = (question.number, pending.reply.clone());
@@ -85,30 +85,30 @@ impl PasswordChecker {
         self.checks.try_send(check).map_err(|_| Refusal::PasswordChecksBusy)?;
         let due = now.after(PASSWORD_DEADLINE);
         // `Idle`: a timeout here has not consumed any of the request.
-        let reply = slot.within(due, WaitKind::Idle, question.received()).await;
+        let reply = slot.within(due, BusyOrIdleWait::Idle, question.received()).await;
         reply.map_err(|Elapsed| Refusal::PasswordChecksBusy)
     }
 }
 
 /// A slot in the per-address limit of pending password checks. Released on drop.
-struct WaitingPlace<'c> {
+struct PendingCheckPermit<'c> {
     checker: &'c PasswordChecker,
     from: IpAddr,
 }
 
-impl<'c> WaitingPlace<'c> {
-    fn take(checker: &'c PasswordChecker, from: IpAddr) -> Option<WaitingPlace<'c>> {
+impl<'c> PendingCheckPermit<'c> {
+    fn take(checker: &'c PasswordChecker, from: IpAddr) -> Option<PendingCheckPermit<'c>> {
         let is_taken = checker.waiting.update(|waiting| {
             let count = waiting.entry(from).or_default();
             let has_room = *count < PASSWORDS_WAITING_PER_ADDRESS_MAX;
             *count += usize::from(has_room);
             has_room
         });
-        is_taken.then(|| WaitingPlace { checker, from })
+        is_taken.then(|| PendingCheckPermit { checker, from })
     }
 }
 
-impl Drop for WaitingPlace<'_> {
+impl Drop for PendingCheckPermit<'_> {
     fn drop(&mut self) {
         self.checker.waiting.update(|waiting| {
             waiting.entry(self.from).and_modify(|count| *count -= 1);
@@ -117,7 +117,7 @@ impl Drop for WaitingPlace<'_> {
     }
 }
 
-fn check_all(received: &Receiver<PasswordCheck>, checker: &Weak<PasswordChecker>) {
+fn run_password_checks(received: &Receiver<PasswordCheck>, checker: &Weak<PasswordChecker>) {
     // Password guesses must not slow the cores down. Without permission the priority stays.
     let _ = rustix::process::setpriority_process(None, NICE);
     loop {

@@ -61,12 +61,12 @@ struct FileCheck {
     at: Instant,
     /// Modification times of the files. `None` means that the rules do not match them, and have to
     /// be read again.
-    changed: Option<Vec<Option<SystemTime>>>,
+    modified_times: Option<Vec<Option<SystemTime>>>,
     /// The next read only confirms the one before it, and is not logged.
-    is_confirmation: bool,
+    is_confirming_read: bool,
     /// The last read would have disabled authentication. The file may have been half written, so
     /// the change applies only after a second read confirms it.
-    is_doubted: bool,
+    is_auth_removal_pending: bool,
     faults: Vec<String>,
 }
 
@@ -81,9 +81,9 @@ impl ListenerAccess {
         let (at, faults) = (Instant::now(), Vec::new());
         let file_check = Mutex::new(FileCheck {
             at,
-            changed: None,
-            is_confirmation: true,
-            is_doubted: false,
+            modified_times: None,
+            is_confirming_read: true,
+            is_auth_removal_pending: false,
             faults,
         });
         Ok(ListenerAccess {
@@ -120,23 +120,23 @@ impl ListenerAccess {
     fn reload_if_changed(&self, file_check: &mut FileCheck) {
         let before = self.rules.load_full();
         // Taken before the files are read, so that a change meanwhile is noticed next time.
-        let changed = modification_times(&before.files);
-        if file_check.changed.as_ref() == Some(&changed) {
+        let modified_times = modification_times(&before.files);
+        if file_check.modified_times.as_ref() == Some(&modified_times) {
             return;
         }
         match (self.read)() {
             Ok(rules)
                 if before.requires_identity
                     && !rules.requires_identity
-                    && !file_check.is_doubted =>
+                    && !file_check.is_auth_removal_pending =>
             {
-                (file_check.changed, file_check.is_doubted) = (None, true);
+                (file_check.modified_times, file_check.is_auth_removal_pending) = (None, true);
             }
             Ok(rules) => {
-                file_check.is_doubted = false;
+                file_check.is_auth_removal_pending = false;
                 let rules =
                     AccessRules { users: rules.users.with_known_passwords(&before.users), ..rules };
-                if !std::mem::take(&mut file_check.is_confirmation) {
+                if !std::mem::take(&mut file_check.is_confirming_read) {
                     self.log.info(&format!("who may reach the {} was read again", self.listener));
                 }
                 if before.requires_identity && !rules.requires_identity {
@@ -144,16 +144,20 @@ impl ListenerAccess {
                     self.log.warn(&all);
                 }
                 // The modification times of newly named files are not known yet.
-                file_check.is_confirmation = rules.files != before.files;
-                file_check.changed = (!file_check.is_confirmation).then_some(changed);
+                file_check.is_confirming_read = rules.files != before.files;
+                file_check.modified_times =
+                    (!file_check.is_confirming_read).then_some(modified_times);
                 file_check.faults.clear();
                 self.rules.store(Arc::new(rules));
             }
             Err(faults) => {
                 // A missing file may appear, or become readable, without a change of any watched
                 // file.
-                (file_check.changed, file_check.is_confirmation, file_check.is_doubted) =
-                    (None, false, false);
+                (
+                    file_check.modified_times,
+                    file_check.is_confirming_read,
+                    file_check.is_auth_removal_pending,
+                ) = (None, false, false);
                 for fault in faults.iter().filter(|fault| !file_check.faults.contains(fault)) {
                     self.log.error(&format!("{}: {fault}; it goes on as before", self.listener));
                 }
@@ -164,6 +168,7 @@ impl ListenerAccess {
 }
 
 fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
-    let changed = |file: &PathBuf| fs::metadata(file).and_then(|about| about.modified()).ok();
-    files.iter().map(changed).collect()
+    let modified_times =
+        |file: &PathBuf| fs::metadata(file).and_then(|about| about.modified()).ok();
+    files.iter().map(modified_times).collect()
 }

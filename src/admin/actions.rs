@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::admin::state::{AdminState, EndpointQueue, describe_group, lossy_text, source_name};
-use crate::base::limits::{LOG_LINE_BYTES_MAX, OPERATOR_REQUEST_MAX};
+use crate::base::limits::{LOG_LINE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::shortened;
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
@@ -72,7 +72,7 @@ pub fn run_action(
         Action::Drain => drain(&arguments, state, who),
         Action::TransferLead => transfer_lead(&arguments, state, who),
         Action::Skip => skip(&arguments, state, who),
-        Action::Reload if arguments.has_any() => {
+        Action::Reload if arguments.has_any_argument() => {
             refuse(PageStatus::BadRequest, "all of the configuration is read, or nothing")
         }
         Action::Reload => match reload(who) {
@@ -134,7 +134,7 @@ impl<'t> ActionArguments<'t> {
         Ok(arguments)
     }
 
-    fn has_any(&self) -> bool {
+    fn has_any_argument(&self) -> bool {
         self.tenant.is_some() || self.group.is_some() || self.source.is_some()
     }
 
@@ -229,7 +229,7 @@ impl ActionGroup {
     }
 
     /// True if the source is alive, so that it can be promoted.
-    fn is_there(&self, source: &SourceState) -> bool {
+    fn is_source_live(&self, source: &SourceState) -> bool {
         let presence = source.presence();
         let is_heard = presence.last_heard != Millis(0);
         is_heard && (presence.connected || presence.silence(self.now) < source.failover_timeout())
@@ -238,7 +238,7 @@ impl ActionGroup {
     /// Returns the live source with the highest weight among those that `may_be` accepts.
     fn highest_weight(&self, may_be: impl Fn(&SourceState) -> bool) -> Option<Arc<SourceState>> {
         let sources = self.group.sources();
-        let others = sources.all.iter().filter(|it| may_be(it) && self.is_there(it));
+        let others = sources.all.iter().filter(|it| may_be(it) && self.is_source_live(it));
         others.max_by_key(|it| (it.heard().weight, it.presence().last_heard)).cloned()
     }
 
@@ -263,7 +263,7 @@ impl ActionGroup {
         self.group.set_operator_request(OperatorRequest {
             wanted,
             since: state.clock.unix_now(),
-            until: self.now.after(OPERATOR_REQUEST_MAX),
+            until: self.now.after(OPERATOR_REQUEST_TIMEOUT),
         });
     }
 }
@@ -279,15 +279,15 @@ fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Ac
     if led.view.pin == PinState::Pinned {
         return refuse(PageStatus::Conflict, "the promoted source is pinned: unpin it first");
     }
-    if !led.is_there(&source) {
+    if !led.is_source_live(&source) {
         return refuse(PageStatus::Conflict, format!("source '{called}' is not there"));
     }
     let weight = source.heard().weight;
-    let heavier = led.highest_weight(|it| it.id != source.id && it.heard().weight > weight);
-    if let Some(heavier) = heavier {
-        let heavier = source_name(&heavier.name);
+    let outweighing = led.highest_weight(|it| it.id != source.id && it.heard().weight > weight);
+    if let Some(outweighing) = outweighing {
+        let outweighing = source_name(&outweighing.name);
         let why = format!(
-            "source '{heavier}' has a bigger weight and would take the seat back: pin '{called}' \
+            "source '{outweighing}' has a bigger weight and would take the seat back: pin '{called}' \
              in place of promoting it"
         );
         return refuse(PageStatus::Conflict, why);
@@ -308,7 +308,7 @@ fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Action
         led.withdraw_request(state);
         return Ok((PageStatus::Ok, format!("source '{called}' is pinned already")));
     }
-    if !led.is_promoted(&source) && !led.is_there(&source) {
+    if !led.is_promoted(&source) && !led.is_source_live(&source) {
         return refuse(PageStatus::Conflict, format!("source '{called}' is not there"));
     }
     led.request(&source, PinState::Pinned, state);

@@ -46,7 +46,7 @@ impl Badge {
     pub const HANDOVER: Badge = Badge(Severity::Note, "a hand-over is under way");
 
     pub fn json(&self) -> Value {
-        worded(self.0, self.1)
+        severity_json(self.0, self.1)
     }
 
     /// Returns a fault's badge. `None` for faults of the whole node, and for those that the group's
@@ -57,7 +57,7 @@ impl Badge {
             SlowHandover => "a hand-over is slow",
             Refusals => "sources get 503",
             LostStandby => "the standby is lost",
-            RestlessSeat => "the seat is restless",
+            FlappingSeat => "the seat is restless",
             NoCommonSeries => "the sources are no replicas",
             OddReplica => "the replicas differ",
             OtherCredentials => "credentials differ",
@@ -87,7 +87,7 @@ impl Badge {
 
 /// Adds the badges for a group's state to those for its faults and losses, and sorts them worst
 /// first.
-pub fn of_group(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> Vec<Badge> {
+pub fn group_badges(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> Vec<Badge> {
     let (view, sources) = (**group.view(), group.sources());
     let (promoted, others): (Vec<_>, Vec<_>) =
         sources.all.iter().partition(|it| view.is_promoted(it.id));
@@ -126,17 +126,17 @@ pub fn verdict(
     let worst = rows.iter().filter_map(|(_, badges)| badges.first().copied()).max().max(of_losses);
     let Some(worst @ Badge(severity @ (Severity::Wrong | Severity::Missing), text)) = worst else {
         return match has_faults {
-            true => worded(Severity::Wrong, "something is wrong"),
-            false => worded(Severity::Well, "all is well"),
+            true => severity_json(Severity::Wrong, "something is wrong"),
+            false => severity_json(Severity::Well, "all is well"),
         };
     };
     match &rows.iter().filter(|(_, badges)| badges.contains(&worst)).collect::<Vec<_>>()[..] {
-        [] => worded(severity, text),
-        [(one, _)] => worded(severity, &format!("{text} in {}", describe_group(&one.name))),
-        several => worded(severity, &format!("{text} in {} groups", several.len())),
+        [] => severity_json(severity, text),
+        [(one, _)] => severity_json(severity, &format!("{text} in {}", describe_group(&one.name))),
+        several => severity_json(severity, &format!("{text} in {} groups", several.len())),
     }
 }
 
-pub fn worded(severity: Severity, text: &str) -> Value {
+pub fn severity_json(severity: Severity, text: &str) -> Value {
     json!({ "severity": severity.name(), "text": text })
 }

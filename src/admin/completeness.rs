@@ -7,13 +7,13 @@ use crate::admin::state::{describe_group, source_name};
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupState;
 use crate::ledger::io::driver::LedgerStatus;
-use crate::ledger::reports::survey::{Lack, ProblemTarget, TargetCount};
+use crate::ledger::reports::survey::{ProblemTarget, TargetCount, TargetProblem};
 use crate::ledger::reports::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
 use crate::runtime::log::local_time;
 use crate::upstream::loss_list::{Loss, LossCause};
 
 /// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
-pub const UNNAMED: &str = "a target that is named with its next scrape";
+pub const UNNAMED_TARGET: &str = "a target that is named with its next scrape";
 
 /// Targets that another replica has, but one source lacks or scrapes only intermittently.
 struct Finding<'s> {
@@ -29,11 +29,12 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
     let mut all = Vec::new();
     for (id, survey) in ledger.survey.iter().filter(|(_, it)| !it.targets.worst.is_empty()) {
         let TargetCount { lacking: [unreachable, absent, unsteady], worst, .. } = &survey.targets;
-        let Some((own, other)) = name(*id).zip(name(worst[0].had_by)) else { continue };
+        let Some((own, other)) = name(*id).zip(name(worst[0].healthy_source)) else { continue };
         let (now_and_then, lacked): (Vec<_>, _) =
-            worst.iter().partition(|it| it.lack == Lack::Unsteady);
+            worst.iter().partition(|it| it.lack == TargetProblem::Unsteady);
         if !lacked.is_empty() {
-            let holders = match lacked.iter().all(|it| it.had_by == worst[0].had_by) {
+            let holders = match lacked.iter().all(|it| it.healthy_source == worst[0].healthy_source)
+            {
                 true => format!("'{other}' has"),
                 false => "other replicas have".to_owned(),
             };
@@ -41,8 +42,8 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
             let lacks_too = |it: &ProblemTarget| {
                 ledger
                     .survey
-                    .get(&it.had_by)
-                    .is_some_and(|it| it.targets.lacking[Lack::Absent as usize] > 0)
+                    .get(&it.healthy_source)
+                    .is_some_and(|it| it.targets.lacking[TargetProblem::Absent as usize] > 0)
             };
             let text = format!("{holders} {} that '{own}' lacks", targets(unreachable + absent));
             all.push(Finding {
@@ -59,18 +60,18 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
     all
 }
 
-fn reason(lack: Lack) -> &'static str {
+fn reason(lack: TargetProblem) -> &'static str {
     match lack {
-        Lack::Unreachable => "unreachable",
-        Lack::Absent => "not scraped",
-        Lack::Unsteady => "missed now and then",
+        TargetProblem::Unreachable => "unreachable",
+        TargetProblem::Absent => "not scraped",
+        TargetProblem::Unsteady => "missed now and then",
     }
 }
 
 pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
     let target = |it: &&ProblemTarget| {
         let (name, since) =
-            (it.name.as_deref().unwrap_or(UNNAMED), local_time(UnixMillis(it.since)));
+            (it.name.as_deref().unwrap_or(UNNAMED_TARGET), local_time(UnixMillis(it.since)));
         format!("{name}, {} since {since}", reason(it.lack))
     };
     let sentence = |Finding { text, worst, .. }| {
@@ -82,7 +83,7 @@ pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
 }
 
 pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
-    let target = |it: &&ProblemTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED), "why": reason(it.lack), "since": it.since });
+    let target = |it: &&ProblemTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED_TARGET), "why": reason(it.lack), "since": it.since });
     let one = |it: &Finding<'_>| json!({ "text": it.text, "targets": it.worst.iter().map(target).collect::<Value>() });
     findings(seat, ledger).iter().map(one).collect()
 }

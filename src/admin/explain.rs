@@ -28,7 +28,7 @@ use crate::wire::remote_write::selector::Selector;
 
 /// Total number of 1 ms sleeps to wait for the ledgers' locks. A hung core must not hang this
 /// thread.
-const PAUSES_MAX: u32 = 200;
+const LOCK_RETRIES_MAX: u32 = 200;
 
 pub fn page(target: &[u8], state: &AdminState) -> Page {
     let (status, document) = match read_question(target).map(|question| answer(&question, state)) {
@@ -74,7 +74,7 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
         let series = series_of(shared, labels)?;
         match shared.ledger.try_lock() {
             Some(ledger) => break ledger.explain(series, now),
-            None if pauses == PAUSES_MAX => break None,
+            None if pauses == LOCK_RETRIES_MAX => break None,
             None => thread::sleep(Duration::from_millis(1)),
         }
         pauses += 1;
@@ -83,17 +83,21 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     for it in &found {
         let Some(group) = groups.get(&it.group) else { continue };
         let facts = ledgers.get(&group.id).and_then(|ledger| facts_of(ledger, &it.labels));
-        all.push(Explained { state, group }.json(&it.labels, facts, Some(it)));
+        all.push(SeriesExplainer { state, group }.json(&it.labels, facts, Some(it)));
     }
     // A selector with all of a series' labels finds it at once, even if no source sends it any
     // more.
     let whole = question.selector.as_series();
-    for ledger in ledgers.values().filter(|it| question.is_about(&it.group.name)) {
+    for ledger in ledgers.values().filter(|it| question.matches_group(&it.group.name)) {
         let is_new = found.iter().all(|it| it.labels != whole || it.group != ledger.group.name);
         if let Some(facts) =
             (is_new && all.len() < FOUND_MAX).then(|| facts_of(ledger, &whole)).flatten()
         {
-            all.push(Explained { state, group: &ledger.group }.json(&whole, Some(facts), None));
+            all.push(SeriesExplainer { state, group: &ledger.group }.json(
+                &whole,
+                Some(facts),
+                None,
+            ));
         }
     }
     let message = match (all.len(), goes_on) {
@@ -111,12 +115,12 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     Some(json!({ "searching": goes_on, "message": message, "series": all }))
 }
 
-struct Explained<'e> {
+struct SeriesExplainer<'e> {
     state: &'e AdminState,
     group: &'e Arc<GroupState>,
 }
 
-impl Explained<'_> {
+impl SeriesExplainer<'_> {
     fn json(&self, labels: &LabelSet, facts: Option<SeriesFacts>, seen: Option<&Found>) -> Value {
         let sample = |it: &SampleFacts| json!({ "source": self.name(it.source), "time": it.time.0, "stale": it.is_marker });
         let is_led = self.group.view().role == NodeRole::Leader;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::admin::state::{AdminState, EndpointQueue, core_tick_age, describe_group, group_labels};
 use crate::admin::{completeness, group_faults, losses, waiting};
-use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND};
+use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER};
 use crate::base::text::plain;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
@@ -56,7 +56,7 @@ pub enum FaultKind {
     /// The group has lost its last standby, so failover is no longer possible.
     LostStandby,
     /// The promoted source changes again and again.
-    RestlessSeat,
+    FlappingSeat,
     /// The sources of a group are no replicas of each other.
     NoCommonSeries,
     /// A replica has a label or series that the others lack.
@@ -90,7 +90,7 @@ impl FaultKind {
         FaultKind::SlowHandover,
         FaultKind::Refusals,
         FaultKind::LostStandby,
-        FaultKind::RestlessSeat,
+        FaultKind::FlappingSeat,
         FaultKind::NoCommonSeries,
         FaultKind::OddReplica,
         FaultKind::OtherCredentials,
@@ -118,7 +118,7 @@ impl FaultKind {
             FaultKind::SlowHandover => "slow_handover",
             FaultKind::Refusals => "refusals",
             FaultKind::LostStandby => "lost_standby",
-            FaultKind::RestlessSeat => "restless_seat",
+            FaultKind::FlappingSeat => "restless_seat",
             FaultKind::NoCommonSeries => "no_common_series",
             FaultKind::OddReplica => "odd_replica",
             FaultKind::OtherCredentials => "other_credentials",
@@ -170,7 +170,8 @@ impl AdminState {
         if !groups.is_empty() && groups.values().all(|group| is_leaderless(group)) {
             let text = "nobody leads any group, as far as is known here";
             reasons.push(FaultKind::NoLeader.fault(text));
-        } else if !groups.is_empty() && groups.values().all(|group| self.is_stopped(group)) {
+        } else if !groups.is_empty() && groups.values().all(|group| self.is_delivery_stopped(group))
+        {
             reasons.extend(self.slow_handovers());
         }
         reasons
@@ -178,7 +179,7 @@ impl AdminState {
 
     /// Returns whether a group's sources get 503 because it has no leader, or because a hand-over
     /// is stuck.
-    fn is_stopped(&self, group: &Arc<GroupState>) -> bool {
+    fn is_delivery_stopped(&self, group: &Arc<GroupState>) -> bool {
         let is_slow = || self.slow_handover(group).is_some();
         is_leaderless(group) || self.ledgers.status(group).is_failing && is_slow()
     }
@@ -191,7 +192,8 @@ impl AdminState {
 
     fn slow_handovers(&self) -> Vec<Fault> {
         let groups = self.groups.all();
-        each(&sorted(&groups), FaultKind::SlowHandover, |it| self.slow_handover(it)).collect()
+        faults_of_kind(&sorted(&groups), FaultKind::SlowHandover, |it| self.slow_handover(it))
+            .collect()
     }
 
     /// Lists all current faults, including those that leave the node ready.
@@ -206,7 +208,7 @@ impl AdminState {
         let further: Vec<Fault> = queued.filter(|it| !faults.contains(it)).collect();
         faults.extend(further);
         faults.extend(upstreams.endpoints.iter().flat_map(|it| self.endpoint_faults(it)));
-        faults.extend(upstreams.queues.iter().filter_map(|queue| queue_behind(queue, at)));
+        faults.extend(upstreams.queues.iter().filter_map(|queue| queue_lag_fault(queue, at)));
         let of_cores = |last_error: fn(&CoreHandle) -> &LastError| {
             self.cores.iter().find_map(|core| last_error(core).recent(self.clock.now()))
         };
@@ -218,10 +220,10 @@ impl AdminState {
         if !faults.iter().any(|fault| fault.kind == FaultKind::SlowHandover) {
             faults.extend(self.slow_handovers());
         }
-        let refusals = self.groups.refusals.lasting(self.clock.now()).into_iter();
+        let refusals = self.groups.refusals.reportable_reasons(self.clock.now()).into_iter();
         faults.extend(refusals.map(|reason| {
             let response = group_faults::describe_refusal(reason);
-            FaultKind::Refusals.fault(format!("some senders are told {response}"))
+            FaultKind::Refusals.fault(format!("some senders are answered {response}"))
         }));
         faults.extend(self.group_faults());
         faults
@@ -230,7 +232,7 @@ impl AdminState {
     /// Describes the requests that wait for an endpoint, and its latest error if that is a
     /// different one.
     fn endpoint_faults(&self, endpoint: &Endpoint) -> Vec<Fault> {
-        let (name, all) = (&endpoint.name, waiting::of_endpoint(self, endpoint));
+        let (name, all) = (&endpoint.name, waiting::waiting_for_endpoint(self, endpoint));
         let last_error = endpoint.last_error.recent(self.clock.now());
         let last_error = last_error.filter(|message| all.iter().all(|it| it.message != *message));
         let of_issuer =
@@ -253,39 +255,47 @@ impl AdminState {
         let lost = self.groups.lost_groups();
         let lost = lost.iter().filter_map(|group| group_faults::lost_group(group, now));
         faults.extend(lost.map(|text| NothingPromoted.fault(text)));
-        faults.extend(each(&groups, NothingPromoted, |it| group_faults::nothing_promoted(it, now)));
-        faults.extend(each(&groups, Refusals, |it| group_faults::refusals(it, now)));
-        faults.extend(each(&groups, LostStandby, |it| group_faults::lost_standby(it, now)));
-        faults.extend(each(&groups, RestlessSeat, |it| group_faults::restless_seat(it, now)));
-        faults.extend(each(&groups, NoCommonSeries, |it| {
-            group_faults::foreign_sources(it, last.get(&it.name)?)
+        faults.extend(faults_of_kind(&groups, NothingPromoted, |it| {
+            group_faults::nothing_promoted(it, now)
         }));
-        faults.extend(each(&groups, LackingTargets, |it| {
+        faults.extend(faults_of_kind(&groups, Refusals, |it| group_faults::refusals(it, now)));
+        faults
+            .extend(faults_of_kind(&groups, LostStandby, |it| group_faults::lost_standby(it, now)));
+        faults.extend(faults_of_kind(&groups, FlappingSeat, |it| {
+            group_faults::flapping_seat_fault(it, now)
+        }));
+        faults.extend(faults_of_kind(&groups, NoCommonSeries, |it| {
+            group_faults::non_replica_sources_fault(it, last.get(&it.name)?)
+        }));
+        faults.extend(faults_of_kind(&groups, LackingTargets, |it| {
             completeness::faults(it, &self.ledgers.status(it))
         }));
-        faults.extend(each(&groups, OddReplica, |it| group_faults::odd_replicas(it)));
-        faults.extend(each(&groups, OddReplica, |it| {
+        faults.extend(faults_of_kind(&groups, OddReplica, |it| {
+            group_faults::replica_mismatch_faults(it)
+        }));
+        faults.extend(faults_of_kind(&groups, OddReplica, |it| {
             self.groups.replica_values.lock_blocking().kept_label_note(&it.name, now)
         }));
         let upstreams = self.upstreams.load();
         let is_passed_on = |name: &str| upstreams.endpoints.iter().any(|it| !it.replaces(name));
-        faults.extend(each(&groups, OtherCredentials, |it| {
-            group_faults::other_credentials(it, is_passed_on, now)
+        faults.extend(faults_of_kind(&groups, OtherCredentials, |it| {
+            group_faults::credential_mismatch_fault(it, is_passed_on, now)
         }));
         let mut paths = upstreams.endpoints.iter().map(|it| &it.route.target.path);
         let is_path_passed_on = paths.any(|it| matches!(it, EndpointPath::Prefix(_)));
-        faults.extend(each(&groups, OtherDestination, |it| {
+        faults.extend(faults_of_kind(&groups, OtherDestination, |it| {
             let is_merged =
-                self.ledgers.status(it).reads_since.is_some() || it.sources().all.len() > 1;
-            is_merged.then(|| group_faults::other_destinations(it, is_path_passed_on, now))?
+                self.ledgers.status(it).parses_bodies_since.is_some() || it.sources().all.len() > 1;
+            is_merged
+                .then(|| group_faults::destination_mismatch_fault(it, is_path_passed_on, now))?
         }));
-        faults.extend(each(&groups, ClockOff, |it| group_faults::clocks_off(it)));
+        faults.extend(faults_of_kind(&groups, ClockOff, |it| group_faults::clock_skew_fault(it)));
         faults
     }
 }
 
 /// Collects the faults of one kind from all groups.
-fn each<T: IntoIterator<Item = String>>(
+fn faults_of_kind<T: IntoIterator<Item = String>>(
     groups: &[&Arc<GroupState>],
     kind: FaultKind,
     texts_of: impl Fn(&Arc<GroupState>) -> T,
@@ -325,7 +335,7 @@ fn missing_address(endpoint: &Endpoint) -> Option<Fault> {
     (!is_known).then(|| FaultKind::NoAddress.fault(text()))
 }
 
-fn queue_behind(
+fn queue_lag_fault(
     EndpointQueue { endpoint, queue, .. }: &EndpointQueue,
     at: UnixMillis,
 ) -> Option<Fault> {
@@ -333,7 +343,7 @@ fn queue_behind(
     let age = Millis(u64::try_from(at.0.saturating_sub(oldest.0)).ok()?);
     let minutes = age.0 / 60_000;
     let text = || format!("the queue of endpoint '{endpoint}' is {minutes}m behind");
-    (age >= QUEUE_BEHIND).then(|| FaultKind::QueueBehind.fault(text()))
+    (age >= QUEUE_BEHIND_AFTER).then(|| FaultKind::QueueBehind.fault(text()))
 }
 
 fn is_leaderless(group: &GroupState) -> bool {

@@ -56,7 +56,7 @@ pub fn slow_handover(
     let waits_for = match is_failing {
         true => {
             "an endpoint that does not take what was held: see what that answers (the new source is \
-                 told 503 meanwhile, and keeps its data)"
+                 answered 503 meanwhile, and keeps its data)"
         }
         false => "the endpoints to take everything that was held",
     };
@@ -74,7 +74,7 @@ pub fn slow_handover(
 pub fn refusals(group: &GroupState, now: Millis) -> Vec<String> {
     let mut refused: Vec<(Refusal, Vec<String>)> = Vec::new();
     for source in &group.sources().all {
-        for reason in source.refusals.lasting(now) {
+        for reason in source.refusals.reportable_reasons(now) {
             let name = source_name(&source.name);
             match refused.iter_mut().find(|(known, _)| *known == reason) {
                 Some((_, names)) => names.push(name),
@@ -86,15 +86,15 @@ pub fn refusals(group: &GroupState, now: Millis) -> Vec<String> {
     let registered = refused.into_iter().map(|(reason, names)| {
         let verb = if names.len() == 1 { "is" } else { "are" };
         format!(
-            "{} in {} {verb} told {}",
+            "{} in {} {verb} answered {}",
             describe_sources(names),
             place(),
             describe_refusal(reason)
         )
     });
-    let unregistered = group.refusals.lasting(now).into_iter();
+    let unregistered = group.refusals.reportable_reasons(now).into_iter();
     let unregistered = unregistered.map(|reason| {
-        format!("further sources of {} are told {}", place(), describe_refusal(reason))
+        format!("further sources of {} are answered {}", place(), describe_refusal(reason))
     });
     registered.chain(unregistered).collect()
 }
@@ -116,15 +116,15 @@ pub fn lost_standby(group: &GroupState, now: Millis) -> Option<String> {
 }
 
 /// Reports that the promoted source is flapping, and suggests a remedy.
-pub fn restless_seat(group: &GroupState, now: Millis) -> Option<String> {
-    let unrest = group.seat_history().unrest(now)?;
-    let (place, is_one) = (describe_group(&group.name), unrest.sources.len() == 1);
-    let sources = describe_sources(unrest.sources);
+pub fn flapping_seat_fault(group: &GroupState, now: Millis) -> Option<String> {
+    let flapping = group.seat_history().flapping(now)?;
+    let (place, is_one) = (describe_group(&group.name), flapping.sources.len() == 1);
+    let sources = describe_sources(flapping.sources);
     let what = match is_one {
         true => format!("{sources} in {place} is lost and comes back again and again"),
         false => format!("the seat of {place} changes again and again between {sources}"),
     };
-    let has = |cause| unrest.causes.contains(&cause);
+    let has = |cause| flapping.causes.contains(&cause);
     let remedy = match (has(Cause::Lag), has(Cause::Weight)) {
         (true, _) => "they fall behind in turn: raise --max-lag, or see what slows them down",
         (false, true) => {
@@ -140,14 +140,14 @@ pub fn restless_seat(group: &GroupState, now: Millis) -> Option<String> {
 }
 
 /// Reports that the two sources of the last hand-over are not replicas of each other.
-pub fn foreign_sources(group: &GroupState, last: &HandoverRecord) -> Option<String> {
+pub fn non_replica_sources_fault(group: &GroupState, last: &HandoverRecord) -> Option<String> {
     let is_led = group.view().role == NodeRole::Leader;
     let mismatch = last.mismatch().filter(|_| is_led)?;
     Some(format!("in {} {mismatch}", describe_group(&group.name)))
 }
 
 /// Reports differences between the series of the group's replicas.
-pub fn odd_replicas(group: &GroupState) -> Vec<String> {
+pub fn replica_mismatch_faults(group: &GroupState) -> Vec<String> {
     let is_led = group.view().role == NodeRole::Leader;
     let notes = group.replica_notes();
     notes.iter().filter(|_| is_led).map(ToString::to_string).collect()
@@ -156,13 +156,13 @@ pub fn odd_replicas(group: &GroupState) -> Vec<String> {
 /// Reports standbys whose credentials differ from the promoted source's, in a header that
 /// `is_passed_on` to an endpoint. Named groups are exempt: the name declares their sources to be
 /// replicas.
-pub fn other_credentials(
+pub fn credential_mismatch_fault(
     group: &GroupState,
     is_passed_on: impl Fn(&str) -> bool,
     now: Millis,
 ) -> Option<String> {
     let view = **group.view();
-    let is_named = !group.seat_of.as_ref().unwrap_or(&group.name).group.is_empty();
+    let is_named = !group.parent_group.as_ref().unwrap_or(&group.name).group.is_empty();
     let promoted = view.promoted.filter(|_| view.role == NodeRole::Leader && !is_named)?;
     let sources = group.sources();
     let promoted = sources.all.iter().find(|source| source.id == promoted.source)?;
@@ -195,12 +195,12 @@ pub fn other_credentials(
 
 /// Reports sources whose URLs differ in a part that reaches an endpoint. In a named group only the
 /// path and known database parameters count: the name declares its sources to be replicas.
-pub fn other_destinations(
+pub fn destination_mismatch_fault(
     group: &GroupState,
     is_path_passed_on: bool,
     now: Millis,
 ) -> Option<String> {
-    let is_named = !group.seat_of.as_ref().unwrap_or(&group.name).group.is_empty();
+    let is_named = !group.parent_group.as_ref().unwrap_or(&group.name).group.is_empty();
     let sources = group.sources();
     let live =
         sources.all.iter().filter(|it| group.view().role == NodeRole::Leader && !it.is_lost(now));
@@ -237,7 +237,7 @@ pub fn other_destinations(
 }
 
 /// Names the source whose clock is furthest off, and how many others there are.
-pub fn clocks_off(group: &GroupState) -> Option<String> {
+pub fn clock_skew_fault(group: &GroupState) -> Option<String> {
     let sources = group.sources();
     let of = |source: &Arc<SourceState>| {
         let offset_ms = source.clock_offset_ms()?;
@@ -349,7 +349,7 @@ fn rounded(span: Millis) -> Millis {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::limits::SEAT_PROMOTIONS_NAMED;
+    use crate::base::limits::FLAPPING_PROMOTIONS_MIN;
     use crate::base::time::UnixMillis;
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
@@ -396,7 +396,7 @@ mod tests {
         assert_eq!(fault_for(true, 15_999), None);
         let text = "the hand-over from 'a' to 'b' in group 'g' has not ended after 20s: it waits for \
                     an endpoint that does not take what was held: see what that answers (the new \
-                    source is told 503 meanwhile, and keeps its data)";
+                    source is answered 503 meanwhile, and keeps its data)";
         assert_eq!(fault_for(true, 29_000).as_deref(), Some(text));
         assert!(fault_for(false, 29_000).is_some_and(|text| !text.contains("503")));
         assert_eq!(slow_handover(&group, None, true, Millis(29_000)), None);
@@ -429,13 +429,13 @@ mod tests {
             (["a", "a"], Cause::Empty, "source 'a' in group 'g' is lost and", "--health-expiry"),
         ] {
             let mut history = group.seat_history().as_ref().clone();
-            for number in 0..SEAT_PROMOTIONS_NAMED {
-                assert!(number == 0 || restless_seat(&group, Millis(0)).is_none());
+            for number in 0..FLAPPING_PROMOTIONS_MIN {
+                assert!(number == 0 || flapping_seat_fault(&group, Millis(0)).is_none());
                 let (source, at) = (sources[number % 2].into(), Millis(1000 * number as u64));
                 history = history.with(Promotion { source, at, cause: Some(cause) });
             }
             group.set_seat_history(history);
-            let text = restless_seat(&group, Millis(6000)).expect("it is restless");
+            let text = flapping_seat_fault(&group, Millis(6000)).expect("it is restless");
             assert!(text.starts_with(begin) && text.contains(remedy), "{text}");
             group.set_seat_history(Default::default());
         }
@@ -453,7 +453,7 @@ mod tests {
                 at: UnixMillis(0),
                 cost: HandoverCost { has_common_series, ..HandoverCost::default() },
             };
-            foreign_sources(&group, &record)
+            non_replica_sources_fault(&group, &record)
         };
         assert_eq!((fault_for(None), fault_for(Some(true))), (None, None));
         let begin = "in group 'g' sources 'a' and 'b' have no series in common";
@@ -473,17 +473,17 @@ mod tests {
         };
         assert_eq!(
             refuse(&["b"], Refusal::HoldFull),
-            ["source 'b' in group 'g' is told 503: no room to hold what is not delivered yet \
+            ["source 'b' in group 'g' is answered 503: no room to hold what is not delivered yet \
               (raise --hold-memory, or shorten --hold-window)"]
         );
         let texts = refuse(&["a", "d", "c"], Refusal::PromotionChanged);
-        let all = "sources 'a', 'c' and 1 more in group 'g' are told 503: the promoted source is changing";
+        let all = "sources 'a', 'c' and 1 more in group 'g' are answered 503: the promoted source is changing";
         assert!(texts.len() == 2 && texts[1] == all, "{texts:?}");
         let (group, _) = attach(&groups, "x");
         group.refusals.on_refused(Refusal::TooManySources, Millis(30_000));
         group.refusals.on_refused(Refusal::TooManySources, Millis(50_000));
         let texts = refusals(&group, Millis(50_000));
-        let begin = "further sources of group 'g' are told 503: more sources in the group than \
+        let begin = "further sources of group 'g' are answered 503: more sources in the group than \
                      --max-sources (raise it";
         assert!(texts.len() == 1 && texts[0].starts_with(begin), "{texts:?}");
     }
@@ -494,7 +494,7 @@ mod tests {
         let fault_for = |name, offset_ms| {
             let (group, source) = attach(&groups, name);
             source.set_clock_offset_ms(offset_ms);
-            clocks_off(&group)
+            clock_skew_fault(&group)
         };
         assert_eq!((fault_for("a", None), fault_for("b", Some(-3_000))), (None, None));
         let text = "the clock of source 'c' in group 'g' is 1m1s ahead of ours";

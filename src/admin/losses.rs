@@ -21,7 +21,7 @@ pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
 /// faults.
 pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
     let fate = match loss.cause {
-        _ if !loss.is_present(now) => return None,
+        _ if !loss.is_ongoing(now) => return None,
         LossCause::Silence => return None,
         LossCause::Late => "came too late to be stored".to_owned(),
         LossCause::Invalid => "were invalid".to_owned(),
@@ -53,7 +53,7 @@ pub fn json(loss: &Loss, now: UnixMillis) -> Value {
         "endpoint": loss.endpoint,
         "from": loss.from.0,
         "to": loss.noted.map(|_| loss.to.0),
-        "present": loss.is_present(now),
+        "present": loss.is_ongoing(now),
         "samples": loss.samples,
         "requests": loss.requests,
         "words": message,

@@ -70,7 +70,7 @@ pub fn exposition(state: &AdminState) -> String {
 
 fn faults(state: &AdminState, out: &mut Exposition) {
     let (all, help) =
-        (state.faults(), "Present faults by kind; /status tells each in plain words.");
+        (state.faults(), "Present faults by kind; /status describes each in plain words.");
     let mut family = out.family("highlander_faults", MetricKind::Gauge, help);
     for kind in FaultKind::ALL {
         let count = all.iter().filter(|fault| fault.kind == *kind).count();
@@ -207,10 +207,10 @@ fn groups(state: &AdminState, out: &mut Exposition) {
     });
     // All seats of a group share its ledger, which is shown with the first.
     let of_ledger = |group: &Arc<GroupState>, value: &dyn Fn(&LedgerStatus) -> f64| {
-        Some(if group.seat_of.is_none() { value(&state.ledgers.status(group)) } else { 0.0 })
+        Some(if group.parent_group.is_none() { value(&state.ledgers.status(group)) } else { 0.0 })
     };
     let age = |since: Option<Millis>| since.map_or(0.0, |it| seconds(state.clock.now().since(it)));
-    let help = "Held requests take so many bytes, as of the last beat.";
+    let help = "Held requests take so many bytes, updated ten times a second.";
     each("highlander_group_held_bytes", help, &|group| {
         of_ledger(group, &|it| it.held_bytes as f64)
     });
@@ -218,13 +218,13 @@ fn groups(state: &AdminState, out: &mut Exposition) {
     each("highlander_group_held_age_seconds", help, &|group| {
         of_ledger(group, &|it| age(it.held_since))
     });
-    let help = "The table of what is stored takes so many bytes, as of the last beat.";
+    let help = "The table of what is stored takes so many bytes, updated ten times a second.";
     each("highlander_group_delivered_bytes", help, &|group| {
         of_ledger(group, &|it| it.table_bytes as f64)
     });
     let help = "How long ago that table was begun.";
     each("highlander_group_delivered_age_seconds", help, &|group| {
-        of_ledger(group, &|it| age(it.reads_since))
+        of_ledger(group, &|it| age(it.parses_bodies_since))
     });
     let help = "Series in that table.";
     each("highlander_group_series", help, &|group| of_ledger(group, &|it| it.series as f64));
@@ -409,7 +409,7 @@ fn reloads(state: &AdminState, out: &mut Exposition) {
     out.single("highlander_config_last_reload_successful", MetricKind::Gauge, help, is_good);
     let help = "When the one that it runs with was taken over, in seconds since 1970.";
     let name = "highlander_config_last_reload_success_timestamp_seconds";
-    out.single(name, MetricKind::Gauge, help, last.taken_at.0 as f64 / 1000.0);
+    out.single(name, MetricKind::Gauge, help, last.last_applied_at.0 as f64 / 1000.0);
     let help = "Times that the configuration was read again, by what became of it.";
     let mut family = out.family("highlander_config_reloads_total", MetricKind::Counter, help);
     for (result, count) in [("taken", last.taken), ("refused", last.refused)] {

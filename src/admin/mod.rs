@@ -35,8 +35,8 @@ use rustix::event::{PollFd, PollFlags, poll};
 use crate::access::rules::ListenerAccess;
 use crate::access::users::Login;
 use crate::base::limits::{
-    ADMIN_BODY_BYTES_MAX, ADMIN_CONNECTIONS_MAX, ADMIN_CROWDED, ADMIN_CROWDED_IDLE_MAX,
-    ADMIN_IDLE_MAX, ADMIN_TURN_MAX, LINGER_DEADLINE,
+    ADMIN_BODY_BYTES_MAX, ADMIN_CONNECTIONS_MAX, ADMIN_CROWDED_CONNECTIONS, ADMIN_CROWDED_IDLE_MAX,
+    ADMIN_IDLE_MAX, ADMIN_IO_TIMEOUT, LINGER_DEADLINE,
 };
 use crate::base::time::Millis;
 use crate::runtime::clock::unix_now;
@@ -62,7 +62,7 @@ const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a request waits for the node to start. Most starts take less, and a probe allows a
 /// second.
-const START_AWAITED: Duration = Duration::from_millis(500);
+const STARTUP_WAIT: Duration = Duration::from_millis(500);
 
 pub struct RunningAdmin {
     server: Arc<AdminServer>,
@@ -124,10 +124,10 @@ struct StartedNode {
 }
 
 impl AdminServer {
-    /// Returns `None` if the node is still starting after [`START_AWAITED`].
+    /// Returns `None` if the node is still starting after [`STARTUP_WAIT`].
     fn await_node(&self) -> Option<&StartedNode> {
         let begun = Instant::now();
-        while self.node.get().is_none() && begun.elapsed() < START_AWAITED {
+        while self.node.get().is_none() && begun.elapsed() < STARTUP_WAIT {
             thread::sleep(Duration::from_millis(5));
         }
         self.node.get()
@@ -136,7 +136,7 @@ impl AdminServer {
     /// Idle time after which a connection is closed; short while the listener is crowded.
     fn idle_max(&self, idle_max: Millis) -> Millis {
         // Relaxed: the count guards no other data.
-        match self.open_connections.load(Ordering::Relaxed) >= ADMIN_CROWDED {
+        match self.open_connections.load(Ordering::Relaxed) >= ADMIN_CROWDED_CONNECTIONS {
             true => ADMIN_CROWDED_IDLE_MAX.min(idle_max),
             false => idle_max,
         }
@@ -201,7 +201,7 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
     stream.set_write_timeout(Some(STOP_CHECK_EVERY))?;
     let first = server.access.rules();
     let mut stream = AdminStream::new(stream, first.tls.as_ref().map(|tls| &tls.config))?;
-    let (mut bytes, mut idle_max) = (Vec::new(), ADMIN_TURN_MAX);
+    let (mut bytes, mut idle_max) = (Vec::new(), ADMIN_IO_TIMEOUT);
     loop {
         let mut begun = Instant::now();
         let read = loop {
@@ -212,7 +212,7 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
                 Err(error) => break Err(Refusal::Head(error).status().1),
             }
             let is_idle = bytes.is_empty();
-            let timeout = || if is_idle { server.idle_max(idle_max) } else { ADMIN_TURN_MAX };
+            let timeout = || if is_idle { server.idle_max(idle_max) } else { ADMIN_IO_TIMEOUT };
             if !read_more(&mut stream, &mut bytes, begun, timeout, is_stopping)? {
                 return Ok(());
             }
@@ -229,14 +229,14 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
                 return linger(&mut stream, is_stopping);
             }
         };
-        let Some(whole) = request.whole_bytes else {
+        let Some(whole) = request.head_and_body_bytes else {
             let page = Page::text(PageStatus::TooLarge, "no request here needs such a body\n");
             write(&mut stream, &page, false, Persistence::Close, is_stopping)?;
             return linger(&mut stream, is_stopping);
         };
         // A client that waits for `100 Continue` gets its answer, and need not send the body.
         while bytes.len() < whole && request.persistence == Persistence::KeepAlive {
-            if !read_more(&mut stream, &mut bytes, begun, || ADMIN_TURN_MAX, is_stopping)? {
+            if !read_more(&mut stream, &mut bytes, begun, || ADMIN_IO_TIMEOUT, is_stopping)? {
                 return Ok(());
             }
         }
@@ -291,7 +291,7 @@ fn read_more(
     }
 }
 
-/// Writes a page within [`ADMIN_TURN_MAX`].
+/// Writes a page within [`ADMIN_IO_TIMEOUT`].
 fn write(
     stream: &mut AdminStream,
     page: &Page,
@@ -304,7 +304,7 @@ fn write(
     for mut part in [&head[..], body] {
         while !part.is_empty() {
             if is_stopping.load(Ordering::Relaxed)
-                || Millis::from(begun.elapsed()) >= ADMIN_TURN_MAX
+                || Millis::from(begun.elapsed()) >= ADMIN_IO_TIMEOUT
             {
                 return Err(io::ErrorKind::TimedOut.into());
             }
@@ -322,7 +322,8 @@ fn write(
             Err(error) if is_retryable(&error) => {}
             done => return done,
         }
-        if is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= ADMIN_TURN_MAX {
+        if is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= ADMIN_IO_TIMEOUT
+        {
             return Err(io::ErrorKind::TimedOut.into());
         }
     }
@@ -347,13 +348,13 @@ struct AdminRequest {
     target: Vec<u8>,
     authorization: Option<Vec<u8>>,
     is_head: bool,
-    is_read: bool,
+    is_get_or_head: bool,
     is_post: bool,
     has_body: bool,
     origin: PageOrigin,
     wants_html: bool,
     /// Bytes of head and body; `None` if the body is too long.
-    whole_bytes: Option<usize>,
+    head_and_body_bytes: Option<usize>,
     persistence: Persistence,
 }
 
@@ -373,12 +374,12 @@ fn read_request(head: &Head<'_>) -> AdminRequest {
         target: head.target.to_vec(),
         authorization: header(head, "authorization").map(<[u8]>::to_vec),
         is_head: head.method == "HEAD",
-        is_read: matches!(head.method, "GET" | "HEAD"),
+        is_get_or_head: matches!(head.method, "GET" | "HEAD"),
         is_post: head.method == "POST",
         has_body: head.framing != Framing::Length(0),
         origin: PageOrigin::of(head),
         wants_html: wants_html(head.headers),
-        whole_bytes: body.map(|body| head.bytes + body),
+        head_and_body_bytes: body.map(|body| head.bytes + body),
         persistence: if stays { head.persistence } else { Persistence::Close },
     }
 }
@@ -424,7 +425,7 @@ impl PageOrigin {
 }
 
 fn answer(request: &AdminRequest, server: &AdminServer, who: &Login, from: SocketAddr) -> Page {
-    if server.node.get().is_none() && request.is_read && request.path() == b"/-/healthy" {
+    if server.node.get().is_none() && request.is_get_or_head && request.path() == b"/-/healthy" {
         return health_page(&[], "healthy\n");
     }
     match (server.await_node(), Action::of(request.path())) {
@@ -480,7 +481,7 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
         b"/" => (&|_| Page::text(PageStatus::Ok, INDEX).with_headers(VARY), false),
         _ => return Page::text(PageStatus::NotFound, "there is no such page\n"),
     };
-    if !request.is_read {
+    if !request.is_get_or_head {
         let page = Page::text(PageStatus::NotAllowed, "only to be read\n");
         return Page { allow: Some("GET, HEAD"), ..page };
     }

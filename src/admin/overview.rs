@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::admin::badges::{self, Badge};
-use crate::admin::completeness::UNNAMED;
+use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::state::{AdminState, group_labels};
@@ -35,7 +35,7 @@ impl Overview {
         let (faults, losses, now) =
             (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
         let mut badges_of: BTreeMap<GroupLabels, Vec<Badge>> = BTreeMap::new();
-        let badge_of = |loss: &Loss| Badge::of_loss(loss).filter(|_| loss.is_present(now));
+        let badge_of = |loss: &Loss| Badge::of_loss(loss).filter(|_| loss.is_ongoing(now));
         let own = faults.iter().filter_map(|it| it.group.clone().zip(Badge::of_fault(it.kind)));
         let reported =
             reports.iter().flat_map(|(_, it)| list(&it["faults"])).filter_map(reported_badge);
@@ -49,7 +49,7 @@ impl Overview {
             badges
                 .extend(losses_of.get(&labels).into_iter().flatten().filter_map(|it| badge_of(it)));
             badges.extend(state.handover_under_way(group).map(|_| Badge::HANDOVER));
-            (group.clone(), badges::of_group(group, badges, state.clock.now()))
+            (group.clone(), badges::group_badges(group, badges, state.clock.now()))
         };
         let rows: Vec<_> = groups.values().map(row).collect();
         let verdict =
@@ -60,7 +60,7 @@ impl Overview {
     /// Returns this node's contribution to the summary at the top of the status page.
     pub fn report(&self, state: &AdminState) -> Value {
         let (mut counts, mut filled, mut targets) = (GroupCounts::default(), (0, 0), Vec::new());
-        for (group, _) in self.rows.iter().filter(|(group, _)| group.seat_of.is_none()) {
+        for (group, _) in self.rows.iter().filter(|(group, _)| group.parent_group.is_none()) {
             let (ledger, (tenant, group)) =
                 (state.ledgers.status(group), group_labels(&group.name));
             counts.received += ledger.totals.received;
@@ -68,7 +68,7 @@ impl Overview {
             counts.covered += ledger.totals.covered;
             filled = (filled.0 + ledger.filled.count, filled.1 + ledger.filled.targets);
             targets.extend(ledger.filled.most.iter().map(|it| {
-                let name = it.name.as_deref().unwrap_or(UNNAMED);
+                let name = it.name.as_deref().unwrap_or(UNNAMED_TARGET);
                 json!({ "tenant": tenant, "group": group, "name": name, "scrapes": it.scrapes, "last": it.last })
             }));
         }
@@ -89,9 +89,9 @@ impl Overview {
             "covered": counts.covered,
             "filled_scrapes": filled.0,
             "filled_targets": filled.1,
-            "targets": most_filled(targets),
-            "waiting": upstreams.endpoints.iter().any(|it| !waiting::of_endpoint(state, it).is_empty()),
-            "silent": self.losses.iter().any(|it| it.noted.is_none() && self.leads(it.group.as_ref())),
+            "targets": most_gap_filled_targets(targets),
+            "waiting": upstreams.endpoints.iter().any(|it| !waiting::waiting_for_endpoint(state, it).is_empty()),
+            "silent": self.losses.iter().any(|it| it.noted.is_none() && self.leads_group(it.group.as_ref())),
             "trial": upstreams.endpoints.iter().any(|it| it.is_trial),
             "ending": state.is_ending(),
         })
@@ -99,14 +99,14 @@ impl Overview {
 
     /// Returns whether this node leads the group. Only the leader sees a silence end, and after a
     /// restart the group may be gone or led elsewhere.
-    fn leads(&self, labels: Option<&GroupLabels>) -> bool {
+    fn leads_group(&self, labels: Option<&GroupLabels>) -> bool {
         let mut led = self.rows.iter().filter(|(group, _)| group.view().role == NodeRole::Leader);
         led.any(|(group, _)| labels == Some(&group_labels(&group.name)))
     }
 }
 
 /// Keeps the targets with the most filled scrapes, in that order.
-pub fn most_filled(mut targets: Vec<Value>) -> Vec<Value> {
+pub fn most_gap_filled_targets(mut targets: Vec<Value>) -> Vec<Value> {
     targets.sort_by_key(|it| Reverse(it["scrapes"].as_u64()));
     targets.truncate(FILLED_NAMED_MAX);
     targets

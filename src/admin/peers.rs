@@ -15,19 +15,19 @@ use crate::runtime::log::local_time;
 
 pub const REPORT_EVERY: Millis = Millis(2_000);
 /// A node that has sent no report for this long runs an earlier release, or is hung.
-const REPORT_AWAITED: Millis = Millis(5 * REPORT_EVERY.0);
+const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 /// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
-const LISTS: [&str; 2] = ["faults", "targets"];
+const REPORT_LIST_KEYS: [&str; 2] = ["faults", "targets"];
 pub const ITEMS_MAX: usize = 32;
 /// Limit on remembered departed nodes; more than any cluster has.
-const GONE_MAX: usize = 256;
+const DEPARTED_PEERS_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     /// The number of nodes that `--cluster-connect` names, which may include this one.
     configured: usize,
     members: BTreeMap<SocketAddr, Member>,
-    last_join: Millis,
+    last_peer_joined_at: Millis,
     /// Nodes that have left and have not been replaced, oldest first.
     gone: Vec<(SocketAddr, Millis, UnixMillis)>,
 }
@@ -35,15 +35,15 @@ pub struct Peers {
 #[derive(Clone, Debug, Default)]
 struct Member {
     /// When the node's last report head arrived, or when it joined.
-    heard: Millis,
+    last_report_at: Millis,
     head: Value,
-    items: [BTreeMap<u64, Value>; LISTS.len()],
+    items: [BTreeMap<u64, Value>; REPORT_LIST_KEYS.len()],
 }
 
-/// Cuts a report into the pieces that [`Peers::on_piece`] takes.
-pub fn pieces_of(mut report: Value) -> Vec<Value> {
+/// Cuts a report into the pieces that [`Peers::on_report_piece`] takes.
+pub fn split_report(mut report: Value) -> Vec<Value> {
     let mut pieces = Vec::new();
-    for list in LISTS {
+    for list in REPORT_LIST_KEYS {
         let Value::Array(items) = report[list].take() else { continue };
         report[list] = items.len().min(ITEMS_MAX).into();
         let items = items.into_iter().take(ITEMS_MAX).enumerate();
@@ -64,8 +64,9 @@ impl Peers {
         // has joined since its last report: a rollout may start the replacement first.
         let are_enough = living.len() + 1 >= self.configured.max(2);
         for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
-            let is_replaced = member.head["ending"] == true || self.last_join > member.heard;
-            if self.gone.len() < GONE_MAX && !(are_enough && is_replaced) {
+            let is_replaced =
+                member.head["ending"] == true || self.last_peer_joined_at > member.last_report_at;
+            if self.gone.len() < DEPARTED_PEERS_MAX && !(are_enough && is_replaced) {
                 self.gone.push((*address, now, unix_now));
             }
         }
@@ -74,8 +75,8 @@ impl Peers {
         let mut joined: Vec<_> = joined.copied().collect();
         joined.sort_by_key(|address| self.gone.iter().all(|it| it.0 != *address));
         for address in &joined {
-            self.last_join = now;
-            self.members.insert(*address, Member { heard: now, ..Member::default() });
+            self.last_peer_joined_at = now;
+            self.members.insert(*address, Member { last_report_at: now, ..Member::default() });
             // A restarted pod may have a new address, so an unknown node replaces the oldest
             // departed one.
             let replaced = self.gone.iter().position(|it| it.0 == *address).unwrap_or(0);
@@ -85,13 +86,13 @@ impl Peers {
         !joined.is_empty()
     }
 
-    pub fn on_piece(&mut self, from: SocketAddr, mut piece: Value, now: Millis) {
+    pub fn on_report_piece(&mut self, from: SocketAddr, mut piece: Value, now: Millis) {
         let Some(member) = self.members.get_mut(&from) else { return };
-        let list = LISTS.iter().position(|it| piece["list"] == *it);
+        let list = REPORT_LIST_KEYS.iter().position(|it| piece["list"] == *it);
         match list.zip(piece["at"].as_u64().filter(|at| *at < ITEMS_MAX as u64)) {
             Some((list, at)) => _ = member.items[list].insert(at, piece["item"].take()),
             None if piece["head"].is_object() => {
-                (member.head, member.heard) = (piece["head"].take(), now)
+                (member.head, member.last_report_at) = (piece["head"].take(), now)
             }
             None => {}
         }
@@ -101,20 +102,23 @@ impl Peers {
     pub fn reports(&self, now: Millis) -> Vec<(SocketAddr, Value)> {
         let whole = |(address, member): (&SocketAddr, &Member)| {
             let mut report = member.head.clone();
-            for (list, items) in LISTS.into_iter().zip(&member.items) {
+            for (list, items) in REPORT_LIST_KEYS.into_iter().zip(&member.items) {
                 let length = report[list].as_u64().unwrap_or_default();
                 report[list] = items.range(..length).map(|(_, item)| item.clone()).collect();
             }
             (*address, report)
         };
-        let is_fresh = |it: &Member| it.head.is_object() && now.since(it.heard) < REPORT_AWAITED;
+        let is_fresh =
+            |it: &Member| it.head.is_object() && now.since(it.last_report_at) < REPORT_TIMEOUT;
         self.members.iter().filter(|(_, member)| is_fresh(member)).map(whole).collect()
     }
 
     /// Returns the live nodes that send no reports, whose groups the verdict therefore can't cover.
     pub fn unreported(&self, now: Millis) -> impl Iterator<Item = SocketAddr> {
-        let silent =
-            self.members.iter().filter(move |(_, it)| now.since(it.heard) >= REPORT_AWAITED);
+        let silent = self
+            .members
+            .iter()
+            .filter(move |(_, it)| now.since(it.last_report_at) >= REPORT_TIMEOUT);
         silent.map(|(address, _)| *address)
     }
 
@@ -128,7 +132,7 @@ impl Peers {
             )
         };
         let (there, configured) = (self.members.len() + 1, self.configured);
-        match self.gone.is_empty() && there < configured && now >= REPORT_AWAITED {
+        match self.gone.is_empty() && there < configured && now >= REPORT_TIMEOUT {
             true => vec![format!(
                 "the cluster has only {there} of the {configured} nodes that --cluster-connect names"
             )],
@@ -148,10 +152,10 @@ mod tests {
     fn with_members(peers: &mut Peers, ports: &[u16]) -> Vec<String> {
         peers.on_members(
             &Vec::from_iter(ports.iter().copied().map(node)),
-            REPORT_AWAITED,
+            REPORT_TIMEOUT,
             UnixMillis(0),
         );
-        peers.faults(REPORT_AWAITED).iter().map(|it| it.chars().take(22).collect()).collect()
+        peers.faults(REPORT_TIMEOUT).iter().map(|it| it.chars().take(22).collect()).collect()
     }
 
     #[test]
@@ -163,9 +167,9 @@ mod tests {
         assert_eq!(with_members(peers, &[2]), ["node 10.0.0.1:1 has be"]);
         assert!(with_members(peers, &[2, 3]).is_empty());
         with_members(peers, &[2, 3, 4]);
-        peers.on_piece(node(2), json!({ "head": { "ending": true } }), REPORT_AWAITED);
+        peers.on_report_piece(node(2), json!({ "head": { "ending": true } }), REPORT_TIMEOUT);
         assert!(with_members(peers, &[3, 4]).is_empty(), "its successor came first");
-        peers.on_members(&[3, 4, 5].map(node), REPORT_AWAITED.times(2), UnixMillis(0));
+        peers.on_members(&[3, 4, 5].map(node), REPORT_TIMEOUT.times(2), UnixMillis(0));
         assert!(with_members(peers, &[4, 5]).is_empty(), "an earlier release says no goodbye");
     }
 
@@ -175,17 +179,17 @@ mod tests {
         peers.on_members(&[node(1)], Millis(0), UnixMillis(0));
         for faults in [json!(["a", "b"]), json!(["c"])] {
             let report = json!({ "stored": 5, "faults": faults, "targets": [] });
-            pieces_of(report.clone())
+            split_report(report.clone())
                 .into_iter()
-                .for_each(|it| peers.on_piece(node(1), it, Millis(0)));
+                .for_each(|it| peers.on_report_piece(node(1), it, Millis(0)));
             assert_eq!(peers.reports(Millis(1)), [(node(1), report)]);
         }
         [json!(7), json!({ "head": 7 }), json!({ "list": "faults", "at": 99 })]
             .into_iter()
-            .for_each(|it| peers.on_piece(node(1), it, Millis(1)));
+            .for_each(|it| peers.on_report_piece(node(1), it, Millis(1)));
         assert!(
-            peers.reports(REPORT_AWAITED).is_empty()
-                && peers.unreported(REPORT_AWAITED).eq([node(1)])
+            peers.reports(REPORT_TIMEOUT).is_empty()
+                && peers.unreported(REPORT_TIMEOUT).eq([node(1)])
         );
     }
 }

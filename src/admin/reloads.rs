@@ -14,7 +14,7 @@ pub struct ReloadStatus {
     /// Reloads that were refused.
     pub refused: u64,
     /// Time at which the present configuration took effect, at the start or by a reload.
-    pub taken_at: UnixMillis,
+    pub last_applied_at: UnixMillis,
     /// The errors of the last reload, if it was refused.
     pub faults: Vec<String>,
 }
@@ -22,16 +22,16 @@ pub struct ReloadStatus {
 impl ReloadHistory {
     pub fn since(began: UnixMillis) -> ReloadHistory {
         let (taken, refused, faults) = Default::default();
-        ReloadHistory(Mutex::new(ReloadStatus { taken, refused, taken_at: began, faults }))
+        ReloadHistory(Mutex::new(ReloadStatus { taken, refused, last_applied_at: began, faults }))
     }
 
     pub fn last(&self) -> ReloadStatus {
         self.lock().clone()
     }
 
-    pub fn on_taken(&self, now: UnixMillis) {
+    pub fn on_applied(&self, now: UnixMillis) {
         let mut last = self.lock();
-        (last.taken, last.taken_at) = (last.taken + 1, now);
+        (last.taken, last.last_applied_at) = (last.taken + 1, now);
         last.faults.clear();
     }
 
@@ -71,10 +71,10 @@ mod tests {
         let last = reloads.last();
         let expected = "the configuration that was read again is refused: a is bad (1 more)";
         assert_eq!(last.fault().as_deref(), Some(expected));
-        assert_eq!((last.taken, last.refused, last.taken_at), (0, 1, UnixMillis(5)));
-        reloads.on_taken(UnixMillis(9));
+        assert_eq!((last.taken, last.refused, last.last_applied_at), (0, 1, UnixMillis(5)));
+        reloads.on_applied(UnixMillis(9));
         let last = reloads.last();
-        assert_eq!((last.taken, last.refused, last.taken_at), (1, 1, UnixMillis(9)));
+        assert_eq!((last.taken, last.refused, last.last_applied_at), (1, 1, UnixMillis(9)));
         assert_eq!(last.fault(), None);
     }
 }

@@ -11,7 +11,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use serde_json::{Value, json};
 
 use crate::admin::overview::Overview;
-use crate::admin::peers::{ITEMS_MAX, Peers, REPORT_EVERY, pieces_of};
+use crate::admin::peers::{ITEMS_MAX, Peers, REPORT_EVERY, split_report};
 use crate::admin::state::AdminState;
 use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
@@ -19,9 +19,9 @@ use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::message::REPORT_BYTES_MAX;
 use crate::upstream::loss_list::Loss;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A piece's texts are shortened to each of these lengths in turn, until it fits into a datagram.
-const TEXT_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
+const TEXT_TRUNCATION_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
 
 pub struct ReporterThread {
     nudge: Sender<()>,
@@ -34,11 +34,11 @@ struct Reporter {
     peers: Peers,
     /// The time of the last report. This node's losses that have grown since are sent with the
     /// next.
-    reported: UnixMillis,
+    last_reported_at: UnixMillis,
     /// Index of the next loss to resend. All losses are resent in rotation, one per report.
-    next_loss: usize,
+    next_loss_index: usize,
     /// Losses before this index are resent in larger batches, for a node that has just joined.
-    hurry_until: usize,
+    loss_catch_up_end_index: usize,
 }
 
 /// `configured` is the number of nodes that `--cluster-connect` names.
@@ -47,8 +47,15 @@ pub fn start(
     cluster: Arc<ClusterHandle>,
     configured: usize,
 ) -> io::Result<ReporterThread> {
-    let (peers, reported) = (Peers::new(configured), state.clock.unix_now());
-    let reporter = Reporter { state, cluster, peers, reported, next_loss: 0, hurry_until: 0 };
+    let (peers, last_reported_at) = (Peers::new(configured), state.clock.unix_now());
+    let reporter = Reporter {
+        state,
+        cluster,
+        peers,
+        last_reported_at,
+        next_loss_index: 0,
+        loss_catch_up_end_index: 0,
+    };
     let (nudge, nudges) = bounded(1);
     let thread =
         thread::Builder::new().name("reports".into()).spawn(move || reporter.run(&nudges))?;
@@ -73,8 +80,8 @@ impl Reporter {
     fn run(mut self, nudges: &Receiver<()>) {
         let mut due = Millis(0);
         loop {
-            let (woken, now) = (nudges.recv_timeout(LOOK_EVERY), self.state.clock.now());
-            let has_joined = self.take_in(now);
+            let (woken, now) = (nudges.recv_timeout(POLL_INTERVAL), self.state.clock.now());
+            let has_joined = self.receive_peer_reports(now);
             if now >= due || has_joined || woken != Err(RecvTimeoutError::Timeout) {
                 due = now.after(REPORT_EVERY);
                 self.report(has_joined);
@@ -86,7 +93,7 @@ impl Reporter {
     }
 
     /// Processes received reports and membership changes. Returns whether a node has joined.
-    fn take_in(&mut self, now: Millis) -> bool {
+    fn receive_peer_reports(&mut self, now: Millis) -> bool {
         let (living, unix_now) = (self.cluster.other_nodes(), self.state.clock.unix_now());
         // Read reports before updating the members: a departed node's last report announces its
         // shutdown.
@@ -100,7 +107,7 @@ impl Reporter {
                     let node = loss.node.clone().or_else(|| Some(from.to_string()));
                     self.state.ledgers.context.losses.on_reported(Loss { node, ..loss });
                 }
-                None => self.peers.on_piece(from, piece, now),
+                None => self.peers.on_report_piece(from, piece, now),
             }
         }
         let has_joined = self.peers.on_members(&living, now, unix_now);
@@ -109,45 +116,48 @@ impl Reporter {
     }
 
     fn report(&mut self, has_joined: bool) {
-        let since = std::mem::replace(&mut self.reported, self.state.clock.unix_now());
+        let since = std::mem::replace(&mut self.last_reported_at, self.state.clock.unix_now());
         let overview = Overview::of(&self.state, &[]);
         // An ongoing silence is reported as a fault. Sent as a loss, it would never end if this
         // node died.
         let losses: Vec<&Loss> = overview.losses.iter().filter(|it| it.noted.is_some()).collect();
-        if has_joined || self.next_loss >= losses.len() {
-            (self.next_loss, self.hurry_until) = (0, if has_joined { losses.len() } else { 0 });
+        if has_joined || self.next_loss_index >= losses.len() {
+            (self.next_loss_index, self.loss_catch_up_end_index) =
+                (0, if has_joined { losses.len() } else { 0 });
         }
-        let count = if self.next_loss < self.hurry_until { ITEMS_MAX } else { 1 };
-        let repeated = losses.iter().skip(self.next_loss).take(count);
-        self.next_loss += count;
+        let count = if self.next_loss_index < self.loss_catch_up_end_index { ITEMS_MAX } else { 1 };
+        let repeated = losses.iter().skip(self.next_loss_index).take(count);
+        self.next_loss_index += count;
         // Send each update in two reports, so that one lost datagram does not leave an entry out of
         // date.
         let has_grown =
             |it: &&&Loss| it.node.is_none() && it.noted >= Some(since.before(REPORT_EVERY));
         let sent = losses.iter().filter(has_grown).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
-        for piece in pieces.chain(pieces_of(overview.report(&self.state))) {
+        for piece in pieces.chain(split_report(overview.report(&self.state))) {
             // If the queue is full, the piece is left for the next report.
-            fitted(piece).into_iter().for_each(|bytes| _ = self.cluster.own_reports.push(bytes));
+            encode_to_fit(piece)
+                .into_iter()
+                .for_each(|bytes| _ = self.cluster.own_reports.push(bytes));
         }
     }
 }
 
-fn fitted(mut piece: Value) -> Option<Vec<u8>> {
-    TEXT_BYTES.into_iter().find_map(|bytes_max| {
+fn encode_to_fit(mut piece: Value) -> Option<Vec<u8>> {
+    TEXT_TRUNCATION_BYTES.into_iter().find_map(|bytes_max| {
         shorten(&mut piece, bytes_max);
         Some(piece.to_string().into_bytes()).filter(|it| it.len() <= REPORT_BYTES_MAX)
     })
 }
 
-/// Shortens a piece's messages and examples. Names stay whole, because they identify a group's row.
+/// Truncates the texts in one datagram of a report. Names stay whole, because they identify a group.
 fn shorten(value: &mut Value, bytes_max: usize) {
     for (key, value) in value.as_object_mut().into_iter().flatten() {
         match (key.as_str(), value) {
             ("text" | "words", Value::String(text)) => {
                 *text = shortened(text, bytes_max).into_owned()
             }
-            ("examples", Value::Array(all)) => all.truncate(bytes_max / TEXT_BYTES[2]),
+            ("examples", Value::Array(all)) => all.truncate(bytes_max / TEXT_TRUNCATION_BYTES[2]),
             (_, value) => shorten(value, bytes_max),
         }
     }
@@ -165,7 +175,7 @@ mod tests {
             (Some(("t".repeat(256), "g".repeat(256))), vec!["\"".repeat(240); 3]);
         let loss =
             Loss { group, examples, samples: u64::MAX, endpoint: Some("e".repeat(64)), ..loss };
-        let bytes = fitted(json!({ "loss": loss.to_json() })).expect("it fits");
+        let bytes = encode_to_fit(json!({ "loss": loss.to_json() })).expect("it fits");
         let piece: Value = serde_json::from_slice(&bytes).expect("JSON");
         let read = Loss::from_json(&piece["loss"]).expect("a loss");
         assert_eq!(

@@ -89,13 +89,13 @@ impl AdminState {
         self.ledgers.status(seat).handovers.iter().find(|it| it.seat == seat.id).cloned()
     }
 
-    pub fn set_ending(&self) {
+    pub fn set_shutting_down(&self) {
         // Relaxed: the flag guards no other data.
         self.is_ending.store(true, Ordering::Relaxed);
     }
 
     pub fn is_ending(&self) -> bool {
-        // Relaxed: see `set_ending`.
+        // Relaxed: see `set_shutting_down`.
         self.is_ending.load(Ordering::Relaxed)
     }
 }

@@ -74,7 +74,7 @@ pub fn document(state: &AdminState) -> String {
         "endpoints": endpoints_json(state),
         "hold": { "bytes": state.memory.taken(), "limit": state.memory.budget() },
         "cluster": cluster,
-        "config": { "taken_at": last.taken_at.0, "faults": last.faults },
+        "config": { "taken_at": last.last_applied_at.0, "faults": last.faults },
         "cores": cores.collect::<Vec<_>>(),
     });
     // `json!` would copy these large values.
@@ -109,8 +109,8 @@ fn group_json(
     known.sort_by(|a, b| a.name.cmp(&b.name));
     let first = known.iter().copied().find(|it| view.promoted.is_some_and(|p| p.source == it.id));
     let sources = known.iter().map(|it| {
-        let why_not = why_not(it, first, &view, wanted == Some(it.id), now);
-        source_json(it, &view, why_not, &ledger, now)
+        let why_not_promoted = why_not_promoted(it, first, &view, wanted == Some(it.id), now);
+        source_json(it, &view, why_not_promoted, &ledger, now)
     });
     let page = state.cluster.as_ref().and_then(|cluster| {
         let is_leader = |it: &&NodeAddresses| view.role == NodeRole::Relay(it.listen);
@@ -129,11 +129,11 @@ fn group_json(
         "pinned": view.promoted.is_some() && view.pin == PinState::Pinned,
         "wish": request.map(|request| request_json(group, &request)),
         "low_mark": group.marks.low_mark.known().map(|low| low.0),
-        "series": group.seat_of.is_none().then_some(ledger.series),
+        "series": group.parent_group.is_none().then_some(ledger.series),
         "leader_page": page,
         "marks": badges.iter().map(Badge::json).collect::<Value>(),
         "findings": completeness::findings_json(group, &ledger),
-        "last_hour": group.seat_of.is_none().then(last_hour),
+        "last_hour": group.parent_group.is_none().then(last_hour),
     });
     json["sources"] = sources.collect();
     json
@@ -150,7 +150,7 @@ fn request_json(group: &GroupState, request: &OperatorRequest) -> Value {
 fn source_json(
     source: &SourceState,
     view: &GroupView,
-    why_not: Option<String>,
+    why_not_promoted: Option<String>,
     ledger: &LedgerStatus,
     now: Millis,
 ) -> Value {
@@ -170,7 +170,7 @@ fn source_json(
         "lost_after": source.lost_after().map(|after| after.0),
         "patience_elsewhere": source.failover_timeout().0,
         "requests": source.requests(),
-        "why_not": why_not,
+        "why_not": why_not_promoted,
         "newest": source.newest_sample().map(|newest| newest.0),
         "clock_offset": source.clock_offset_ms(),
         "lost": !was_heard || source.is_lost(now),
@@ -224,7 +224,7 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
                 state.all_counters().map(|counters| counters.endpoint_answers(place, *class)).sum();
             (count > 0).then(|| (class.name().to_owned(), Value::from(count)))
         };
-        let waiting = waiting::of_endpoint(state, endpoint);
+        let waiting = waiting::waiting_for_endpoint(state, endpoint);
         json!({
             "name": endpoint.name,
             "addresses": known.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -242,7 +242,7 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
 
 /// Explains why a source is not promoted. Returns `None` if it is, or if another node decides.
 /// `first` is the promoted source.
-fn why_not(
+fn why_not_promoted(
     source: &SourceState,
     first: Option<&Arc<SourceState>>,
     view: &GroupView,
@@ -316,15 +316,15 @@ mod tests {
         one.on_heard(0, Millis(1000));
         let view =
             GroupView::EMPTY.step(Event::Heard(one.heard()), Millis(0)).expect("it was empty");
-        assert_eq!(why_not(&one, Some(&one), &view, false, Millis(1000)), None);
+        assert_eq!(why_not_promoted(&one, Some(&one), &view, false, Millis(1000)), None);
         assert!(
-            why_not(&one, None, &GroupView::EMPTY, false, Millis(1000))
+            why_not_promoted(&one, None, &GroupView::EMPTY, false, Millis(1000))
                 .is_some_and(|it| it.contains("next push"))
         );
         let why = |name: &str, weight, wanted, view: &GroupView| {
             let source = attach(name, weight).1;
             source.on_heard(0, Millis(1000));
-            why_not(&source, Some(&one), view, wanted, Millis(1500)).expect("a reason")
+            why_not_promoted(&source, Some(&one), view, wanted, Millis(1500)).expect("a reason")
         };
         assert!(why("light", 5, false, &view).contains("smaller"));
         assert!(why("same", 10, false, &view).contains("the same"));
@@ -347,24 +347,25 @@ mod tests {
         set_lacking(&one, false);
         let mute = attach("mute", 50).1;
         assert_eq!(
-            why_not(&mute, Some(&one), &view, false, Millis(9)).as_deref(),
+            why_not_promoted(&mute, Some(&one), &view, false, Millis(9)).as_deref(),
             Some("it has pushed nothing yet")
         );
         let gone = attach("gone", 50).1;
         gone.on_heard(0, Millis(1000));
         gone.detach();
-        let reason = why_not(&gone, Some(&one), &view, false, Millis(901_500));
+        let reason = why_not_promoted(&gone, Some(&one), &view, false, Millis(901_500));
         assert_eq!(reason.as_deref(), Some("it has no connection and has been silent for 15m0s"));
         // The reason changes as soon as the source could lose its promotion here, not only when
         // another node would take it for lost.
         gone.set_lost_after(Some(Millis(5000)));
-        let reason = |now| why_not(&gone, Some(&one), &view, false, Millis(now)).expect("a reason");
+        let reason =
+            |now| why_not_promoted(&gone, Some(&one), &view, false, Millis(now)).expect("a reason");
         assert_eq!(reason(6500), "it has no connection and has been silent for 5s");
         assert!(reason(5500).contains("bigger"));
         let hangs = attach("hangs", 50).1;
         hangs.on_heard(0, Millis(1000));
         hangs.set_lost_after(Some(Millis(30_000)));
-        let reason = why_not(&hangs, Some(&one), &view, false, Millis(32_000));
+        let reason = why_not_promoted(&hangs, Some(&one), &view, false, Millis(32_000));
         assert_eq!(reason.as_deref(), Some("it has been silent for 31s"));
         assert_eq!(group.sources().all.len(), 8);
     }

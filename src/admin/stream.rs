@@ -22,11 +22,11 @@ pub struct DeadlineSocket {
 }
 
 /// Matches the socket's own read timeout.
-const CALL_MAX: Duration = Duration::from_millis(250);
+const SOCKET_CALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl DeadlineSocket {
     fn start_deadline(&mut self) {
-        self.until = Instant::now() + CALL_MAX;
+        self.until = Instant::now() + SOCKET_CALL_TIMEOUT;
     }
 
     fn check_deadline(&self) -> io::Result<()> {

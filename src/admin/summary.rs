@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::admin::badges::{Severity, worded};
-use crate::admin::overview::{list, most_filled};
+use crate::admin::badges::{Severity, severity_json};
+use crate::admin::overview::{list, most_gap_filled_targets};
 use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};
 use crate::upstream::loss_list::{Loss, LossCause};
 
 /// Older losses stay in the list, but are not counted in the headline.
-const LOSSES_COUNTED: Millis = Millis(24 * 3_600_000);
+const LOSS_SUMMARY_WINDOW: Millis = Millis(24 * 3_600_000);
 
 pub struct Summary<'s> {
     /// This node's [report](super::overview::Overview::report).
@@ -30,13 +30,13 @@ impl Summary<'_> {
         self.reports().filter_map(|it| it[key].as_u64()).fold(0, u64::saturating_add)
     }
 
-    fn is_any(&self, key: &str) -> bool {
+    fn is_true_on_any_node(&self, key: &str) -> bool {
         self.reports().any(|it| it[key] == true)
     }
 
     /// Returns whether any node is in trial mode (`--remote none`), and so discards its samples.
     pub fn is_trial(&self) -> bool {
-        self.is_any("trial")
+        self.is_true_on_any_node("trial")
     }
 
     /// Returns the worst verdict of any node; of equal ones, this node's.
@@ -47,7 +47,7 @@ impl Summary<'_> {
             Some((severity, report["verdict"]["text"].as_str()?.to_owned()))
         };
         let worst = self.reports().rev().filter_map(read).max_by_key(|(severity, _)| *severity);
-        worst.map_or(Value::Null, |(severity, text)| worded(severity, &text))
+        worst.map_or(Value::Null, |(severity, text)| severity_json(severity, &text))
     }
 
     /// Adds the other nodes' faults to this one's.
@@ -65,26 +65,29 @@ impl Summary<'_> {
 
     /// Returns the headline: whether any samples are missing, and how many.
     pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> Value {
-        let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSSES_COUNTED);
+        let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSS_SUMMARY_WINDOW);
         let (silences, lost): (Vec<&Loss>, Vec<&Loss>) =
             losses.iter().filter(is_recent).partition(|it| it.cause == LossCause::Silence);
         let sum = |of: fn(&Loss) -> u64| lost.iter().map(|it| of(it)).fold(0, u64::saturating_add);
         let (samples, requests) = (sum(|it| it.samples), sum(|it| it.requests));
         let (severity, text) = match lost.first() {
             Some(_) => {
-                let is_growing = lost.iter().any(|it| it.is_present(now));
+                let is_growing = lost.iter().any(|it| it.is_ongoing(now));
                 let severity = if is_growing { Severity::Missing } else { Severity::Wrong };
                 let end = if is_growing {
                     ", and more are being lost"
                 } else {
                     " from the last 24 hours"
                 };
-                (severity, format!("{} missing{end}", amount(&lost, samples, requests)))
+                (
+                    severity,
+                    format!("{} missing{end}", describe_loss_amount(&lost, samples, requests)),
+                )
             }
-            None if self.is_any("silent") => {
+            None if self.is_true_on_any_node("silent") => {
                 (Severity::Missing, "Samples may be missing: no source of a group pushes".into())
             }
-            None if self.is_any("waiting") => {
+            None if self.is_true_on_any_node("waiting") => {
                 (Severity::Wrong, "Nothing is lost, but samples wait for an endpoint".into())
             }
             None if !silences.is_empty() => (
@@ -116,8 +119,9 @@ impl Summary<'_> {
 
     pub fn filled(&self) -> Value {
         let [scrapes, targets] = ["filled_scrapes", "filled_targets"].map(|key| self.sum(key));
-        let most =
-            most_filled(self.reports().flat_map(|it| list(&it["targets"])).cloned().collect());
+        let most = most_gap_filled_targets(
+            self.reports().flat_map(|it| list(&it["targets"])).cloned().collect(),
+        );
         let text = match (scrapes, targets) {
             (0, _) => "No standby has had to fill in a scrape.".to_owned(),
             (_, 0) => format!(
@@ -135,7 +139,7 @@ impl Summary<'_> {
 }
 
 /// Begins a sentence, as in "Up to 12 samples are".
-fn amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
+fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
     use LossCause::{Denied, Rejected, Throttled};
     // The count is an upper bound if the storage may have kept part of a request, or a replica may
     // have filled in.

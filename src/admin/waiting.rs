@@ -9,7 +9,7 @@ use crate::upstream::endpoint::Endpoint;
 use crate::upstream::waiting::{Waiting, WaitingPlace};
 
 /// Lists the requests that an endpoint has not taken, by source.
-pub fn of_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Waiting> {
+pub fn waiting_for_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Waiting> {
     let mut all = endpoint.history.waiting.by_source(state.clock.now());
     let upstreams = state.upstreams.load();
     if let Some(it) = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name) {

@@ -1,7 +1,7 @@
 //! All limits and timeouts of the program, each with its reason.
 //!
-//! A request that exceeds a limit is refused with 503 and counted, never silently dropped, so its
-//! sender keeps the data.
+//! At a limit of capacity a request is refused with 503 and counted, so its sender keeps the data.
+//! A request that could never fit, such as one with too large a body, gets a 4xx.
 
 use crate::base::time::Millis;
 
@@ -36,7 +36,7 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 4 * 1024;
 /// Labels in `--replica-labels`. Each label of a request is compared with all of them.
 pub const REPLICA_LABELS_MAX: usize = 16;
 /// Longest response that is buffered for one part of a request that was split by replica.
-pub const ANSWERS_CAPTURED_BYTES_MAX: usize = 64 * 1024;
+pub const SPLIT_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Headers in `--tenant-headers`. Each request is searched for all of them.
 pub const TENANT_HEADERS_MAX: usize = 16;
 /// A source's credentials are compared only after they have been stable for this long. Per-request
@@ -61,32 +61,32 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 pub const GROUPS_MAX: usize = 1000;
 /// Upper bound of `--max-groups`. Each new group copies the map of all groups, so this many cost
 /// some 20 s in all; and all are checked ten times a second.
-pub const GROUPS_LIMIT: usize = 10_000;
+pub const GROUPS_CONFIGURABLE_MAX: usize = 10_000;
 /// Upper bound of `--cores`. Each core is a thread with rings and buffers of its own, and a typo of
 /// some digits should be reported as a fault, not run out of memory.
 pub const CORES_LIMIT: usize = 1024;
 /// Sources per group unless `--max-sources` says otherwise.
 pub const SOURCES_MAX: usize = 64;
 /// Upper bound of `--max-sources`. An election looks at all sources of the group.
-pub const SOURCES_LIMIT: usize = 1000;
+pub const SOURCES_CONFIGURABLE_MAX: usize = 1000;
 
 /// First read of a connection. A head fits, and a thousand silent clients cost 4 MB.
 pub const FIRST_READ_BYTES: usize = 4 * 1024;
 /// An incomplete head is parsed again after this many new bytes. A malformed head is thus refused
 /// early, and one that arrives byte by byte costs little.
-pub const HEAD_PARSED_EVERY_BYTES: usize = 4 * 1024;
+pub const HEAD_REPARSE_STEP_BYTES: usize = 4 * 1024;
 /// Read buffer for a head that does not fit into [`BUFFER_BYTES`]: the longest relayed head, plus
 /// what may arrive before it is found to be too long.
 pub const HEAD_BUFFER_BYTES: usize =
-    HEAD_BYTES_MAX + RELAYED_HEAD_EXTRA_BYTES + 2 * HEAD_PARSED_EVERY_BYTES;
+    HEAD_BYTES_MAX + RELAYED_HEAD_EXTRA_BYTES + 2 * HEAD_REPARSE_STEP_BYTES;
 /// Read buffer of a connection that has sent a whole request before. Buffers smaller than the body
 /// cost 45-60 % more CPU, and a batch of 2000 samples is 16 to 64 KB.
 pub const BUFFER_BYTES: usize = 64 * 1024;
 /// Largest buffer that is sized by the Content-Length at once. A longer body gets memory as it
 /// arrives.
-pub const BUFFER_BYTES_TRUSTED: usize = 256 * 1024;
+pub const BODY_PREALLOCATED_BYTES_MAX: usize = 256 * 1024;
 /// Smallest body that is held in the memory it was read into, instead of a copy.
-pub const DIRECT_BYTES_MIN: usize = 16 * 1024;
+pub const ZERO_COPY_BODY_BYTES_MIN: usize = 16 * 1024;
 /// Connections of a core up to which each gets a large read buffer. Beyond, heads are read into
 /// small buffers first, so that idle connections do not pin 64 KB each. With larger buffers, the
 /// limit is lower in proportion.
@@ -140,7 +140,7 @@ pub const LOSSES_MAX: usize = 1_000;
 pub const REPORTS_WAITING_MAX: usize = 4096;
 /// A loss counts as ongoing for this long after it last grew, and further losses extend the same
 /// entry.
-pub const LOSS_PRESENT: Millis = Millis(90_000);
+pub const LOSS_ONGOING_FOR: Millis = Millis(90_000);
 /// A message about a bad value is cut to this. Messages about sane values are far shorter.
 pub const MESSAGE_BYTES_MAX: usize = 2_000;
 /// A line of the log is cut to this: enough for the changes of a reload.
@@ -166,7 +166,7 @@ pub const TICK_100MS: Millis = Millis(100);
 pub const CORE_STALLED_AFTER: Millis = Millis(5_000);
 /// A 100 ms tick this late shows that the process was suspended or a core hung. No source is then
 /// declared lost, since its requests could not have been read.
-pub const STANDSTILL: Millis = Millis(700);
+pub const STALL_THRESHOLD: Millis = Millis(700);
 /// Prometheus' longest retry backoff (`max_backoff`). A source that was refused and disconnected
 /// gets this on top of its expiry.
 pub const SENDER_BACKOFF_MAX: Millis = Millis(5_000);
@@ -176,42 +176,42 @@ pub const SENDER_BATCH_WAIT_MAX: Millis = Millis(5_000);
 pub const SENDER_LAG_MAX: Millis = Millis(10_000 + SENDER_BATCH_WAIT_MAX.0);
 /// The gaps between a source's requests are remembered for one to two of these periods, and at
 /// least until its next request.
-pub const RHYTHM_SPAN: Millis = Millis(300_000);
+pub const PAUSE_HISTORY_WINDOW: Millis = Millis(300_000);
 /// Longest scrape interval that is tolerated as a normal gap between requests. Queries look back
 /// five minutes by default, so hardly anybody scrapes less often.
 pub const SCRAPE_INTERVAL_MAX: Millis = Millis(600_000);
 /// Longest gap between requests that is accepted as normal at first sight. A longer one may have
 /// been an outage, and must occur twice.
-pub const PAUSE_ONCE_MAX: Millis = Millis(60_000);
+pub const UNCONFIRMED_PAUSE_MAX: Millis = Millis(60_000);
 /// Time within which a sender that could not reach us retries: Prometheus' `remote_timeout`.
-pub const SENDER_RETURN_MAX: Millis = Millis(30_000);
+pub const SENDER_RETRIES_WITHIN: Millis = Millis(30_000);
 /// Idle time after which many clients and balancers close a connection themselves: Prometheus after
 /// 5 m, others after 60 s, a vmalert after 50 s.
 pub const SENDER_IDLE_MIN: Millis = Millis(45_000);
 /// How long a standby that keeps no connection is remembered, if there is room. Its next scrape may
 /// be [`SCRAPE_INTERVAL_MAX`] away.
-pub const UNCONNECTED_REMEMBERED: Millis = Millis(900_000);
+pub const UNCONNECTED_STANDBY_TTL: Millis = Millis(900_000);
 /// Retry-After of a 503, in seconds. The value is random within the range, so that 50 shards do not
 /// come back at once.
 pub const RETRY_AFTER_SECONDS: std::ops::RangeInclusive<u32> = 1..=5;
 
 /// Refusals of a source for one reason are reported as a fault after this long. A restart, a change
 /// of leader, or a standby joining a fast single source causes shorter runs.
-pub const REFUSALS_NAMED_AFTER: Millis = Millis(15_000);
+pub const REFUSALS_REPORTED_AFTER: Millis = Millis(15_000);
 /// Refusals further apart than this are unrelated, and the fault clears after this time. It is
-/// twice the longest that a refused sender takes to be refused again: [`PARK_MAX`] plus
+/// twice the longest that a refused sender takes to be refused again: [`LEADER_WAIT_TIMEOUT`] plus
 /// [`RETRY_AFTER_SECONDS`].
-pub const REFUSALS_APART_MAX: Millis = Millis(30_000);
+pub const REFUSAL_STREAK_GAP_MAX: Millis = Millis(30_000);
 
 /// Number of promotions among the same sources after which a seat counts as flapping. A pair's
 /// startup and two restarts of its higher-weight source cause one fewer.
-pub const SEAT_PROMOTIONS_NAMED: usize = 7;
+pub const FLAPPING_PROMOTIONS_MIN: usize = 7;
 /// The window within which those promotions must fall. With scrapes ten minutes apart, each change
 /// may take that long.
-pub const SEAT_UNREST_SPAN: Millis = Millis(3_600_000);
+pub const FLAPPING_WINDOW: Millis = Millis(3_600_000);
 /// Minimum time without a promotion after which a seat stops counting as flapping. Twice the
 /// longest gap between the promotions applies if that is longer.
-pub const SEAT_REST_MIN: Millis = Millis(60_000);
+pub const FLAPPING_QUIET_MIN: Millis = Millis(60_000);
 /// A group that has lost its standby, or all sources, is reported as a fault after this. Prometheus
 /// restarts in less time, and it is two scrapes at the usual interval.
 pub const SOURCE_MISSED_AFTER: Millis = Millis(30_000);
@@ -226,9 +226,9 @@ pub const LOST_GROUPS_MAX: usize = 100;
 pub const UNUSUAL_PAUSE_MIN: Millis = Millis(2_000);
 /// A source must be observed for this long, and for four of its longest pauses, before a pause can
 /// count as unusual.
-pub const RHYTHM_KNOWN_MIN: Millis = Millis(4_000);
+pub const PAUSE_HISTORY_MIN: Millis = Millis(4_000);
 /// After more unusual pauses than this, they count as the source's new normal.
-pub const HOLES_UNUSUAL_MAX: u32 = 3;
+pub const UNUSUAL_PAUSES_MAX: u32 = 3;
 /// How far the low mark trails the newest sample of a source that bypasses the ledger. A shard with
 /// few samples waits five seconds for its batch (`batch_send_deadline`).
 pub const LOW_MARK_SPAN: Millis = Millis(6_000);
@@ -236,7 +236,7 @@ pub const LOW_MARK_SPAN: Millis = Millis(6_000);
 /// stamped with its start time, but arrives among later samples. This is the usual scrape timeout.
 pub const LOW_MARK_SLACK: Millis = Millis(10_000);
 /// Interval, per connection, at which the first timestamp of a forwarded request is read.
-pub const SAMPLE_EVERY: Millis = Millis(250);
+pub const TIMESTAMP_PROBE_EVERY: Millis = Millis(250);
 /// Requests that the status lists as waiting for one endpoint without a queue: the shards of five
 /// senders. Further requests are not listed.
 pub const WAITING_REQUESTS_MAX: usize = 256;
@@ -251,9 +251,9 @@ pub const REPLAY_DENIED_MAX: Millis = Millis(60_000);
 /// A hand-over that takes longer is reported as a fault.
 pub const HANDOVER_SLOW: Millis = Millis(15_000);
 /// A request that waits for a leader is refused after this. Its source gives up after 30 s.
-pub const PARK_MAX: Millis = Millis(10_000);
+pub const LEADER_WAIT_TIMEOUT: Millis = Millis(10_000);
 /// Held requests of one group that are in flight at once. A Prometheus has up to 50 shards by default.
-pub const OWN_REQUESTS_IN_FLIGHT_MAX: usize = 64;
+pub const REPLAYS_IN_FLIGHT_MAX: usize = 64;
 /// Initial backoff before a held request is retried.
 pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
 /// Maximum backoff before a held request is retried.
@@ -285,7 +285,7 @@ pub const HOLD_QUICK_WRITE: Millis = Millis(10);
 
 /// The status reports `--hold-dir` as slow once consecutive slow writes add up to this. A busy
 /// machine delays a write by less.
-pub const HOLD_SLOW_NAMED_AFTER: Millis = Millis(1_000);
+pub const HOLD_SLOW_REPORTED_AFTER: Millis = Millis(1_000);
 
 /// Longest wait of a standby for `--hold-dir`, and of a shutdown. Far below a Prometheus' `remote_timeout` of 30 s.
 pub const HOLD_WRITE_DEADLINE: Millis = Millis(5_000);
@@ -308,11 +308,11 @@ pub const COPIES_BATCHES_MAX: usize = 32;
 pub const COPIES_DEADLINE: Millis = Millis(1_000);
 
 /// How long a node gets no copies after a batch has failed. By then a dead node has been detected.
-pub const COPIES_PAUSE: Millis = Millis(3_000);
+pub const COPIES_FAILURE_BACKOFF: Millis = Millis(3_000);
 
 /// How long after a restart a group waits for its previously promoted source: twice a sender's
 /// longest backoff.
-pub const PROMOTION_RESERVED: Millis = Millis(10_000);
+pub const RESTART_PROMOTION_GRACE: Millis = Millis(10_000);
 
 /// Processes whose datagrams are remembered, so that no datagram counts twice. No cluster has this
 /// many nodes.
@@ -328,26 +328,26 @@ pub const ANNOUNCE_EVERY: Millis = Millis(1_000);
 /// Shortest interval at which a node announces changes in the groups that it leads.
 pub const GOSSIP_EVERY: Millis = Millis(200);
 /// Every group is announced once in this interval even if unchanged, because datagrams get lost.
-pub const GOSSIP_WHOLE: Millis = Millis(10_000);
+pub const GOSSIP_FULL_SYNC_EVERY: Millis = Millis(10_000);
 /// Interval at which low marks are announced. Requests that they release may be held this much
 /// longer.
-pub const MARKS_EVERY: Millis = Millis(1_000);
+pub const LOW_MARKS_ANNOUNCED_EVERY: Millis = Millis(1_000);
 /// A member that has not announced its release for this long is assumed to run an earlier one. This
 /// tolerates several lost announcements in a row.
-pub const ANNOUNCEMENT_AWAITED: Millis = Millis(5 * MARKS_EVERY.0);
+pub const ANNOUNCEMENT_TIMEOUT: Millis = Millis(5 * LOW_MARKS_ANNOUNCED_EVERY.0);
 /// A group's additional seat is closed if its leader has not announced it for this long.
-pub const SEAT_UNANNOUNCED_MAX: Millis = Millis(4 * MARKS_EVERY.0);
+pub const SEAT_UNANNOUNCED_MAX: Millis = Millis(4 * LOW_MARKS_ANNOUNCED_EVERY.0);
 /// How stale a group's announced progress may be when its leader exits. It is announced once a
 /// second, in datagrams that may get lost.
-pub const PROGRESS_LATE: Millis = Millis(2 * MARKS_EVERY.0);
+pub const PROGRESS_AGE_MAX: Millis = Millis(2 * LOW_MARKS_ANNOUNCED_EVERY.0);
 /// A group that no node has mentioned for this long is forgotten, unless this node leads it.
 pub const GROUP_STATUS_EXPIRY: Millis = Millis(60_000);
 /// Groups that a node knows about: its own, and as many that others lead.
 pub const GROUP_STATUSES_MAX: usize = 2 * GROUPS_MAX;
 /// Interval at which a node repeats a question that got no answer, and asks for its leases.
-pub const ASK_EVERY: Millis = Millis(250);
+pub const CLUSTER_REQUEST_RETRY_EVERY: Millis = Millis(250);
 /// A starting node that has had one answer waits this long for the other known nodes.
-pub const SETTLE_REST: Millis = Millis(1_000);
+pub const SETTLE_GRACE: Millis = Millis(1_000);
 /// A starting node without any answer waits this long, unless `--cluster-settle` says otherwise.
 pub const SETTLE_MAX: Millis = Millis(5_000);
 /// A group without a leader is claimed by the first node in its order. Each further node waits this
@@ -356,7 +356,7 @@ pub const CLAIM_TIMEOUT: Millis = Millis(2_000);
 /// A node that has been stalled for this long may have been declared dead, and asks the others
 /// before it leads again. Less than [`SUSPECT_MAX`], because a suspected node may stall before it
 /// has refuted the suspicion.
-pub const LEAD_UNSURE: Millis = Millis(600);
+pub const LEAD_STALL_MAX: Millis = Millis(600);
 /// Time that relayed sources may be disconnected after nodes have come or gone: they look for the
 /// new leader and retry.
 pub const RECONNECT_MAX: Millis = Millis(3_000);
@@ -386,15 +386,15 @@ pub const RELAY_TOKEN_RENEW_EVERY: Millis = Millis(10_000);
 pub const GOSSIP_SLEEP_MAX: Millis = Millis(50);
 /// Time in which a leaving node gives the ledgers of its groups to others: a full `--hold-memory` at 200 Mbit/s.
 /// With [`LEAVE_MAX`] and the default `--shutdown-timeout` it fits into a grace period of 60 s.
-pub const TRANSFER_MAX: Millis = Millis(25_000);
+pub const LEDGER_TRANSFER_TIMEOUT: Millis = Millis(25_000);
 /// Time for one batch of a transfer, and for the endpoints' last answers before it. Requests of the group wait
-/// meanwhile, for [`PARK_MAX`] at most.
-pub const TRANSFER_STEP_MAX: Millis = Millis(5_000);
+/// meanwhile, for [`LEADER_WAIT_TIMEOUT`] at most.
+pub const TRANSFER_BATCH_TIMEOUT: Millis = Millis(5_000);
 /// Groups that may be transferred at once. Each needs a connection, and a batch in memory.
-pub const TRANSFERS_MAX: usize = 64;
+pub const LEDGER_TRANSFERS_MAX: usize = 64;
 /// A mirror relays a source's requests once the leader has not confirmed that source for this long.
 /// The source's two queues may be one batch deadline apart, and datagrams get lost.
-pub const UNCONFIRMED_MAX: Millis = Millis(2 * SENDER_BATCH_WAIT_MAX.0);
+pub const MIRROR_UNCONFIRMED_TIMEOUT: Millis = Millis(2 * SENDER_BATCH_WAIT_MAX.0);
 
 /// Duration of a lease in etcd: a dead node is replaced no later than this after its last renewal.
 /// etcd itself accepts no less than one and a half times its election timeout, 1.5 s.
@@ -404,12 +404,12 @@ pub const LEASE_RENEW_EVERY: Millis = Millis(1_000);
 /// Backoff after a request has failed at every etcd member.
 pub const LEASE_RETRY: Millis = Millis(250);
 /// Time for one answer of one etcd member. Two of three may hang, and the lease still lives.
-pub const LEASE_REQUEST_MAX: Millis = Millis(500);
+pub const LEASE_REQUEST_TIMEOUT: Millis = Millis(500);
 /// Time to give back all leases while the process ends.
 pub const LEASE_STOP_MAX: Millis = Millis(1_000);
 /// Longest lease duration that is trusted. etcd may raise a requested duration, but only to a few
 /// seconds.
-pub const LEASE_PROMISE_MAX: Millis = Millis(60_000);
+pub const LEASE_TRUSTED_TTL_MAX: Millis = Millis(60_000);
 /// Part of a lease that is not used, because two clocks do not run alike. Crystals differ by far
 /// less.
 pub const LEASE_DRIFT_PERCENT: u64 = 2;
@@ -450,7 +450,7 @@ pub const QUEUE_RETIRE_MAX: Millis = Millis(180_000);
 pub const NAMED_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Most bytes of headers added for an endpoint, credentials included. Servers commonly accept 8 KiB
 /// of head in all, and every request reserves the room.
-pub const ADDED_BYTES_MAX: usize = 8 << 10;
+pub const ADDED_HEADER_BYTES_MAX: usize = 8 << 10;
 /// Default size of a queue on disk: a night's outage at 300 KiB a second.
 pub const QUEUE_BYTES_MAX: u64 = 10 << 30;
 /// First and longest pause before a queue retries, as in Prometheus.
@@ -479,7 +479,7 @@ pub const QUEUE_UNSYNCED_SEGMENTS_MAX: usize = 2;
 pub const QUEUE_IN_FLIGHT_MAX: usize = 64;
 /// Records that a core examines in a row. Finding the series of a large one takes a quarter of a
 /// millisecond.
-pub const QUEUE_TAKEN_PER_TURN: usize = 4;
+pub const QUEUE_RECORDS_PER_TURN: usize = 4;
 /// Records read ahead where they are sent one by one: enough that the sender never waits.
 pub const QUEUE_READ_AHEAD: usize = 8;
 /// Bytes of unsent records that the sender may hold, though one record is always allowed. This
@@ -487,12 +487,12 @@ pub const QUEUE_READ_AHEAD: usize = 8;
 pub const QUEUE_IN_FLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of new records that are passed to the sender in memory when there is no backlog. While the
 /// endpoint keeps up, nothing is read from disk.
-pub const QUEUE_PASSING_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub const QUEUE_PASS_THROUGH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Records that are written and synced together, so that they share the cost of a sync.
-pub const QUEUE_GROUP_MAX: usize = 256;
+pub const QUEUE_BATCH_RECORDS_MAX: usize = 256;
 /// Bytes that are written and synced together. At 500 MB a second, writing them takes as long as a
 /// sync.
-pub const QUEUE_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const QUEUE_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Records on their way from the cores to a queue's thread. Beyond, the answer is 503.
 pub const QUEUE_INBOX_MAX: usize = 1024;
 /// Bytes on their way to a queue's thread, though one record is always allowed. A hung disk must
@@ -502,7 +502,7 @@ pub const QUEUE_INBOX_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub const QUEUE_READS_PER_TURN: usize = 16;
 /// Bodies that are remembered so that none is stored twice. A hundred sources with fifty shards
 /// each retry theirs within seconds.
-pub const QUEUE_RECENT_MAX: usize = 8192;
+pub const QUEUE_RECENT_BODIES_MAX: usize = 8192;
 /// Sent segments that are kept for reuse: one is filled while the previous one is sent.
 pub const QUEUE_SPARES_MAX: usize = 2;
 /// A write to the page cache that takes this long has waited for the disk. Waking a thread takes a
@@ -520,7 +520,7 @@ pub const QUEUE_READ_TRIES_MAX: u32 = 10;
 pub const QUEUE_SEARCH_BYTES: usize = 64 * 1024;
 /// Series per request that are tracked individually to keep requests in order. A Prometheus sends
 /// 2000 samples per request. For all requests that may be read ahead, this takes 8 MiB.
-pub const QUEUE_CLAIM_SERIES_MAX: usize = 16 * 1024;
+pub const QUEUE_TRACKED_SERIES_MAX: usize = 16 * 1024;
 /// Longest Retry-After that is obeyed. An endpoint that asks for a day by mistake is retried before
 /// anybody notices.
 pub const RETRY_AFTER_MAX: Millis = Millis(300_000);
@@ -531,7 +531,7 @@ pub const QUEUE_FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// outage, they would delay the current data that people look at.
 pub const QUEUE_FRESH_AGE_MAX: Millis = Millis(5_000);
 /// Fresh records that may be in flight at once.
-pub const QUEUE_FRESH_OUT_MAX: usize = 16;
+pub const QUEUE_FRESH_IN_FLIGHT_MAX: usize = 16;
 /// Ranges of records that were sent ahead of the backlog. While the endpoint responds, they form
 /// one range. At this limit, some records are sent twice.
 pub const QUEUE_FRESH_RANGES_MAX: usize = 16 * 1024;
@@ -544,7 +544,7 @@ pub const ADMIN_DESCRIPTORS: usize = ADMIN_CONNECTIONS_MAX + 8;
 /// Longest idle time of an admin connection: longer than the time between scrapes.
 pub const ADMIN_IDLE_MAX: Millis = Millis(150_000);
 /// Time to send a request to the admin listener, or to take its answer.
-pub const ADMIN_TURN_MAX: Millis = Millis(10_000);
+pub const ADMIN_IO_TIMEOUT: Millis = Millis(10_000);
 /// Longest request body at the admin listener. No request needs one.
 pub const ADMIN_BODY_BYTES_MAX: u64 = 64 * 1024;
 /// How long a denied request blocks its queue before its source is set aside. After a restart, the
@@ -554,7 +554,7 @@ pub const QUEUE_DENIED_MAX: Millis = Millis(10_000);
 pub const QUEUE_SET_ASIDE_PAUSE: Millis = Millis(5_000);
 /// A queue whose oldest request has waited for so long is behind: retries and restarts of an endpoint
 /// take less.
-pub const QUEUE_BEHIND: Millis = Millis(60_000);
+pub const QUEUE_BEHIND_AFTER: Millis = Millis(60_000);
 /// Faults of one kind that are listed individually. An endpoint that is down may stop each of a
 /// thousand groups.
 pub const FAULTS_SHOWN_MAX: usize = 10;
@@ -562,13 +562,13 @@ pub const FAULTS_SHOWN_MAX: usize = 10;
 pub const CORE_STUCK: Millis = Millis(5_000);
 /// An operator's request for a group is given up after this: long enough for a source that scrapes
 /// once a minute.
-pub const OPERATOR_REQUEST_MAX: Millis = Millis(150_000);
+pub const OPERATOR_REQUEST_TIMEOUT: Millis = Millis(150_000);
 /// Two sources are replicas if they share at least this percentage of their series. Shards share
 /// only the series that each scrapes from itself.
-pub const REPLICA_PERCENT_MIN: usize = 25;
+pub const REPLICA_OVERLAP_PERCENT_MIN: usize = 25;
 /// Two promoted sources that share at least this percentage of their series are replicas, so their
 /// seats are merged.
-pub const JOINED_PERCENT_MIN: usize = 50;
+pub const SEAT_MERGE_OVERLAP_PERCENT: usize = 50;
 /// A promoted source with less than this percentage of a replica's series is replaced by that
 /// replica.
 pub const COVERAGE_PERCENT_MIN: usize = 80;
@@ -592,5 +592,5 @@ pub const HANDSHAKE_FAULTS_LOGGED_EVERY: Millis = Millis(10_000);
 pub const PASSWORD_DEADLINE: Millis = Millis(30_000);
 /// With this many admin connections, those without a request are closed after
 /// [`ADMIN_CROWDED_IDLE_MAX`].
-pub const ADMIN_CROWDED: usize = ADMIN_CONNECTIONS_MAX * 3 / 4;
+pub const ADMIN_CROWDED_CONNECTIONS: usize = ADMIN_CONNECTIONS_MAX * 3 / 4;
 pub const ADMIN_CROWDED_IDLE_MAX: Millis = Millis(500);

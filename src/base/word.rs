@@ -18,7 +18,7 @@ const SYNONYMS: [(&str, &str); 13] = [
 ];
 
 /// Normalizes a keyword: `Drop-Oldest` becomes `drop_oldest`, and `WARNING` becomes `warn`.
-pub fn plain_word(text: &str) -> String {
+pub fn normalize_keyword(text: &str) -> String {
     let word = text.trim().to_lowercase().replace(['-', ' '], "_");
     match SYNONYMS.iter().find(|(typed, _)| *typed == word) {
         Some((_, ours)) => (*ours).to_owned(),
@@ -28,7 +28,7 @@ pub fn plain_word(text: &str) -> String {
 
 /// Reads `true` and `false` in all their spellings.
 pub fn parse_bool(text: &str) -> Option<bool> {
-    plain_word(text).parse().ok()
+    normalize_keyword(text).parse().ok()
 }
 
 /// Splits a list at commas and white space.
@@ -69,7 +69,7 @@ mod tests {
     fn spellings_of_one_word_are_equal() {
         let cases = [("INFO", "info"), (" warning\n", "warn"), ("Drop-Oldest", "drop_oldest")];
         for (typed, plain) in cases {
-            assert_eq!(plain_word(typed), plain);
+            assert_eq!(normalize_keyword(typed), plain);
         }
         let read = ["TRUE", "yes", "On", "1", "False", "NO", "off", "0"].map(parse_bool);
         assert_eq!(read, [[Some(true); 4], [Some(false); 4]].concat()[..]);

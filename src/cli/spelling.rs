@@ -20,7 +20,7 @@ pub struct PlainArgs {
 const DASHES: [char; 3] = ['-', '\u{2013}', '\u{2014}'];
 
 /// Flags of Prometheus' programs, and ours for the same. Two are a question.
-const OF_PROMETHEUS: [(&str, &[&str]); 3] = [
+const PROMETHEUS_FLAG_EQUIVALENTS: [(&str, &[&str]); 3] = [
     ("config-file", &["--config"]),
     ("web-config-file", &["--web-config", "--admin-web-config"]),
     ("web-listen-address", &["--listen", "--admin"]),
@@ -52,7 +52,7 @@ pub fn plain_args(typed: &[String], program: &CommandInfoWithArgs) -> Result<Pla
             continue;
         };
         match flag.find(flags)? {
-            Found::Flag(info, name) if info.kind == FlagInfoKind::Switch => {
+            FlagMatch::Flag(info, name) if info.kind == FlagInfoKind::Switch => {
                 // `--flag true` is one setting too.
                 let next = rest.next_if(|next| {
                     flag.value.is_none() && matches!(next.to_lowercase().as_str(), "true" | "false")
@@ -63,13 +63,13 @@ pub fn plain_args(typed: &[String], program: &CommandInfoWithArgs) -> Result<Pla
                     Some(None) => return Err(format!("{name} can be true or false")),
                 }
             }
-            Found::Flag(_, name) => {
+            FlagMatch::Flag(_, name) => {
                 plain.args.push(name);
                 plain.args.extend(flag.value.map(str::to_owned).or_else(|| rest.next().cloned()));
             }
-            Found::Glued(name, value) => plain.args.extend([name, value]),
-            Found::SwitchedOff(long) => plain.switched_off.push(long),
-            Found::Nothing => {
+            FlagMatch::Glued(name, value) => plain.args.extend([name, value]),
+            FlagMatch::SwitchedOff(long) => plain.switched_off.push(long),
+            FlagMatch::Nothing => {
                 // The parser refuses it, and knows whether it may be shown.
                 plain.args.push(flag.shown().to_owned());
                 plain.args.extend(rest.cloned());
@@ -88,7 +88,7 @@ struct TypedFlag<'t> {
     value: Option<&'t str>,
 }
 
-enum Found {
+enum FlagMatch {
     /// The flag, and the name under which the parser gets it.
     Flag(&'static FlagInfo<'static>, String),
     /// A short flag with its value behind it, such as `-e5s`.
@@ -98,9 +98,9 @@ enum Found {
     Nothing,
 }
 
-impl Found {
-    fn of(flag: &'static FlagInfo<'static>) -> Found {
-        Found::Flag(flag, flag.long.to_owned())
+impl FlagMatch {
+    fn of(flag: &'static FlagInfo<'static>) -> FlagMatch {
+        FlagMatch::Flag(flag, flag.long.to_owned())
     }
 }
 
@@ -122,7 +122,7 @@ impl<'t> TypedFlag<'t> {
         self.typed.split('=').next().unwrap_or_default()
     }
 
-    fn find(&self, flags: &'static [FlagInfo<'static>]) -> Result<Found, String> {
+    fn find(&self, flags: &'static [FlagInfo<'static>]) -> Result<FlagMatch, String> {
         let long =
             |name: &str| flags.iter().find(|flag| flag.long.strip_prefix("--") == Some(name));
         let mut signs = self.name.chars();
@@ -130,25 +130,25 @@ impl<'t> TypedFlag<'t> {
         let short = flags.iter().find(|flag| flag.short == Some(first));
         if signs.as_str().is_empty() {
             return match (short, first) {
-                (Some(flag), _) => Ok(Found::Flag(flag, format!("-{first}"))),
-                (None, 'h') => Ok(long("help").map_or(Found::Nothing, Found::of)),
+                (Some(flag), _) => Ok(FlagMatch::Flag(flag, format!("-{first}"))),
+                (None, 'h') => Ok(long("help").map_or(FlagMatch::Nothing, FlagMatch::of)),
                 (None, 'v') if long("version").is_some() => {
                     Err("-v can be --version or --log-level debug: write the one you mean".into())
                 }
-                (None, _) => Ok(Found::Nothing),
+                (None, _) => Ok(FlagMatch::Nothing),
             };
         }
         let name = self.name.to_lowercase().replace(['_', '.'], "-");
         if let Some(flag) = long(&name) {
-            return Ok(Found::of(flag));
+            return Ok(FlagMatch::of(flag));
         }
         let switch = name.strip_prefix("no-").and_then(long);
         if let Some(flag) = switch.filter(|flag| flag.kind == FlagInfoKind::Switch) {
-            return Ok(Found::SwitchedOff(flag.long));
+            return Ok(FlagMatch::SwitchedOff(flag.long));
         }
-        let of_prometheus = OF_PROMETHEUS.iter().find(|(theirs, _)| *theirs == name);
+        let of_prometheus = PROMETHEUS_FLAG_EQUIVALENTS.iter().find(|(theirs, _)| *theirs == name);
         match of_prometheus.map(|(_, ours)| *ours) {
-            Some([ours]) => return Ok(long(&ours[2..]).map_or(Found::Nothing, Found::of)),
+            Some([ours]) => return Ok(long(&ours[2..]).map_or(FlagMatch::Nothing, FlagMatch::of)),
             Some(ours) if long(&ours[0][2..]).is_some() => {
                 let ours = ours.join(" or ");
                 return Err(format!("{} can be {ours}: write the one you mean", self.shown()));
@@ -164,15 +164,15 @@ impl<'t> TypedFlag<'t> {
             )),
             Some(_) => {
                 let value = self.typed[1 + first.len_utf8()..].to_owned();
-                Ok(Found::Glued(format!("-{first}"), value))
+                Ok(FlagMatch::Glued(format!("-{first}"), value))
             }
-            None => Ok(Found::Nothing),
+            None => Ok(FlagMatch::Nothing),
         }
     }
 }
 
 /// Returns the flag that was meant by an unknown one.
-pub fn meant(typed: &str, program: &CommandInfoWithArgs) -> Option<&'static str> {
+pub fn suggested_flag(typed: &str, program: &CommandInfoWithArgs) -> Option<&'static str> {
     let commands = program.commands.iter().flat_map(|command| command.command.flags);
     let known: Vec<&str> = program.flags.iter().chain(commands).map(|flag| flag.long).collect();
     nearest(&typed.to_lowercase().replace(['_', '.'], "-"), &known).filter(|_| typed.len() > 4)
@@ -236,12 +236,12 @@ mod tests {
             ("--cluster-insecure=geheim", "--cluster-insecure can be true or false"),
         ];
         for (typed, expected) in cases {
-            let told = plain(typed).expect_err(typed);
-            assert!(told.starts_with(expected) && !told.contains("geheim"), "{typed}: {told}");
+            let error = plain(typed).expect_err(typed);
+            assert!(error.starts_with(expected) && !error.contains("geheim"), "{typed}: {error}");
         }
         let program = Cli::get_args_info();
         assert_eq!(
-            (meant("--lisen", &program), meant("--nonsense", &program)),
+            (suggested_flag("--lisen", &program), suggested_flag("--nonsense", &program)),
             (Some("--listen"), None)
         );
     }

@@ -13,25 +13,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::base::limits::ANNOUNCEMENT_AWAITED;
+use crate::base::limits::ANNOUNCEMENT_TIMEOUT;
 use crate::base::time::Millis;
 use crate::cluster::node::Node;
 
 /// The release of each other node, as far as it is known.
 #[derive(Debug, Default)]
-pub struct EarlierNodes(BTreeMap<SocketAddr, KnownNode>);
+pub struct OlderReleaseNodes(BTreeMap<SocketAddr, KnownNode>);
 
 #[derive(Clone, Copy, Debug)]
 struct KnownNode {
     node: Node,
     /// When the node starts to count as an older release; `None` once it has announced itself.
-    earlier_from: Option<Millis>,
-    noted: Millis,
+    counts_as_older_from: Option<Millis>,
+    last_noted_at: Millis,
 }
 
-impl EarlierNodes {
+impl OlderReleaseNodes {
     pub fn on_announcement(&mut self, node: Node, now: Millis) {
-        self.0.insert(node.address, KnownNode { node, earlier_from: None, noted: now });
+        self.0.insert(
+            node.address,
+            KnownNode { node, counts_as_older_from: None, last_noted_at: now },
+        );
     }
 
     /// Records a status request or reply. A newer node would have announced itself before sending
@@ -42,23 +45,28 @@ impl EarlierNodes {
 
     /// Begins to wait for the announcements of new members, and forgets the nodes that have gone.
     pub fn on_members(&mut self, members: &BTreeSet<Node>, now: Millis) {
-        members.iter().for_each(|node| self.note(*node, now.after(ANNOUNCEMENT_AWAITED), now));
-        self.0.retain(|_, known| now.since(known.noted) < ANNOUNCEMENT_AWAITED);
+        members.iter().for_each(|node| self.note(*node, now.after(ANNOUNCEMENT_TIMEOUT), now));
+        self.0.retain(|_, known| now.since(known.last_noted_at) < ANNOUNCEMENT_TIMEOUT);
     }
 
     pub fn is_any_among(&self, members: &BTreeSet<Node>, now: Millis) -> bool {
         let mut known = members.iter().filter_map(|node| self.0.get(&node.address));
-        known.any(|known| known.earlier_from.is_some_and(|from| from <= now))
+        known.any(|known| known.counts_as_older_from.is_some_and(|from| from <= now))
     }
 
-    fn note(&mut self, node: Node, earlier_from: Millis, now: Millis) {
-        let new = KnownNode { node, earlier_from: Some(earlier_from), noted: now };
+    fn note(&mut self, node: Node, counts_as_older_from: Millis, now: Millis) {
+        let new = KnownNode {
+            node,
+            counts_as_older_from: Some(counts_as_older_from),
+            last_noted_at: now,
+        };
         let known = self.0.entry(node.address).or_insert(new);
         if node.is_later_process_than(known.node) {
             *known = new;
         }
-        known.earlier_from = known.earlier_from.map(|from| from.min(earlier_from));
-        known.noted = now;
+        known.counts_as_older_from =
+            known.counts_as_older_from.map(|from| from.min(counts_as_older_from));
+        known.last_noted_at = now;
     }
 }
 
@@ -72,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_node_is_earlier_from_its_first_status_message_until_it_is_upgraded_or_gone() {
-        let (mut nodes, members) = (EarlierNodes::default(), BTreeSet::from([node(1)]));
+        let (mut nodes, members) = (OlderReleaseNodes::default(), BTreeSet::from([node(1)]));
         nodes.on_status_message(node(1), Millis(5));
         assert!(nodes.is_any_among(&members, Millis(5)));
         assert!(!nodes.is_any_among(&BTreeSet::new(), Millis(5)));
@@ -88,10 +96,10 @@ mod tests {
 
     #[test]
     fn a_new_member_has_time_to_announce_itself() {
-        let (mut nodes, members) = (EarlierNodes::default(), BTreeSet::from([node(1)]));
-        for now in (0..2 * ANNOUNCEMENT_AWAITED.0).step_by(500).map(Millis) {
+        let (mut nodes, members) = (OlderReleaseNodes::default(), BTreeSet::from([node(1)]));
+        for now in (0..2 * ANNOUNCEMENT_TIMEOUT.0).step_by(500).map(Millis) {
             nodes.on_members(&members, now);
-            assert_eq!(nodes.is_any_among(&members, now), now >= ANNOUNCEMENT_AWAITED);
+            assert_eq!(nodes.is_any_among(&members, now), now >= ANNOUNCEMENT_TIMEOUT);
         }
         nodes.on_members(&BTreeSet::new(), Millis(900_000));
         assert!(nodes.0.is_empty());

@@ -150,7 +150,12 @@ impl KeyNames {
     }
 
     /// Builds a transaction that gives each free key in `keys` to `holder`, attached to `lease`.
-    pub fn take_request(&self, keys: &[GroupKey], holder: &[u8], lease: LeaseId) -> Vec<u8> {
+    pub fn acquire_keys_request(
+        &self,
+        keys: &[GroupKey],
+        holder: &[u8],
+        lease: LeaseId,
+    ) -> Vec<u8> {
         let taken = |key: &GroupKey| {
             let name = to_base64(self.name(*key));
             let put =

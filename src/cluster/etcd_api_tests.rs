@@ -40,7 +40,7 @@ fn requests_are_written_as_the_gateway_wants_them() {
     let place = PageCursor { after: b"highlander/a/00".to_vec(), revision: Revision(7) };
     let behind = to_base64("highlander/a/00\0");
     assert_eq!(text(names.range_request(Some(&place))), range(&behind, 7));
-    let take = names.take_request(&[GroupKey(10), GroupKey(11)], b"me", LeaseId(9));
+    let take = names.acquire_keys_request(&[GroupKey(10), GroupKey(11)], b"me", LeaseId(9));
     let take: Value = serde_json::from_slice(&take).expect("JSON");
     let step = &take["success"][1]["request_txn"];
     let name = to_base64("highlander/a/000000000000000b");

@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::limits::{
-    GROUPS_MAX, LEASE_DRIFT_PERCENT, LEASE_KEYS_PER_REQUEST, LEASE_PROMISE_MAX, LEASE_RENEW_EVERY,
-    LEASE_RETRY,
+    GROUPS_MAX, LEASE_DRIFT_PERCENT, LEASE_KEYS_PER_REQUEST, LEASE_RENEW_EVERY, LEASE_RETRY,
+    LEASE_TRUSTED_TTL_MAX,
 };
 use crate::base::time::Millis;
 use crate::cluster::etcd_api::{
@@ -84,7 +84,7 @@ pub struct EtcdLease {
     wanted: BTreeMap<GroupKey, KeyState>,
     /// This node's keys that are to be deleted. The deletion may be in flight until a range shows
     /// the key gone. Retaking the key before then would let it be deleted unnoticed.
-    ending: BTreeMap<GroupKey, Revision>,
+    keys_to_release: BTreeMap<GroupKey, Revision>,
     /// Time and answer of a renewal that no range has confirmed yet.
     renewal: Option<(Millis, RenewedLease)>,
     /// The member that answered the last range.
@@ -92,11 +92,11 @@ pub struct EtcdLease {
     read_due: bool,
     /// After a failure, read the keys before renewing: a lease whose keys are unreadable must
     /// expire.
-    read_first: bool,
-    to_take: Vec<GroupKey>,
+    must_read_before_renewal: bool,
+    keys_to_acquire: Vec<GroupKey>,
     to_delete: Vec<(GroupKey, Revision)>,
     /// A transaction was already tried for the last range; do not retry before the next renewal.
-    was_tried: bool,
+    was_transaction_tried: bool,
     backoff_until: Millis,
     reachable: bool,
     events: VecDeque<LeaseEvent>,
@@ -124,14 +124,14 @@ impl EtcdLease {
             identity: identity.as_bytes().to_vec(),
             lease: None,
             wanted: BTreeMap::new(),
-            ending: BTreeMap::new(),
+            keys_to_release: BTreeMap::new(),
             renewal: None,
             origin: None,
             read_due: false,
-            read_first: false,
-            to_take: Vec::new(),
+            must_read_before_renewal: false,
+            keys_to_acquire: Vec::new(),
             to_delete: Vec::new(),
-            was_tried: false,
+            was_transaction_tried: false,
             backoff_until: Millis(0),
             reachable: true,
             events: VecDeque::new(),
@@ -161,7 +161,7 @@ impl EtcdLease {
     pub fn on_released(&mut self, keys: &[GroupKey]) {
         for key in keys {
             if let Some(KeyState::Ours(revision, _)) = self.wanted.remove(key) {
-                self.ending.insert(*key, revision);
+                self.keys_to_release.insert(*key, revision);
             }
             self.events.push_back(LeaseEvent::Released { key: *key });
         }
@@ -174,7 +174,7 @@ impl EtcdLease {
             return LeaseStep::Wait(self.backoff_until);
         }
         let Some(lease) = self.lease else { return LeaseStep::Grant };
-        if self.read_first {
+        if self.must_read_before_renewal {
             return LeaseStep::ReadKeys;
         }
         if now >= lease.renew_at && self.renewal.is_none() {
@@ -184,9 +184,9 @@ impl EtcdLease {
             let rest = self.to_delete.len().saturating_sub(LEASE_KEYS_PER_REQUEST);
             return LeaseStep::DeleteKeys(self.to_delete.split_off(rest));
         }
-        if !self.to_take.is_empty() {
-            let rest = self.to_take.len().saturating_sub(LEASE_KEYS_PER_REQUEST);
-            return LeaseStep::TakeKeys(lease.id, self.to_take.split_off(rest));
+        if !self.keys_to_acquire.is_empty() {
+            let rest = self.keys_to_acquire.len().saturating_sub(LEASE_KEYS_PER_REQUEST);
+            return LeaseStep::TakeKeys(lease.id, self.keys_to_acquire.split_off(rest));
         }
         if self.read_due {
             return LeaseStep::ReadKeys;
@@ -231,7 +231,7 @@ impl EtcdLease {
         self.lease = None;
         self.renewal = None;
         // The keys of a lease end with it.
-        self.ending.clear();
+        self.keys_to_release.clear();
         self.clear_planned();
         for (key, state) in &mut self.wanted {
             if let KeyState::Ours(..) = std::mem::replace(state, KeyState::Open) {
@@ -244,38 +244,39 @@ impl EtcdLease {
 
     /// Records that a transaction was answered. The next range shows its result.
     pub fn on_transaction_answered(&mut self) {
-        self.was_tried = true;
+        self.was_transaction_tried = true;
         self.read_due = true;
     }
 
     /// Applies the result of a range request.
     pub fn on_held_keys(&mut self, now: Millis, range: HeldKeys) {
-        (self.read_due, self.read_first) = (false, false);
+        (self.read_due, self.must_read_before_renewal) = (false, false);
         let Some(id) = self.lease() else { return };
         self.confirm_renewal(now, range.origin);
         let mut held: BTreeMap<GroupKey, HeldKey> =
             range.keys.into_iter().map(|entry| (entry.key, entry)).collect();
         let ours = |entry: &HeldKey| entry.lease == id && entry.holder == self.identity;
-        self.ending
+        self.keys_to_release
             .retain(|key, revision| held.get(key).is_some_and(|entry| entry.created == *revision));
         for entry in held.values().filter(|entry| ours(entry)) {
             if !self.wanted.contains_key(&entry.key) {
-                self.ending.insert(entry.key, entry.created);
+                self.keys_to_release.insert(entry.key, entry.created);
             }
         }
         self.clear_planned();
-        if !self.was_tried {
-            self.to_delete = self.ending.iter().map(|(key, revision)| (*key, *revision)).collect();
+        if !self.was_transaction_tried {
+            self.to_delete =
+                self.keys_to_release.iter().map(|(key, revision)| (*key, *revision)).collect();
         }
         let keys: Vec<GroupKey> = self.wanted.keys().copied().collect();
         for key in keys {
             let entry = held.remove(&key);
-            if entry.is_none() && !self.was_tried {
-                self.to_take.push(key);
+            if entry.is_none() && !self.was_transaction_tried {
+                self.keys_to_acquire.push(key);
             }
             let state = match entry {
                 None => KeyState::Open,
-                Some(_) if self.ending.contains_key(&key) => KeyState::Open,
+                Some(_) if self.keys_to_release.contains_key(&key) => KeyState::Open,
                 Some(entry) if entry.lease == id && entry.holder == self.identity => {
                     KeyState::Ours(entry.created, Millis(0))
                 }
@@ -296,18 +297,18 @@ impl EtcdLease {
         if let Some(lease) = &mut self.lease {
             lease.renew_at = now;
         }
-        self.read_first = true;
+        self.must_read_before_renewal = true;
         self.schedule_read();
     }
 
     fn schedule_read(&mut self) {
         self.read_due = true;
-        self.was_tried = false;
+        self.was_transaction_tried = false;
         self.clear_planned();
     }
 
     fn clear_planned(&mut self) {
-        self.to_take.clear();
+        self.keys_to_acquire.clear();
         self.to_delete.clear();
     }
 
@@ -365,7 +366,7 @@ impl EtcdLease {
 
 /// Returns how long a lease requested at `sent` can be relied on, allowing for clock drift.
 fn promised_until(sent: Millis, ttl_seconds: u64) -> Millis {
-    let ttl = Millis(1_000).times(ttl_seconds).min(LEASE_PROMISE_MAX);
+    let ttl = Millis(1_000).times(ttl_seconds).min(LEASE_TRUSTED_TTL_MAX);
     sent.after(Millis(ttl.0 * (100 - LEASE_DRIFT_PERCENT) / 100))
 }
 

@@ -110,7 +110,7 @@ fn a_renewal_counts_from_before_it_was_sent_and_less_the_drift() {
     look(&mut lease, 2_900, vec![ours(A)]);
     assert_eq!(events(&mut lease), [granted(A, 2_000 + 3_000 - 60)]);
     assert_eq!(lease.poll(Millis(2_900)), LeaseStep::Wait(Millis(3_000)));
-    assert_eq!(promised_until(Millis(0), u64::MAX), Millis(LEASE_PROMISE_MAX.0 * 98 / 100));
+    assert_eq!(promised_until(Millis(0), u64::MAX), Millis(LEASE_TRUSTED_TTL_MAX.0 * 98 / 100));
     assert_eq!(promised_until(Millis(u64::MAX), 3), Millis(u64::MAX));
 }
 

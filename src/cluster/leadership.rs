@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use crate::base::limits::{
-    ASK_EVERY, CLAIM_TIMEOUT, GOSSIP_WHOLE, GROUP_STATUS_EXPIRY, GROUP_STATUSES_MAX, GROUPS_MAX,
-    LEASE, SEAT_UNANNOUNCED_MAX,
+    CLAIM_TIMEOUT, CLUSTER_REQUEST_RETRY_EVERY, GOSSIP_FULL_SYNC_EVERY, GROUP_STATUS_EXPIRY,
+    GROUP_STATUSES_MAX, GROUPS_MAX, LEASE, SEAT_UNANNOUNCED_MAX,
 };
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{
@@ -64,9 +64,9 @@ pub struct Leadership {
     groups: BTreeMap<GroupKey, KnownGroup>,
     is_settled: bool,
     is_leaving: bool,
-    next_forget: Millis,
+    next_cleanup_at: Millis,
     /// The group that [`Leadership::next_vacant`] returned last.
-    last_vacant: GroupKey,
+    vacant_group_cursor: GroupKey,
     effects: Vec<LeadershipEffect>,
 }
 
@@ -84,8 +84,8 @@ impl Leadership {
             groups: BTreeMap::new(),
             is_settled: false,
             is_leaving: false,
-            next_forget: Millis(0),
-            last_vacant: GroupKey(0),
+            next_cleanup_at: Millis(0),
+            vacant_group_cursor: GroupKey(0),
             effects: Vec::new(),
         }
     }
@@ -116,7 +116,8 @@ impl Leadership {
         // Wait before claiming: a peer that has not heard of this node yet may claim the same
         // group.
         for group in self.groups.values_mut().filter(|it| it.status.is_some()) {
-            group.yields_until = group.yields_until.max(now.after(ASK_EVERY.times(2)));
+            group.yields_until =
+                group.yields_until.max(now.after(CLUSTER_REQUEST_RETRY_EVERY.times(2)));
         }
         self.decide_all(now);
         if self.lease_requirement == LeaseRequirement::Required {
@@ -197,7 +198,7 @@ impl Leadership {
                     && group.offered_to.is_none()
                     && now >= group.next_request
                 {
-                    group.next_request = now.after(ASK_EVERY);
+                    group.next_request = now.after(CLUSTER_REQUEST_RETRY_EVERY);
                     let statuses = vec![known.clone()];
                     let to = status.leader.address;
                     self.effects
@@ -211,7 +212,7 @@ impl Leadership {
                 group.seats.clear();
                 group.status = Some(status);
                 group.offered_to = None;
-                (group.takeover_until, group.transfer) = (Millis(0), None);
+                (group.may_take_over_until, group.transfer) = (Millis(0), None);
             }
         }
         self.decide(key, now);
@@ -295,7 +296,7 @@ impl Leadership {
             && group.status.as_ref().is_some_and(|known| (known.term, known.leader) == of)
             && of.1 != self.me
         {
-            group.takeover_until = now.after(CLAIM_TIMEOUT);
+            group.may_take_over_until = now.after(CLAIM_TIMEOUT);
             self.decide(key, now);
         }
     }
@@ -355,8 +356,8 @@ impl Leadership {
     }
 
     pub fn on_time(&mut self, now: Millis) {
-        if now >= self.next_forget {
-            self.next_forget = now.after(FORGET_EVERY);
+        if now >= self.next_cleanup_at {
+            self.next_cleanup_at = now.after(FORGET_EVERY);
             let effects = &mut self.effects;
             self.groups.retain(|key, group| {
                 let stays = group.is_in_use || now.since(group.heard_at) < GROUP_STATUS_EXPIRY;
@@ -399,12 +400,15 @@ impl Leadership {
     /// about it, because the datagram with the leader's claim may have been lost.
     pub fn next_vacant(&mut self, now: Millis) -> Option<GroupKey> {
         let is_vacant = |group: &KnownGroup| {
-            group.is_in_use && group.vacant_since.is_some_and(|since| now.since(since) >= ASK_EVERY)
+            group.is_in_use
+                && group
+                    .vacant_since
+                    .is_some_and(|since| now.since(since) >= CLUSTER_REQUEST_RETRY_EVERY)
         };
-        let after = GroupKey(self.last_vacant.0.saturating_add(1));
+        let after = GroupKey(self.vacant_group_cursor.0.saturating_add(1));
         let mut groups = self.groups.range(after..).chain(&self.groups);
-        self.last_vacant = *groups.find(|(_, group)| is_vacant(group))?.0;
-        Some(self.last_vacant)
+        self.vacant_group_cursor = *groups.find(|(_, group)| is_vacant(group))?.0;
+        Some(self.vacant_group_cursor)
     }
 
     pub fn status(&self, name: &GroupName) -> Option<&GroupStatus> {
@@ -421,8 +425,9 @@ impl Leadership {
     /// Returns the statuses to broadcast: changed ones immediately, the others periodically.
     pub fn take_due_statuses(&mut self, now: Millis) -> Vec<GroupStatus> {
         let me = self.me;
-        let is_due =
-            |group: &KnownGroup| group.has_changed || now.since(group.announced_at) >= GOSSIP_WHOLE;
+        let is_due = |group: &KnownGroup| {
+            group.has_changed || now.since(group.announced_at) >= GOSSIP_FULL_SYNC_EVERY
+        };
         let mut news = Vec::new();
         for group in self
             .groups
@@ -498,7 +503,7 @@ impl Leadership {
                 return self.decide_unleased(key, now);
             }
             Some((leader, listen))
-                if self.others.contains(&leader) && now >= group.takeover_until =>
+                if self.others.contains(&leader) && now >= group.may_take_over_until =>
             {
                 GroupLeader::OtherNode(listen)
             }
@@ -529,7 +534,7 @@ impl Leadership {
         }
         group.claiming_since = None;
         if let Some(first) = first.filter(|_| group.is_in_use && now >= group.next_request) {
-            group.next_request = now.after(ASK_EVERY);
+            group.next_request = now.after(CLUSTER_REQUEST_RETRY_EVERY);
             // The first candidate may never have heard of the group, or of its last leader.
             let message = match &group.status {
                 Some(status) => ClusterMessage::GroupStatuses(vec![status.clone()]),
@@ -542,7 +547,7 @@ impl Leadership {
     /// True if it is this node's turn to claim a group without a leader.
     fn may_claim(&self, key: GroupKey, group: &KnownGroup, now: Millis) -> bool {
         let is_led = group.status.as_ref().is_some_and(|it| self.others.contains(&it.leader));
-        if self.is_leaving || is_led && now >= group.takeover_until {
+        if self.is_leaving || is_led && now >= group.may_take_over_until {
             return false;
         }
         let order = self.candidates(key);
@@ -555,9 +560,9 @@ impl Leadership {
             && self.lease_requirement == LeaseRequirement::Required
             && group.status.is_some()
         {
-            timeout = timeout.max(LEASE.after(ASK_EVERY.times(2)));
+            timeout = timeout.max(LEASE.after(CLUSTER_REQUEST_RETRY_EVERY.times(2)));
         }
-        now < group.takeover_until || vacant_for >= timeout && now >= group.yields_until
+        now < group.may_take_over_until || vacant_for >= timeout && now >= group.yields_until
     }
 
     /// Returns the live nodes, best leader for this group first. A restarted leader comes last: it
@@ -598,7 +603,7 @@ impl Leadership {
         };
         group.status = Some(status.clone());
         group.offered_to = None;
-        group.takeover_until = Millis(0);
+        group.may_take_over_until = Millis(0);
         (group.vacant_since, group.claiming_since) = (None, None);
         (group.announced_at, group.heard_at) = (now, now);
         group.reported_leader = GroupLeader::ThisNode;
@@ -634,7 +639,7 @@ impl Leadership {
         }
         if group.offered_to != Some(to) || now >= group.next_request {
             group.offered_to = Some(to);
-            group.next_request = now.after(ASK_EVERY);
+            group.next_request = now.after(CLUSTER_REQUEST_RETRY_EVERY);
             let status = group.status.clone();
             self.effects.extend(
                 status.map(|it| LeadershipEffect::Send(to, ClusterMessage::LeadOffer(to, it))),
@@ -669,7 +674,7 @@ struct KnownGroup {
     transfer: Option<(Node, Millis)>,
     /// This node was offered the group, and may take it until this time. The leader repeats the
     /// offer.
-    takeover_until: Millis,
+    may_take_over_until: Millis,
     lease_until: Millis,
     /// Until this time the last lease renewal is recent enough to rule out a partition.
     lead_certain_until: Millis,
@@ -702,7 +707,7 @@ impl KnownGroup {
             reported_leader: GroupLeader::Nobody,
             offered_to: None,
             transfer: None,
-            takeover_until: Millis(0),
+            may_take_over_until: Millis(0),
             lease_until: Millis(0),
             lead_certain_until: Millis(0),
             vacant_since: None,

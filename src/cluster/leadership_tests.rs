@@ -217,7 +217,7 @@ fn the_next_one_waits_anew_when_the_first_has_just_settled() {
     [&mut first, &mut second].into_iter().for_each(|it| it.on_status(status(&name, 3, 3), NOW));
     // The first one's own wait ends with the second one's timeout.
     let due = NOW.after(CLAIM_TIMEOUT);
-    let settled = due.since(ASK_EVERY.times(2));
+    let settled = due.since(CLUSTER_REQUEST_RETRY_EVERY.times(2));
     first.settle(settled);
     let notice = LeadershipEffect::Send(node(2).address, ClusterMessage::Settled(node(1)));
     assert_eq!(first.take_effects(), [notice]);
@@ -238,7 +238,7 @@ fn of_two_leaders_the_one_with_the_higher_term_stays_and_the_other_is_told() {
     one.take_effects();
     let own = one.status(&name).expect("it leads").clone();
     let other = status(&name, 1, 2);
-    let later = NOW.after(ASK_EVERY);
+    let later = NOW.after(CLUSTER_REQUEST_RETRY_EVERY);
     one.on_status(other.clone(), later);
     let is_told =
         LeadershipEffect::Send(node(2).address, ClusterMessage::GroupStatuses(vec![own.clone()]));
@@ -356,7 +356,7 @@ fn one_that_goes_gives_its_groups_away_and_asks_until_they_are_taken() {
         "before anybody hears of it"
     );
     assert!(!one.has_left());
-    one.on_time(NOW.after(ASK_EVERY));
+    one.on_time(NOW.after(CLUSTER_REQUEST_RETRY_EVERY));
     assert!(
         matches!(one.take_effects()[..], [LeadershipEffect::Send(again, ClusterMessage::LeadOffer(..))] if again == to)
     );
@@ -486,7 +486,7 @@ fn what_changes_is_told_soon_and_everything_now_and_then() {
     one.on_group_state(&name, Epoch(1), promoted, Some(UnixMillis(9)));
     assert_eq!(one.take_due_statuses(NOW), []);
     assert_eq!(one.low_marks().collect::<Vec<_>>(), [(GroupKey::of(&name), UnixMillis(9))]);
-    assert_eq!(one.take_due_statuses(NOW.after(GOSSIP_WHOLE)).len(), 1);
+    assert_eq!(one.take_due_statuses(NOW.after(GOSSIP_FULL_SYNC_EVERY)).len(), 1);
 }
 
 #[test]

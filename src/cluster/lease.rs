@@ -82,7 +82,7 @@ impl LeasePromises {
 /// The promises that this node has received.
 #[derive(Debug)]
 pub struct HeldPromises {
-    needed: usize,
+    promises_needed: usize,
     held: BTreeMap<GroupKey, BTreeMap<SocketAddr, Millis>>,
     requested_at: BTreeMap<LeaseRequestId, Millis>,
     last_request: LeaseRequestId,
@@ -92,7 +92,7 @@ impl HeldPromises {
     /// `size` is the cluster size. Request ids start after `first`.
     pub fn new(size: usize, first: LeaseRequestId) -> HeldPromises {
         HeldPromises {
-            needed: size / 2 + 1,
+            promises_needed: size / 2 + 1,
             held: BTreeMap::new(),
             requested_at: BTreeMap::new(),
             last_request: first,
@@ -124,7 +124,7 @@ impl HeldPromises {
         let Some(of) = self.held.get(&key) else { return Millis(0) };
         let mut untils: Vec<Millis> = of.values().copied().collect();
         untils.sort_unstable_by(|a, b| b.cmp(a));
-        untils.get(self.needed - 1).copied().unwrap_or_default()
+        untils.get(self.promises_needed - 1).copied().unwrap_or_default()
     }
 
     /// Gives up the lease of a group. Promises up to the returned request may be given back.

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 
 use crate::base::limits::{
-    ASK_EVERY, GOSSIP_EVERY, GROUP_STATUSES_MAX, LEAD_UNSURE, LEASE_MARGIN, MARKS_EVERY,
-    PROBE_REPLY_MAX, SUSPECT_MAX,
+    CLUSTER_REQUEST_RETRY_EVERY, GOSSIP_EVERY, GROUP_STATUSES_MAX, LEAD_STALL_MAX, LEASE_MARGIN,
+    LOW_MARKS_ANNOUNCED_EVERY, PROBE_REPLY_MAX, SUSPECT_MAX,
 };
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
-use crate::cluster::earlier_nodes::EarlierNodes;
+use crate::cluster::earlier_nodes::OlderReleaseNodes;
 use crate::cluster::group_status::{
     GroupKey, GroupLeader, GroupStatus, SeatStatus, SourceStatus, Term,
 };
@@ -78,13 +78,13 @@ pub struct ClusterMember {
     me: Node,
     others: BTreeSet<Node>,
     /// Addresses at which other nodes accept journal copies. Older releases accept none.
-    copies_at: BTreeMap<Node, SocketAddr>,
-    transfers_at: BTreeMap<Node, Peer>,
+    journal_copy_addresses: BTreeMap<Node, SocketAddr>,
+    transfer_peers: BTreeMap<Node, Peer>,
     /// Other nodes' reports of the sources that they hear, until `take_heard_sources` drains them.
     heard_sources: Vec<(Node, Vec<(SourceKey, Millis)>)>,
     addresses: BTreeMap<Node, NodeAddresses>,
     reports: Vec<(Node, Vec<u8>)>,
-    earlier_nodes: EarlierNodes,
+    earlier_nodes: OlderReleaseNodes,
     /// The last node that was asked for a leader.
     last_asked: Node,
     peers: Vec<SocketAddr>,
@@ -92,12 +92,12 @@ pub struct ClusterMember {
     replays: ReplayProtection,
     leadership: Leadership,
     promises: LeasePromises,
-    majority: Option<HeldPromises>,
+    majority_promises: Option<HeldPromises>,
     settling: Option<Settling>,
-    last_time: Millis,
+    last_tick_at: Millis,
     next_lease_request: Millis,
     next_gossip: Millis,
-    next_low_marks: Millis,
+    next_low_mark_send_at: Millis,
     datagrams: Vec<OutgoingDatagram>,
     effects: Vec<MemberEffect>,
     changes: Vec<MembershipChange>,
@@ -110,7 +110,7 @@ impl ClusterMember {
             LeaseKind::None => LeaseRequirement::NotRequired,
             LeaseKind::Majority(_) | LeaseKind::External => LeaseRequirement::Required,
         };
-        let majority = match leases {
+        let majority_promises = match leases {
             // The shift keeps the request ids of successive generations from overlapping.
             LeaseKind::Majority(size) => {
                 Some(HeldPromises::new(size, LeaseRequestId(me.generation << 16)))
@@ -122,24 +122,24 @@ impl ClusterMember {
             swim: Swim::new(me, seed, now),
             me,
             others: BTreeSet::new(),
-            copies_at: BTreeMap::new(),
-            transfers_at: BTreeMap::new(),
+            journal_copy_addresses: BTreeMap::new(),
+            transfer_peers: BTreeMap::new(),
             heard_sources: Vec::new(),
             addresses: BTreeMap::new(),
             reports: Vec::new(),
-            earlier_nodes: EarlierNodes::default(),
+            earlier_nodes: OlderReleaseNodes::default(),
             last_asked: me,
             peers: Vec::new(),
             unresolved_peers: 0,
             replays: ReplayProtection::default(),
             leadership: Leadership::new(me, listen, of_leader),
             promises: LeasePromises::new(now),
-            majority,
+            majority_promises,
             settling: None,
-            last_time: now,
+            last_tick_at: now,
             next_lease_request: now,
             next_gossip: now,
-            next_low_marks: now,
+            next_low_mark_send_at: now,
             datagrams: Vec::new(),
             effects: Vec::new(),
             changes: Vec::new(),
@@ -207,14 +207,14 @@ impl ClusterMember {
             }
             ClusterMessage::Seat(from, key, seat) => self.leadership.on_seat(from, key, seat, now),
             ClusterMessage::AcceptsCopies(from, listen) => {
-                self.copies_at.insert(from, listen);
-                self.copies_at.retain(|node, _| self.others.contains(node));
+                self.journal_copy_addresses.insert(from, listen);
+                self.journal_copy_addresses.retain(|node, _| self.others.contains(node));
             }
             ClusterMessage::AcceptsTransfers(from, listen) => {
                 // The announcement may come before the membership protocol knows the node.
-                self.transfers_at.retain(|node, _| self.others.contains(node));
+                self.transfer_peers.retain(|node, _| self.others.contains(node));
                 let peer = Peer { listen, generation: from.generation, known_since: now };
-                self.transfers_at.entry(from).or_insert(peer);
+                self.transfer_peers.entry(from).or_insert(peer);
             }
             ClusterMessage::HeardSources(from, sources) => self.heard_sources.push((from, sources)),
             ClusterMessage::Report(from, bytes) => self.reports.push((from, bytes)),
@@ -270,14 +270,14 @@ impl ClusterMember {
     /// give the lease promises that a failover needs.
     pub fn is_ready(&self, now: Millis) -> bool {
         self.leadership.is_settled()
-            && !(self.majority.is_some() && self.promises.is_in_startup_wait(now))
+            && !(self.majority_promises.is_some() && self.promises.is_in_startup_wait(now))
     }
 
     pub fn on_time(&mut self, now: Millis) {
-        let stood = now.since(std::mem::replace(&mut self.last_time, now));
+        let stood = now.since(std::mem::replace(&mut self.last_tick_at, now));
         self.swim.on_time(now);
         let is_alone = self.others.is_empty() && stood < self.settings.settle_max;
-        if stood >= LEAD_UNSURE && !is_alone {
+        if stood >= LEAD_STALL_MAX && !is_alone {
             self.start_settling(now);
             self.settle_after_suspicions(now);
         }
@@ -297,7 +297,7 @@ impl ClusterMember {
         }
         self.leadership.on_time(now);
         if now >= self.next_lease_request {
-            self.next_lease_request = now.after(ASK_EVERY);
+            self.next_lease_request = now.after(CLUSTER_REQUEST_RETRY_EVERY);
             self.request_leases(now);
             self.request_leader(now);
         }
@@ -306,8 +306,8 @@ impl ClusterMember {
             let news = self.leadership.take_due_statuses(now);
             self.broadcast_statuses(news);
         }
-        if now >= self.next_low_marks {
-            self.next_low_marks = now.after(MARKS_EVERY);
+        if now >= self.next_low_mark_send_at {
+            self.next_low_mark_send_at = now.after(LOW_MARKS_ANNOUNCED_EVERY);
             self.earlier_nodes.on_members(&self.others, now);
             self.broadcast(&ClusterMessage::ReadsUrlTenants(self.me));
             self.broadcast(&ClusterMessage::AcceptsTransfers(self.me, self.settings.listen));
@@ -328,7 +328,7 @@ impl ClusterMember {
 
     /// Latest time for the next call of [`ClusterMember::on_time`].
     pub fn due(&self) -> Millis {
-        [self.next_lease_request, self.next_gossip, self.next_low_marks]
+        [self.next_lease_request, self.next_gossip, self.next_low_mark_send_at]
             .into_iter()
             .fold(self.swim.due(), Millis::min)
     }
@@ -381,7 +381,7 @@ impl ClusterMember {
     pub fn led_groups(&self) -> impl Iterator<Item = LedGroup<'_>> {
         let unsure = match self.is_alone() {
             true => Millis(u64::MAX),
-            false => self.last_time.after(LEAD_UNSURE),
+            false => self.last_tick_at.after(LEAD_STALL_MAX),
         };
         let has_leases = self.settings.leases != LeaseKind::None;
         let early = |until: Millis| Millis(until.0.saturating_sub(LEASE_MARGIN.0));
@@ -441,13 +441,13 @@ impl ClusterMember {
     /// Returns the address of a group's next leader in line, if that node accepts journal copies.
     pub fn next_leader(&self, group: &GroupName) -> Option<SocketAddr> {
         let candidates = self.leadership.candidates(GroupKey::of(group));
-        self.copies_at.get(candidates.iter().find(|node| **node != self.me)?).copied()
+        self.journal_copy_addresses.get(candidates.iter().find(|node| **node != self.me)?).copied()
     }
 
     /// Returns `node` as a transfer target, if it is alive and has announced that it accepts
     /// transfers.
     pub fn peer(&self, node: Node) -> Option<Peer> {
-        self.transfers_at.get(&node).copied().filter(|_| self.others.contains(&node))
+        self.transfer_peers.get(&node).copied().filter(|_| self.others.contains(&node))
     }
 
     /// Broadcasts which sources push to this node, and how long each has been silent.
@@ -535,18 +535,18 @@ impl ClusterMember {
     /// Asks all other nodes for the leases that this node needs.
     fn request_leases(&mut self, now: Millis) {
         self.promises.forget(now);
-        if self.majority.is_some() {
+        if self.majority_promises.is_some() {
             self.leadership.give_up_claims(now).into_iter().for_each(|key| self.release_lease(key));
         }
-        let Some(majority) = &mut self.majority else { return };
+        let Some(majority_promises) = &mut self.majority_promises else { return };
         let wanted = self.leadership.leases_wanted(now);
         for some in wanted.chunks(KEYS_PER_MESSAGE_MAX) {
-            let request = majority.ask(now);
+            let request = majority_promises.ask(now);
             let own = some
                 .iter()
                 .filter(|(key, _)| self.promises.give(*key, self.me.address, request, now));
             let own: Vec<GroupKey> = own.map(|(key, _)| *key).collect();
-            majority.on_grant(self.me.address, request, &own);
+            majority_promises.on_grant(self.me.address, request, &own);
             let ask = ClusterMessage::LeaseRequest(self.me, request, some.to_vec());
             for node in &self.others {
                 push_datagram(&mut self.datagrams, node.address, &ask);
@@ -593,10 +593,10 @@ impl ClusterMember {
         keys: &[GroupKey],
         now: Millis,
     ) {
-        let Some(majority) = &mut self.majority else { return };
-        majority.on_grant(from, request, keys);
+        let Some(majority_promises) = &mut self.majority_promises else { return };
+        majority_promises.on_grant(from, request, keys);
         for key in keys {
-            self.leadership.on_lease(*key, majority.until(*key), now);
+            self.leadership.on_lease(*key, majority_promises.until(*key), now);
         }
     }
 
@@ -669,8 +669,8 @@ impl ClusterMember {
 
     fn release_lease(&mut self, key: GroupKey) {
         self.effects.push(MemberEffect::LeaseReleased(key));
-        let Some(majority) = &mut self.majority else { return };
-        let request = majority.release_promises(key);
+        let Some(majority_promises) = &mut self.majority_promises else { return };
+        let request = majority_promises.release_promises(key);
         self.promises.take_back(key, self.me.address, request);
         self.broadcast(&ClusterMessage::LeaseReturn(self.me, request, vec![key]));
     }

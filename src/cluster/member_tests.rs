@@ -550,7 +550,7 @@ mod requests {
         is_it: fn(&ClusterMessage) -> bool,
     ) -> bool {
         one.take_datagrams();
-        let now = one.last_time;
+        let now = one.last_tick_at;
         let stamp = Stamp { process: 9, sequence };
         one.on_datagram(stamp, &message.encode(), now).expect("it is new and can be read");
         let datagrams = one.take_datagrams();

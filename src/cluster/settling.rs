@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::base::limits::{ASK_EVERY, SETTLE_REST};
+use crate::base::limits::{CLUSTER_REQUEST_RETRY_EVERY, SETTLE_GRACE};
 use crate::base::time::Millis;
 use crate::cluster::group_status::GroupKey;
 use crate::cluster::message::MoreFollows;
@@ -21,7 +21,7 @@ pub struct Settling {
     unresolved_peers: usize,
     next_request: Millis,
     /// When the first peer finished sending its statuses.
-    first_complete: Option<Millis>,
+    first_full_reply_at: Option<Millis>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Settling {
             peers: BTreeMap::new(),
             unresolved_peers: 0,
             next_request: now,
-            first_complete: None,
+            first_full_reply_at: None,
         }
     }
 
@@ -64,7 +64,7 @@ impl Settling {
         if now < self.next_request {
             return Vec::new();
         }
-        self.next_request = now.after(ASK_EVERY);
+        self.next_request = now.after(CLUSTER_REQUEST_RETRY_EVERY);
         let open = self.peers.iter().filter_map(|(node, progress)| match progress {
             PeerProgress::AskedAfter(after) => Some((*node, *after)),
             PeerProgress::Complete => None,
@@ -93,7 +93,7 @@ impl Settling {
             }
             (MoreFollows::Yes, None) | (MoreFollows::No, _) => {
                 *progress = PeerProgress::Complete;
-                self.first_complete.get_or_insert(now);
+                self.first_full_reply_at.get_or_insert(now);
                 None
             }
         }
@@ -109,7 +109,7 @@ impl Settling {
         };
         let has_waited = now >= self.wait_until;
         let is_answered = (self.unresolved_peers == 0 && self.peers.iter().all(is_done))
-            || self.first_complete.is_some_and(|at| now.since(at) >= SETTLE_REST)
+            || self.first_full_reply_at.is_some_and(|at| now.since(at) >= SETTLE_GRACE)
             || now.since(self.since) >= self.wait_max;
         has_waited && is_answered
     }
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(reply(&mut settle, 1, None, key, MoreFollows::Yes), None, "it comes twice");
         assert_eq!(reply(&mut settle, 2, None, None, MoreFollows::No), None);
         assert!(!settle.is_over(|_| true, Millis(10)));
-        let later = Millis(1).after(ASK_EVERY);
+        let later = Millis(1).after(CLUSTER_REQUEST_RETRY_EVERY);
         assert_eq!(settle.poll_requests(later), [(node(1), key)]);
         assert_eq!(reply(&mut settle, 1, key, None, MoreFollows::No), None);
         assert!(!settle.is_over(|it| it == node(1), Millis(10)), "one of them is not known yet");
@@ -182,7 +182,7 @@ mod tests {
         assert!(!settle.is_over(|_| true, Millis(TIMEOUT.0)));
         assert!(settle.is_over(|_| true, Millis(1).after(TIMEOUT)));
         settle.on_status_reply(node(1), None, None, MoreFollows::No, Millis(100));
-        assert!(!settle.is_over(|_| true, Millis(99).after(SETTLE_REST)));
-        assert!(settle.is_over(|_| true, Millis(100).after(SETTLE_REST)));
+        assert!(!settle.is_over(|_| true, Millis(99).after(SETTLE_GRACE)));
+        assert!(settle.is_over(|_| true, Millis(100).after(SETTLE_GRACE)));
     }
 }

@@ -54,7 +54,7 @@ pub struct Swim {
     peers: Vec<SocketAddr>,
     announce_due: Millis,
     /// Members as of the last [`Swim::take_changes`].
-    reported: BTreeSet<Node>,
+    reported_members: BTreeSet<Node>,
     /// Suspected members with their incarnation, and since when, as of the last probe.
     suspects: BTreeMap<(Node, u16), Millis>,
     /// The higher generations known of nodes that now send under a lower one.
@@ -133,7 +133,7 @@ impl Swim {
             runtime: FocaRuntime { now, ..FocaRuntime::default() },
             peers: Vec::new(),
             announce_due: now,
-            reported: BTreeSet::new(),
+            reported_members: BTreeSet::new(),
             suspects: BTreeMap::new(),
             newer_generations: Vec::new(),
         }
@@ -268,16 +268,19 @@ impl Swim {
 
     /// Takes the changes since the last call.
     pub fn take_changes(&mut self) -> Vec<MembershipChange> {
-        let is_same = self.members().count() == self.reported.len()
-            && self.members().all(|node| self.reported.contains(&node));
+        let is_same = self.members().count() == self.reported_members.len()
+            && self.members().all(|node| self.reported_members.contains(&node));
         if is_same {
             return Vec::new();
         }
         let members: BTreeSet<Node> = self.members().collect();
-        let before = std::mem::replace(&mut self.reported, members);
-        let down = before.difference(&self.reported).map(|node| MembershipChange::Down(*node));
-        down.chain(self.reported.difference(&before).map(|node| MembershipChange::Up(*node)))
-            .collect()
+        let before = std::mem::replace(&mut self.reported_members, members);
+        let down =
+            before.difference(&self.reported_members).map(|node| MembershipChange::Down(*node));
+        down.chain(
+            self.reported_members.difference(&before).map(|node| MembershipChange::Up(*node)),
+        )
+        .collect()
     }
 
     /// Returns the other live nodes, in no particular order.

@@ -14,7 +14,7 @@ pub fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Returns whether an endpoint's host and port lead to the listener at `listen`.
-pub fn is_itself(host: &str, port: u16, listen: SocketAddr) -> bool {
+pub fn points_to_listener(host: &str, port: u16, listen: SocketAddr) -> bool {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     let ips = match bare.parse::<IpAddr>() {
         // A connection to the unspecified address reaches the machine itself.
@@ -77,7 +77,7 @@ mod tests {
         ];
         for (host, port, listen, expected) in cases {
             let at = listen.parse().expect("an address");
-            assert_eq!(is_itself(host, port, at), expected, "{host}:{port} {listen}");
+            assert_eq!(points_to_listener(host, port, at), expected, "{host}:{port} {listen}");
         }
     }
 }

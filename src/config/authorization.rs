@@ -17,7 +17,7 @@ const REFUSED_OTHER: &[RefusedKey] =
 
 const BEARER_KEYS: [&str; 2] = ["bearer_token", "bearer_token_file"];
 
-pub fn of_flags(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<Secret> {
+pub fn from_flags(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<Secret> {
     let password = match (&cli.remote_password, &cli.remote_password_file) {
         (Some(_), Some(_)) => {
             faults.add("--remote-password", "excludes --remote-password-file: give one of them");
@@ -64,7 +64,7 @@ pub fn of_flags(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> O
     }
 }
 
-pub fn of_section(
+pub fn from_section(
     section: &Section<'_>,
     named: &NamedFiles,
     faults: &mut Faults,
@@ -98,7 +98,7 @@ fn of_bearer_token(
 }
 
 fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Option<Secret> {
-    section.refuse_others(
+    section.reject_unknown_keys(
         &["username", "username_file", "password", "password_file"],
         REFUSED_BASIC,
         faults,
@@ -119,7 +119,11 @@ fn of_authorization(
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> Option<Secret> {
-    section.refuse_others(&["type", "credentials", "credentials_file"], REFUSED_OTHER, faults);
+    section.reject_unknown_keys(
+        &["type", "credentials", "credentials_file"],
+        REFUSED_OTHER,
+        faults,
+    );
     let kind = match section.node("type") {
         Some(_) => section.text("type", faults)?,
         None => "Bearer".to_owned(),

@@ -100,7 +100,7 @@ pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
 }
 
 /// Returns the flag that made this node part of a cluster.
-fn given(cli: &Cli) -> &'static str {
+fn enabling_flag(cli: &Cli) -> &'static str {
     if cli.cluster_bind.is_some() { "--cluster-bind" } else { "--cluster-connect" }
 }
 
@@ -163,7 +163,7 @@ fn keys(cli: &Cli, bind: SocketAddr, faults: &mut Faults) -> Option<ClusterKeys>
         if !bind.ip().is_loopback() && cli.cluster_insecure != Some(true) {
             let why = "is no loopback address: anybody could speak as a node. \
                        Give --cluster-key-file, or --cluster-insecure";
-            faults.add(given(cli), format_args!("'{bind}' {why}"));
+            faults.add(enabling_flag(cli), format_args!("'{bind}' {why}"));
         }
         return None;
     };
@@ -203,19 +203,19 @@ fn advertise(
     if !bind.ip().is_unspecified() {
         return bind;
     }
-    let of_peers = peers.iter().find_map(|(host, port)| way_to(host, *port));
+    let of_peers = peers.iter().find_map(|(host, port)| local_ip_towards(host, *port));
     // Nothing is sent: connecting a datagram socket only picks the local address.
-    match of_peers.or_else(|| way_to("192.0.2.1", PORT)) {
+    match of_peers.or_else(|| local_ip_towards("192.0.2.1", PORT)) {
         Some(ip) => SocketAddr::new(ip, bind.port()),
         None => {
             let why = "needs --cluster-advertise: there is no way to any peer yet";
-            faults.add(given(cli), why);
+            faults.add(enabling_flag(cli), why);
             bind
         }
     }
 }
 
-fn way_to(host: &str, port: u16) -> Option<IpAddr> {
+fn local_ip_towards(host: &str, port: u16) -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((host, port)).ok()?;
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())

@@ -48,7 +48,7 @@ impl EndpointSetting {
             name: url.authority.clone(),
             url: redacted(text),
             tls: (url.scheme == Scheme::Https).then(TlsSetting::default),
-            ..EndpointSetting::nowhere()
+            ..EndpointSetting::placeholder()
         }
         .located(url, place)
     }
@@ -63,12 +63,12 @@ impl EndpointSetting {
             is_trial: true,
             host,
             authority: "none".into(),
-            ..EndpointSetting::nowhere()
+            ..EndpointSetting::placeholder()
         }
     }
 
     /// Returns a placeholder for an endpoint whose configuration is invalid.
-    pub fn nowhere() -> EndpointSetting {
+    pub fn placeholder() -> EndpointSetting {
         EndpointSetting {
             name: String::new(),
             url: String::new(),

@@ -10,10 +10,10 @@ use std::fmt;
 use crate::base::amount::{parse_size, split_number, whole_number};
 use crate::base::limits::CONFIG_FAULTS_MAX;
 use crate::base::time::{Millis, parse_duration};
-use crate::base::word::plain_word;
+use crate::base::word::normalize_keyword;
 
 /// A smaller size without a unit is probably a mistake. With a unit it is allowed, for tests.
-const BARE_BYTES_MIN: usize = 1024;
+const UNITLESS_SIZE_MIN: usize = 1024;
 
 #[derive(Default)]
 pub struct Faults {
@@ -22,7 +22,7 @@ pub struct Faults {
     /// Warnings about settings that are accepted, but may not do what the user expects.
     pub warnings: Vec<String>,
     /// Some faults were left out.
-    is_cut: bool,
+    is_truncated: bool,
     file: String,
     /// Lines of flags and paths in the file. A list has an entry for each item: its index and line.
     lines: HashMap<String, Vec<(usize, usize)>>,
@@ -40,7 +40,7 @@ impl Faults {
     /// Returns the faults of the command line, then those of the file by line.
     pub fn into_all(mut self) -> Vec<String> {
         self.all.sort_by_key(|(line, _)| *line);
-        if self.is_cut {
+        if self.is_truncated {
             self.all.push((usize::MAX, format!("{}: has more faults than these", self.file)));
         }
         self.all.into_iter().map(|(_, fault)| fault).collect()
@@ -64,7 +64,7 @@ impl Faults {
     pub fn add_of_file(&mut self, line: Option<usize>, what: impl fmt::Display) {
         let file = &self.file;
         if self.all.len() >= CONFIG_FAULTS_MAX {
-            self.is_cut = true;
+            self.is_truncated = true;
             return;
         }
         // One line for each fault, and no control characters from the file.
@@ -146,7 +146,7 @@ impl Faults {
     }
 
     /// Parses a number from 1 to `max`.
-    pub fn number_to(
+    pub fn bounded_number(
         &mut self,
         flag: &str,
         text: &Option<String>,
@@ -164,7 +164,7 @@ impl Faults {
     /// Parses a size in bytes. Small numbers without a unit are refused.
     pub fn size(&mut self, flag: &str, text: &Option<String>, default_bytes: usize) -> usize {
         let Some(text) = text.as_deref() else { return default_bytes };
-        if text.trim().parse().is_ok_and(|bytes: usize| (1..BARE_BYTES_MIN).contains(&bytes)) {
+        if text.trim().parse().is_ok_and(|bytes: usize| (1..UNITLESS_SIZE_MIN).contains(&bytes)) {
             let what = format_args!("'{text}' has no unit: it can be {text}B or {text}MiB");
             self.add(flag, what);
             return default_bytes;
@@ -203,8 +203,8 @@ impl Faults {
     pub fn choice<T: Copy>(&mut self, flag: &str, text: &Option<String>, all: &[(&str, T)]) -> T {
         let default = all[0].1;
         let Some(text) = text.as_deref() else { return default };
-        let typed = plain_word(text);
-        let found = all.iter().find(|(name, _)| plain_word(name) == typed);
+        let typed = normalize_keyword(text);
+        let found = all.iter().find(|(name, _)| normalize_keyword(name) == typed);
         found.map(|(_, choice)| *choice).unwrap_or_else(|| {
             let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
             self.add(flag, format_args!("'{text}' is none of {}", names.join(", ")));

@@ -10,7 +10,7 @@ use crate::wire::http::forward_proxy::{ForwardProxy, ProxyRules};
 pub const KEYS: &[&str] =
     &["proxy_url", "no_proxy", "proxy_from_environment", "proxy_connect_header"];
 
-pub fn of_section(section: &Section<'_>, faults: &mut Faults) -> ProxyRules {
+pub fn from_section(section: &Section<'_>, faults: &mut Faults) -> ProxyRules {
     let (url, exceptions) =
         (section.optional("proxy_url", faults), section.optional("no_proxy", faults));
     let (follows_environment, lines) =

@@ -2,7 +2,7 @@
 
 use super::faults::Faults;
 use super::section::{Section, missing_separator, text};
-use crate::base::limits::ADDED_BYTES_MAX;
+use crate::base::limits::ADDED_HEADER_BYTES_MAX;
 use crate::base::secret::Secret;
 use crate::wire::http::rewrite::{RELAY_TOKEN_HEADER, is_hop_by_hop};
 
@@ -42,7 +42,7 @@ pub fn headers(
             }
             continue;
         }
-        if let Some(why) = reason_against(&name.text) {
+        if let Some(why) = why_header_is_reserved(&name.text) {
             faults.add(&path, why);
             continue;
         }
@@ -53,18 +53,19 @@ pub fn headers(
         }
         bytes += name.text.len() + value.len() + b": \r\n".len();
         found.push((name.text.clone(), Secret(value)));
-        if bytes > ADDED_BYTES_MAX {
+        if bytes > ADDED_HEADER_BYTES_MAX {
             break;
         }
     }
-    if bytes > ADDED_BYTES_MAX {
-        let what = format_args!("take more than {ADDED_BYTES_MAX} bytes, with the credentials");
+    if bytes > ADDED_HEADER_BYTES_MAX {
+        let what =
+            format_args!("take more than {ADDED_HEADER_BYTES_MAX} bytes, with the credentials");
         section.fault("headers", what, faults);
     }
     found
 }
 
-fn reason_against(name: &str) -> Option<&'static str> {
+fn why_header_is_reserved(name: &str) -> Option<&'static str> {
     if !is_name(name) {
         let slip = missing_separator(name).filter(|_| name.contains(':'));
         return slip.or(Some("is no name of a header"));
@@ -77,7 +78,7 @@ fn reason_against(name: &str) -> Option<&'static str> {
 }
 
 /// Returns why a header can't name a tenant.
-pub fn reason_against_tenant(name: &str) -> Option<&'static str> {
+pub fn why_not_tenant_header(name: &str) -> Option<&'static str> {
     match name {
         _ if !is_name(name) => Some("is no name of a header"),
         _ if name.eq_ignore_ascii_case("cookie") => {

@@ -47,7 +47,7 @@ pub struct IssuerSetting {
     pub proxies: ProxyRules,
 }
 
-pub fn of_section(
+pub fn from_section(
     endpoint: &Section<'_>,
     named: &NamedFiles,
     faults: &mut Faults,
@@ -91,7 +91,7 @@ fn sigv4(section: &Section<'_>, faults: &mut Faults) -> Aws {
         "external_id",
         "service_name",
     ];
-    section.refuse_others(&[&keys[..], &["use_fips_sts_endpoint"]].concat(), &[], faults);
+    section.reject_unknown_keys(&[&keys[..], &["use_fips_sts_endpoint"]].concat(), &[], faults);
     let [region, access_key, secret_key, profile, role_arn, external_id, service] =
         keys.map(|key| section.optional(key, faults));
     for [key, needed] in
@@ -131,7 +131,7 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
         "endpoint_params",
         "tls_config",
     ];
-    section.refuse_others(&[&keys, forward_proxy::KEYS].concat(), REFUSED_OAUTH2, faults);
+    section.reject_unknown_keys(&[&keys, forward_proxy::KEYS].concat(), REFUSED_OAUTH2, faults);
     if section.optional("grant_type", faults).is_some_and(|it| it != "client_credentials") {
         section.fault("grant_type", NO_JWT, faults);
     }
@@ -152,7 +152,7 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
         ))),
     };
     let (fields, proxies) =
-        (token_fields(section, faults), forward_proxy::of_section(section, faults));
+        (token_fields(section, faults), forward_proxy::from_section(section, faults));
     let tls = section
         .optional_section("tls_config", faults)
         .map(|it| tls(&it, named, faults))
@@ -197,7 +197,11 @@ fn token_fields(section: &Section<'_>, faults: &mut Faults) -> Vec<(String, Secr
 
 fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Option<Azure> {
     let refused = [("sdk", NO_OTHER_IDENTITY), ("certificate", NO_OTHER_IDENTITY)];
-    section.refuse_others(&[&AZURE_IDENTITIES[..], &["cloud", "scope"]].concat(), &refused, faults);
+    section.reject_unknown_keys(
+        &[&AZURE_IDENTITIES[..], &["cloud", "scope"]].concat(),
+        &refused,
+        faults,
+    );
     let environment = environment(|name| {
         ["AZURE_", "IDENTITY_", "IMDS_", "MSI_"].iter().any(|it| name.starts_with(it))
     });
@@ -225,7 +229,7 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
     };
     let identity = match kind {
         "oauth" => {
-            own.refuse_others(&["client_id", "tenant_id", "client_secret"], &[], faults);
+            own.reject_unknown_keys(&["client_id", "tenant_id", "client_secret"], &[], faults);
             let secret = Secret(own.required("client_secret", faults));
             AzureIdentity::Application {
                 tenant_id: id("tenant_id", faults),
@@ -234,7 +238,7 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
             }
         }
         "workload_identity" => {
-            own.refuse_others(&["client_id", "tenant_id", "token_file_path"], &[], faults);
+            own.reject_unknown_keys(&["client_id", "tenant_id", "token_file_path"], &[], faults);
             let file = own.optional("token_file_path", faults);
             let file = file.as_deref().or(environment.get("AZURE_FEDERATED_TOKEN_FILE"));
             let token_file = named.path(file.unwrap_or(AZURE_TOKEN_FILE));
@@ -245,7 +249,7 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
             }
         }
         _ => {
-            own.refuse_others(&["client_id"], &[], faults);
+            own.reject_unknown_keys(&["client_id"], &[], faults);
             AzureIdentity::Managed {
                 client_id: own.has("client_id").then(|| id("client_id", faults)),
             }

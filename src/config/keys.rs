@@ -91,23 +91,23 @@ pub const REMOTE_WRITE: &str = "remote_write";
 pub const SOURCES: &str = "sources";
 
 const FLAG_ONLY: &str = "is a flag only: a file can't name another one";
-const OF_PROMETHEUS: &str = "is Prometheus's own: copy remote_write only";
+const PROMETHEUS_KEY_REASON: &str = "is Prometheus's own: copy remote_write only";
 
 const REFUSED: &[RefusedKey] = &[
     ("config", FLAG_ONLY),
     ("config_file", FLAG_ONLY),
     ("web_config_file", "can be web_config or admin_web_config: write the one you mean"),
     ("web_listen_address", "can be listen or admin: write the one you mean"),
-    ("global", OF_PROMETHEUS),
-    ("runtime", OF_PROMETHEUS),
-    ("scrape_configs", OF_PROMETHEUS),
-    ("scrape_config_files", OF_PROMETHEUS),
-    ("rule_files", OF_PROMETHEUS),
-    ("alerting", OF_PROMETHEUS),
-    ("remote_read", OF_PROMETHEUS),
-    ("storage", OF_PROMETHEUS),
-    ("tracing", OF_PROMETHEUS),
-    ("otlp", OF_PROMETHEUS),
+    ("global", PROMETHEUS_KEY_REASON),
+    ("runtime", PROMETHEUS_KEY_REASON),
+    ("scrape_configs", PROMETHEUS_KEY_REASON),
+    ("scrape_config_files", PROMETHEUS_KEY_REASON),
+    ("rule_files", PROMETHEUS_KEY_REASON),
+    ("alerting", PROMETHEUS_KEY_REASON),
+    ("remote_read", PROMETHEUS_KEY_REASON),
+    ("storage", PROMETHEUS_KEY_REASON),
+    ("tracing", PROMETHEUS_KEY_REASON),
+    ("otlp", PROMETHEUS_KEY_REASON),
 ];
 
 /// Sets all values of `cli` that no flag has set, and notes their lines. Overruled keys are not
@@ -115,7 +115,7 @@ const REFUSED: &[RefusedKey] = &[
 pub fn fill(cli: &mut Cli, root: &Section<'_>, named: &NamedFiles, faults: &mut Faults) {
     let mut known: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
     known.extend([REMOTE_WRITE, SOURCES]);
-    root.refuse_others(&known, REFUSED, faults);
+    root.reject_unknown_keys(&known, REFUSED, faults);
     for (key, slot) in KEYS {
         if let Some((name, node)) = root.pair(key) {
             let flag = format!("--{}", key.replace('_', "-"));

@@ -11,7 +11,7 @@ use crate::base::limits::{
 };
 pub use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
-use crate::base::word::plain_word;
+use crate::base::word::normalize_keyword;
 use crate::queue::dispatch::SendSettings;
 use crate::queue::settings::StoreSettings;
 pub use crate::queue::settings::{OnFull, Sync};
@@ -115,7 +115,7 @@ pub fn delivery(
             (Delivery::Direct, out_of_order)
         }
         (false, queue) => {
-            let is_direct = |text: &str| plain_word(text) == "direct";
+            let is_direct = |text: &str| normalize_keyword(text) == "direct";
             if queue.is_some() && text.as_deref().is_none_or(is_direct) {
                 section.fault("queue", "needs delivery: queued beside it", faults);
             }
@@ -126,7 +126,7 @@ pub fn delivery(
 
 /// Refuses queues that can't hold every request: their sources would drop such requests, or retry
 /// for ever.
-pub fn refuse_small<'d>(
+pub fn reject_small_queues<'d>(
     deliveries: impl Iterator<Item = &'d Delivery>,
     body_bytes_max: usize,
     faults: &mut Faults,
@@ -144,7 +144,7 @@ pub fn refuse_small<'d>(
 }
 
 fn queue_of(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> QueueSetting {
-    section.refuse_others(KEYS, &[], faults);
+    section.reject_unknown_keys(KEYS, &[], faults);
     if section.node("dir").is_none() {
         section.fault("dir", "is missing: a queue needs a folder of its own", faults);
     }
@@ -186,7 +186,7 @@ fn queue_of(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Q
 
 fn sync(section: &Section<'_>, faults: &mut Faults) -> Sync {
     let text = section.text("sync", faults);
-    match text.as_deref().map(plain_word).as_deref() {
+    match text.as_deref().map(normalize_keyword).as_deref() {
         Some("always") => Sync::Always,
         Some("never") => Sync::Never,
         Some(word) if !word.starts_with(|c: char| c.is_ascii_digit()) => {

@@ -34,11 +34,11 @@ const KEYS: &[&str] = &[
     "out_of_order",
 ];
 
-const AS_SENT: &str = "can't be honoured: requests go on as they were sent. Set it in the \
+const SENDER_ONLY_REASON: &str = "can't be honoured: requests go on as they were sent. Set it in the \
                        Prometheus that sends";
 
 /// Settings of how a Prometheus reads its WAL and what it puts into requests.
-const OF_SENDER: &[&str] = &[
+const SENDER_ONLY_KEYS: &[&str] = &[
     "queue_config",
     "metadata_config",
     "protobuf_message",
@@ -57,8 +57,8 @@ const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
 ];
 
 const REFUSED: &[RefusedKey] = &[
-    ("write_relabel_configs", AS_SENT),
-    ("convert_nhcb_to_classic", AS_SENT),
+    ("write_relabel_configs", SENDER_ONLY_REASON),
+    ("convert_nhcb_to_classic", SENDER_ONLY_REASON),
     ("google_iam", "is not supported: Google Cloud takes no remote write"),
     ("http_headers", "is not supported: use headers"),
     ("enable_http2", "is neither true nor false"),
@@ -87,12 +87,12 @@ pub fn endpoints(
         let path = format!("remote_write[{index}]");
         let Some(section) = Section::open(item, path, faults) else {
             // A placeholder keeps the indices of the other endpoints right.
-            endpoints.push(EndpointSetting::nowhere());
+            endpoints.push(EndpointSetting::placeholder());
             continue;
         };
         let endpoint = endpoint(&section, timeout, named, faults);
         for before in &endpoints {
-            refuse_shared(&section, &endpoint, before, faults);
+            reject_duplicates(&section, &endpoint, before, faults);
         }
         endpoints.push(endpoint);
     }
@@ -107,13 +107,13 @@ fn endpoint(
 ) -> EndpointSetting {
     let known = [
         KEYS,
-        OF_SENDER,
+        SENDER_ONLY_KEYS,
         issuer::KEYS,
         forward_proxy::KEYS,
         &section.keys_without_effect(WITHOUT_EFFECT),
     ]
     .concat();
-    section.refuse_others(&known, REFUSED, faults);
+    section.reject_unknown_keys(&known, REFUSED, faults);
     warn_of_senders_keys(section, faults);
     let at = located(section, faults);
     let (delivery, out_of_order) = delivery(section, named, faults);
@@ -121,14 +121,14 @@ fn endpoint(
         let what = "Azure Monitor drops samples older than 20 minutes, so a longer backlog in this queue is lost there";
         faults.warn(key.line, format_args!("{}: {what}", section.path("azuread")));
     }
-    let authorization = authorization::of_section(section, named, faults);
+    let authorization = authorization::from_section(section, named, faults);
     let headers = headers(section, authorization.as_ref(), faults);
     let wait = section.text("remote_timeout", faults);
     let remote_timeout = faults.duration(&section.path("remote_timeout"), &wait, timeout.0);
     if wait.is_some() {
-        refuse_short(&section.path("remote_timeout"), remote_timeout, faults);
+        reject_short_timeout(&section.path("remote_timeout"), remote_timeout, faults);
     }
-    let tls = of_tls(section, &at, named, faults);
+    let tls = endpoint_tls(section, &at, named, faults);
     let follow_redirects = section.text("follow_redirects", faults);
     EndpointSetting {
         name: name(section, faults).unwrap_or_else(|| at.name.clone()),
@@ -140,8 +140,8 @@ fn endpoint(
             &[("true", true), ("false", false)],
         ),
         authorization,
-        issuer: issuer::of_section(section, named, faults),
-        proxies: forward_proxy::of_section(section, faults),
+        issuer: issuer::from_section(section, named, faults),
+        proxies: forward_proxy::from_section(section, faults),
         headers,
         remote_timeout,
         delivery,
@@ -152,7 +152,7 @@ fn endpoint(
 
 fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
     let given: Vec<_> =
-        OF_SENDER.iter().filter_map(|key| Some((*key, section.pair(key)?.0.line))).collect();
+        SENDER_ONLY_KEYS.iter().filter_map(|key| Some((*key, section.pair(key)?.0.line))).collect();
     let Some((first, line)) = given.iter().min_by_key(|(_, line)| line) else { return };
     let others = given.iter().filter(|(key, _)| key != first).map(|(key, _)| format!(", {key}"));
     let keys = section.path(first) + &others.collect::<String>();
@@ -164,7 +164,7 @@ fn located(section: &Section<'_>, faults: &mut Faults) -> EndpointSetting {
     if section.node("url").is_none() {
         section.fault("url", "is missing", faults);
     }
-    let Some(text) = section.text("url", faults) else { return EndpointSetting::nowhere() };
+    let Some(text) = section.text("url", faults) else { return EndpointSetting::placeholder() };
     let text = text.trim();
     let why = match Url::parse(text) {
         Ok(url) => {
@@ -178,7 +178,7 @@ fn located(section: &Section<'_>, faults: &mut Faults) -> EndpointSetting {
         Err(why) => why.to_string(),
     };
     section.fault("url", format_args!("'{}' {why}", redacted(text)), faults);
-    EndpointSetting::nowhere()
+    EndpointSetting::placeholder()
 }
 
 fn name(section: &Section<'_>, faults: &mut Faults) -> Option<String> {
@@ -195,7 +195,7 @@ fn is_hidden(c: char) -> bool {
     turns || c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}')
 }
 
-fn of_tls(
+fn endpoint_tls(
     section: &Section<'_>,
     at: &EndpointSetting,
     named: &NamedFiles,
@@ -210,14 +210,14 @@ fn of_tls(
 }
 
 /// Rejects timeouts under 1 s, which are too short for deadlines that are checked every 100 ms.
-pub fn refuse_short(flag: &str, timeout: Millis, faults: &mut Faults) {
+pub fn reject_short_timeout(flag: &str, timeout: Millis, faults: &mut Faults) {
     if timeout < Millis(1000) {
         faults.add(flag, "is shorter than 1s");
     }
 }
 
 /// Refuses names and queue folders that two endpoints share.
-fn refuse_shared(
+fn reject_duplicates(
     section: &Section<'_>,
     endpoint: &EndpointSetting,
     before: &EndpointSetting,

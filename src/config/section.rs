@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::faults::{Faults, plain_key};
 use super::yaml::{YamlKey, YamlNode, YamlValue};
-use crate::base::word::{nearest, plain_word};
+use crate::base::word::{nearest, normalize_keyword};
 
 pub struct Section<'n> {
     path: String,
@@ -124,7 +124,7 @@ impl<'n> Section<'n> {
     /// list.
     pub fn keys_without_effect<'k>(&self, listed: &[(&'k str, &[&str])]) -> Vec<&'k str> {
         let is_without = |key: &str, values: &[&str]| match self.node(key).map(|node| &node.value) {
-            Some(YamlValue::Text(text)) => values.contains(&plain_word(text).as_str()),
+            Some(YamlValue::Text(text)) => values.contains(&normalize_keyword(text).as_str()),
             Some(YamlValue::List(items)) => items.is_empty(),
             Some(YamlValue::Null | YamlValue::Map(_)) | None => false,
         };
@@ -133,7 +133,7 @@ impl<'n> Section<'n> {
     }
 
     /// Refuses all keys that are not `known`, with their reason from `refused` if there is one.
-    pub fn refuse_others(&self, known: &[&str], refused: &[RefusedKey], faults: &mut Faults) {
+    pub fn reject_unknown_keys(&self, known: &[&str], refused: &[RefusedKey], faults: &mut Faults) {
         for (name, _) in self.pairs {
             let key = name.text.as_str();
             let plain = plain_key(key);
@@ -233,7 +233,7 @@ mod tests {
             let mut faults = Faults::of_file("f");
             let root = Section::open(&node, String::new(), &mut faults).expect("a map");
             let inner = root.section("a", &mut faults).expect("a map");
-            inner.refuse_others(&["password"], &[], &mut faults);
+            inner.reject_unknown_keys(&["password"], &[], &mut faults);
             let found = faults.into_all();
             assert!(found.len() == 1 && found[0].starts_with(expected), "{text}: {found:?}");
             assert!(!found[0].contains("geheim"), "{found:?}");
@@ -246,7 +246,7 @@ mod tests {
             let node = yaml::read(text.as_bytes()).unwrap_or_else(|fault| panic!("{fault:?}"));
             let mut faults = Faults::of_file("f");
             let root = Section::open(&node, String::new(), &mut faults).expect("a map");
-            root.refuse_others(&["health_tick"], &[("read_only", "is refused")], &mut faults);
+            root.reject_unknown_keys(&["health_tick"], &[("read_only", "is refused")], &mut faults);
             let found = root.text("health_tick", &mut faults);
             root.fault("health_tick", "is told with its line", &mut faults);
             (found, faults.into_all())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::faults::Faults;
-use super::headers::reason_against_tenant;
+use super::headers::why_not_tenant_header;
 use super::section::Section;
 use super::yaml::YamlNode;
 use crate::base::amount::whole_number;
@@ -69,7 +69,7 @@ fn tenant_headers(names: &[String], faults: &mut Faults) -> TenantHeaders {
         faults.add("--tenant-headers", what);
     }
     for (index, name) in names.iter().enumerate() {
-        if let Some(why) = reason_against_tenant(name) {
+        if let Some(why) = why_not_tenant_header(name) {
             faults.add_item("--tenant-headers", index, format_args!("'{name}' {why}"));
         }
     }
@@ -112,7 +112,7 @@ pub fn source_rules(node: &YamlNode, faults: &mut Faults) -> SourceRules {
         let Some(section) = Section::open(item, format!("sources[{index}]"), faults) else {
             continue;
         };
-        section.refuse_others(&[MATCH, "weight", "group"], &[], faults);
+        section.reject_unknown_keys(&[MATCH, "weight", "group"], &[], faults);
         rules.push(SourceRule {
             applies_to: traits(&section, faults),
             result: rule_result(&section, faults),
@@ -126,7 +126,7 @@ fn traits(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
         rule.fault(MATCH, "is missing", faults);
     }
     let Some(section) = rule.section(MATCH, faults) else { return RuleMatch::default() };
-    section.refuse_others(&["user", "cert", "source", "ip"], &[], faults);
+    section.reject_unknown_keys(&["user", "cert", "source", "ip"], &[], faults);
     if section.pairs().is_empty() {
         rule.fault(MATCH, "fits everybody: give user, cert, source or ip", faults);
     }

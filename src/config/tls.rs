@@ -94,7 +94,7 @@ fn of_file(TlsFileFault { file, problem: what }: TlsFileFault) -> TlsSettingFaul
 }
 
 /// Reads the flags for an endpoint with this host. Returns `None` if it is not https.
-pub fn of_flags(
+pub fn from_flags(
     cli: &Cli,
     https_host: Option<&str>,
     faults: &mut Faults,
@@ -191,7 +191,7 @@ pub fn needs_tls(setting: &TlsSetting) -> bool {
 
 /// Reads a `tls_config`, but not the files that it names.
 pub fn tls(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> TlsSetting {
-    section.refuse_others(KEYS, REFUSED, faults);
+    section.reject_unknown_keys(KEYS, REFUSED, faults);
     let mut file = |key: &str| section.text(key, faults).map(|text| named.path(&text));
     let (ca_file, cert_file, key_file) = (file("ca_file"), file("cert_file"), file("key_file"));
     let skips = section.text("insecure_skip_verify", faults);

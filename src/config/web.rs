@@ -86,9 +86,9 @@ fn web(
     node_certificate: Option<&Arc<NodeCertificate>>,
     faults: &mut Faults,
 ) -> Web {
-    root.refuse_others(KEYS, &[], faults);
-    http_server(root, faults);
-    rate_limit(root, faults);
+    root.reject_unknown_keys(KEYS, &[], faults);
+    check_http_server_config(root, faults);
+    reject_enabled_rate_limit(root, faults);
     let mut files = Vec::new();
     let tls = root.section("tls_server_config", faults);
     let tls =
@@ -101,9 +101,9 @@ fn web(
 
 /// Checks `http_server_config`. Only settings without effect are accepted: `http2`, and headers
 /// that the status page sends anyway.
-fn http_server(root: &Section<'_>, faults: &mut Faults) {
+fn check_http_server_config(root: &Section<'_>, faults: &mut Faults) {
     let Some(section) = root.section("http_server_config", faults) else { return };
-    section.refuse_others(&["http2", "headers"], &[], faults);
+    section.reject_unknown_keys(&["http2", "headers"], &[], faults);
     // Clients that speak HTTP/2 speak HTTP/1.1 too.
     let text = section.text("http2", faults);
     faults.choice(&section.path("http2"), &text, &[("true", ()), ("false", ())]);
@@ -129,10 +129,10 @@ fn http_server(root: &Section<'_>, faults: &mut Faults) {
 const SENT_ANYWAY: &[(&str, &str)] =
     &[("x-content-type-options", "nosniff"), ("x-frame-options", "deny")];
 
-/// Accepts `rate_limit` only if it is disabled.
-fn rate_limit(root: &Section<'_>, faults: &mut Faults) {
+/// Accepts `reject_enabled_rate_limit` only if it is disabled.
+fn reject_enabled_rate_limit(root: &Section<'_>, faults: &mut Faults) {
     let Some(section) = root.section("rate_limit", faults) else { return };
-    section.refuse_others(&["interval", "burst"], &[], faults);
+    section.reject_unknown_keys(&["interval", "burst"], &[], faults);
     let interval = section.text("interval", faults);
     if interval.is_some_and(|text| parse_duration(&text) != Ok(Millis(0))) {
         let what = "can't be kept: it answers 429, on which a Prometheus drops its data";
@@ -146,7 +146,7 @@ fn tls_server(
     files: &mut Vec<PathBuf>,
     faults: &mut Faults,
 ) -> Option<(ServerTls, ClientAuth)> {
-    section.refuse_others(TLS_KEYS, TLS_REFUSED, faults);
+    section.reject_unknown_keys(TLS_KEYS, TLS_REFUSED, faults);
     let mut file = |key: &str| {
         let path = named.path(&section.text(key, faults)?);
         files.push(path.clone());

@@ -75,8 +75,8 @@ pub fn read(bytes: &[u8]) -> Result<YamlNode, YamlFault> {
             Ok((event, span)) => builder.on_event(event, span)?,
             Err(error) => {
                 let (info, line) = (error.info(), error.marker().line().max(1));
-                let with_cause =
-                    space_before(text, line).or_else(|| keyless_before(text, line, info));
+                let with_cause = find_bad_whitespace(text, line)
+                    .or_else(|| find_missing_colon(text, line, info));
                 return Err(with_cause.unwrap_or_else(|| {
                     fault(line, format_args!("is not YAML: {info}{}", hint(info)))
                 }));
@@ -122,7 +122,7 @@ fn hint(info: &str) -> &'static str {
 
 /// Finds a tab in an indentation, or a non-breaking space copied from a web page. The parser
 /// reports both unclearly, or at a later line.
-fn space_before(text: &str, line: usize) -> Option<YamlFault> {
+fn find_bad_whitespace(text: &str, line: usize) -> Option<YamlFault> {
     let is_copied = |text: &str| text.contains('\u{a0}');
     if let Some(at) = text.lines().take(line).position(is_copied) {
         let what = "has a non-breaking space, as web pages do: type a usual one";
@@ -136,13 +136,13 @@ fn space_before(text: &str, line: usize) -> Option<YamlFault> {
 }
 
 /// Finds a key without its ':'. The parser takes it for text, and reports a later line.
-fn keyless_before(text: &str, line: usize, info: &str) -> Option<YamlFault> {
-    const SAID_OF_IT: [&str; 3] =
+fn find_missing_colon(text: &str, line: usize, info: &str) -> Option<YamlFault> {
+    const PARSER_MESSAGES: [&str; 3] =
         ["mapping values are not allowed", "simple key expect ':'", "<document start>"];
     let lines: Vec<&str> = text.lines().take(line - 1).map(str::trim).collect();
     let at = lines.iter().rposition(|line| !line.is_empty() && !line.starts_with('#'))?;
     let has_key = lines[at].contains(": ") || lines[at].ends_with(':');
-    let is_it = !has_key && SAID_OF_IT.iter().any(|said| info.contains(said));
+    let is_it = !has_key && PARSER_MESSAGES.iter().any(|said| info.contains(said));
     let what = "Is a ':' missing behind a key, or the space behind the ':'?";
     is_it.then(|| fault(at + 1, format_args!("is not YAML: {info}. {what}")))
 }
@@ -365,7 +365,10 @@ mod tests {
         for (text, line) in cases {
             let found = fault_of(text);
             let names_line = found.starts_with(&format!("{line}: is not YAML: "));
-            assert!(names_line && found.contains("Is a ':' missing behind a key"), "{text}: {found}");
+            assert!(
+                names_line && found.contains("Is a ':' missing behind a key"),
+                "{text}: {found}"
+            );
         }
         assert!(fault_of("a: 1\n  b: 2\n").starts_with("2: "), "it is indented too far");
     }

@@ -34,7 +34,7 @@ impl Credential {
 
     /// Redacts the credential in a response. AWS quotes the session token when it rejects a
     /// signature.
-    pub fn hide_in(&self, answer: &mut [u8]) {
+    pub fn redact_in(&self, answer: &mut [u8]) {
         let secret = match self {
             Credential::Token(token) => token.0.split_once(' ').map(|it| it.1),
             Credential::Aws(signer) => signer.keys.session_token.as_ref().map(|it| it.0.as_str()),

@@ -12,21 +12,21 @@ use twox_hash::XxHash3_64;
 use crate::base::time::Millis;
 
 /// Limit on tracked tenant and path pairs. An evicted pair only gets one more 503.
-const PLACES_MAX: usize = 4096;
+const DENIAL_KEYS_MAX: usize = 4096;
 
 /// Digest of the target and the tenant of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(u64);
+pub struct DenialKey(u64);
 
-impl Place {
-    pub fn of(head: &[u8]) -> Place {
+impl DenialKey {
+    pub fn of(head: &[u8]) -> DenialKey {
         let text = String::from_utf8_lossy(head).to_ascii_lowercase();
         let names_tenant = |line: &&str| {
             let name = line.split(':').next().unwrap_or_default();
             name.contains("tenant") || name.contains("orgid")
         };
         let lines = text.lines().take(1).chain(text.lines().filter(names_tenant));
-        Place(XxHash3_64::oneshot(lines.collect::<String>().as_bytes()))
+        DenialKey(XxHash3_64::oneshot(lines.collect::<String>().as_bytes()))
     }
 }
 
@@ -41,16 +41,16 @@ pub enum Denial {
 
 /// The time of the first denial for each tenant and path that has not succeeded since.
 #[derive(Clone, Debug, Default)]
-pub struct Denials(BTreeMap<Place, Millis>);
+pub struct Denials(BTreeMap<DenialKey, Millis>);
 
 impl Denials {
     /// `fetched` is the time at which the issuer was asked for the denied credential.
-    pub fn on_denied(&mut self, place: Place, fetched: Millis, now: Millis) -> Denial {
+    pub fn on_denied(&mut self, place: DenialKey, fetched: Millis, now: Millis) -> Denial {
         match self.0.get(&place) {
             Some(first) if fetched >= *first => Denial::Final,
             Some(_) => Denial::Outdated,
             None => {
-                if self.0.len() == PLACES_MAX {
+                if self.0.len() == DENIAL_KEYS_MAX {
                     self.0.pop_first();
                 }
                 self.0.insert(place, now);
@@ -59,11 +59,11 @@ impl Denials {
         }
     }
 
-    pub fn on_taken(&mut self, place: Place) {
+    pub fn on_taken(&mut self, place: DenialKey) {
         self.0.remove(&place);
     }
 
-    pub fn contains(&self, place: Place) -> bool {
+    pub fn contains(&self, place: DenialKey) -> bool {
         self.0.contains_key(&place)
     }
 
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn a_denial_is_final_only_for_a_credential_that_was_fetched_after_the_first_of_its_tenant() {
         let place = |tenant, length| {
-            Place::of(format!("POST /w HTTP/1.1\r\nX-Scope-OrgID: {tenant}\r\nContent-Length: {length}\r\n\r\n").as_bytes())
+            DenialKey::of(format!("POST /w HTTP/1.1\r\nX-Scope-OrgID: {tenant}\r\nContent-Length: {length}\r\n\r\n").as_bytes())
         };
         let mut denials = Denials::default();
         let mut deny = |tenant, fetched, now| {

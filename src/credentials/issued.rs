@@ -19,19 +19,19 @@ pub struct Issued<T> {
     pub lifetime: Option<Millis>,
     /// The credential stays in use after it expires, until there is a new one. AWS keeps accepting
     /// an instance's keys while its metadata service is down.
-    pub outlives_its_end: bool,
+    pub is_usable_after_expiry: bool,
 }
 
 impl<T> Issued<T> {
     pub fn new(value: T, lifetime: Option<Millis>) -> Issued<T> {
-        Issued { value, lifetime, outlives_its_end: false }
+        Issued { value, lifetime, is_usable_after_expiry: false }
     }
 
     pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Issued<U> {
         Issued {
             value: change(self.value),
             lifetime: self.lifetime,
-            outlives_its_end: self.outlives_its_end,
+            is_usable_after_expiry: self.is_usable_after_expiry,
         }
     }
 }

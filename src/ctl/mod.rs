@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::base::limits::{MESSAGE_BYTES_MAX, OPERATOR_REQUEST_MAX, TRANSFER_MAX};
+use crate::base::limits::{LEDGER_TRANSFER_TIMEOUT, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{plain, shortened};
 use crate::cli::{AdminTarget, Ctl};
 use client::{AdminAnswer, AdminMethod};
@@ -18,12 +18,12 @@ use client::{AdminAnswer, AdminMethod};
 /// Interval at which the status is polled while an action is in progress.
 const STATUS_EVERY: Duration = Duration::from_millis(300);
 /// Most actions finish within this time. After it, `ctl` prints what it is waiting for.
-const QUIET_WAIT: Duration = Duration::from_secs(1);
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 /// Timeout of an action. If it takes longer, it has failed, or the new source has not sent some
 /// series of the old one.
-const OPEN_MAX: Duration = Duration::from_secs(OPERATOR_REQUEST_MAX.0 / 1000 + 30);
+const ACTION_WAIT_MAX: Duration = Duration::from_secs(OPERATOR_REQUEST_TIMEOUT.0 / 1000 + 30);
 /// Timeout of `handover`: the new leader has to receive the ledger, and then take the lead.
-const LEADER_WAIT_MAX: Duration = Duration::from_millis(TRANSFER_MAX.0 + 1000);
+const LEADER_WAIT_MAX: Duration = Duration::from_millis(LEDGER_TRANSFER_TIMEOUT.0 + 1000);
 /// Exit code for wrong arguments.
 const USAGE: u8 = 2;
 
@@ -144,7 +144,7 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
         };
         let groups: Vec<&Value> = selected_groups(&document, options).collect();
         let waited = begun.elapsed();
-        let open_max = if options.act == "handover" { LEADER_WAIT_MAX } else { OPEN_MAX };
+        let open_max = if options.act == "handover" { LEADER_WAIT_MAX } else { ACTION_WAIT_MAX };
         match groups.iter().map(|group| action_progress(group, options)).max() {
             Some(ActionProgress::Done) => {
                 println!("done after {:.1} s", waited.as_secs_f64());
@@ -159,7 +159,7 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
             Some(ActionProgress::Open) => {}
         }
         let open = groups.iter().find(|it| action_progress(it, options) == ActionProgress::Open);
-        let awaited = open.filter(|_| waited > QUIET_WAIT).map(|group| awaited(group, options));
+        let awaited = open.filter(|_| waited > PROGRESS_AFTER).map(|group| awaited(group, options));
         if let Some(awaited) = awaited.filter(|it| *it != shown) {
             print_error(&format!("waiting for {awaited}"));
             shown = awaited;

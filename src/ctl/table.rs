@@ -12,7 +12,7 @@ const HANDOVERS_SHOWN: usize = 10;
 const LOSSES_SHOWN: usize = 10;
 /// Symbols of the last-hour timeline, least notable first. Each column shows the more notable of
 /// two cells.
-const LETTERS: &str = " .=+?x";
+const TIMELINE_SYMBOLS: &str = " .=+?x";
 
 pub fn status_text(document: &Value) -> String {
     let (mut out, now) = (String::new(), &document["now"]);
@@ -129,7 +129,7 @@ fn group(group: &Value, now: &Value, out: &mut String) {
 fn last_hour(hour: &Value, out: &mut String) {
     let strip = |cells: &Value| {
         let cells: Vec<char> = text(cells).chars().collect();
-        let most = |two: &[char]| two.iter().copied().max_by_key(|it| LETTERS.find(*it));
+        let most = |two: &[char]| two.iter().copied().max_by_key(|it| TIMELINE_SYMBOLS.find(*it));
         format!("|{}|", cells.chunks(2).filter_map(most).collect::<String>())
     };
     let mut rows: Vec<_> =

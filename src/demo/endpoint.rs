@@ -28,7 +28,7 @@ pub struct DemoEndpoint {
 
 /// How the endpoint responds to requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mood {
+pub enum EndpointBehavior {
     Keeps,
     /// Acknowledges requests without storing them, so that the demo can run for days.
     Takes,
@@ -37,7 +37,7 @@ pub enum Mood {
 }
 
 struct EndpointState {
-    mood: Mutex<Mood>,
+    behavior: Mutex<EndpointBehavior>,
     clock: DemoClock,
     storage: Mutex<SampleStorage>,
     stopping: AtomicBool,
@@ -45,12 +45,12 @@ struct EndpointState {
 
 impl DemoEndpoint {
     /// Listens on a free port of the loopback interface.
-    pub fn start(clock: DemoClock, mood: Mood) -> Result<DemoEndpoint> {
+    pub fn start(clock: DemoClock, behavior: EndpointBehavior) -> Result<DemoEndpoint> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
         let storage = Mutex::default();
         let shared = Arc::new(EndpointState {
-            mood: Mutex::new(mood),
+            behavior: Mutex::new(behavior),
             clock,
             storage,
             stopping: AtomicBool::new(false),
@@ -64,8 +64,8 @@ impl DemoEndpoint {
         self.address
     }
 
-    pub fn set_mood(&self, mood: Mood) {
-        *self.shared.mood.lock().expect(NOT_POISONED) = mood;
+    pub fn set_behavior(&self, behavior: EndpointBehavior) {
+        *self.shared.behavior.lock().expect(NOT_POISONED) = behavior;
     }
 
     /// Ends all connections and returns the stored samples in the order of arrival.
@@ -110,22 +110,24 @@ fn serve(stream: TcpStream, shared: &EndpointState) -> Result<()> {
     let mut requests = BufReader::new(stream);
     while let Some(request) = HttpMessage::read(&mut requests)? {
         let now_ms = shared.clock.now_ms();
-        let refusal = |status, words: &str| {
-            format!("{status}\r\nContent-Length: {}\r\n\r\n{words}", words.len())
+        let refusal = |status, message: &str| {
+            format!("{status}\r\nContent-Length: {}\r\n\r\n{message}", message.len())
         };
-        let mood = *shared.mood.lock().expect(NOT_POISONED);
-        let answer = match mood {
-            Mood::Keeps => {
+        let behavior = *shared.behavior.lock().expect(NOT_POISONED);
+        let answer = match behavior {
+            EndpointBehavior::Keeps => {
                 format!(
                     "{}\r\n\r\n",
                     shared.storage.lock().expect(NOT_POISONED).take(&request, now_ms)
                 )
             }
-            Mood::Takes => "204 No Content\r\n\r\n".to_owned(),
-            Mood::Throttles => {
+            EndpointBehavior::Takes => "204 No Content\r\n\r\n".to_owned(),
+            EndpointBehavior::Throttles => {
                 refusal("429 Too Many Requests", "the tenant's ingestion rate is exceeded")
             }
-            Mood::Rejects => refusal("400 Bad Request", "the tenant's limit of series is reached"),
+            EndpointBehavior::Rejects => {
+                refusal("400 Bad Request", "the tenant's limit of series is reached")
+            }
         };
         answers.write_all(format!("HTTP/1.1 {answer}").as_bytes())?;
         if request.closes() {

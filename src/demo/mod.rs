@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use clock::DemoClock;
-use endpoint::{DemoEndpoint, Mood};
+use endpoint::{DemoEndpoint, EndpointBehavior};
 use result::{DemoResult, ScrapePeriod};
 use sender::{DISTANT_SERIES, DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile, SenderTally};
 
@@ -54,20 +54,21 @@ const INTERVAL_MS: i64 = 1000;
 
 // Times of the script, from its start.
 //
-// Each event lies between two scrapes, and `LEAD_MS` keeps the scrapes apart from the ticks of the
+// Each event lies between two scrapes, and `START_DELAY_MS` keeps the scrapes apart from the ticks of the
 // proxy, so the figures hardly differ between runs. Between kill and return there is time for the
 // expiry and some scrapes of the successor. After the return there is time for the returned sender's
 // promotion, and for some rounds in which a standby fills in the distant target.
-const LEAD_MS: i64 = 300;
+const START_DELAY_MS: i64 = 300;
 const KILL_MS: i64 = 3_200;
 const RETURN_MS: i64 = 9_200;
 const END_MS: i64 = 25_200;
 
 /// Time for the last answers.
-const FINISH_MS: i64 = 2_000;
+const DRAIN_TIMEOUT_MS: i64 = 2_000;
 
 const _: () = assert!(RETURN_MS - KILL_MS >= 3_000 + 3 * INTERVAL_MS, "expiry, tick, some scrapes");
-const _: () = assert!(LEAD_MS + END_MS + FINISH_MS + 2_000 < 30_000, "with the shutdown");
+const _: () =
+    assert!(START_DELAY_MS + END_MS + DRAIN_TIMEOUT_MS + 2_000 < 30_000, "with the shutdown");
 
 /// Shorter than the default of 5 s, so that the demo takes less than half a minute.
 const EXPIRY: &str = "3s";
@@ -94,13 +95,13 @@ fn is_good(result: &DemoResult) -> bool {
 
 fn play_failover() -> Result<DemoResult, String> {
     let clock = DemoClock::start();
-    let endpoint =
-        DemoEndpoint::start(clock, Mood::Keeps).map_err(|error| format!("no endpoint: {error}"))?;
+    let endpoint = DemoEndpoint::start(clock, EndpointBehavior::Keeps)
+        .map_err(|error| format!("no endpoint: {error}"))?;
     let config = Config::from_cli(&flags(endpoint.address())).map_err(|all| all.join("; "))?;
     let running = server::start(config).map_err(|error| error.to_string())?;
     let proxy = *running.addresses().first().ok_or("the proxy listens nowhere")?;
 
-    let start_ms = clock.now_ms() + LEAD_MS;
+    let start_ms = clock.now_ms() + START_DELAY_MS;
     let plan = SenderPlan { proxy, clock, start_ms, interval_ms: INTERVAL_MS, series: SERIES };
     let tallies = run_script(&plan);
     running.stop();
@@ -147,7 +148,7 @@ fn run_script(plan: &SenderPlan) -> [SenderTally; 3] {
     let a = DemoSender::start(first, *plan);
     at(END_MS);
     announce("demo: stop");
-    let deadline_ms = plan.start_ms + END_MS + FINISH_MS;
+    let deadline_ms = plan.start_ms + END_MS + DRAIN_TIMEOUT_MS;
     let [a, b, c] = [a, b, c].map(|sender| sender.finish(deadline_ms));
     [before.plus(a), b, c]
 }

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::thread;
 
 use super::clock::DemoClock;
-use super::endpoint::{DemoEndpoint, Mood};
+use super::endpoint::{DemoEndpoint, EndpointBehavior};
 use super::sender::{DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile};
-use super::{INTERVAL_MS, LEAD_MS, PROFILES, SERIES, announce, flags, print};
+use super::{INTERVAL_MS, PROFILES, SERIES, START_DELAY_MS, announce, flags, print};
 use crate::cli::Cli;
 use crate::config::Config;
 use crate::server;
@@ -48,8 +48,8 @@ pub fn run(admin: Option<String>) -> ExitCode {
 
 fn serve(admin: String) -> Result<(), String> {
     let clock = DemoClock::start();
-    let endpoint =
-        DemoEndpoint::start(clock, Mood::Takes).map_err(|error| format!("no endpoint: {error}"))?;
+    let endpoint = DemoEndpoint::start(clock, EndpointBehavior::Takes)
+        .map_err(|error| format!("no endpoint: {error}"))?;
     let cli = Cli {
         admin: Some(admin),
         hold_window: Some(HOLD_WINDOW.into()),
@@ -62,7 +62,7 @@ fn serve(admin: String) -> Result<(), String> {
     let plan = SenderPlan {
         proxy,
         clock,
-        start_ms: clock.now_ms() + LEAD_MS,
+        start_ms: clock.now_ms() + START_DELAY_MS,
         interval_ms: INTERVAL_MS,
         series: SERIES,
     };
@@ -97,13 +97,13 @@ impl Playground {
     /// Returns what was done, or `None` for an unknown command.
     fn obey(&mut self, words: &[&str]) -> Option<String> {
         let (mood, done) = match words {
-            ["throttle"] => (Mood::Throttles, "answers 429"),
-            ["reject"] => (Mood::Rejects, "answers 400"),
-            ["heal"] => (Mood::Takes, "takes everything"),
+            ["throttle"] => (EndpointBehavior::Throttles, "answers 429"),
+            ["reject"] => (EndpointBehavior::Rejects, "answers 400"),
+            ["heal"] => (EndpointBehavior::Takes, "takes everything"),
             [verb, name] => return self.change_replica(verb, name),
             _ => return None,
         };
-        self.endpoint.set_mood(mood);
+        self.endpoint.set_behavior(mood);
         Some(format!("demo: the storage {done}"))
     }
 

@@ -20,7 +20,7 @@ const STABLE_READINGS: u32 = 4;
 const STABLE_WITHIN_MS: u64 = 2_000;
 
 /// Smallest offset at which a clock is reported as wrong.
-pub const CLOCK_OFFSET_REPORTED: Millis = Millis(5_000);
+pub const REPORTABLE_CLOCK_OFFSET_MIN: Millis = Millis(5_000);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockOffset {
@@ -29,12 +29,12 @@ pub struct ClockOffset {
     count: usize,
     read_at: Millis,
     offset_ms: Option<i64>,
-    lower: Option<LowerLevel>,
+    lower: Option<LowerOffsetCandidate>,
 }
 
 /// A measured offset below the current estimate, not yet accepted.
 #[derive(Clone, Copy, Debug)]
-struct LowerLevel {
+struct LowerOffsetCandidate {
     since: Millis,
     level_ms: i64,
     readings: u32,
@@ -56,8 +56,9 @@ impl ClockOffset {
             (self.offset_ms, self.lower) = (Some(level_ms), None);
             return;
         }
-        let is_near = |lower: &LowerLevel| lower.level_ms.abs_diff(level_ms) <= STABLE_WITHIN_MS;
-        let new = LowerLevel { since: now, level_ms, readings: 0 };
+        let is_near =
+            |lower: &LowerOffsetCandidate| lower.level_ms.abs_diff(level_ms) <= STABLE_WITHIN_MS;
+        let new = LowerOffsetCandidate { since: now, level_ms, readings: 0 };
         let mut lower = self.lower.filter(is_near).unwrap_or(new);
         lower.readings += 1;
         let is_steady = lower.readings >= STABLE_READINGS && now.since(lower.since) >= STABLE_FOR;
@@ -86,8 +87,10 @@ impl ClockOffset {
 pub fn describe_clock_skew(offset_ms: i64) -> Option<String> {
     let offset = Millis(offset_ms.unsigned_abs() / 1000 * 1000);
     match offset_ms >= 0 {
-        true => (offset >= CLOCK_OFFSET_REPORTED).then(|| format!("is {offset} ahead of ours")),
-        false => (offset >= CLOCK_OFFSET_REPORTED.after(SENDER_BATCH_WAIT_MAX))
+        true => {
+            (offset >= REPORTABLE_CLOCK_OFFSET_MIN).then(|| format!("is {offset} ahead of ours"))
+        }
+        false => (offset >= REPORTABLE_CLOCK_OFFSET_MIN.after(SENDER_BATCH_WAIT_MAX))
             .then(|| format!("is {offset} behind ours, or its samples come that late")),
     }
 }
@@ -131,7 +134,7 @@ mod tests {
         let mut clock = ClockOffset::default();
         read(&mut clock, 0, 300_000, 15_000, |now| -(5_000 + (now % 4_000) as i64));
         let offset = clock.offset_ms().expect("it is known");
-        assert!(offset < -(CLOCK_OFFSET_REPORTED.0 as i64), "{offset}");
+        assert!(offset < -(REPORTABLE_CLOCK_OFFSET_MIN.0 as i64), "{offset}");
         assert_eq!(describe_clock_skew(offset), None);
     }
 

@@ -23,7 +23,7 @@ use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprin
 /// Minimum time between recorded changes, so that per-request signatures cause no contention.
 const UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
 
-type Histories = [History; CREDENTIAL_HEADERS.len()];
+type Histories = [CredentialHistory; CREDENTIAL_HEADERS.len()];
 
 /// One source's credentials, by header; `None` before its first request. Any thread may read and
 /// write. If two writes race, one is lost, and the next request repeats it.
@@ -32,7 +32,7 @@ pub struct CredentialLog(ArcSwap<Option<Histories>>);
 
 /// The current and previous value of one credential header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct History {
+struct CredentialHistory {
     current: Fingerprint,
     since: Millis,
     previous: Option<Fingerprint>,
@@ -44,8 +44,10 @@ impl CredentialLog {
     /// Records a request's credentials. Writes only while the source is new or when they change.
     pub fn on_request(&self, sent: &Fingerprints, now: Millis) {
         let next = match &**self.0.load() {
-            None => sent.map(|sent| History::new(sent, now)),
-            Some(known) if known.iter().zip(sent).all(|(it, sent)| it.is_steady(*sent)) => return,
+            None => sent.map(|sent| CredentialHistory::new(sent, now)),
+            Some(known) if known.iter().zip(sent).all(|(it, sent)| it.is_settled_on(*sent)) => {
+                return;
+            }
             Some(known) => {
                 let next = std::array::from_fn(|place| known[place].step(sent[place], now));
                 if next == *known {
@@ -65,31 +67,34 @@ impl CredentialLog {
     }
 }
 
-impl History {
-    fn new(current: Fingerprint, since: Millis) -> History {
-        History { current, since, previous: None, is_settled: false }
+impl CredentialHistory {
+    fn new(current: Fingerprint, since: Millis) -> CredentialHistory {
+        CredentialHistory { current, since, previous: None, is_settled: false }
     }
 
-    fn is_steady(&self, sent: Fingerprint) -> bool {
+    fn is_settled_on(&self, sent: Fingerprint) -> bool {
         self.is_settled && self.current == sent
     }
 
-    fn step(self, sent: Fingerprint, now: Millis) -> History {
+    fn step(self, sent: Fingerprint, now: Millis) -> CredentialHistory {
         let age = now.since(self.since);
         if sent == self.current {
-            History { is_settled: self.is_settled || age >= CREDENTIAL_SETTLED_AFTER, ..self }
+            CredentialHistory {
+                is_settled: self.is_settled || age >= CREDENTIAL_SETTLED_AFTER,
+                ..self
+            }
         } else if age >= UPDATE_INTERVAL_MIN {
-            History { current: sent, since: now, previous: Some(self.current), ..self }
+            CredentialHistory { current: sent, since: now, previous: Some(self.current), ..self }
         } else {
             self
         }
     }
 
-    fn differs(&self, other: &History, now: Millis) -> bool {
+    fn differs(&self, other: &CredentialHistory, now: Millis) -> bool {
         let is_alike = self.current == other.current
             || self.has_just_replaced(other.current, now)
             || other.has_just_replaced(self.current, now)
-            || self.rotates(now) && other.rotates(now);
+            || self.is_rotating(now) && other.is_rotating(now);
         self.is_settled && other.is_settled && !is_alike
     }
 
@@ -97,7 +102,7 @@ impl History {
         self.previous == Some(value) && now.since(self.since) < CREDENTIAL_CHANGE_GRACE
     }
 
-    fn rotates(&self, now: Millis) -> bool {
+    fn is_rotating(&self, now: Millis) -> bool {
         let change = (self.previous, self.current);
         matches!(change, (Some(Fingerprint::Token(_)), Fingerprint::Token(_)))
             && now.since(self.since) < TOKEN_ROTATION_REMEMBERED

@@ -21,7 +21,7 @@ const TARGET_BYTES_MAX: usize = 1024;
 /// Minimum time between updates of a destination, so that most requests only read.
 const UPDATE_INTERVAL_MIN: Millis = Millis(2_000);
 /// How long an unused destination is kept: longer than the longest common scrape interval.
-const REMEMBERED: Millis = Millis(150_000);
+const DESTINATION_RETENTION: Millis = Millis(150_000);
 /// Parameters by which InfluxDB and GreptimeDB choose a database.
 const DATABASE_PARAMETERS: [&str; 5] = ["db", "rp", "bucket", "org", "orgID"];
 
@@ -33,7 +33,7 @@ pub struct DestinationLog(CopyOnWrite<Vec<Destination>>);
 pub struct Destination {
     target: Arc<[u8]>,
     first: Millis,
-    last: Millis,
+    last_used_at: Millis,
 }
 
 /// The part in which two request targets differ. Values are omitted, because they may be secrets.
@@ -53,22 +53,27 @@ impl DestinationLog {
             .0
             .load()
             .iter()
-            .any(|it| *it.target == *target && now.since(it.last) < UPDATE_INTERVAL_MIN)
+            .any(|it| *it.target == *target && now.since(it.last_used_at) < UPDATE_INTERVAL_MIN)
         {
             return;
         }
         self.0.update(|all| {
-            all.retain(|it| now.since(it.last) < REMEMBERED);
+            all.retain(|it| now.since(it.last_used_at) < DESTINATION_RETENTION);
             let known = all.iter().position(|it| *it.target == *target).map(|at| all.remove(at));
             let (target, first) =
                 known.map_or_else(|| (target.into(), now), |it| (it.target, it.first));
             all.truncate(DESTINATIONS_MAX - 1);
-            all.insert(0, Destination { target, first, last: now });
+            all.insert(0, Destination { target, first, last_used_at: now });
         });
     }
 
     pub fn recent(&self, now: Millis) -> Vec<Destination> {
-        self.0.load().iter().filter(|it| now.since(it.last) < REMEMBERED).cloned().collect()
+        self.0
+            .load()
+            .iter()
+            .filter(|it| now.since(it.last_used_at) < DESTINATION_RETENTION)
+            .cloned()
+            .collect()
     }
 }
 
@@ -76,7 +81,7 @@ impl Destination {
     /// Lists the parts in which two targets differ. Empty if they were never in use at the same
     /// time.
     pub fn differences(&self, other: &Destination) -> BTreeSet<Difference> {
-        if self.last <= other.first || other.last <= self.first {
+        if self.last_used_at <= other.first || other.last_used_at <= self.first {
             return BTreeSet::new();
         }
         let [own, others] = [self, other].map(Destination::parameters);

@@ -10,11 +10,11 @@
 //! missing connection then means nothing; `ConnectionHabit` detects such sources.
 
 use crate::base::limits::{
-    PAUSE_ONCE_MAX, RHYTHM_SPAN, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN,
-    TICK_100MS, UNUSUAL_PAUSE_MIN,
+    PAUSE_HISTORY_WINDOW, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN, TICK_100MS,
+    UNCONFIRMED_PAUSE_MAX, UNUSUAL_PAUSE_MIN,
 };
 use crate::base::time::Millis;
-use crate::election::rhythm::Rhythm;
+use crate::election::rhythm::DurationHistogram;
 
 /// After this many scrapes at a much shorter interval, a long pause counts as a one-off outage.
 const SHORTER_ROUNDS_MIN: u32 = 4;
@@ -69,15 +69,15 @@ pub struct PauseHistory {
     first_heard: Millis,
     last_heard: Millis,
     /// Pauses of the current and the previous observation window.
-    pauses: Rhythm,
-    pauses_of_span: Rhythm,
+    pauses: DurationHistogram,
+    current_window_pauses: DurationHistogram,
     span_start: Millis,
     connections: ConnectionHabit,
     /// The source's scrape interval, see [`PauseHistory::set_scrape_interval`].
     scrape_interval: Millis,
     /// Scrapes at a much shorter interval since the longest pause. They suggest that it was a
     /// one-off.
-    shorter_rounds: u32,
+    shorter_interval_scrapes: u32,
 }
 
 /// Learns whether a source normally closes its connections between requests. Sampled every 100 ms.
@@ -90,9 +90,9 @@ struct ConnectionHabit {
     /// once a connection stays open for longer.
     usual_close_after: Option<Millis>,
     /// When the source came back after the disconnect in `usual_close_after`.
-    back_since: Millis,
+    reconnected_at: Millis,
     /// The longest idle time that a connection has survived.
-    kept_for: Millis,
+    longest_survived_idle: Millis,
 }
 
 impl ConnectionHabit {
@@ -104,11 +104,11 @@ impl ConnectionHabit {
             let pause = presence.last_heard.since(self.last_heard);
             self.last_heard = presence.last_heard;
             match self.closed_after.take() {
-                Some(end) if end >= SENDER_IDLE_MIN => self.kept_for = end,
+                Some(end) if end >= SENDER_IDLE_MIN => self.longest_survived_idle = end,
                 Some(end) => {
-                    (self.usual_close_after, self.back_since) = (Some(end), self.last_heard)
+                    (self.usual_close_after, self.reconnected_at) = (Some(end), self.last_heard)
                 }
-                None if self.last_heard.since(self.back_since) >= UNUSUAL_PAUSE_MIN => {
+                None if self.last_heard.since(self.reconnected_at) >= UNUSUAL_PAUSE_MIN => {
                     self.on_connection_survived(pause.after(TICK_100MS.times(4)));
                 }
                 // Proves nothing: the requests of one scrape may share a connection that then
@@ -122,7 +122,7 @@ impl ConnectionHabit {
             return;
         }
         self.closed_after = None;
-        self.kept_for = self.kept_for.max(silence);
+        self.longest_survived_idle = self.longest_survived_idle.max(silence);
         self.on_connection_survived(silence);
     }
 
@@ -136,8 +136,9 @@ impl ConnectionHabit {
     /// Returns whether the connection seems to have hit an idle timeout: it closed after a long
     /// silence, and no earlier connection survived much longer.
     fn was_idle(&self) -> bool {
-        let kept_for = Millis(self.kept_for.0 - self.kept_for.0 / 16);
-        self.closed_after.is_some_and(|end| end >= kept_for.max(SENDER_IDLE_MIN))
+        let longest_survived_idle =
+            Millis(self.longest_survived_idle.0 - self.longest_survived_idle.0 / 16);
+        self.closed_after.is_some_and(|end| end >= longest_survived_idle.max(SENDER_IDLE_MIN))
     }
 }
 
@@ -147,12 +148,12 @@ impl PauseHistory {
         PauseHistory {
             first_heard: now,
             last_heard: now,
-            pauses: Rhythm::default(),
-            pauses_of_span: Rhythm::default(),
+            pauses: DurationHistogram::default(),
+            current_window_pauses: DurationHistogram::default(),
             span_start: now,
             connections: ConnectionHabit::default(),
             scrape_interval: Millis(0),
-            shorter_rounds: 0,
+            shorter_interval_scrapes: 0,
         }
     }
 
@@ -182,7 +183,7 @@ impl PauseHistory {
     pub fn set_scrape_interval(&mut self, interval: Millis) {
         self.scrape_interval = interval;
         if interval > Millis(0) && interval.times(4) <= self.rhythm().longest {
-            self.shorter_rounds = self.shorter_rounds.saturating_add(1);
+            self.shorter_interval_scrapes = self.shorter_interval_scrapes.saturating_add(1);
         }
     }
 
@@ -190,18 +191,18 @@ impl PauseHistory {
     /// by at most one tick, which errs towards keeping the source.
     pub fn observe(&mut self, now: Millis, last_heard: Millis) {
         // The window rotates only on a request: the current pause may be longer than the window.
-        if last_heard > self.last_heard && now.since(self.span_start) >= RHYTHM_SPAN {
-            self.pauses = std::mem::take(&mut self.pauses_of_span);
+        if last_heard > self.last_heard && now.since(self.span_start) >= PAUSE_HISTORY_WINDOW {
+            self.pauses = std::mem::take(&mut self.current_window_pauses);
             self.span_start = now;
         }
         if last_heard > self.last_heard {
             let pause = last_heard.since(self.last_heard);
             if pause > self.rhythm().longest {
-                self.shorter_rounds = 0;
+                self.shorter_interval_scrapes = 0;
             }
             let interval = std::mem::take(&mut self.scrape_interval);
             let is_usual = pause.0 <= interval.0 + interval.0 / 4;
-            for pauses in [&mut self.pauses, &mut self.pauses_of_span] {
+            for pauses in [&mut self.pauses, &mut self.current_window_pauses] {
                 match is_usual {
                     true => pauses.add_usual(pause),
                     false => pauses.add(pause),
@@ -216,13 +217,13 @@ impl PauseHistory {
         self.last_heard = self.last_heard.max(last_heard);
     }
 
-    /// Returns the longest pause, capped at [`PAUSE_ONCE_MAX`] unless such a pause has recurred.
+    /// Returns the longest pause, capped at [`UNCONFIRMED_PAUSE_MAX`] unless such a pause has recurred.
     pub fn longest(&self) -> Millis {
         let pauses = self.rhythm();
-        pauses.longest.min(PAUSE_ONCE_MAX).max(pauses.usual())
+        pauses.longest.min(UNCONFIRMED_PAUSE_MAX).max(pauses.usual())
     }
 
-    pub fn rhythm(&self) -> &Rhythm {
+    pub fn rhythm(&self) -> &DurationHistogram {
         &self.pauses
     }
 
@@ -230,7 +231,7 @@ impl PauseHistory {
         self.last_heard
     }
 
-    pub fn known_for(&self) -> Millis {
+    pub fn observed_duration(&self) -> Millis {
         self.last_heard.since(self.first_heard)
     }
 
@@ -245,31 +246,33 @@ impl PauseHistory {
         let is_there = presence.connected || presence.may_reconnect;
         let limit = match (is_there || presence.ends_connections, presence.refused) {
             (true, true) => expiry.expiry_max.max(expiry.expiry),
-            (true, false) if is_there => self.lost_after_connected(expiry),
+            (true, false) if is_there => self.timeout_while_connected(expiry),
             // The source has come back before, so its pause is known. Unusual pauses may be
             // restarts.
-            (true, false) => self.usual().times(2).min(self.limit_max(expiry)).max(expiry.expiry),
+            (true, false) => {
+                self.usual().times(2).min(self.silence_limit_max(expiry)).max(expiry.expiry)
+            }
             (false, true) => expiry.expiry.after(SENDER_BACKOFF_MAX),
             (false, false) => expiry.expiry,
         };
         Some(limit)
     }
 
-    fn lost_after_connected(&self, expiry: &Expiry) -> Millis {
-        let twice_longest = self.twice_longest(expiry);
-        match self.known_for() < expiry.expiry_max {
-            true => expiry.expiry_max.max(twice_longest),
-            false => twice_longest,
+    fn timeout_while_connected(&self, expiry: &Expiry) -> Millis {
+        let pause_based_timeout = self.pause_based_timeout(expiry);
+        match self.observed_duration() < expiry.expiry_max {
+            true => expiry.expiry_max.max(pause_based_timeout),
+            false => pause_based_timeout,
         }
     }
 
     /// Returns twice the longest pause, clamped to the configured timeouts. A source whose usual
     /// pause exceeds them may still be late by a quarter of that pause.
-    fn twice_longest(&self, expiry: &Expiry) -> Millis {
-        self.rhythm().longest.times(2).min(self.limit_max(expiry)).max(expiry.expiry)
+    fn pause_based_timeout(&self, expiry: &Expiry) -> Millis {
+        self.rhythm().longest.times(2).min(self.silence_limit_max(expiry)).max(expiry.expiry)
     }
 
-    fn limit_max(&self, expiry: &Expiry) -> Millis {
+    fn silence_limit_max(&self, expiry: &Expiry) -> Millis {
         let late = Millis(self.usual().min(SCRAPE_INTERVAL_MAX).0 * 5 / 4);
         expiry.expiry_max.max(late)
     }
@@ -278,8 +281,8 @@ impl PauseHistory {
     /// unusually long pause is taken for an outage.
     fn usual(&self) -> Millis {
         let pauses = self.rhythm();
-        let is_new =
-            self.known_for() < pauses.longest.times(4) && self.shorter_rounds < SHORTER_ROUNDS_MIN;
+        let is_new = self.observed_duration() < pauses.longest.times(4)
+            && self.shorter_interval_scrapes < SHORTER_ROUNDS_MIN;
         if is_new { pauses.longest } else { pauses.usual() }
     }
 }
@@ -411,7 +414,7 @@ mod tests {
         hear(&mut pauses, 0, 400_000, 1000);
         pauses.observe(Millis(485_000), Millis(485_000));
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
-        assert_eq!(pauses.longest(), PAUSE_ONCE_MAX);
+        assert_eq!(pauses.longest(), UNCONFIRMED_PAUSE_MAX);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
 use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole, Peer, RouteDecision};
 use crate::election::lost_standby::LostStandby;
-use crate::election::mirror_state::Reach;
+use crate::election::mirror_state::MirrorReach;
 use crate::election::progress::GroupProgress;
 use crate::election::promotion::{ViewChange, WantedSource};
 use crate::election::refusals::RefusalLog;
@@ -38,7 +38,7 @@ pub struct GroupState {
     /// The sources that were moved to additional seats. Empty if this is itself an additional seat.
     pub seats: Seats,
     /// The parent group, if this is an additional seat.
-    pub seat_of: Option<GroupName>,
+    pub parent_group: Option<GroupName>,
     view: ArcSwap<GroupView>,
     sources: ArcSwap<KnownSources>,
     /// Shared by all seats of a group.
@@ -49,7 +49,7 @@ pub struct GroupState {
     progress: ArcSwapOption<GroupProgress>,
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
     /// Set by the first sweep for unused groups, so that a new group survives that sweep.
-    was_checked: AtomicBool,
+    survived_first_sweep: AtomicBool,
     /// The ledger holds requests, and this node may have to send them.
     holds_requests: AtomicBool,
 }
@@ -110,7 +110,7 @@ impl GroupState {
             marks: Arc::default(),
             refusals: RefusalLog::default(),
             seats: Seats::default(),
-            seat_of: None,
+            parent_group: None,
             view: ArcSwap::from_pointee(view),
             sources: ArcSwap::default(),
             lead: Arc::new(GroupLead {
@@ -126,7 +126,7 @@ impl GroupState {
             lost_standby: ArcSwapOption::empty(),
             progress: ArcSwapOption::empty(),
             replica_notes: ArcSwap::default(),
-            was_checked: AtomicBool::new(false),
+            survived_first_sweep: AtomicBool::new(false),
             holds_requests: AtomicBool::new(false),
         }
     }
@@ -229,7 +229,7 @@ impl GroupState {
     }
 
     /// Returns whether sources may be reconnecting because cluster membership has just changed.
-    pub fn reconnects(&self, now: Millis) -> bool {
+    pub fn is_in_reconnect_grace(&self, now: Millis) -> bool {
         // Relaxed: see `may_lead`.
         now.0 < self.lead.reconnects_until.load(Ordering::Relaxed)
     }
@@ -280,9 +280,9 @@ impl GroupState {
         match view.role {
             // Without a lease, do not even hold the request: the next leader would not see it.
             NodeRole::Leader if !self.may_lead(now) => RouteDecision::Park,
-            NodeRole::Mirror if source.mirror.reach() >= Reach::OnlyHere => {
+            NodeRole::Mirror if source.mirror.reach() >= MirrorReach::OnlyHere => {
                 let leader =
-                    self.other_leader().filter(|_| source.mirror.reach() == Reach::Relayed);
+                    self.other_leader().filter(|_| source.mirror.reach() == MirrorReach::Relayed);
                 leader.map_or(RouteDecision::Park, |it| RouteDecision::Relay(it.listen))
             }
             _ => view.judge(source.id, weight, payload),
@@ -345,7 +345,7 @@ impl GroupState {
 
     /// Adds a source that moves here from another seat. Returns false if this seat was just
     /// removed.
-    fn take_in(&self, source: &Arc<SourceState>) -> bool {
+    fn adopt_source(&self, source: &Arc<SourceState>) -> bool {
         let before = self.sources.rcu(|sources| {
             let others = sources
                 .all
@@ -359,7 +359,7 @@ impl GroupState {
     }
 
     /// Removes a source that has moved to another seat.
-    fn give_up(&self, source: &SourceState) {
+    fn remove_source(&self, source: &SourceState) {
         self.sources.rcu(|sources| {
             let kept = sources.all.iter().filter(|other| other.id != source.id);
             KnownSources { all: kept.cloned().collect(), is_closed: sources.is_closed }
@@ -381,7 +381,7 @@ impl GroupState {
     fn close_if_unused(&self) -> bool {
         // When this node begins to lead a group, the first request may still be on its way from
         // another node. Relaxed: only one thread calls this.
-        if !self.was_checked.swap(true, Ordering::Relaxed) {
+        if !self.survived_first_sweep.swap(true, Ordering::Relaxed) {
             return false;
         }
         let sources = self.sources.load();
@@ -421,7 +421,7 @@ pub struct GroupRegistry {
     reserved: ReservedGroups,
     lost_groups: ArcSwap<Vec<LostGroup>>,
     /// Progress of groups that were removed, or that existed before a restart.
-    progress_before: ArcSwap<HashMap<GroupName, GroupProgress>>,
+    remembered_progress: ArcSwap<HashMap<GroupName, GroupProgress>>,
     /// The view that each group begins with.
     initial_view: GroupView,
     /// Changes of the promoted source in all groups, by cause.
@@ -463,7 +463,7 @@ impl GroupRegistry {
             sources_max,
             reserved,
             lost_groups: ArcSwap::default(),
-            progress_before: ArcSwap::default(),
+            remembered_progress: ArcSwap::default(),
             initial_view,
             promotions: Default::default(),
             has_earlier_node: AtomicBool::new(false),
@@ -525,7 +525,7 @@ impl GroupRegistry {
 
     /// Restores the progress that groups had before a restart.
     pub fn with_progress(self, before: HashMap<GroupName, GroupProgress>) -> GroupRegistry {
-        GroupRegistry { progress_before: ArcSwap::from_pointee(before), ..self }
+        GroupRegistry { remembered_progress: ArcSwap::from_pointee(before), ..self }
     }
 
     /// Returns whether the group is still waiting, after a restart, for a source other than `name`.
@@ -602,7 +602,7 @@ impl GroupRegistry {
 
     /// Saves the progress of closed groups, evicting the oldest entries at the limit.
     fn remember_progress(&self, closed: &[Arc<GroupState>]) {
-        self.progress_before.rcu(|before| {
+        self.remembered_progress.rcu(|before| {
             let mut before = HashMap::clone(before);
             let progress = closed.iter().filter_map(|it| Some((it.name.clone(), it.progress()?)));
             before.extend(progress);
@@ -629,7 +629,7 @@ impl GroupRegistry {
             // Relaxed: the id only has to be unique.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
             let group = GroupState::new(id, name.clone(), self.initial_view);
-            group.set_progress(self.progress_before.load().get(name).copied());
+            group.set_progress(self.remembered_progress.load().get(name).copied());
             more.insert(name.clone(), Arc::new(group));
             self.groups.compare_and_swap(&*groups, Arc::new(more));
         }
@@ -637,7 +637,8 @@ impl GroupRegistry {
 
     /// Returns the parent group of an additional seat, or else `seat` itself.
     pub fn first_seat(&self, seat: &Arc<GroupState>) -> Arc<GroupState> {
-        let first = seat.seat_of.as_ref().and_then(|name| self.groups.load().get(name).cloned());
+        let first =
+            seat.parent_group.as_ref().and_then(|name| self.groups.load().get(name).cloned());
         first.unwrap_or_else(|| seat.clone())
     }
 
@@ -653,11 +654,11 @@ impl GroupRegistry {
         group: &GroupState,
         role: NodeRole,
     ) -> Result<Arc<GroupState>, RegistryFull> {
-        self.open_seat_from(group, role, 2)
+        self.open_seat_from_number(group, role, 2)
     }
 
     /// Opens an additional seat with the first free number from `number` up.
-    pub fn open_seat_from(
+    pub fn open_seat_from_number(
         &self,
         group: &GroupState,
         role: NodeRole,
@@ -676,7 +677,7 @@ impl GroupRegistry {
             // Epoch 1 makes the seat's first promotion a hand-over, unlike that of a new group.
             let view = GroupView { epoch: Epoch(1), role, ..GroupView::EMPTY };
             let seat = Arc::new(GroupState {
-                seat_of: Some(group.name.clone()),
+                parent_group: Some(group.name.clone()),
                 lead: group.lead.clone(),
                 marks: group.marks.clone(),
                 ..GroupState::new(id, name.clone(), view)
@@ -697,11 +698,11 @@ impl GroupRegistry {
         from: &GroupState,
         to: &GroupState,
     ) -> bool {
-        if !to.take_in(source) {
+        if !to.adopt_source(source) {
             return false;
         }
         let groups = self.groups.load();
-        match &to.seat_of {
+        match &to.parent_group {
             // A new source may have taken this name, and has its own assignment.
             _ if source.is_forgotten() => {}
             Some(name) => {
@@ -710,7 +711,7 @@ impl GroupRegistry {
             }
             None => to.seats.retain(|name, _| *name != source.name),
         }
-        from.give_up(source);
+        from.remove_source(source);
         source.on_moved(to.id);
         true
     }

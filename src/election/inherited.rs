@@ -13,7 +13,7 @@ pub struct SourceSummary {
     pub clock_offset_ms: Option<i64>,
     pub newest_sample: Option<UnixMillis>,
     /// End of the source's last gap. Only older releases read this.
-    pub whole_since: UnixMillis,
+    pub gapless_since: UnixMillis,
     /// All samples of the source's seat that are older than this have been delivered.
     pub tracked_since: UnixMillis,
     /// `None` unless the summary was written by the leader.
@@ -38,7 +38,7 @@ pub struct InheritedSource {
     pub summary: SourceSummary,
     /// Time of the newest summary with a seat.
     pub time: UnixMillis,
-    pub taken_in: Millis,
+    pub inherited_at: Millis,
 }
 
 impl InheritedSource {

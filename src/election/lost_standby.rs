@@ -48,7 +48,7 @@ impl StandbyTracker {
     }
 
     /// Returns whether any remembered source is missing from `live`.
-    pub fn has_others(&self, live: &BTreeSet<Arc<str>>) -> bool {
+    pub fn has_missing_sources(&self, live: &BTreeSet<Arc<str>>) -> bool {
         !self.names.is_subset(live)
     }
 

@@ -23,7 +23,7 @@ pub struct MirrorState {
 
 /// Which nodes a source's requests reach, as seen by a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reach {
+pub enum MirrorReach {
     Both,
     /// The leader has not confirmed the latest requests yet, so its low mark does not cover them.
     Unconfirmed,
@@ -51,16 +51,21 @@ impl MirrorState {
     /// Returns whether a request that arrived at `arrived` may not have reached a leader.
     pub fn is_unconfirmed(&self, arrived: Millis) -> bool {
         let heard = Millis(self.heard_by_leader.load(Ordering::Relaxed));
-        self.reach() != Reach::Both && arrived.after(SENDER_BATCH_WAIT_MAX) > heard
+        self.reach() != MirrorReach::Both && arrived.after(SENDER_BATCH_WAIT_MAX) > heard
     }
 
-    pub fn reach(&self) -> Reach {
-        let all = [Reach::Both, Reach::Unconfirmed, Reach::OnlyHere, Reach::Relayed];
+    pub fn reach(&self) -> MirrorReach {
+        let all = [
+            MirrorReach::Both,
+            MirrorReach::Unconfirmed,
+            MirrorReach::OnlyHere,
+            MirrorReach::Relayed,
+        ];
         all[usize::from(self.reach.load(Ordering::Relaxed))]
     }
 
     /// Only the cluster thread calls this.
-    pub fn set_reach(&self, reach: Reach) {
+    pub fn set_reach(&self, reach: MirrorReach) {
         if self.reach() != reach {
             self.reach.store(reach as u8, Ordering::Relaxed);
         }
@@ -68,7 +73,7 @@ impl MirrorState {
 
     /// Switches to relaying, now that the leader has all held requests of the source.
     pub fn on_transferred(&self) {
-        let (from, to) = (Reach::OnlyHere as u8, Reach::Relayed as u8);
+        let (from, to) = (MirrorReach::OnlyHere as u8, MirrorReach::Relayed as u8);
         let _ = self.reach.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
@@ -82,7 +87,7 @@ mod tests {
         let state = MirrorState::default();
         state.on_heard_by_leader(Millis(20_000));
         assert!(!state.is_unconfirmed(Millis(21_000)));
-        state.set_reach(Reach::Unconfirmed);
+        state.set_reach(MirrorReach::Unconfirmed);
         let arrivals = [3_000, 19_000, 21_000].map(Millis);
         assert_eq!(arrivals.map(|it| state.is_unconfirmed(it)), [false, true, true]);
     }

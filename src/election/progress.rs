@@ -5,7 +5,7 @@
 //! is much newer than the last sample sent, there is a gap. Other sources that were not heard
 //! either may still have the samples for that gap.
 
-use crate::base::limits::PROGRESS_LATE;
+use crate::base::limits::PROGRESS_AGE_MAX;
 use crate::base::time::{Millis, UnixMillis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,6 @@ impl GroupProgress {
     /// Widens the allowed gap for progress that another process announced some time before it
     /// ended: a little more may have been delivered since.
     pub fn with_announcement_slack(self) -> GroupProgress {
-        GroupProgress { interval_max: self.interval_max.after(PROGRESS_LATE), ..self }
+        GroupProgress { interval_max: self.interval_max.after(PROGRESS_AGE_MAX), ..self }
     }
 }

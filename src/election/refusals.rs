@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use crate::base::limits::{REFUSALS_APART_MAX, REFUSALS_NAMED_AFTER};
+use crate::base::limits::{REFUSAL_STREAK_GAP_MAX, REFUSALS_REPORTED_AFTER};
 use crate::base::time::Millis;
 use crate::wire::http::reply::Refusal;
 
@@ -25,33 +25,38 @@ pub struct RefusalLog(ArcSwap<Vec<RefusalPeriod>>);
 struct RefusalPeriod {
     reason: Refusal,
     since: Millis,
-    last: Millis,
+    last_refused_at: Millis,
 }
 
 impl RefusalLog {
     /// Records that a request was answered 503.
     pub fn on_refused(&self, reason: Refusal, now: Millis) {
-        let is_noted =
-            |it: &RefusalPeriod| it.reason == reason && now.since(it.last) < UPDATE_INTERVAL_MIN;
+        let is_noted = |it: &RefusalPeriod| {
+            it.reason == reason && now.since(it.last_refused_at) < UPDATE_INTERVAL_MIN
+        };
         if !self.0.load().iter().any(is_noted) {
             self.0.rcu(|periods| Arc::new(with_refusal(periods, reason, now)));
         }
     }
 
     /// Returns the reasons for which requests are being refused persistently.
-    pub fn lasting(&self, now: Millis) -> Vec<Refusal> {
+    pub fn reportable_reasons(&self, now: Millis) -> Vec<Refusal> {
         let periods = self.0.load();
-        periods.iter().filter(|period| period.lasts(now)).map(|period| period.reason).collect()
+        periods
+            .iter()
+            .filter(|period| period.is_reportable(now))
+            .map(|period| period.reason)
+            .collect()
     }
 }
 
 impl RefusalPeriod {
     fn is_over(&self, now: Millis) -> bool {
-        now.since(self.last) >= REFUSALS_APART_MAX
+        now.since(self.last_refused_at) >= REFUSAL_STREAK_GAP_MAX
     }
 
-    fn lasts(&self, now: Millis) -> bool {
-        !self.is_over(now) && self.last.since(self.since) >= REFUSALS_NAMED_AFTER
+    fn is_reportable(&self, now: Millis) -> bool {
+        !self.is_over(now) && self.last_refused_at.since(self.since) >= REFUSALS_REPORTED_AFTER
     }
 }
 
@@ -61,8 +66,8 @@ fn with_refusal(periods: &[RefusalPeriod], reason: Refusal, now: Millis) -> Vec<
         periods.iter().filter(|period| !period.is_over(now)).copied().collect();
     match present.iter_mut().find(|period| period.reason == reason) {
         // Timestamps from two cores may arrive out of order.
-        Some(period) => period.last = period.last.max(now),
-        None => present.push(RefusalPeriod { reason, since: now, last: now }),
+        Some(period) => period.last_refused_at = period.last_refused_at.max(now),
+        None => present.push(RefusalPeriod { reason, since: now, last_refused_at: now }),
     }
     present
 }
@@ -72,26 +77,30 @@ mod tests {
     use super::*;
 
     /// Reasons that last at `now`, after refusals at these seconds.
-    fn lasting(refusals: &[(Refusal, u64)], now: u64) -> Vec<Refusal> {
+    fn reportable_reasons(refusals: &[(Refusal, u64)], now: u64) -> Vec<Refusal> {
         let log = RefusalLog::default();
         refusals.iter().for_each(|(reason, at)| log.on_refused(*reason, Millis(at * 1000)));
-        log.lasting(Millis(now * 1000))
+        log.reportable_reasons(Millis(now * 1000))
     }
 
     #[test]
     fn refusals_are_named_when_they_go_on_and_until_they_have_stopped() {
         let (held, queued) = (Refusal::HoldFull, Refusal::QueueFull);
-        assert_eq!(lasting(&[], 100), []);
-        assert_eq!(lasting(&[(held, 1)], 30), [], "it was refused once");
-        assert_eq!(lasting(&[(held, 1), (held, 6), (held, 11)], 29), [], "as at a restart");
+        assert_eq!(reportable_reasons(&[], 100), []);
+        assert_eq!(reportable_reasons(&[(held, 1)], 30), [], "it was refused once");
+        assert_eq!(
+            reportable_reasons(&[(held, 1), (held, 6), (held, 11)], 29),
+            [],
+            "as at a restart"
+        );
         let long = [(held, 1), (held, 12), (queued, 13), (held, 23)];
-        assert_eq!(lasting(&long, 23), [held]);
-        assert_eq!(lasting(&long, 52), [held]);
-        assert_eq!(lasting(&long, 53), [], "it is over");
+        assert_eq!(reportable_reasons(&long, 23), [held]);
+        assert_eq!(reportable_reasons(&long, 52), [held]);
+        assert_eq!(reportable_reasons(&long, 53), [], "it is over");
         let twice = [(held, 1), (held, 40), (held, 50)];
-        assert_eq!(lasting(&twice, 51), [], "two restarts are not one");
+        assert_eq!(reportable_reasons(&twice, 51), [], "two restarts are not one");
         let both = [(held, 1), (queued, 1), (held, 20), (queued, 20)];
-        assert_eq!(lasting(&both, 21), [held, queued]);
+        assert_eq!(reportable_reasons(&both, 21), [held, queued]);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl ReplicaNote {
     }
 
     /// Some counters of the source are local to that replica. `example` may be empty.
-    pub fn own_counters(source: &str, example: String) -> ReplicaNote {
+    pub fn replica_local_counters(source: &str, example: String) -> ReplicaNote {
         ReplicaNote::new(source, source, NoteKind::OwnCounters(example))
     }
 
@@ -106,27 +106,27 @@ impl fmt::Display for ReplicaNote {
                 "sources '{promoted}' and '{standby}' scrape different targets, as shards do, and have series \
                  in common{}. Both are stored: the shard of '{standby}' keeps its replica label in these \
                  series. Give each shard an external label of its own",
-                such_as(example)
+                example_clause(example)
             ),
             NoteKind::OwnCounters(example) => write!(
                 f,
                 "source '{promoted}' has other totals than its replica in some counters{}, as servers do that \
                  scrape themselves or add up counters. Their gaps are not filled, or increase() would jump. Give \
                  these series a label that differs between the replicas, and is no replica label",
-                such_as(example)
+                example_clause(example)
             ),
             NoteKind::Missing(tenths, example) => write!(
                 f,
                 "the promoted source '{promoted}' lacks {tenths} of 10 series that '{standby}' \
                  sends{}. They are stored where '{promoted}' misses their target, and not where it \
                  scrapes that well: has it lost targets, or has a relabelling reached only one of the two?",
-                such_as(example)
+                example_clause(example)
             ),
         }
     }
 }
 
-fn such_as(example: &str) -> String {
+fn example_clause(example: &str) -> String {
     if example.is_empty() { String::new() } else { format!(", such as {example}") }
 }
 

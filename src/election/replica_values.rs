@@ -183,7 +183,7 @@ impl GroupValues {
         for Tally { value, .. } in tallies.iter().filter(|tally| !tally.value.is_within(&main)) {
             match self.is_additional_sender(value, &main) && !context.is_named {
                 true => senders.push(Sender::Labelled(value.clone())),
-                false => self.keep(value, &main, context),
+                false => self.record_kept_label(value, &main, context),
             }
         }
         let was_misnamed = context.connection.is_some_and(|value| self.is_series_label(value));
@@ -203,7 +203,8 @@ impl GroupValues {
     /// Lets a value with an `up` series identify a sender again, unless the sender in whose
     /// requests it appeared is still the more likely one.
     fn reconsider_as_sender(&mut self, value: &ReplicaValue, context: &SenderContext<'_>) {
-        let Some(sender) = self.values.get(value).and_then(|it| it.series_label_of.as_ref()) else {
+        let Some(sender) = self.values.get(value).and_then(|it| it.series_label_in_sender.as_ref())
+        else {
             return;
         };
         let is_sure = |known: &KnownValue| {
@@ -214,7 +215,7 @@ impl GroupValues {
         if let Some(known) =
             self.values.get_mut(value).filter(|it| !stays && !it.has_concurrent_clients)
         {
-            known.series_label_of = None;
+            known.series_label_in_sender = None;
         }
     }
 
@@ -238,7 +239,7 @@ impl GroupValues {
             (signs, connection == Some(&tally.value), tally.series)
         });
         let Some((Tally { value, .. }, known)) = best else { return connection };
-        if let Some(sender) = &known.series_label_of {
+        if let Some(sender) = &known.series_label_in_sender {
             return Some(sender).filter(|sender| value.agrees_with(sender)).or(connection);
         }
         if tallies.len() > 1 && known.is_new && !known.has_up && connection.is_some() {
@@ -261,10 +262,15 @@ impl GroupValues {
     }
 
     /// Records that series keep the label `value` in a request of `sender` (empty if unknown).
-    fn keep(&mut self, value: &ReplicaValue, sender: &ReplicaValue, context: &SenderContext<'_>) {
+    fn record_kept_label(
+        &mut self,
+        value: &ReplicaValue,
+        sender: &ReplicaValue,
+        context: &SenderContext<'_>,
+    ) {
         let Some(known) = self.values.get_mut(value) else { return };
         if !known.is_series_label() && !sender.is_empty() {
-            known.series_label_of = Some(sender.clone());
+            known.series_label_in_sender = Some(sender.clone());
             self.bytes += sender.bytes();
         }
         let is_due = self.kept.as_ref().is_none_or(|it| context.now.since(it.at) >= SWEEP_INTERVAL);
@@ -294,7 +300,7 @@ struct KnownValue {
     /// labels when a replica dies.
     has_concurrent_clients: bool,
     /// Set if the value belongs to the series itself: the sender in whose request that was found.
-    series_label_of: Option<ReplicaValue>,
+    series_label_in_sender: Option<ReplicaValue>,
     /// The latest clients and when each was heard, most recent last.
     clients: Vec<(ClientId, Millis)>,
     heard_at: Millis,
@@ -316,14 +322,14 @@ impl KnownValue {
     }
 
     fn is_series_label(&self) -> bool {
-        self.series_label_of.is_some()
+        self.series_label_in_sender.is_some()
     }
 
     fn bytes(&self, value: &ReplicaValue) -> usize {
         // A hash table may be half empty.
         let fixed = 2 * size_of::<(ReplicaValue, KnownValue)>()
             + CLIENTS_MAX * size_of::<(ClientId, Millis)>();
-        fixed + value.bytes() + self.series_label_of.as_ref().map_or(0, ReplicaValue::bytes)
+        fixed + value.bytes() + self.series_label_in_sender.as_ref().map_or(0, ReplicaValue::bytes)
     }
 }
 

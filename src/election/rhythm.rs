@@ -4,22 +4,22 @@
 //! minutes are not a pattern. So a duration is usual if it occurs often, or accounts for most of
 //! the time.
 
-use crate::base::limits::HOLES_UNUSUAL_MAX;
+use crate::base::limits::UNUSUAL_PAUSES_MAX;
 use crate::base::time::Millis;
 
 /// Number of histogram buckets: the first ends at one second, and each further bound doubles.
-const CLASSES: usize = 12;
+const DURATION_BUCKETS: usize = 12;
 /// A duration that occurs this often is usual.
-const USUAL_TIMES: u32 = HOLES_UNUSUAL_MAX + 1;
+const USUAL_OCCURRENCES_MIN: u32 = UNUSUAL_PAUSES_MAX + 1;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rhythm {
+pub struct DurationHistogram {
     pub longest: Millis,
     /// The second longest duration: at least two durations were this long or longer.
     pub second: Millis,
     /// Cached, because it is read every 100 ms and changes far less often.
     usual: Millis,
-    classes: [DurationBucket; CLASSES],
+    classes: [DurationBucket; DURATION_BUCKETS],
 }
 
 /// A histogram bucket of durations within a factor of two.
@@ -30,7 +30,7 @@ struct DurationBucket {
     count: u32,
 }
 
-impl Rhythm {
+impl DurationHistogram {
     /// Returns the longest usual duration. Longer ones are within a factor of two, or outliers.
     pub fn usual(&self) -> Millis {
         self.usual
@@ -43,27 +43,27 @@ impl Rhythm {
         let usual = self.classes.iter().rev().find(|class| {
             total += class.total.0;
             count += class.count;
-            class.count > 0 && (total * 2 >= all || count >= USUAL_TIMES)
+            class.count > 0 && (total * 2 >= all || count >= USUAL_OCCURRENCES_MIN)
         });
         let often = usual.map_or(repeated, |class| class.longest);
         if repeated > often.times(2) { often } else { repeated }
     }
 
     pub fn add(&mut self, length: Millis) {
-        self.add_times(length, 1);
+        self.add_occurrences(length, 1);
     }
 
     /// Adds a duration that is known to recur.
     pub fn add_usual(&mut self, length: Millis) {
-        self.add_times(length, USUAL_TIMES);
+        self.add_occurrences(length, USUAL_OCCURRENCES_MIN);
     }
 
-    fn add_times(&mut self, length: Millis, times: u32) {
+    fn add_occurrences(&mut self, length: Millis, times: u32) {
         if length == Millis(0) {
             return;
         }
         let class = (length.0 / 1000).checked_ilog2().map_or(0, |class| class as usize + 1);
-        let class = &mut self.classes[class.min(CLASSES - 1)];
+        let class = &mut self.classes[class.min(DURATION_BUCKETS - 1)];
         class.longest = class.longest.max(length);
         class.total = class.total.after(length);
         class.count += times;
@@ -77,9 +77,9 @@ impl Rhythm {
 mod tests {
     use super::*;
 
-    fn rhythm(lengths: &[(u64, usize)]) -> Rhythm {
+    fn rhythm(lengths: &[(u64, usize)]) -> DurationHistogram {
         let all = lengths.iter().flat_map(|(length, times)| std::iter::repeat_n(*length, *times));
-        let mut rhythm = Rhythm::default();
+        let mut rhythm = DurationHistogram::default();
         all.for_each(|length| rhythm.add(Millis(length)));
         rhythm
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::limits::{SEAT_PROMOTIONS_NAMED, SEAT_REST_MIN, SEAT_UNREST_SPAN};
+use crate::base::limits::{FLAPPING_PROMOTIONS_MIN, FLAPPING_QUIET_MIN, FLAPPING_WINDOW};
 use crate::base::time::Millis;
 use crate::election::group_view::Cause;
 
@@ -29,18 +29,18 @@ pub struct SeatFlapping {
 
 impl SeatHistory {
     pub fn with(&self, promotion: Promotion) -> SeatHistory {
-        let known = self.0.len().saturating_sub(SEAT_PROMOTIONS_NAMED - 1);
+        let known = self.0.len().saturating_sub(FLAPPING_PROMOTIONS_MIN - 1);
         SeatHistory(self.0[known..].iter().cloned().chain([promotion]).collect())
     }
 
     /// Returns the sources and causes if the seat is flapping.
-    pub fn unrest(&self, now: Millis) -> Option<SeatFlapping> {
+    pub fn flapping(&self, now: Millis) -> Option<SeatFlapping> {
         let (first, last) = (self.0.first()?, self.0.last()?);
         let pauses = self.0.windows(2).map(|two| two[1].at.since(two[0].at));
-        let rest = pauses.max()?.times(2).max(SEAT_REST_MIN);
+        let rest = pauses.max()?.times(2).max(FLAPPING_QUIET_MIN);
         let sources: BTreeSet<&String> = self.0.iter().map(|it| &it.source).collect();
-        let is_unrest = self.0.len() == SEAT_PROMOTIONS_NAMED
-            && last.at.since(first.at) <= SEAT_UNREST_SPAN
+        let is_unrest = self.0.len() == FLAPPING_PROMOTIONS_MIN
+            && last.at.since(first.at) <= FLAPPING_WINDOW
             && now.since(last.at) < rest
             // Sources must recur: pods that replace one another are not flapping.
             && sources.len() * 2 <= self.0.len();
@@ -66,26 +66,26 @@ mod tests {
         all.fold(SeatHistory::default(), |history, promotion| history.with(promotion))
     }
 
-    fn unrest(sources: &str, pause: u64, rest: u64) -> Option<String> {
+    fn flapping(sources: &str, pause: u64, rest: u64) -> Option<String> {
         let now = Millis(1000 * (pause * sources.len() as u64 + rest));
-        history(sources, pause).unrest(now).map(|unrest| unrest.sources.concat())
+        history(sources, pause).flapping(now).map(|flapping| flapping.sources.concat())
     }
 
     #[test]
     fn a_seat_that_changes_between_the_same_sources_is_restless_until_it_has_rested() {
-        assert_eq!(unrest("", 20, 0), None);
-        assert_eq!(unrest("bababa", 20, 0), None, "two restarts of the heavier one");
+        assert_eq!(flapping("", 20, 0), None);
+        assert_eq!(flapping("bababa", 20, 0), None, "two restarts of the heavier one");
         for sources in ["bababab", "abababababab", "xybababab"] {
-            assert_eq!(unrest(sources, 20, 0).as_deref(), Some("ab"));
+            assert_eq!(flapping(sources, 20, 0).as_deref(), Some("ab"));
         }
-        assert_eq!(unrest("bababab", 20, 59).as_deref(), Some("ab"));
-        assert_eq!(unrest("bababab", 20, 60), None);
-        assert_eq!(unrest("bababab", 600, 1199).as_deref(), Some("ab"), "scraped every 10 m");
-        assert_eq!(unrest("bababab", 600, 1200), None);
-        assert_eq!(unrest("bababab", 3600, 0), None, "once an hour");
-        assert_eq!(unrest("aaaaaaa", 20, 0).as_deref(), Some("a"), "lost and back");
-        assert_eq!(unrest("abcdefg", 20, 0), None, "pods that come and go");
-        let causes = history("bababab", 20).unrest(Millis(0)).map(|unrest| unrest.causes);
+        assert_eq!(flapping("bababab", 20, 59).as_deref(), Some("ab"));
+        assert_eq!(flapping("bababab", 20, 60), None);
+        assert_eq!(flapping("bababab", 600, 1199).as_deref(), Some("ab"), "scraped every 10 m");
+        assert_eq!(flapping("bababab", 600, 1200), None);
+        assert_eq!(flapping("bababab", 3600, 0), None, "once an hour");
+        assert_eq!(flapping("aaaaaaa", 20, 0).as_deref(), Some("a"), "lost and back");
+        assert_eq!(flapping("abcdefg", 20, 0), None, "pods that come and go");
+        let causes = history("bababab", 20).flapping(Millis(0)).map(|flapping| flapping.causes);
         assert_eq!(causes, Some([Cause::Weight, Cause::Silence].repeat(3)));
     }
 }

@@ -107,7 +107,7 @@ pub struct SenderInfo<'w> {
 /// Identity of a source, `--source-identity`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IdentityMode {
-    /// The `highlander_source` parameter, else address and weight, plus the login if there is one.
+    /// The `highlander_source` parameter. Without it: address, weight, and the login if any.
     /// The user alone is not enough: both servers of a pair often share a configuration, and so a
     /// user. If they counted as one source, both would be forwarded.
     #[default]

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use crossbeam::utils::CachePadded;
 
-use crate::base::limits::PROMOTION_RESERVED;
+use crate::base::limits::RESTART_PROMOTION_GRACE;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::credential_log::CredentialLog;
 use crate::election::destination_log::DestinationLog;
@@ -22,8 +22,8 @@ use crate::election::refusals::RefusalLog;
 use crate::election::source::{GroupId, Payload, SourceId, SourceName, Weight};
 use crate::wire::http::head::Persistence;
 
-/// Value of `attached` for a forgotten source: no connection may attach any more.
-const FORGOTTEN: u32 = u32::MAX;
+/// Value of `attached_connections` for a forgotten source: no connection may attach any more.
+const ATTACHED_FORGOTTEN: u32 = u32::MAX;
 
 /// Value of `lost_after` while the source cannot be lost.
 const NEVER: u64 = u64::MAX;
@@ -42,8 +42,8 @@ pub struct SourceState {
     pub credentials: CredentialLog,
     pub destinations: DestinationLog,
     pub mirror: MirrorState,
-    /// Number of its connections, over all cores; or [`FORGOTTEN`].
-    attached: AtomicU32,
+    /// Number of its connections, over all cores; or [`ATTACHED_FORGOTTEN`].
+    attached_connections: AtomicU32,
     /// The source's requests arrive over a load balancer's shared connections.
     is_behind_balancer: AtomicBool,
     /// The last response closed its connection, whether the source, a proxy or this node asked for
@@ -70,7 +70,7 @@ pub struct SourceState {
     /// Id of the seat that the source was moved to; 0 if it was never moved.
     seat: AtomicU64,
     /// Consecutive overlap counts in which the source lacked too many of a replica's series.
-    lacked_series: AtomicU32,
+    lacking_series_streak: AtomicU32,
     cores: Box<[CachePadded<CoreActivity>]>,
 }
 
@@ -138,12 +138,12 @@ impl SourceState {
             credentials: CredentialLog::default(),
             destinations: DestinationLog::default(),
             mirror: MirrorState::default(),
-            attached: AtomicU32::new(0),
+            attached_connections: AtomicU32::new(0),
             is_behind_balancer: AtomicBool::new(false),
             has_ended_connection: AtomicBool::new(false),
             weight: AtomicU64::new(heard.0.0),
             sends_remote_write: AtomicBool::new(false),
-            failover_timeout: AtomicU64::new(PROMOTION_RESERVED.0),
+            failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
             address: ArcSwap::from_pointee(heard.1),
@@ -154,7 +154,7 @@ impl SourceState {
             interval: AtomicU64::new(0),
             is_placed: AtomicBool::new(false),
             seat: AtomicU64::new(0),
-            lacked_series: AtomicU32::new(0),
+            lacking_series_streak: AtomicU32::new(0),
             cores: (0..cores).map(|_| CachePadded::new(CoreActivity::new())).collect(),
         }
     }
@@ -163,10 +163,11 @@ impl SourceState {
     pub fn attach(&self, weight: Weight, address: SocketAddr) -> bool {
         // AcqRel: a thread that forgets the source must see all attached connections, and the other
         // way round.
-        let attached = self.attached.fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| {
-            (count != FORGOTTEN).then(|| count + 1)
-        });
-        if attached.is_err() {
+        let attached_connections =
+            self.attached_connections.fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| {
+                (count != ATTACHED_FORGOTTEN).then(|| count + 1)
+            });
+        if attached_connections.is_err() {
             return false;
         }
         // Relaxed: the weight guards no other data; the next tick reads it.
@@ -178,8 +179,8 @@ impl SourceState {
     /// Detaches a connection that has closed, or now carries another source.
     pub fn detach(&self) {
         // AcqRel: see `attach`.
-        let before = self.attached.fetch_sub(1, Ordering::AcqRel);
-        assert!(before != 0 && before != FORGOTTEN, "detached more often than attached");
+        let before = self.attached_connections.fetch_sub(1, Ordering::AcqRel);
+        assert!(before != 0 && before != ATTACHED_FORGOTTEN, "detached more often than attached");
     }
 
     /// Records that the source uses a shared connection, so its own connection state is unknown.
@@ -205,14 +206,18 @@ impl SourceState {
     /// Marks the source as forgotten, if no connection is attached.
     pub fn forget(&self) -> bool {
         // AcqRel: see `attach`.
-        let before =
-            self.attached.compare_exchange(0, FORGOTTEN, Ordering::AcqRel, Ordering::Acquire);
-        matches!(before, Ok(_) | Err(FORGOTTEN))
+        let before = self.attached_connections.compare_exchange(
+            0,
+            ATTACHED_FORGOTTEN,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
+        matches!(before, Ok(_) | Err(ATTACHED_FORGOTTEN))
     }
 
     pub fn is_forgotten(&self) -> bool {
         // Relaxed: it never changes back, and guards no other data.
-        self.attached.load(Ordering::Relaxed) == FORGOTTEN
+        self.attached_connections.load(Ordering::Relaxed) == ATTACHED_FORGOTTEN
     }
 
     /// Records a complete request.
@@ -268,13 +273,13 @@ impl SourceState {
     }
 
     /// Returns false if the source has moved to another seat, and must be looked up again.
-    pub fn is_in(&self, group: GroupId) -> bool {
+    pub fn is_in_seat(&self, group: GroupId) -> bool {
         // Relaxed: a request that sees a stale value still reaches the same ledger.
         [0, group.0].contains(&self.seat.load(Ordering::Relaxed))
     }
 
     pub fn on_moved(&self, to: GroupId) {
-        // Relaxed: see `is_in`.
+        // Relaxed: see `is_in_seat`.
         self.seat.store(to.0, Ordering::Relaxed);
     }
 
@@ -282,20 +287,20 @@ impl SourceState {
     /// is not enough: a source that has just started has not scraped all of its targets.
     pub fn lacks_series(&self) -> bool {
         // Relaxed: see `is_placed`.
-        self.lacked_series.load(Ordering::Relaxed) > 1
+        self.lacking_series_streak.load(Ordering::Relaxed) > 1
     }
 
     /// Returns whether only the last overlap count found the source lacking series.
     pub fn may_lack_series(&self) -> bool {
         // Relaxed: see `is_placed`.
-        self.lacked_series.load(Ordering::Relaxed) == 1
+        self.lacking_series_streak.load(Ordering::Relaxed) == 1
     }
 
     pub fn on_overlap_count(&self, lacks_series: bool) {
         // Relaxed: it has one writer.
-        let before = self.lacked_series.load(Ordering::Relaxed);
+        let before = self.lacking_series_streak.load(Ordering::Relaxed);
         let now = if lacks_series { (before + 1).min(2) } else { 0 };
-        self.lacked_series.store(now, Ordering::Relaxed);
+        self.lacking_series_streak.store(now, Ordering::Relaxed);
     }
 
     /// Marks the source as lost. `last_heard` is the time of its last request.
@@ -399,7 +404,7 @@ impl SourceState {
         let inherited = self.inherited.load();
         inherited
             .as_ref()
-            .is_some_and(|it| now.since(it.taken_in) < span.max(it.summary.silence_max))
+            .is_some_and(|it| now.since(it.inherited_at) < span.max(it.summary.silence_max))
     }
 
     pub fn on_remote_write(&self) {
@@ -480,8 +485,10 @@ impl SourceState {
             last_heard: last_heard.max(expected),
             grace_period: granted,
             last_answered: Millis(last_answer / 4),
-            connected: !matches!(self.attached.load(Ordering::Relaxed), 0 | FORGOTTEN)
-                || self.is_behind_balancer.load(Ordering::Relaxed)
+            connected: !matches!(
+                self.attached_connections.load(Ordering::Relaxed),
+                0 | ATTACHED_FORGOTTEN
+            ) || self.is_behind_balancer.load(Ordering::Relaxed)
                 || self.has_ended_connection.load(Ordering::Relaxed),
             ends_connections: false,
             may_reconnect: false,

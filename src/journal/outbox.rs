@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use crate::base::limits::{
-    COPIES_BATCH_BYTES, COPIES_BATCHES_MAX, COPIES_PAUSE, UNCONNECTED_REMEMBERED,
+    COPIES_BATCH_BYTES, COPIES_BATCHES_MAX, COPIES_FAILURE_BACKOFF, UNCONNECTED_STANDBY_TTL,
 };
 use crate::base::time::Millis;
 use crate::journal::record::Record;
@@ -30,7 +30,9 @@ pub struct CopyBatch {
 impl Outbox {
     /// Queues a record. Returns false if the queue is full or the node has just failed.
     pub fn push(&mut self, record: &Record<'_>, number: u64, now: Millis) -> bool {
-        if self.has_failed_within(COPIES_PAUSE, now) || self.batches.len() >= COPIES_BATCHES_MAX {
+        if self.has_failed_within(COPIES_FAILURE_BACKOFF, now)
+            || self.batches.len() >= COPIES_BATCHES_MAX
+        {
             return false;
         }
         if self.batches.back().is_none_or(|batch| batch.bytes.len() >= COPIES_BATCH_BYTES) {
@@ -61,7 +63,7 @@ impl Outbox {
     }
 
     pub fn is_idle(&self, now: Millis) -> bool {
-        !self.is_sending && !self.has_failed_within(UNCONNECTED_REMEMBERED, now)
+        !self.is_sending && !self.has_failed_within(UNCONNECTED_STANDBY_TTL, now)
     }
 
     pub fn on_taken(&mut self) {
@@ -70,7 +72,7 @@ impl Outbox {
 
     /// Returns whether requests should wait for their copy: not after a failure, until a batch
     /// succeeds.
-    pub fn is_awaited(&self) -> bool {
+    pub fn should_wait_for_copy(&self) -> bool {
         self.failed.is_none()
     }
 
@@ -97,9 +99,9 @@ mod tests {
         assert_eq!((Records::of(&first.bytes, COPY_SALT).count(), first.numbers), (2, vec![0, 1]));
         assert_eq!(outbox.on_failed(Millis(0)), [2, 3, 4]);
         assert!(!outbox.push(&record, 5, Millis(1)) && outbox.next_batch().is_none());
-        assert!(outbox.push(&record, 6, COPIES_PAUSE) && outbox.begin_sending());
-        assert!(!outbox.is_awaited());
+        assert!(outbox.push(&record, 6, COPIES_FAILURE_BACKOFF) && outbox.begin_sending());
+        assert!(!outbox.should_wait_for_copy());
         outbox.on_taken();
-        assert!(outbox.is_awaited());
+        assert!(outbox.should_wait_for_copy());
     }
 }

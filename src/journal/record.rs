@@ -94,7 +94,7 @@ impl<'r> RecordContent<'r> {
         let sent = RecordContent::sent(request, head);
         let kind =
             request.replica_labels().map_or(RecordKind::Held, |_| RecordKind::HeldWithLabels);
-        RecordContent { kind, id: request.declared_digest().unwrap_or(sent.id), ..sent }
+        RecordContent { kind, id: request.original_digest_if_changed().unwrap_or(sent.id), ..sent }
     }
 
     pub fn sent(request: &'r WriteRequest, head: &'r [u8]) -> RecordContent<'r> {
@@ -171,7 +171,7 @@ impl RecordSource {
             silence_max,
             clock_offset_ms,
             newest_sample,
-            whole_since,
+            gapless_since,
             tracked_since,
             seat,
         } = &self.summary;
@@ -181,15 +181,15 @@ impl RecordSource {
         put_address(self.address, out);
         out.put_u64(silence_max.0);
         put_optional(clock_offset_ms.map(i64::cast_unsigned), out);
-        put_some(*newest_sample, out, |newest, out| out.put_i64(newest.0));
-        out.put_i64(whole_since.0);
+        put_option(*newest_sample, out, |newest, out| out.put_i64(newest.0));
+        out.put_i64(gapless_since.0);
         out.put_i64(tracked_since.0);
-        put_some(seat.as_ref(), out, |seat, out| {
+        put_option(seat.as_ref(), out, |seat, out| {
             out.put_u16(seat.number);
             out.put_u8(u8::from(seat.is_placed));
             out.put_u64(seat.epoch.0);
-            put_some(seat.promoted.as_ref(), out, put_source);
-            put_some(seat.progress, out, |progress, out| {
+            put_option(seat.promoted.as_ref(), out, put_source);
+            put_option(seat.progress, out, |progress, out| {
                 out.put_i64(progress.newest.0);
                 out.put_u64(progress.interval_max.0);
                 out.put_u64(progress.sources as u64);
@@ -206,10 +206,10 @@ impl RecordSource {
             summary: SourceSummary {
                 silence_max: Millis(read_u64(buf)?),
                 clock_offset_ms: read_optional(buf)?.map(u64::cast_signed),
-                newest_sample: read_some(buf, read_time)?,
-                whole_since: read_time(buf)?,
+                newest_sample: read_option(buf, read_time)?,
+                gapless_since: read_time(buf)?,
                 tracked_since: read_time(buf)?,
-                seat: read_some(buf, read_seat)?,
+                seat: read_option(buf, read_seat)?,
             },
         })
     }
@@ -280,8 +280,8 @@ fn read_seat(buf: &mut &[u8]) -> Result<SeatSummary, CodecError> {
         number: buf.try_get_u16().map_err(|_| CodecError::Short)?,
         is_placed: read_u8(buf)? != 0,
         epoch: Epoch(read_counter(buf)?),
-        promoted: read_some(buf, read_source)?,
-        progress: read_some(buf, |buf| {
+        promoted: read_option(buf, read_source)?,
+        progress: read_option(buf, |buf| {
             let (newest, interval_max) = (read_time(buf)?, Millis(read_u64(buf)?));
             Ok(GroupProgress { newest, interval_max, sources: read_u64(buf)? as usize })
         })?,
@@ -292,14 +292,14 @@ fn read_time(buf: &mut &[u8]) -> Result<UnixMillis, CodecError> {
     read_u64(buf).map(|time| UnixMillis(time.cast_signed()))
 }
 
-fn put_some<T>(value: Option<T>, out: &mut Vec<u8>, put: impl FnOnce(T, &mut Vec<u8>)) {
+fn put_option<T>(value: Option<T>, out: &mut Vec<u8>, put: impl FnOnce(T, &mut Vec<u8>)) {
     out.put_u8(u8::from(value.is_some()));
     if let Some(value) = value {
         put(value, out);
     }
 }
 
-fn read_some<T>(
+fn read_option<T>(
     buf: &mut &[u8],
     read: impl FnOnce(&mut &[u8]) -> Result<T, CodecError>,
 ) -> Result<Option<T>, CodecError> {
@@ -330,7 +330,7 @@ pub(super) mod tests {
                 silence_max: Millis(10),
                 clock_offset_ms: Some(-8),
                 newest_sample: Some(UnixMillis(95)),
-                whole_since: UnixMillis(11),
+                gapless_since: UnixMillis(11),
                 tracked_since: UnixMillis::MIN,
                 seat: Some(seat),
             },

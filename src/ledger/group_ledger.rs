@@ -48,7 +48,7 @@ const MINUTE: Millis = Millis(60_000);
 /// How often one part of the table is swept for ended series. A full sweep takes a minute.
 const SWEEP_EVERY: Millis = Millis(MINUTE.0 / PARTS as u64);
 /// A timestamp up to this far ahead of our clock is current; three times as far is in the future.
-const PRESENT_MS: i64 = 5_000;
+const CLOCK_AHEAD_TOLERANCE_MS: i64 = 5_000;
 /// A request is shrunk once it has waited this long, and at most one in [`SPARSE_PARTS`] samples is
 /// left. By then a healthy standby's samples are covered.
 const SPARSE_AFTER: Millis = Millis(20_000);
@@ -122,7 +122,7 @@ pub enum Answer {
     /// 429. The endpoints may have stored a part.
     Throttled {
         retry_after: Option<Millis>,
-        quota: Quota,
+        quota: LimitKind,
     },
     /// A 5xx, or no response.
     Failed {
@@ -132,17 +132,17 @@ pub enum Answer {
 
 /// The limit that a 429 is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Quota {
+pub enum LimitKind {
     /// A limit on the number of series. Every retry would get the same response.
     Series,
     /// A rate limit, or a limit that the endpoint does not name.
     Rate,
 }
 
-impl Quota {
+impl LimitKind {
     /// Reads the error message of a 429.
-    pub fn named_in(message: &str) -> Quota {
-        if names_series_limit(message) { Quota::Series } else { Quota::Rate }
+    pub fn from_error_message(message: &str) -> LimitKind {
+        if names_series_limit(message) { LimitKind::Series } else { LimitKind::Rate }
     }
 }
 
@@ -184,7 +184,7 @@ impl Orphan {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum SampleWhereabouts {
     /// The sample, or an older one of its series, is waiting or in flight.
     Held,
     /// The sample is the newest stored one of its series.
@@ -214,7 +214,7 @@ pub struct GroupLedger {
     keeps_ended_series: bool,
     is_closing: bool,
     /// The recent maximum of sources known to the election, and when it was last reached.
-    most_known: (usize, Millis),
+    recent_peak_sources: (usize, Millis),
     /// The time on the wall clock, as of the last tick.
     present: i64,
     /// When this process last became the leader.
@@ -240,7 +240,7 @@ pub struct GroupLedger {
     /// Number of batches of held samples in flight.
     replays: usize,
     /// Number of parts that were swept since the start of the process.
-    swept: u64,
+    partitions_swept: u64,
     /// Whether the fast path is enabled; see [`GroupLedger::without_fast_path`].
     uses_fast_path: bool,
 }
@@ -252,11 +252,11 @@ impl GroupLedger {
         GroupLedger {
             settings,
             role: LedgerRole::Leads,
-            tracked_since: TrackedSince::NONE,
+            tracked_since: TrackedSince::ALWAYS,
             room: Room::Enough,
             keeps_ended_series: true,
             is_closing: false,
-            most_known: (0, Millis(0)),
+            recent_peak_sources: (0, Millis(0)),
             present: Stamp::TIME_MAX,
             leads_since: Millis(0),
             inherited_until: i64::MIN,
@@ -275,7 +275,7 @@ impl GroupLedger {
             unnamed: Vec::new(),
             refused: 0,
             replays: 0,
-            swept: 0,
+            partitions_swept: 0,
             uses_fast_path: true,
         }
     }
@@ -372,8 +372,8 @@ impl GroupLedger {
         while let Some(link) = self.table[index].held.some() {
             // A timestamp in the future must not cover all current samples until the clock reaches
             // it.
-            if self.held[link].time <= self.present + PRESENT_MS {
-                self.table[index].forget_after(self.present + 3 * PRESENT_MS);
+            if self.held[link].time <= self.present + CLOCK_AHEAD_TOLERANCE_MS {
+                self.table[index].forget_after(self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
             }
             let may_end = match self.held[link].state {
                 State::Waiting => true,
@@ -418,7 +418,7 @@ impl GroupLedger {
             let waits = |it: &HeldSample| {
                 matches!(it.state, State::Waiting | State::Refused(_)) && it.time < time
             };
-            self.held.count_work(held.samples.len());
+            self.held.add_work_done(held.samples.len());
             let places = (0..).zip(&held.samples).filter(|(_, sample)| waits(sample));
             waiting.extend(places.map(|(place, _)| Link { request, place }));
         }
@@ -443,12 +443,12 @@ impl GroupLedger {
             *awaited = Some(*required_watermark).max(*awaited);
         }
         let due = now.0 / SWEEP_EVERY.0;
-        let parts = self.swept.max(due.saturating_sub(PARTS as u64))..due;
+        let parts = self.partitions_swept.max(due.saturating_sub(PARTS as u64))..due;
         let parts = parts.map(|part| part as usize % PARTS);
         let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
-        let (known, (most, seen)) = (self.sources.known().count(), self.most_known);
+        let (known, (most, seen)) = (self.sources.known().count(), self.recent_peak_sources);
         if known >= most || now.since(seen) >= STANDBY_REMEMBERED {
-            self.most_known = (known, now);
+            self.recent_peak_sources = (known, now);
         }
         let needed = self.stored_times_needed();
         let kept = MINUTE.times(FORGOTTEN_AFTER_MINUTES.into());
@@ -469,7 +469,7 @@ impl GroupLedger {
                 self.targets.sweep(has_ended, |it| self.sources[it].rank != usize::MAX);
             }
         }
-        self.swept = due;
+        self.partitions_swept = due;
     }
 
     /// Returns the range of last stored timestamps for which an ended series stays in the table. A
@@ -477,7 +477,7 @@ impl GroupLedger {
     fn stored_times_needed(&self) -> std::ops::Range<i64> {
         let live = self.sources.live().filter_map(|it| self.sources[it].backlog.slowest_position());
         let from = match live.min() {
-            _ if self.awaits_return() => i64::MIN,
+            _ if self.expects_source_backlog() => i64::MIN,
             // A source's next sample of a slow series may be minutes older than its position.
             Some(slowest) if self.keeps_ended_series => slowest - SCRAPE_INTERVAL_MAX.0 as i64,
             Some(_) | None => i64::MAX,
@@ -487,8 +487,8 @@ impl GroupLedger {
 
     /// Returns whether an absent source may return with a backlog, and there is enough memory to
     /// keep ended series for it.
-    pub fn awaits_return(&self) -> bool {
-        let (most, _) = self.most_known;
+    pub fn expects_source_backlog(&self) -> bool {
+        let (most, _) = self.recent_peak_sources;
         most > 1 && self.sources.live().count() < most && self.keeps_ended_series
     }
 
@@ -619,13 +619,18 @@ impl GroupLedger {
         samples.map(|it| SampleKey { source: request.source, series: it.series, time: it.time })
     }
 
-    pub fn fate_of(&self, SampleKey { source, series, time }: SampleKey) -> Fate {
+    pub fn sample_whereabouts(
+        &self,
+        SampleKey { source, series, time }: SampleKey,
+    ) -> SampleWhereabouts {
         let is_meant = |it: Stamp| (it.source(), it.time()) == (source, time);
         let series = &self.table[series];
         match series.stored().newest.is_some_and(is_meant) {
-            true => Fate::NewestStored,
-            false if series.held.some().is_some_and(|it| self.held[it].time <= time) => Fate::Held,
-            false => Fate::Gone,
+            true => SampleWhereabouts::NewestStored,
+            false if series.held.some().is_some_and(|it| self.held[it].time <= time) => {
+                SampleWhereabouts::Held
+            }
+            false => SampleWhereabouts::Gone,
         }
     }
 
@@ -684,8 +689,8 @@ impl GroupLedger {
     }
 
     /// Returns the oldest request with samples to send or retry.
-    pub fn first_ready(&self) -> Option<RequestId> {
-        self.held.first_ready()
+    pub fn oldest_ready_or_deferred(&self) -> Option<RequestId> {
+        self.held.oldest_ready_or_deferred()
     }
 
     /// Returns whether the endpoints' last response was a retryable error.

@@ -4,10 +4,11 @@ use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::{
-    Admission, AlertState, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, Quota, Room,
+    Admission, AlertState, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, LimitKind,
+    Room,
 };
 use crate::ledger::reports::counts::SampleCounts;
-use crate::ledger::reports::survey::{Lack, TargetCount};
+use crate::ledger::reports::survey::{TargetCount, TargetProblem};
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
@@ -17,7 +18,7 @@ const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
 const WINDOW: Millis = Millis(60_000);
 const FAILED: Answer = Answer::Failed { retry_after: None };
-const THROTTLED: Answer = Answer::Throttled { retry_after: None, quota: Quota::Rate };
+const THROTTLED: Answer = Answer::Throttled { retry_after: None, quota: LimitKind::Rate };
 
 fn sample(series: u128, second: i64) -> Sample {
     let (series, time) = (SeriesId(series), UnixMillis(1000 * second));
@@ -435,7 +436,7 @@ fn a_retry_that_is_acknowledged_while_its_first_try_is_under_way_is_never_given_
 
 #[test]
 fn a_standby_that_repeats_a_request_at_the_limit_of_series_is_acknowledged_and_goes_on() {
-    let limited = Answer::Throttled { retry_after: None, quota: Quota::Series };
+    let limited = Answer::Throttled { retry_after: None, quota: LimitKind::Series };
     let mut scene = Scene::new(OutOfOrder::Refused);
     assert_eq!(scene.deliver(A, &[sample(8, 200)]), 1);
     scene.deliver(A, &[sample(8, 216)]);
@@ -485,7 +486,7 @@ fn nothing_is_given_up_for_a_sender_that_repeats_a_throttled_request() {
 
 #[test]
 fn at_the_limit_of_series_fresh_data_goes_at_once_and_so_does_a_retry() {
-    let limited = Answer::Throttled { retry_after: Some(Millis(6_000)), quota: Quota::Series };
+    let limited = Answer::Throttled { retry_after: Some(Millis(6_000)), quota: LimitKind::Series };
     let mut scene = Scene::new(OutOfOrder::Refused);
     for second in [48, 64] {
         let batch = scene.push(A, second).expect("it goes");
@@ -498,13 +499,15 @@ fn at_the_limit_of_series_fresh_data_goes_at_once_and_so_does_a_retry() {
 #[test]
 fn a_429_is_about_series_only_if_it_says_so() {
     let cases = [
-        ("answers 429: the tenant exceeded the active series limit, set to 10", Quota::Series),
-        ("answers 429: per-user Series limit of 5 exceeded", Quota::Series),
-        ("answers 429: the tenant exceeded the ingestion rate limit", Quota::Rate),
-        ("answers 429: rate of new series exceeded", Quota::Rate),
-        ("answers 429: ", Quota::Rate),
+        ("answers 429: the tenant exceeded the active series limit, set to 10", LimitKind::Series),
+        ("answers 429: per-user Series limit of 5 exceeded", LimitKind::Series),
+        ("answers 429: the tenant exceeded the ingestion rate limit", LimitKind::Rate),
+        ("answers 429: rate of new series exceeded", LimitKind::Rate),
+        ("answers 429: ", LimitKind::Rate),
     ];
-    cases.into_iter().for_each(|(text, quota)| assert_eq!(Quota::named_in(text), quota, "{text}"));
+    cases
+        .into_iter()
+        .for_each(|(text, quota)| assert_eq!(LimitKind::from_error_message(text), quota, "{text}"));
 }
 
 #[test]
@@ -1125,7 +1128,7 @@ fn a_target_is_lacked_from_the_second_failed_scrape_until_the_next_good_one() {
     let reported: Vec<_> = counts.iter().map(|it| (it.reached, it.worst.len())).collect();
     assert_eq!(reported, [(2, 0), (2, 0), (2, 0), (1, 0), (1, 1), (2, 0)]);
     let odd = &counts[4].worst[0];
-    assert_eq!((odd.lack, odd.since, odd.had_by), (Lack::Unreachable, 48_000, B));
+    assert_eq!((odd.lack, odd.since, odd.healthy_source), (TargetProblem::Unreachable, 48_000, B));
 }
 
 #[test]
@@ -1139,7 +1142,7 @@ fn a_target_that_only_the_standby_knows_is_named_with_its_next_scrape() {
     };
     scene.ledger.set_target_name(target, "node / h9");
     let odd = scene.play_targets(6, None).worst.remove(0);
-    assert_eq!((odd.lack, odd.name.as_deref()), (Lack::Absent, Some("node / h9")));
+    assert_eq!((odd.lack, odd.name.as_deref()), (TargetProblem::Absent, Some("node / h9")));
     let series = [A, B].map(|it| scene.ledger.survey()[&it].series).map(|it| (it.all, it.own));
     assert_eq!(series, [(1, 0), (3, 2)]);
 }

@@ -24,8 +24,8 @@
 //! |---|---|---|
 //! | failed or skipped a neighbouring scrape, was away, or was denied (401, 403) | is sent with the rest of its scrape | `next_by_scrapes` |
 //! | has good scrapes before and after, and never sent the series or marked it stale | is skipped (*passed*) | `next_in_scraped_round` |
-//! | has good scrapes before and after, but lost the sample in transit (*owes* it) | is sent | `owes` |
-//! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `orphan_end` |
+//! | has good scrapes before and after, but lost the sample in transit (*owes* it) | is sent | `should_have_delivered` |
+//! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `orphan_marker_time` |
 //!
 //! A stale marker from a good scrape ends its series on purpose. Any other stale marker is
 //! discarded if another source continues the series (`goes_on`).
@@ -57,14 +57,14 @@
 //! arrive for a round in a gap. A late sample is sent at once if the endpoints accept out-of-order
 //! samples, and is otherwise counted as lost. See also [`TrackedSince`].
 
-use crate::base::limits::SENDER_RETURN_MAX;
+use crate::base::limits::SENDER_RETRIES_WITHIN;
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
 use crate::ledger::state::gaps::Gaps;
 use crate::ledger::state::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX, State};
 use crate::ledger::state::intervals::{Interval, PackedInterval};
 use crate::ledger::state::link::Link;
-use crate::ledger::state::scrapes::{Presence, Question};
+use crate::ledger::state::scrapes::{Presence, PresenceQuery};
 use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot, Source, Sources, required_watermark};
 use crate::ledger::state::targets::{Scope, Targets};
@@ -80,19 +80,19 @@ type Wait = ((Slot, i64), Millis);
 
 /// The round of a sample, relative to the newest stored value of its series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Round {
+pub enum RelativeRound {
     Stored,
     Next,
     AfterGap,
 }
 
-impl Round {
+impl RelativeRound {
     #[inline(always)]
-    pub fn of(time: i64, stored: i64, interval: Interval) -> Round {
+    pub fn of(time: i64, stored: i64, interval: Interval) -> RelativeRound {
         match time - stored {
-            ahead if ahead <= interval.half() => Round::Stored,
-            ahead if ahead <= interval.gap => Round::Next,
-            _ => Round::AfterGap,
+            ahead if ahead <= interval.half() => RelativeRound::Stored,
+            ahead if ahead <= interval.gap => RelativeRound::Next,
+            _ => RelativeRound::AfterGap,
         }
     }
 }
@@ -137,7 +137,8 @@ pub struct TrackedSince {
 }
 
 impl TrackedSince {
-    pub const NONE: TrackedSince = TrackedSince { time: -Stamp::TIME_MAX, gapless_until: i64::MAX };
+    pub const ALWAYS: TrackedSince =
+        TrackedSince { time: -Stamp::TIME_MAX, gapless_until: i64::MAX };
 }
 
 /// This node's role for a group.
@@ -212,7 +213,7 @@ impl Rule<'_> {
         if sample.is_marker() && (has_ended || !is_owners && self.goes_on(link)) {
             return true;
         }
-        self.is_of_stored_round(link) && !(sample.is_marker() && self.may_end_on_purpose(link))
+        self.is_round_already_stored(link) && !(sample.is_marker() && self.may_end_on_purpose(link))
     }
 
     fn was_denied_after(&self, source: Slot, stored: Stamp) -> bool {
@@ -220,13 +221,13 @@ impl Rule<'_> {
     }
 
     /// Returns whether another source's stored value already occupies the sample's round.
-    fn is_of_stored_round(&self, link: Link) -> bool {
+    fn is_round_already_stored(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         let is_own = |it: Stamp| {
             it.source() == sample.source() && !(it.is_marker() && self.series.is_mixed())
         };
         !self.stored.newest.is_some_and(is_own)
-            && self.round_of(sample.time(), self.interval(link)) == Some(Round::Stored)
+            && self.round_of(sample.time(), self.interval(link)) == Some(RelativeRound::Stored)
     }
 
     /// Decides the common case: the series qualifies for the fast path, `link` is its last held
@@ -237,7 +238,7 @@ impl Rule<'_> {
         let is_of_round = |it: &HeldSample| {
             (it.state, it.kind) == (State::Waiting, Kind::Value)
                 && (it.interval == packed || it.interval == PackedInterval::default())
-                && Round::of(it.time, stored, interval) == Round::Next
+                && RelativeRound::of(it.time, stored, interval) == RelativeRound::Next
         };
         let (first, sample) = (self.series.held, &self.held[link]);
         let qualifies = self.owner.is_none()
@@ -285,9 +286,9 @@ impl Rule<'_> {
         let holds =
             |it: &Next| !(self.is_closing && has_promoted) || matches!(it, Next::Passed { .. });
         let next = match by_rounds.filter(holds) {
-            // The promoted source must not wait behind a sample that its own scrapes rule out, so
-            // the scrapes are checked first if it has sent a later sample.
             Some(waits) if !has_promoted && kind != Kind::StaleMarker => Some(waits),
+            // Once the promoted source has reached this time, the scrapes are checked first. They
+            // may discard the sample, so that the promoted source's samples don't wait behind it.
             waits => self.next_by_scrapes(link, now).filter(holds).or(waits),
         };
         next.unwrap_or(Next::Goes(link, self.packed_interval(oldest)))
@@ -314,7 +315,7 @@ impl Rule<'_> {
                 let round =
                     later.take_while(|it| self.held[*it].time <= end && !self.ends_on_purpose(*it));
                 let values = round.filter(|it| {
-                    self.held[*it].kind != Kind::StaleMarker && !self.is_of_stored_round(*it)
+                    self.held[*it].kind != Kind::StaleMarker && !self.is_round_already_stored(*it)
                 });
                 let rank = |it: &Link| {
                     let HeldSample { time, kind, .. } = self.held[*it];
@@ -347,7 +348,7 @@ impl Rule<'_> {
             // transit, whatever its scrapes say.
             if next.is_some_and(|it| !it.is_marker())
                 && !self.has_own_timestamps(link)
-                && self.owes(better, link, None)
+                && self.should_have_delivered(better, link, None)
             {
                 match self.waits_for_better_standby(link, better, now) {
                     Some(waits) => return Some(waits),
@@ -380,7 +381,9 @@ impl Rule<'_> {
         }
         // A stale marker waits for the `up` of its own scrape, unless it would be sent either way.
         let marker = Some(sample).filter(|it| it.is_marker())?;
-        let Presence::Unknown(own, until) = self.scrape_of(link, marker) else { return None };
+        let Presence::Unknown(own, until) = self.marker_scrape_presence(link, marker) else {
+            return None;
+        };
         let is_overruled = self.has_value_after(link, |_| true);
         (is_overruled
             || self.better_sources(link).next().is_none() && !self.all_sources_are_stale(link))
@@ -394,8 +397,9 @@ impl Rule<'_> {
     fn has_ended_in_round(&self, link: Link, better: Slot) -> bool {
         self.stored.newest.zip(self.interval(link)).is_some_and(|(stored, interval)| {
             stored.source() == better
-                && Round::of(self.held[link].time, stored.time(), interval) == Round::Stored
-                && self.is_on_purpose(link, stored)
+                && RelativeRound::of(self.held[link].time, stored.time(), interval)
+                    == RelativeRound::Stored
+                && self.is_deliberate_marker(link, stored)
         })
     }
 
@@ -424,7 +428,7 @@ impl Rule<'_> {
             }
             Some(_) | None => {}
         }
-        if !self.owes(better, link, resumed) {
+        if !self.should_have_delivered(better, link, resumed) {
             // End a series that a fill has started, unless the better source's next scrape has it.
             let interval_ms = self.interval(link).map_or(0, |it| it.ms);
             // A fill in the round of the first good scrape has already extended it by one round.
@@ -434,7 +438,7 @@ impl Rule<'_> {
                 .is_some_and(|(it, first)| (1..=interval_ms / 2).contains(&(first - it.time())));
             let is_taken_up =
                 !has_run_over && next.is_some_and(|it| it.time() <= sample.time() + interval_ms);
-            let ends = open.and_then(|stored| self.orphan_end(link, stored, resumed));
+            let ends = open.and_then(|stored| self.orphan_marker_time(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
             // After the wait a good `up` still counts as evidence. The source's other series do
             // not.
@@ -465,14 +469,14 @@ impl Rule<'_> {
         let is_left = |it: &Stamp| {
             (scope, kind) == (Scope::ALERT, Kind::Value)
                 && it.source() != better
-                && self.round_of(time, self.interval(link)) == Some(Round::AfterGap)
+                && self.round_of(time, self.interval(link)) == Some(RelativeRound::AfterGap)
         };
         self.stored.newest.filter(|it| !it.is_marker() && !is_left(it))
     }
 
     /// Returns whether `source` should have delivered this round: it sent the series before the
     /// sample, and has not marked it stale.
-    fn owes(&self, source: Slot, link: Link, resumed: Option<i64>) -> bool {
+    fn should_have_delivered(&self, source: Slot, link: Link, resumed: Option<i64>) -> bool {
         let Some(newest) = self.series.newest_of(source) else { return false };
         let is_open = self.continued_value(link, source).is_some();
         let mut later = self
@@ -482,7 +486,7 @@ impl Rule<'_> {
             .filter(|it| self.held[it.request].source == source);
         match newest.time() >= self.held[link].time {
             true if self.is_preferred_authoritative(link) => is_open,
-            true if self.is_of_inherited_round(link) => true,
+            true if self.may_be_inherited_round(link) => true,
             true => later.next().is_none_or(|it| self.held[it].follows_value),
             false if self.is_preferred_authoritative(link) => {
                 is_open && self.held[link].kind == Kind::StaleMarker
@@ -496,8 +500,8 @@ impl Rule<'_> {
     }
 
     /// Returns whether a better source's preceding sample may have been sent to another process.
-    fn is_of_inherited_round(&self, link: Link) -> bool {
-        let has_past = self.tracked_since.gapless_until != TrackedSince::NONE.gapless_until;
+    fn may_be_inherited_round(&self, link: Link) -> bool {
+        let has_past = self.tracked_since.gapless_until != TrackedSince::ALWAYS.gapless_until;
         let round = self.interval(link).filter(|_| has_past).map_or(0, |it| it.gap);
         self.held[link].time - round <= self.inherited_until
     }
@@ -517,8 +521,9 @@ impl Rule<'_> {
 
     /// Returns the timestamp for a stale marker that ends a series which a fill has left active.
     /// `None` if no marker is needed, as when a better source sends the series.
-    fn orphan_end(&self, link: Link, stored: Stamp, resumed: Option<i64>) -> Option<i64> {
-        let is_sent = self.better_sources(link).any(|it| self.owes(it, link, resumed));
+    fn orphan_marker_time(&self, link: Link, stored: Stamp, resumed: Option<i64>) -> Option<i64> {
+        let is_sent =
+            self.better_sources(link).any(|it| self.should_have_delivered(it, link, resumed));
         let scrape = resumed.filter(|it| *it > stored.time()).unwrap_or(self.held[link].time);
         // The scrape's own sample may still arrive, so leave its timestamp free.
         (!is_sent && !self.is_preferred_authoritative(link) && self.interval(link).is_some())
@@ -578,7 +583,7 @@ impl Rule<'_> {
         is_replica && !is_owed && !self.targets.is_from_standby_only_scrape(scope, sample)
     }
 
-    fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> Question {
+    fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> PresenceQuery {
         let (sample, stored) = (self.held.stamp(link), self.stored.newest);
         // A sample with its own timestamp arrives with a later scrape.
         let is_early =
@@ -589,13 +594,20 @@ impl Rule<'_> {
         let may_be_covered = !is_early
             && !next.is_some_and(Stamp::is_marker)
             && better == self.sources.preferred_source(sample.source(), sample.time());
-        Question { sample, better, next, stored, may_be_covered, interval: self.interval(link) }
+        PresenceQuery {
+            sample,
+            better,
+            next,
+            stored,
+            may_be_covered,
+            interval: self.interval(link),
+        }
     }
 
     /// Returns whether a stale marker is overruled because another source continues the series.
     /// Only a better source can overrule the marker of a good scrape.
     fn goes_on(&self, link: Link) -> bool {
-        match self.scrape_of(link, self.held.stamp(link)) {
+        match self.marker_scrape_presence(link, self.held.stamp(link)) {
             _ if self.held[link.request].is_own => false,
             Presence::Missed => self.has_value_after(link, |_| true),
             Presence::Scraped { .. } | Presence::Unknown(..) => self
@@ -637,7 +649,7 @@ impl Rule<'_> {
     }
 
     /// Returns whether a stale marker in the series of `link` comes from a good scrape.
-    fn scrape_of(&self, link: Link, marker: Stamp) -> Presence {
+    fn marker_scrape_presence(&self, link: Link, marker: Stamp) -> Presence {
         let source = &self.sources[marker.source()];
         let interval_ms = self.interval(link).map_or(0, |it| it.ms);
         let is_over = |until| {
@@ -661,22 +673,22 @@ impl Rule<'_> {
     }
 
     /// Returns whether `sample` is a stale marker from a good scrape of the promoted source.
-    fn is_on_purpose(&self, link: Link, sample: Stamp) -> bool {
+    fn is_deliberate_marker(&self, link: Link, sample: Stamp) -> bool {
         sample.is_marker()
             && self.sources.preferred_source(sample.source(), sample.time()) == sample.source()
-            && matches!(self.scrape_of(link, sample), Presence::Scraped { .. })
+            && matches!(self.marker_scrape_presence(link, sample), Presence::Scraped { .. })
     }
 
     /// Returns whether a held sample is a stale marker that is sent regardless of other sources.
     fn ends_on_purpose(&self, link: Link) -> bool {
-        self.held[link.request].is_own || self.is_on_purpose(link, self.held.stamp(link))
+        self.held[link.request].is_own || self.is_deliberate_marker(link, self.held.stamp(link))
     }
 
     /// Like [`Rule::ends_on_purpose`], but also true while the marker's `up` has not arrived.
     fn may_end_on_purpose(&self, link: Link) -> bool {
         self.held[link.request].is_own
             || self.better_sources(link).next().is_none()
-                && self.scrape_of(link, self.held.stamp(link)) != Presence::Missed
+                && self.marker_scrape_presence(link, self.held.stamp(link)) != Presence::Missed
     }
 
     /// Returns whether a round before the sample is missing unintentionally.
@@ -694,23 +706,26 @@ impl Rule<'_> {
             (false, false) => scope == Scope::ALERT && !follows_value && is_whole(),
             (true, _) if follows_value => false,
             (true, true) => {
-                self.is_on_purpose(link, stored)
+                self.is_deliberate_marker(link, stored)
                     && (self.is_preferred_authoritative(link) || is_whole())
             }
             (true, false) => self.sources.is_promoted(own) && is_whole(),
         };
-        self.round_of(time, Some(interval)).is_none_or(|it| it == Round::AfterGap) && !is_meant()
+        self.round_of(time, Some(interval)).is_none_or(|it| it == RelativeRound::AfterGap)
+            && !is_meant()
     }
 
-    fn round_of(&self, time: i64, interval: Option<Interval>) -> Option<Round> {
-        Some(Round::of(time, self.stored.value_time?, interval?))
+    fn round_of(&self, time: i64, interval: Option<Interval>) -> Option<RelativeRound> {
+        Some(RelativeRound::of(time, self.stored.value_time?, interval?))
     }
 
     /// Returns the end of the round that contains `oldest`, the oldest uncovered value.
     fn round_end(&self, oldest: i64, interval: Option<Interval>) -> i64 {
         let Some(interval) = interval else { return Stamp::TIME_MAX };
-        let stored =
-            self.stored.value_time.filter(|it| Round::of(oldest, *it, interval) != Round::AfterGap);
+        let stored = self
+            .stored
+            .value_time
+            .filter(|it| RelativeRound::of(oldest, *it, interval) != RelativeRound::AfterGap);
         stored.map_or(oldest + interval.half(), |time| time + interval.gap)
     }
 
@@ -835,7 +850,8 @@ impl Rule<'_> {
         let gap_end =
             interval.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
         // While sources reconnect, one shard may have a gap that the first request did not show.
-        let is_return = self.held[link.request].arrived < self.leads_since.after(SENDER_RETURN_MAX);
+        let is_return =
+            self.held[link.request].arrived < self.leads_since.after(SENDER_RETRIES_WITHIN);
         let own_hole =
             Some(sample.time()).filter(|it| is_return && *it > self.tracked_since.gapless_until);
         let hole_end =
@@ -1145,14 +1161,14 @@ impl Rule<'_> {
         let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
         let is_backfill =
             is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
-        (may_fill && self.late_round(link).is_some() || is_backfill)
+        (may_fill && self.late_round_presence(link).is_some() || is_backfill)
             && !request.is_own
             && self.role == LedgerRole::Leads
     }
 
     /// Decides about a sample that is older than the newest stored one, but not covered.
     fn next_if_late(&self, link: Link, now: Millis) -> Next {
-        match self.late_round(link).filter(|_| !self.held[link].is_backfill) {
+        match self.late_round_presence(link).filter(|_| !self.held[link].is_backfill) {
             Some(Presence::Unknown(own, until)) => {
                 (self.waits_for_scrapes(link, (own, until), now))
                     .unwrap_or(Next::Passed { link, ends: None })
@@ -1163,11 +1179,11 @@ impl Rule<'_> {
 
     /// Returns whether an out-of-order value is the first to arrive for a round in a gap.
     pub fn is_late(&self, link: Link) -> bool {
-        self.late_round(link) == Some(Presence::Missed)
+        self.late_round_presence(link) == Some(Presence::Missed)
     }
 
     /// Returns whether the storage lacks the round of an out-of-order value. `None`: it does not.
-    fn late_round(&self, link: Link) -> Option<Presence> {
+    fn late_round_presence(&self, link: Link) -> Option<Presence> {
         let (sample, interval) = (self.held[link], self.interval(link)?);
         let newest = self.stored.newest.filter(|it| sample.time < it.time())?;
         let is_after = |time: i64| sample.time > time + interval.half();
@@ -1178,12 +1194,13 @@ impl Rule<'_> {
             && !self.is_preferred_authoritative(link)
             && self.stored.filled.is_none_or(is_after);
         // The gap before the stale marker of a failed scrape is still open-ended.
-        let is_in_open_gap =
-            || self.stored.value_time.is_some_and(is_after) && !self.is_on_purpose(link, newest);
+        let is_in_open_gap = || {
+            self.stored.value_time.is_some_and(is_after) && !self.is_deliberate_marker(link, newest)
+        };
         let is_last = sample.time + interval.ms > newest.time();
         match () {
             () if !may_be_late => None,
-            () if self.gaps.around(sample.series, sample.time, interval).is_some() => {
+            () if self.gaps.gap_containing(sample.series, sample.time, interval).is_some() => {
                 Some(Presence::Missed)
             }
             () if !is_in_open_gap() => None,
@@ -1192,16 +1209,17 @@ impl Rule<'_> {
                 Some(self.targets.presence(sample.scope, question))
                     .filter(|it| !matches!(it, Presence::Scraped { .. }))
             }
-            () => Some(self.awaited_up(link, newest).unwrap_or(Presence::Missed)),
+            () => Some(self.wait_for_up(link, newest).unwrap_or(Presence::Missed)),
         }
     }
 
     /// Returns the wait for the `up` that shows whether the promoted source's stored stale marker
     /// ends the series on purpose.
-    fn awaited_up(&self, link: Link, stored: Stamp) -> Option<Presence> {
+    fn wait_for_up(&self, link: Link, stored: Stamp) -> Option<Presence> {
         let is_promoted =
             self.sources.preferred_source(stored.source(), stored.time()) == stored.source();
-        let scrape = (stored.is_marker() && is_promoted).then(|| self.scrape_of(link, stored));
+        let scrape =
+            (stored.is_marker() && is_promoted).then(|| self.marker_scrape_presence(link, stored));
         scrape.filter(|it| matches!(it, Presence::Unknown(..)))
     }
 

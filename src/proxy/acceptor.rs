@@ -18,7 +18,7 @@ use crate::access::password_checker::PasswordChecker;
 use crate::base::limits::{ACCEPTS_MAX, LINGER_DEADLINE};
 use crate::election::group_state::GroupRegistry;
 use crate::election::thread_settings::SharedThreadSettings;
-use crate::proxy::core::{Accepted, CoreHandle};
+use crate::proxy::core::{AcceptedConnection, CoreHandle};
 use crate::runtime::clock::{Clock, unix_now};
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -109,7 +109,7 @@ impl Acceptor {
                     }
                 }
             }
-            release(&mut lingering);
+            close_expired_lingering(&mut lingering);
         }
     }
 
@@ -152,7 +152,9 @@ impl Acceptor {
         if stream.set_nodelay(true).is_err() || stream.set_nonblocking(*nonblocking).is_err() {
             return None;
         }
-        core.offer(Accepted { stream, peer, number }).err().map(|accepted| accepted.stream)
+        core.offer(AcceptedConnection { stream, peer, number })
+            .err()
+            .map(|accepted| accepted.stream)
     }
 
     fn refuse(&self, mut stream: TcpStream, lingering: &mut VecDeque<(Instant, TcpStream)>) {
@@ -177,7 +179,7 @@ impl Acceptor {
 
 /// Drains refused connections, and closes those that have ended or timed out. Closing with unread
 /// bytes would reset the connection, and the source would not see the 503.
-fn release(lingering: &mut VecDeque<(Instant, TcpStream)>) {
+fn close_expired_lingering(lingering: &mut VecDeque<(Instant, TcpStream)>) {
     let mut scrap = [0; 16 * 1024];
     lingering.retain_mut(|(since, stream)| {
         let ended = match stream.read(&mut scrap) {

@@ -25,7 +25,7 @@ pub struct Authenticator {
 }
 
 /// The result of checking a request's credentials.
-pub enum LoginStep {
+pub enum AuthDecision {
     Allowed,
     /// Call [`Authenticator::check_password`], then check the head again.
     CheckPassword(UnverifiedLogin),
@@ -55,32 +55,36 @@ impl Authenticator {
     }
 
     /// Checks a request's head against the current access rules.
-    pub fn check(&mut self, head: &Head<'_>, stream: &SourceStream) -> Result<LoginStep, Refusal> {
+    pub fn check(
+        &mut self,
+        head: &Head<'_>,
+        stream: &SourceStream,
+    ) -> Result<AuthDecision, Refusal> {
         if !Arc::ptr_eq(&self.password_checker.rules(), &self.rules) && !self.on_new_rules(stream) {
             // No part of the request was accepted, so a source that is still authorized retries it
             // on a new connection.
-            return Ok(LoginStep::Close);
+            return Ok(AuthDecision::Close);
         }
         let users = &self.rules.users;
         if users.is_empty() {
-            return Ok(LoginStep::Allowed);
+            return Ok(AuthDecision::Allowed);
         }
         let authorization = authorization(head);
         if self.login.user.is_some()
             && authorization.is_some_and(|sent| bool::from(sent.ct_eq(&self.accepted_header)))
         {
-            return Ok(LoginStep::Allowed);
+            return Ok(AuthDecision::Allowed);
         }
         self.login.user = None;
         match users.recognize(authorization) {
-            Ok(Login::Anonymous) => Ok(LoginStep::Allowed),
+            Ok(Login::Anonymous) => Ok(AuthDecision::Allowed),
             Ok(Login::User(name)) => {
                 self.login.user = Some(name.into());
                 self.accepted_header.clear();
                 self.accepted_header.extend_from_slice(authorization.unwrap_or_default());
-                Ok(LoginStep::Allowed)
+                Ok(AuthDecision::Allowed)
             }
-            Err(Some(unverified)) => Ok(LoginStep::CheckPassword(unverified)),
+            Err(Some(unverified)) => Ok(AuthDecision::CheckPassword(unverified)),
             Err(None) => Err(Refusal::Unauthorized),
         }
     }

@@ -20,27 +20,27 @@ use monoio::net::TcpStream;
 
 use crate::access::users::UnverifiedLogin;
 use crate::base::limits::{
-    BUFFER_BYTES, BUFFER_BYTES_TRUSTED, COPIES_BATCH_BYTES, DIRECT_BYTES_MIN, HEAD_DEADLINE,
-    IDLE_DEADLINE, LARGE_READ_CONNECTIONS_MAX,
+    BODY_PREALLOCATED_BYTES_MAX, BUFFER_BYTES, COPIES_BATCH_BYTES, HEAD_DEADLINE, IDLE_DEADLINE,
+    LARGE_READ_CONNECTIONS_MAX, ZERO_COPY_BODY_BYTES_MIN,
 };
 use crate::base::time::{Millis, Nanos};
 use crate::election::group_view::RouteDecision;
 use crate::election::source::Payload;
 use crate::election::thread_settings::MergeMode;
-use crate::ledger::io::body_reader::Opened;
-use crate::proxy::authenticator::{Authenticator, LoginStep};
+use crate::ledger::io::body_reader::DecodedBody;
+use crate::proxy::authenticator::{AuthDecision, Authenticator};
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling;
 use crate::proxy::source_resolver::SourceResolver;
 use crate::proxy::source_stream::{BodyUse, BufferSize, ReadBuffer, ReadError, SourceStream};
 use crate::runtime::buffers::BudgetShare;
-use crate::runtime::clock::{DeadlineSlot, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::Counter;
 use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room, is_worth_parsing};
 use crate::wire::http::reply::{self, Refusal};
 use crate::wire::http::rewrite::{HeadForm, LENGTH_LINE_BYTES_MAX};
-use crate::wire::remote_write::announcement::Announcement;
+use crate::wire::remote_write::announcement::BodyKind;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::{WriteRequest, buffer_capacity};
@@ -61,7 +61,7 @@ struct SourceConn {
     /// Length of the previous request, if the next read buffer should have exactly that size.
     expected_bytes: Option<usize>,
     /// When to next read a timestamp from a request that is otherwise forwarded without decoding.
-    next_sampling: Millis,
+    next_progress_sample_at: Millis,
 }
 
 /// A parsed request head. It does not borrow from the read buffer, whose bytes may move.
@@ -76,7 +76,7 @@ struct InboundRequest {
     body_use: BodyUse,
     /// Whether `endpoint_head` was written for a specific endpoint, or in the common form.
     form: HeadForm,
-    announcement: Announcement,
+    announcement: BodyKind,
     began: Nanos,
 }
 
@@ -90,26 +90,26 @@ enum HeadProgress {
 impl InboundRequest {
     /// Returns `None` unless the request is remote write in a format that we can decode.
     fn protocol(&self) -> Option<Protocol> {
-        protocol_of(self.announcement)
+        announced_protocol(self.announcement)
     }
 
     fn payload(&self) -> Payload {
-        payload_of(self.protocol(), self.config.merge)
+        payload_kind(self.protocol(), self.config.merge)
     }
 }
 
 /// With `--merge off` the election treats remote write like any other request.
-fn payload_of(protocol: Option<Protocol>, merge: MergeMode) -> Payload {
+fn payload_kind(protocol: Option<Protocol>, merge: MergeMode) -> Payload {
     match (protocol, merge) {
         (Some(_), MergeMode::Series | MergeMode::Source) => Payload::RemoteWrite,
         (None, _) | (_, MergeMode::Off) => Payload::Other,
     }
 }
 
-fn protocol_of(announcement: Announcement) -> Option<Protocol> {
+fn announced_protocol(announcement: BodyKind) -> Option<Protocol> {
     match announcement {
-        Announcement::Write(protocol) => Some(protocol),
-        Announcement::UnknownWrite | Announcement::Other => None,
+        BodyKind::Write(protocol) => Some(protocol),
+        BodyKind::UnknownWrite | BodyKind::Other => None,
     }
 }
 
@@ -119,16 +119,16 @@ struct ReceivedBody {
     bytes: usize,
     /// A separate buffer for a chunked body, or for a body that did not fit after its head. Other
     /// bodies stay in the read buffer.
-    gathered: Option<Vec<u8>>,
-    /// `gathered` starts with the endpoint's head, so it can become a request without a copy.
-    may_be_kept: bool,
+    separate_buffer: Option<Vec<u8>>,
+    /// `separate_buffer` starts with the endpoint's head, so it can become a request without a copy.
+    starts_with_head: bool,
     share: Option<BudgetShare>,
     /// See [`WriteRequest::with_replica_labels`].
     replica_labels: Option<Arc<ReplicaLabels>>,
     /// See [`WriteRequest::received_digest`].
     digest: Option<u64>,
     /// The body without its sender's replica labels, if it has been decoded already.
-    opened: Option<Opened>,
+    opened: Option<DecodedBody>,
     /// The request in a buffer of its own, once the body has been moved there.
     owned: Option<WriteRequest>,
 }
@@ -166,7 +166,7 @@ pub async fn serve(core: Rc<Core>, stream: TcpStream, peer: SocketAddr, number: 
         endpoint_head: Vec::new(),
         has_sent_request: false,
         expected_bytes: None,
-        next_sampling: Millis(0),
+        next_progress_sample_at: Millis(0),
         core,
     };
     let mut next = conn.read_proxy_header().await;
@@ -201,7 +201,9 @@ impl SourceConn {
         self.has_sent_request = true;
         let has_labels = !request.config.identity_config.replica_labels.is_empty();
         let followed = match request.protocol() {
-            _ if self.resolver.brings_copies() => self.take_copies(&request, body).await,
+            _ if self.resolver.carries_journal_copies() => {
+                self.receive_journal_copies(&request, body).await
+            }
             Some(protocol) if has_labels && request.body_use == BodyUse::Keep => {
                 // Boxed to keep the future of the common case small.
                 Box::pin(self.follow_route_by_replica(&request, body, protocol)).await
@@ -219,7 +221,7 @@ impl SourceConn {
         }
     }
 
-    async fn take_copies(
+    async fn receive_journal_copies(
         &mut self,
         request: &InboundRequest,
         body: ReceivedBody,
@@ -250,10 +252,10 @@ impl SourceConn {
         // connections cannot use up the file descriptors.
         let mut due = match self.has_sent_request {
             // The clock was read for the previous response a moment ago.
-            true => self.core.just_now().after(IDLE_DEADLINE),
+            true => self.core.cached_now().after(IDLE_DEADLINE),
             false => self.core.now().after(HEAD_DEADLINE),
         };
-        let mut wait = WaitKind::Idle;
+        let mut wait = BusyOrIdleWait::Idle;
         let mut parsed_bytes = 0;
         loop {
             if !self.buffer.bytes().is_empty() {
@@ -281,9 +283,9 @@ impl SourceConn {
                 }
                 // An empty line is not yet the beginning of a request.
                 let has_begun = !b"\r\n".starts_with(self.buffer.bytes());
-                if wait == WaitKind::Idle && has_begun {
+                if wait == BusyOrIdleWait::Idle && has_begun {
                     due = self.core.now().after(HEAD_DEADLINE);
-                    wait = WaitKind::Busy;
+                    wait = BusyOrIdleWait::Busy;
                 }
             } else if self.core.draining.get() {
                 return Err(RequestError::Gone);
@@ -292,7 +294,7 @@ impl SourceConn {
             let read = self.buffer.read(&mut self.stream, &self.slot, due, wait).await;
             match (read, wait) {
                 (Ok(()), _) => {}
-                (Err(ReadError::TimedOut), WaitKind::Busy) => {
+                (Err(ReadError::TimedOut), BusyOrIdleWait::Busy) => {
                     self.buffer.replace(b"");
                     return Err(Refusal::HeadTimedOut.into());
                 }
@@ -311,9 +313,11 @@ impl SourceConn {
             && !self.resolver.has_valid_relay_token(&head)
         {
             match authenticator.check(&head, &self.stream) {
-                Ok(LoginStep::Allowed) => {}
-                Ok(LoginStep::CheckPassword(login)) => return Ok(HeadProgress::NeedsLogin(login)),
-                Ok(LoginStep::Close) => return Err(RequestError::Gone),
+                Ok(AuthDecision::Allowed) => {}
+                Ok(AuthDecision::CheckPassword(login)) => {
+                    return Ok(HeadProgress::NeedsLogin(login));
+                }
+                Ok(AuthDecision::Close) => return Err(RequestError::Gone),
                 // A node with a different cluster key may have relayed the request without its
                 // password. A 401 would make the source drop the samples.
                 Err(Refusal::Unauthorized) if self.resolver.has_relay_token(&head) => {
@@ -324,11 +328,11 @@ impl SourceConn {
             self.resolver.on_login(authenticator.login());
         }
         self.resolver.identify(&head)?;
-        let announcement = Announcement::of(&head);
-        let protocol = protocol_of(announcement);
+        let announcement = BodyKind::of(&head);
+        let protocol = announced_protocol(announcement);
         let config = self.core.config();
         // This only predicts how to read the body. `follow_route` decides once it is complete.
-        let likely_route = self.resolver.judge(payload_of(protocol, config.merge));
+        let likely_route = self.resolver.judge(payload_kind(protocol, config.merge));
         // The body is needed for the counts in a 2.0 response, or because its replica labels may
         // name a different source.
         let is_needed = protocol == Some(Protocol::V2)
@@ -372,7 +376,8 @@ impl SourceConn {
     /// declares its length, by [`ReadBuffer::read_chunks`] if it is chunked. Journal copies from
     /// another node get extra room for their batch.
     async fn read_body(&mut self, request: &InboundRequest) -> Result<ReceivedBody, RequestError> {
-        let of_copies = if self.resolver.brings_copies() { 2 * COPIES_BATCH_BYTES } else { 0 };
+        let of_copies =
+            if self.resolver.carries_journal_copies() { 2 * COPIES_BATCH_BYTES } else { 0 };
         let bytes_max = request.config.body_bytes_max + of_copies;
         if let Framing::Length(length) = request.framing
             && length > bytes_max as u64
@@ -385,13 +390,14 @@ impl SourceConn {
         // Leave room before the body for the endpoint's head, including the `Content-Length` that
         // replaces chunked encoding.
         let front = self.endpoint_head.len() + LENGTH_LINE_BYTES_MAX;
-        let at_once = if self.has_sent_request { BUFFER_BYTES_TRUSTED } else { BUFFER_BYTES };
+        let at_once =
+            if self.has_sent_request { BODY_PREALLOCATED_BYTES_MAX } else { BUFFER_BYTES };
         let length = self.trusted_length(request);
         let is_zero_copy = || matches!(request.form, HeadForm::Own(_)) && self.is_unread(request);
         let is_kept = request.protocol().is_some() && !is_zero_copy();
         // Small bodies are copied instead: keeping their buffer would also keep the original head
         // and the headroom.
-        let kept = length.filter(|bytes| is_kept && *bytes >= DIRECT_BYTES_MIN);
+        let kept = length.filter(|bytes| is_kept && *bytes >= ZERO_COPY_BODY_BYTES_MIN);
         // If a large body began in a pooled buffer, most of it would have to be moved.
         let large = length.filter(|bytes| *bytes >= BUFFER_BYTES);
         self.expected_bytes = kept.or(large).map(|bytes| request.head_bytes + bytes);
@@ -402,11 +408,11 @@ impl SourceConn {
                 let head = &self.endpoint_head;
                 let mut buffer = Vec::with_capacity(buffer_capacity(head.len() + bytes));
                 buffer.extend_from_slice(head);
-                let read = self.buffer.read_apart(stream, slot, buffer, bytes).await;
+                let read = self.buffer.read_body_into(stream, slot, buffer, bytes).await;
                 read.map(|(buffer, share)| ReceivedBody {
                     bytes,
-                    gathered: Some(buffer),
-                    may_be_kept: true,
+                    separate_buffer: Some(buffer),
+                    starts_with_head: true,
                     share,
                     ..ReceivedBody::default()
                 })
@@ -432,7 +438,7 @@ impl SourceConn {
                 let read = self.buffer.read_chunks(stream, slot, limits, body_use).await;
                 read.map(|chunked| ReceivedBody {
                     bytes: chunked.data_bytes,
-                    gathered: Some(chunked.buffer),
+                    separate_buffer: Some(chunked.buffer),
                     share: chunked.share,
                     ..ReceivedBody::default()
                 })
@@ -458,15 +464,15 @@ impl SourceConn {
     /// Returns the body's length if the body is needed and its memory may be allocated up front.
     fn trusted_length(&self, request: &InboundRequest) -> Option<usize> {
         let Framing::Length(length) = request.framing else { return None };
-        let is_trusted = self.has_sent_request && length <= BUFFER_BYTES_TRUSTED as u64;
+        let is_trusted = self.has_sent_request && length <= BODY_PREALLOCATED_BYTES_MAX as u64;
         (is_trusted && request.body_use == BodyUse::Keep).then_some(length as usize)
     }
 
     fn content<'b>(&'b self, body: &'b ReceivedBody) -> &'b [u8] {
-        match (&body.owned, &body.gathered) {
+        match (&body.owned, &body.separate_buffer) {
             (Some(owned), _) => owned.body(),
-            (None, Some(gathered)) => &gathered[gathered.len() - body.bytes..],
-            (None, None) => self.buffer.last_used(body.bytes),
+            (None, Some(separate_buffer)) => &separate_buffer[separate_buffer.len() - body.bytes..],
+            (None, None) => self.buffer.last_consumed_bytes(body.bytes),
         }
     }
 

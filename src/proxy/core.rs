@@ -107,8 +107,8 @@ pub struct Core {
     pub side_reader: SideReader,
     /// The core is shutting down, and only finishes requests in flight.
     pub draining: Cell<bool>,
-    /// See [`Core::just_now`].
-    pub last_reading: Cell<Millis>,
+    /// See [`Core::cached_now`].
+    pub last_clock_reading: Cell<Millis>,
     /// The `Date` header for responses, refreshed every 100 ms.
     pub date: Cell<HttpDate>,
     /// State of the generator behind [`Core::retry_after_seconds`].
@@ -140,7 +140,7 @@ pub struct CoreJournal {
 }
 
 impl CoreJournal {
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.hold_dir.is_some() || self.copies.is_some()
     }
 }
@@ -199,7 +199,7 @@ impl Core {
     }
 
     /// Counts a request's samples, histograms and exemplars. Returns `None` if decoding fails.
-    pub async fn counts_of(&self, request: &WriteRequest) -> Option<Counts> {
+    pub async fn count_request_items(&self, request: &WriteRequest) -> Option<Counts> {
         let (limit, request) = (self.config().decoded_bytes_max, request.clone());
         self.with_reader(ReaderPlace::of(request.body()), move |reader| {
             Counts::of_block(request.protocol(), request.body(), limit, &mut reader.decoder).ok()
@@ -229,7 +229,7 @@ impl Core {
 
     pub fn now(&self) -> Millis {
         self.nanos();
-        self.just_now()
+        self.cached_now()
     }
 
     pub fn moment(&self) -> Moment {
@@ -238,14 +238,14 @@ impl Core {
 
     pub fn nanos(&self) -> Nanos {
         let (now, nanos) = self.clock.both();
-        self.last_reading.set(now);
+        self.last_clock_reading.set(now);
         nanos
     }
 
     /// Returns the cached time, which is refreshed every 100 ms and several times per request. That
     /// is precise enough for deadlines, and reading the clock costs 0.5 % of a small request.
-    pub fn just_now(&self) -> Millis {
-        self.last_reading.get()
+    pub fn cached_now(&self) -> Millis {
+        self.last_clock_reading.get()
     }
 
     /// Applies a request's event to its group's view, see [`publish`]. Only the ticker reports
@@ -287,7 +287,7 @@ impl Core {
     }
 
     /// Returns whether another node can read zstd, as far as is known.
-    pub fn takes_zstd(&self, node: SocketAddr) -> bool {
+    pub fn accepts_zstd(&self, node: SocketAddr) -> bool {
         let refused = self.zstd_refused_by.borrow().get(&node).copied();
         refused.is_none_or(|since| self.now().since(since) >= NODE_WITHOUT_ZSTD_REMEMBERED)
     }
@@ -319,7 +319,7 @@ pub enum ConfigChange {
 
 /// A connection on its way to a core.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedConnection {
     /// The socket is set up for the core's driver.
     pub stream: TcpStream,
     pub peer: SocketAddr,
@@ -335,7 +335,7 @@ pub struct CoreHandle {
     pub waker: Arc<CoreWaker>,
     pub hold_dir_error: LastError,
     pub copies_error: LastError,
-    inbox: ArrayQueue<Accepted>,
+    inbox: ArrayQueue<AcceptedConnection>,
     changes: SegQueue<ConfigChange>,
     stopping: AtomicBool,
     stop_at: AtomicU64,
@@ -347,7 +347,7 @@ impl CoreHandle {
         CoreHandle {
             index,
             load: CoreLoad::default(),
-            counters: Counters::of_endpoints(ENDPOINTS_EVER_MAX),
+            counters: Counters::with_endpoint_count(ENDPOINTS_EVER_MAX),
             waker: Arc::new(CoreWaker::new(waker)),
             hold_dir_error: LastError::default(),
             copies_error: LastError::default(),
@@ -359,7 +359,7 @@ impl CoreHandle {
     }
 
     /// Offers a connection to the core, and gives it back if the inbox is full.
-    pub fn offer(&self, accepted: Accepted) -> Result<(), Accepted> {
+    pub fn offer(&self, accepted: AcceptedConnection) -> Result<(), AcceptedConnection> {
         // Relaxed: the count guards no other data; the inbox publishes the connection itself.
         self.load.connections.fetch_add(1, Ordering::Relaxed);
         match self.inbox.push(accepted) {
@@ -375,7 +375,7 @@ impl CoreHandle {
     }
 
     /// Pops the next accepted connection. Only the core itself calls this.
-    pub fn take(&self) -> Option<Accepted> {
+    pub fn take(&self) -> Option<AcceptedConnection> {
         self.inbox.pop()
     }
 
@@ -454,7 +454,7 @@ impl RouteTable {
         place.and_then(|place| u16::try_from(place).ok()).map(RouteId)
     }
 
-    pub fn have_room(&self) -> bool {
+    pub fn has_free_slot(&self) -> bool {
         self.0.last().is_some_and(|last| last.get().is_none())
     }
 

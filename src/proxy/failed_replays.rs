@@ -31,7 +31,7 @@ pub struct FailedReplay {
 impl FailedReplay {
     /// Records an attempt, and returns how long the endpoint has denied every request of this
     /// source.
-    pub fn on_try(
+    pub fn record_attempt(
         &mut self,
         source: (EndpointId, SourceKey),
         is_denied: bool,
@@ -98,7 +98,7 @@ mod tests {
             (300_000, true),
         ];
         let denied_for = tries.map(|(now, is_denied)| {
-            replay.on_try((EndpointId(0), SourceKey(1)), is_denied, Millis(now)).0
+            replay.record_attempt((EndpointId(0), SourceKey(1)), is_denied, Millis(now)).0
         });
         assert_eq!(denied_for, [0, 5_000, 0, 0, 2_000, 0]);
     }
@@ -108,7 +108,9 @@ mod tests {
         let (mut replay, both) =
             (FailedReplay::default(), [0, 1].map(|it| (EndpointId(it), SourceKey(1))));
         let mut since = |denying: Option<usize>, now: u64| {
-            denying.into_iter().for_each(|it| _ = replay.on_try(both[it], true, Millis(now)));
+            denying
+                .into_iter()
+                .for_each(|it| _ = replay.record_attempt(both[it], true, Millis(now)));
             replay.denied_since(both.into_iter(), Millis(now)).map(|it| it.0)
         };
         let seen =

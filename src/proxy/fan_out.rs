@@ -15,9 +15,9 @@ use crate::base::limits::COPIES_DEADLINE;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::{Answer, Quota};
+use crate::ledger::group_ledger::{Answer, LimitKind};
 use crate::proxy::core::{ConfigSnapshot, Core};
-use crate::proxy::journaling::{self, DueAnswer};
+use crate::proxy::journaling::{self, PendingAnswerRecord};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::clock::DeadlineSlot;
 use crate::runtime::metrics::Counter;
@@ -79,7 +79,7 @@ pub async fn send(
                 (core.send_context(&config), || group.may_send(|| core.now()));
             let to = Recipient { context: &context, slot, id, may_send: &may_send };
             let delivery = Delivery::of(&RequestFormats::of(request), to).await;
-            EndpointResult::of(delivery, to, request, retry_owner).alone(core)
+            EndpointResult::of(delivery, to, request, retry_owner).into_fan_out_result(core)
         }
         // Boxed to keep the future of the single-endpoint case small.
         None => Box::pin(send_to_each(core, &config, group, request, retry_owner)).await,
@@ -95,8 +95,8 @@ pub async fn record_sending(
     group: &Arc<GroupState>,
     recorded_for: Option<&Arc<SourceState>>,
     request: &WriteRequest,
-) -> Result<Option<DueAnswer>, Refusal> {
-    let source = recorded_for.filter(|_| core.journal.is_on());
+) -> Result<Option<PendingAnswerRecord>, Refusal> {
+    let source = recorded_for.filter(|_| core.journal.is_enabled());
     let recorded = source.and_then(|source| journaling::on_sent(core, group, source, request));
     let Some((due_answer, written, copy)) = recorded else { return Ok(None) };
     written.wait(core).await?;
@@ -127,7 +127,9 @@ async fn send_to_each(
     let request = match config.with_common_head(request) {
         Ok(request) => request,
         // This does not happen to a head that we wrote, and no endpoint would accept it.
-        Err(error) => return EndpointResult::own(Err(Refusal::Head(error))).alone(core),
+        Err(error) => {
+            return EndpointResult::own(Err(Refusal::Head(error))).into_fan_out_result(core);
+        }
     };
     let (context, formats) = (core.send_context(config), RequestFormats::of(&request));
     let may_send = || group.may_send(|| core.now());
@@ -151,7 +153,10 @@ async fn send_to_each(
     }
     let results = join_all(all).await;
     // A denied request is not finished, because some senders retry after a 401 too.
-    if results.iter().all(|(_, result)| result.grade() < Grade::Answered(WriteStatus::Denied)) {
+    if results
+        .iter()
+        .all(|(_, result)| result.grade() < AnswerSeverity::Answered(WriteStatus::Denied))
+    {
         queueing.on_stored_everywhere();
     }
     worst_answer(core, &context, results)
@@ -187,7 +192,7 @@ fn worst_answer(
     let mut outcome = worst.outcome();
     let (mut invalid_samples, mut pause) = (worst.invalid_samples, worst.retry_after);
     for other in results {
-        outcome = together(outcome, other.outcome());
+        outcome = combine_answers(outcome, other.outcome());
         invalid_samples = invalid_samples.max(other.invalid_samples);
         pause = pause.max(other.retry_after);
         discard(context, other.answer);
@@ -207,7 +212,7 @@ fn worst_answer(
 }
 
 /// Combines a request's outcomes at two endpoints.
-pub fn together(one: Answer, other: Answer) -> Answer {
+pub fn combine_answers(one: Answer, other: Answer) -> Answer {
     let pause = |answer| match answer {
         Answer::Throttled { retry_after, .. } | Answer::Failed { retry_after } => retry_after,
         Answer::Stored | Answer::Rejected | Answer::Denied => None,
@@ -236,7 +241,7 @@ fn discard(context: &SendContext<'_>, answer: SourceAnswer) {
 }
 
 /// Maps a failure to send to the error response for the source.
-pub fn refusal_of(error: SendError) -> Refusal {
+pub fn refusal_for_send_error(error: SendError) -> Refusal {
     match error {
         SendError::Unreachable | SendError::Tls(_) | SendError::Proxy(_) => {
             Refusal::EndpointUnreachable
@@ -258,7 +263,7 @@ pub struct EndpointResult {
     /// The Retry-After of a 429 or 5xx.
     retry_after: Option<Millis>,
     /// The limit that a 429 names.
-    quota: Quota,
+    quota: LimitKind,
 }
 
 impl EndpointResult {
@@ -295,11 +300,16 @@ impl EndpointResult {
             (Some(_), _) => to.on_ended(request),
         }
         let quota = match delivery.status() {
-            Some(WriteStatus::Throttled) => Quota::named_in(&delivery.message()),
-            Some(_) | None => Quota::Rate,
+            Some(WriteStatus::Throttled) => LimitKind::from_error_message(&delivery.message()),
+            Some(_) | None => LimitKind::Rate,
         };
         let Delivery { result, invalid_samples } = delivery;
-        EndpointResult { answer: result.map_err(refusal_of), invalid_samples, retry_after, quota }
+        EndpointResult {
+            answer: result.map_err(refusal_for_send_error),
+            invalid_samples,
+            retry_after,
+            quota,
+        }
     }
 
     /// Wraps a result that did not come from an endpoint: a queue's, or our own refusal.
@@ -308,12 +318,12 @@ impl EndpointResult {
             answer: result.map(|()| None),
             invalid_samples: 0,
             retry_after: None,
-            quota: Quota::Rate,
+            quota: LimitKind::Rate,
         }
     }
 
     /// Converts the result of the only endpoint, and counts its invalid samples.
-    pub fn alone(self, core: &Core) -> FanOutResult {
+    pub fn into_fan_out_result(self, core: &Core) -> FanOutResult {
         if self.invalid_samples > 0 {
             core.handle.counters.add(Counter::SamplesRefused, self.invalid_samples);
         }
@@ -329,37 +339,39 @@ impl EndpointResult {
         match self.grade() {
             // The source may resend the same samples in another format.
             _ if is_unsupported => Answer::Denied,
-            Grade::Stored | Grade::Answered(WriteStatus::Taken) => Answer::Stored,
-            Grade::Answered(WriteStatus::Rejected) => Answer::Rejected,
+            AnswerSeverity::Stored | AnswerSeverity::Answered(WriteStatus::Taken) => Answer::Stored,
+            AnswerSeverity::Answered(WriteStatus::Rejected) => Answer::Rejected,
             // The source drops the request on this response, but another source's may be accepted.
-            Grade::Answered(WriteStatus::TooLarge | WriteStatus::Denied) => Answer::Denied,
-            Grade::Answered(WriteStatus::Throttled) => {
+            AnswerSeverity::Answered(WriteStatus::TooLarge | WriteStatus::Denied) => Answer::Denied,
+            AnswerSeverity::Answered(WriteStatus::Throttled) => {
                 Answer::Throttled { retry_after, quota: self.quota }
             }
-            Grade::Answered(WriteStatus::Failed) | Grade::Unanswered => {
+            AnswerSeverity::Answered(WriteStatus::Failed) | AnswerSeverity::Unanswered => {
                 Answer::Failed { retry_after }
             }
         }
     }
 
-    fn grade(&self) -> Grade {
+    fn grade(&self) -> AnswerSeverity {
         match &self.answer {
-            Ok(None) => Grade::Stored,
-            Ok(Some((conn, answer))) => Grade::Answered(exchange::write_status(conn, answer)),
+            Ok(None) => AnswerSeverity::Stored,
+            Ok(Some((conn, answer))) => {
+                AnswerSeverity::Answered(exchange::write_status(conn, answer))
+            }
             // These errors are permanent. As `Unanswered`, the ledger would retry them forever.
             Err(Refusal::QueueTooSmall | Refusal::Head(_) | Refusal::EndpointTakesVersion1) => {
-                Grade::Answered(WriteStatus::Rejected)
+                AnswerSeverity::Answered(WriteStatus::Rejected)
             }
             // Even a failed connect counts as an unknown outcome: the source retries, and if it
             // dies, the ledger does.
-            Err(_) => Grade::Unanswered,
+            Err(_) => AnswerSeverity::Unanswered,
         }
     }
 }
 
 /// The severity of an endpoint's result for the source, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Grade {
+enum AnswerSeverity {
     /// The request is in the endpoint's queue, or was accepted in another format.
     Stored,
     Answered(WriteStatus),
@@ -372,19 +384,22 @@ mod tests {
 
     #[test]
     fn the_worst_answer_is_the_one_after_which_most_is_sent_again() {
-        let of = |status| Grade::Answered(WriteStatus::of(status));
+        let of = |status| AnswerSeverity::Answered(WriteStatus::of(status));
         let statuses = [204, 400, 413, 401, 429, 503];
         assert!(statuses.is_sorted_by(|one, next| of(*one) < of(*next)));
-        assert!(of(599) < Grade::Unanswered && Grade::Stored < of(204));
+        assert!(of(599) < AnswerSeverity::Unanswered && AnswerSeverity::Stored < of(204));
         assert_eq!([403, 404, 409, 499].map(of), [401, 401, 400, 400].map(of));
         assert_eq!(of(301), of(500), "a redirect that nobody follows is the endpoint's fault");
     }
 
     #[test]
     fn another_sources_samples_take_the_place_of_denied_ones_only_if_no_endpoint_has_taken_them() {
-        let paused = Answer::Throttled { retry_after: Some(Millis(9)), quota: Quota::Rate };
-        assert_eq!(together(Answer::Denied, Answer::Denied), Answer::Denied);
-        assert_eq!(together(Answer::Denied, Answer::Stored), Answer::Rejected);
-        assert_eq!(together(paused, UNANSWERED), Answer::Failed { retry_after: Some(Millis(9)) });
+        let paused = Answer::Throttled { retry_after: Some(Millis(9)), quota: LimitKind::Rate };
+        assert_eq!(combine_answers(Answer::Denied, Answer::Denied), Answer::Denied);
+        assert_eq!(combine_answers(Answer::Denied, Answer::Stored), Answer::Rejected);
+        assert_eq!(
+            combine_answers(paused, UNANSWERED),
+            Answer::Failed { retry_after: Some(Millis(9)) }
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::limits::{PROMOTION_RESERVED, RHYTHM_KNOWN_MIN};
+use crate::base::limits::{PAUSE_HISTORY_MIN, RESTART_PROMOTION_GRACE};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::clock_offset::{ClockOffset, describe_clock_skew};
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
@@ -21,7 +21,7 @@ pub struct GroupMonitor {
     is_lead_certain: bool,
     /// The promoted source at the previous 100 ms tick.
     promoted: Option<SourceId>,
-    companions: StandbyTracker,
+    standby_tracker: StandbyTracker,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ struct SourceHistory {
     pauses: PauseHistory,
     clock: ClockOffset,
     /// A warning about this source's clock has been logged.
-    is_clock_named: bool,
+    is_skew_logged: bool,
 }
 
 impl SourceHistory {
@@ -37,7 +37,7 @@ impl SourceHistory {
         SourceHistory {
             pauses: PauseHistory::new(last_heard),
             clock: ClockOffset::default(),
-            is_clock_named: false,
+            is_skew_logged: false,
         }
     }
 }
@@ -48,7 +48,7 @@ pub struct MovedSources(BTreeMap<SourceId, Box<SourceHistory>>);
 
 impl GroupMonitor {
     /// Moves the histories of sources that have left this group into `moved`.
-    pub fn give_up_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
+    pub fn export_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
         let sources = group.sources();
         let is_there = |id: SourceId| sources.all.iter().any(|source| source.id == id);
         let gone: Vec<SourceId> =
@@ -57,7 +57,7 @@ impl GroupMonitor {
     }
 
     /// Adopts from `moved` the histories of sources that have joined this group.
-    pub fn take_in_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
+    pub fn import_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
         if moved.0.is_empty() {
             return;
         }
@@ -71,9 +71,9 @@ impl GroupMonitor {
         self.is_lead_certain = group.is_lead_certain(now);
 
         self.candidates.clear();
-        let may_reconnect = group.reconnects(now);
+        let may_reconnect = group.is_in_reconnect_grace(now);
         for source in &group.sources().all {
-            let mut presence = presence_of(source, may_reconnect);
+            let mut presence = source_presence(source, may_reconnect);
             // Skip a source that has not sent a complete request yet.
             if presence.last_heard == Millis(0) {
                 continue;
@@ -133,33 +133,34 @@ impl GroupMonitor {
     /// Publishes whether the group has lost its last standby. Only the leader sees all sources.
     pub fn publish_lost_standby(&mut self, group: &GroupState, expiry: &Expiry, now: Millis) {
         if group.view().role != NodeRole::Leader {
-            self.companions = StandbyTracker::default();
+            self.standby_tracker = StandbyTracker::default();
             return group.set_lost_standby(None);
         }
-        let (mut live, mut known, may_reconnect) = (BTreeSet::new(), 0, group.reconnects(now));
+        let (mut live, mut known, may_reconnect) =
+            (BTreeSet::new(), 0, group.is_in_reconnect_grace(now));
         for source in &group.sources().all {
             let Some(history) = self.histories.get(&source.id) else { continue };
-            let presence = presence_of(source, may_reconnect);
+            let presence = source_presence(source, may_reconnect);
             let presence = history.pauses.adjust_for_connection_habit(presence);
             let lost_after = history.pauses.lost_after(&presence, expiry);
             let is_live = lost_after.is_none_or(|after| presence.silence(now) < after);
             if is_live && live.insert(source.name_without_port.clone()) {
-                known += usize::from(history.pauses.known_for() >= RHYTHM_KNOWN_MIN);
+                known += usize::from(history.pauses.observed_duration() >= PAUSE_HISTORY_MIN);
             }
         }
-        if self.companions.has_others(&live) {
-            self.companions.forget(&group.seats.moved());
+        if self.standby_tracker.has_missing_sources(&live) {
+            self.standby_tracker.forget(&group.seats.moved());
         }
-        group.set_lost_standby(self.companions.on_tick(live, known, now));
+        group.set_lost_standby(self.standby_tracker.on_tick(live, known, now));
     }
 
     /// Returns the sources whose clock has become skewed (with a description) or has recovered
     /// (`None`) since the last call.
-    pub fn take_clock_news(&mut self) -> Vec<(SourceId, Option<String>)> {
+    pub fn take_clock_changes(&mut self) -> Vec<(SourceId, Option<String>)> {
         let mut news = Vec::new();
         for (source, history) in &mut self.histories {
             let fault = history.clock.offset_ms().and_then(describe_clock_skew);
-            if std::mem::replace(&mut history.is_clock_named, fault.is_some()) != fault.is_some() {
+            if std::mem::replace(&mut history.is_skew_logged, fault.is_some()) != fault.is_some() {
                 news.push((*source, fault));
             }
         }
@@ -175,7 +176,7 @@ impl GroupMonitor {
                 continue;
             };
             let silence_max = pauses.lost_after(&connected, expiry).unwrap_or(expiry.expiry_max);
-            let silence_max = silence_max.max(PROMOTION_RESERVED);
+            let silence_max = silence_max.max(RESTART_PROMOTION_GRACE);
             source.set_failover_timeout(source.reconnect_grace_period(silence_max, expiry.expiry));
             let presence = pauses.adjust_for_connection_habit(source.presence());
             source.set_lost_after(pauses.lost_after(&presence, expiry));
@@ -221,6 +222,6 @@ impl GroupMonitor {
 
 /// Returns a source's presence. Only a live source gets time to reconnect after the cluster's nodes
 /// change: a source that was already lost did not lose its connections to that change.
-fn presence_of(source: &SourceState, may_reconnect: bool) -> Presence {
+fn source_presence(source: &SourceState, may_reconnect: bool) -> Presence {
     Presence { may_reconnect: may_reconnect && source.is_live(), ..source.presence() }
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use crate::election::group_state::GroupState;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
-use crate::journal::io::summaries::{inherited_of, take_in};
+use crate::journal::io::summaries::{take_in, to_inherited};
 use crate::journal::record::{COPY_SALT, Record, RecordKind, Records};
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::driver::LedgerDriver;
 use crate::ledger::io::driver::inherited::Inherited;
-use crate::ledger::io::driver::transfer::Moving;
+use crate::ledger::io::driver::transfer::TransferInProgress;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::ledger::state::sources::Slot;
 use crate::proxy::source_keys;
@@ -62,7 +62,7 @@ impl<'b> InheritedBatch<'b> {
         for record in &mut self.records {
             let known = take_in(groups, &record.source, at.unix_now, at.now);
             let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
-            match (record.content.kind, inherited_of(&record.content, self.labels)) {
+            match (record.content.kind, to_inherited(&record.content, self.labels)) {
                 (RecordKind::Source, _) if !memory.has_room_for_transfers() => {
                     return Err(Refusal::HoldFull);
                 }
@@ -96,12 +96,12 @@ impl<'b> InheritedBatch<'b> {
     ) -> Result<Option<(Record<'b>, Arc<GroupState>)>, Refusal> {
         let Some((inherited, reading)) = request else {
             let taken = ledger.on_table(record.content.body, &self.slots, at);
-            return taken.map(|()| None).map_err(|Moving| Refusal::ShuttingDown);
+            return taken.map(|()| None).map_err(|TransferInProgress| Refusal::ShuttingDown);
         };
         if self.is_transfer {
             let taken =
                 ledger.on_transferred_request(&source, (&inherited, record.time), reading, at);
-            taken.map_err(|Moving| Refusal::ShuttingDown)?;
+            taken.map_err(|TransferInProgress| Refusal::ShuttingDown)?;
         } else {
             ledger.on_inherited(&source, &inherited, reading, at);
         }
@@ -111,7 +111,7 @@ impl<'b> InheritedBatch<'b> {
 }
 
 /// Gives a record of an earlier process to its group's ledger, before the cores run.
-pub fn inherit(
+pub fn inherit_at_startup(
     ledgers: &LedgerRegistry,
     reader: &mut BodyReader,
     seated: Seated<'_>,
@@ -130,7 +130,7 @@ fn read(
     (seat, source): Seated<'_>,
     inherited: Inherited,
 ) -> (Inherited, Option<Reading>) {
-    let keyed = |request| source_keys::of_inherited(seat, &source.name, request);
+    let keyed = |request| source_keys::key_inherited_request(seat, &source.name, request);
     let inherited = match inherited {
         Inherited::Held(request) => Inherited::Held(keyed(request)),
         Inherited::Sent(request) => Inherited::Sent(keyed(request)),

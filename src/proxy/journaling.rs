@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crate::base::limits::{
-    COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEASE, TRANSFER_STEP_MAX, TRANSFERS_MAX,
+    COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEASE, LEDGER_TRANSFERS_MAX, TRANSFER_BATCH_TIMEOUT,
 };
 use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
-use crate::journal::io::summaries::record_of;
+use crate::journal::io::summaries::build_record;
 use crate::journal::io::transfer;
 use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWait};
 use crate::journal::outbox::{CopyBatch, Outbox};
@@ -28,7 +28,7 @@ use crate::ledger::io::driver::{LedgerDriver, Path};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::Core;
 use crate::proxy::inheriting::InheritedBatch;
-use crate::runtime::clock::{DeadlineSlot, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::Counter;
 use crate::runtime::pending_replies::PendingReply;
 use crate::upstream::endpoint::LastError;
@@ -61,7 +61,7 @@ impl PendingWrite {
         poll_fn(|context| {
             if ticket.is_written().is_some()
                 || !is_needed && writer.is_slow()
-                || core.just_now() >= due
+                || core.cached_now() >= due
             {
                 return Poll::Ready(());
             }
@@ -80,7 +80,7 @@ impl PendingWrite {
 }
 
 /// The record to write once the endpoints have given a request its final response.
-pub struct DueAnswer {
+pub struct PendingAnswerRecord {
     seat: Arc<GroupState>,
     source: Arc<SourceState>,
     content: RecordContent<'static>,
@@ -96,7 +96,7 @@ pub fn on_held<'c>(
     let config = core.config();
     let head = config.common_head(request).map_err(Refusal::Head)?;
     let record =
-        record_of(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
+        build_record(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
     let written = append(core, &record, Some(request), seat, wait);
     // In mirror mode every node gets the request from its source, unless it had to be relayed.
     let is_copied = core.journal.copies == Some(ClusterMode::Relay) || path == Path::ThroughMirror;
@@ -110,17 +110,24 @@ pub fn on_sent<'c>(
     seat: &Arc<GroupState>,
     source: &Arc<SourceState>,
     request: &WriteRequest,
-) -> Option<(DueAnswer, PendingWrite, PendingCopy<'c>)> {
-    let own = || core.groups.seats_of(seat).into_iter().find(|seat| source.is_in(seat.id));
-    let seat =
-        if source.is_in(seat.id) { seat.clone() } else { own().unwrap_or_else(|| seat.clone()) };
+) -> Option<(PendingAnswerRecord, PendingWrite, PendingCopy<'c>)> {
+    let own = || core.groups.seats_of(seat).into_iter().find(|seat| source.is_in_seat(seat.id));
+    let seat = if source.is_in_seat(seat.id) {
+        seat.clone()
+    } else {
+        own().unwrap_or_else(|| seat.clone())
+    };
     let config = core.config();
     let head = config.common_head(request).ok()?;
     let content = RecordContent::sent(request, &head);
-    let record = record_of(&seat, source, content, core.clock.unix_now());
+    let record = build_record(&seat, source, content, core.clock.unix_now());
     let written = append(core, &record, Some(request), &seat, WriteWait::WhileFast);
     let copied = copy(core, &seat, &record);
-    Some((DueAnswer { seat, source: source.clone(), content: content.answered() }, written, copied))
+    Some((
+        PendingAnswerRecord { seat, source: source.clone(), content: content.answered() },
+        written,
+        copied,
+    ))
 }
 
 /// Returns whether a request may be sent although the next leader may not know about it.
@@ -136,9 +143,9 @@ pub fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) ->
 
 /// Journals a final response without waiting for the write. If the record is lost, the request is
 /// merely resent with the same values.
-pub fn on_answered(core: &Rc<Core>, due: Option<DueAnswer>, answer: Answer) {
+pub fn on_answered(core: &Rc<Core>, due: Option<PendingAnswerRecord>, answer: Answer) {
     if let Some(due) = due.filter(|_| matches!(answer, Answer::Stored | Answer::Rejected)) {
-        let record = record_of(&due.seat, &due.source, due.content, core.clock.unix_now());
+        let record = build_record(&due.seat, &due.source, due.content, core.clock.unix_now());
         let _ = append(core, &record, None, &due.seat, WriteWait::None);
         copy(core, &due.seat, &record);
     }
@@ -162,7 +169,7 @@ pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusa
 
 /// Sends a group's [transfer](crate::ledger::io::driver::transfer), if one is due, in a task of its own.
 pub fn transfer(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
-    let has_room = core.journal.transfers.get() < TRANSFERS_MAX;
+    let has_room = core.journal.transfers.get() < LEDGER_TRANSFERS_MAX;
     let Some(first) = has_room.then(|| ledger.poll_transfer(core.moment())).flatten() else {
         return;
     };
@@ -177,7 +184,7 @@ pub fn transfer(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut Ledger
                 |it| config.common_head(it).ok(),
                 core.clock.unix_now(),
             );
-            let sent = send_batch(&core, batch.to, bytes, TRANSFER_STEP_MAX).await;
+            let sent = send_batch(&core, batch.to, bytes, TRANSFER_BATCH_TIMEOUT).await;
             let result = sent.unwrap_or_else(|| Err(NO_ANSWER.to_owned()));
             if let Err(why) = &result {
                 let text = format!("the node at {} has not taken held requests: {why}", batch.to);
@@ -226,7 +233,7 @@ fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> Pendi
     if outbox.begin_sending() {
         core.turns.spawn(send_copies(core.clone(), to));
     }
-    outbox.is_awaited().then_some(pending)
+    outbox.should_wait_for_copy().then_some(pending)
 }
 
 /// Sends batches of copies until the outbox is empty. This runs as its own task, so that no request
@@ -269,7 +276,7 @@ async fn send_batch(
 ) -> Option<Result<(), String>> {
     let (whole, slot, due) =
         (core.deadlines.slot(), core.deadlines.slot(), core.now().after(timeout));
-    whole.within(due, WaitKind::Busy, post(core, &slot, to, bytes)).await.ok()
+    whole.within(due, BusyOrIdleWait::Busy, post(core, &slot, to, bytes)).await.ok()
 }
 
 async fn post(

@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 use crate::base::time::Millis;
-use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 
 /// Tasks that wait for their core to be woken, in arrival order and without duplicates.
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl ParkedTasks {
             self.add(context.waker());
             Poll::Pending
         });
-        slot.within(due, WaitKind::Busy, turned).await
+        slot.within(due, BusyOrIdleWait::Busy, turned).await
     }
 
     /// Registers a task for the next wake-up. For futures that also have other reasons to wake.

@@ -58,7 +58,7 @@ impl<'s> Queueing<'s> {
             let tenant_headers = &config.identity_config.tenant_headers;
             queueing.group = SourceKey::of(&[&group.name.tenant, &group.name.group]);
             queueing.digest = request.digest();
-            queueing.hash = hash_of(request.head(), queueing.digest, tenant_headers);
+            queueing.hash = request_hash(request.head(), queueing.digest, tenant_headers);
         }
         queueing
     }
@@ -105,13 +105,14 @@ impl<'s> Queueing<'s> {
 ///
 /// Other headers are ignored. A proxy in front of us may change tracing headers on every retry, and
 /// each retry would then be stored.
-fn hash_of(head: &[u8], digest: u128, tenant_headers: &TenantHeaders) -> u128 {
+fn request_hash(head: &[u8], digest: u128, tenant_headers: &TenantHeaders) -> u128 {
     let mut meaning = XxHash3_64::default();
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
     meaning.write(lines.next().unwrap_or_default());
     for line in lines {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
-        let is_of_body = MEANINGFUL.iter().any(|meaningful| name.eq_ignore_ascii_case(meaningful));
+        let is_of_body =
+            HASHED_HEADERS.iter().any(|meaningful| name.eq_ignore_ascii_case(meaningful));
         if is_of_body || is_credential_line(line) || tenant_headers.contain(name) {
             meaning.write(line);
         }
@@ -120,7 +121,7 @@ fn hash_of(head: &[u8], digest: u128, tenant_headers: &TenantHeaders) -> u128 {
 }
 
 /// Headers that describe a body's format.
-const MEANINGFUL: [&[u8]; 3] =
+const HASHED_HEADERS: [&[u8]; 3] =
     [b"content-type", b"content-encoding", b"x-prometheus-remote-write-version"];
 
 #[cfg(test)]
@@ -132,7 +133,7 @@ mod tests {
         let head = format!("POST {target} HTTP/1.1\r\n{lines}\r\n");
         let request = WriteRequest::new([head.as_bytes(), body].concat(), head.len(), Protocol::V1);
         let headers = TenantHeaders::with(&["Team".to_owned()]);
-        hash_of(request.head(), request.digest(), &headers)
+        request_hash(request.head(), request.digest(), &headers)
     }
 
     #[test]

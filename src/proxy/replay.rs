@@ -11,12 +11,12 @@ use crate::base::limits::REPLAY_DENIED_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::ledger::group_ledger::{Answer, DenialTimeout, Quota};
+use crate::ledger::group_ledger::{Answer, DenialTimeout, LimitKind};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LedgerTask};
 use crate::proxy::fan_out::{
-    Boxed, EndpointResult, UNANSWERED, join_all, record_sending, together,
+    Boxed, EndpointResult, UNANSWERED, combine_answers, join_all, record_sending,
 };
 use crate::proxy::journaling;
 use crate::proxy::queueing::{Appender, Queueing};
@@ -24,13 +24,13 @@ use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::recipient::Recipient;
-use crate::upstream::redelivery::{FailedTry, Redelivery};
+use crate::upstream::redelivery::{FailedAttempt, Redelivery};
 use crate::upstream::waiting::WaitingPlace;
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 pub fn on_tick_100ms(core: &Rc<Core>) {
-    for shared in core.ledgers.all().values().filter(|it| is_home(core, it)) {
+    for shared in core.ledgers.all().values().filter(|it| is_ledger_home_core(core, it)) {
         match shared.ledger.try_lock() {
             Some(mut ledger) => tick(core, shared, &mut ledger),
             None if is_running(core, shared, LedgerTask::Tick) => {}
@@ -69,10 +69,11 @@ pub fn is_done(core: &Core) -> bool {
     let own = core.ledgers.all();
     core.replays.get() == 0
         && core.ledger_tasks.borrow().is_empty()
-        && (is_on_disk && is_alone || own.values().filter(|it| is_home(core, it)).all(is_sent))
+        && (is_on_disk && is_alone
+            || own.values().filter(|it| is_ledger_home_core(core, it)).all(is_sent))
 }
 
-fn is_home(core: &Core, ledger: &LedgerHandle) -> bool {
+fn is_ledger_home_core(core: &Core, ledger: &LedgerHandle) -> bool {
     ledger.home_core(core.cores) == core.handle.index
 }
 
@@ -179,7 +180,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     }
     let results = join_all(all).await;
     let answer =
-        results.iter().map(|(answer, _)| *answer).reduce(together).unwrap_or(Answer::Stored);
+        results.iter().map(|(answer, _)| *answer).reduce(combine_answers).unwrap_or(Answer::Stored);
     if matches!(answer, Answer::Stored | Answer::Rejected | Answer::Denied) {
         queueing.on_stored_everywhere();
         let invalid_samples = results.iter().map(|(_, invalid)| *invalid).max();
@@ -212,18 +213,23 @@ async fn send_to_one(
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
     let mut redelivery = unfinished.unwrap_or_else(|| Redelivery::of(request.clone()));
     let (tried, now) = (redelivery.try_once(to).await, core.now());
-    let is_denied = tried.as_ref().is_err_and(FailedTry::is_denied);
-    let denied_for = core.failed_replays.change(group, now, |it| it.on_try(source, is_denied, now));
+    let is_denied = tried.as_ref().is_err_and(FailedAttempt::is_denied);
+    let denied_for =
+        core.failed_replays.change(group, now, |it| it.record_attempt(source, is_denied, now));
     let losses = match tried {
         Ok(losses) => losses,
         Err(failed) if is_denied && denied_for >= denied_max => {
             redelivery.give_up(&failed.message, to)
         }
-        Err(FailedTry { message, retry_after, status }) => {
+        Err(FailedAttempt { message, retry_after, status }) => {
             let is_throttled = status == Some(WriteStatus::Throttled);
-            let quota = if is_throttled { Quota::named_in(&message) } else { Quota::Rate };
+            let quota = if is_throttled {
+                LimitKind::from_error_message(&message)
+            } else {
+                LimitKind::Rate
+            };
             // At a series limit the ledger may give the request up, which would leak this entry.
-            if quota != Quota::Series {
+            if quota != LimitKind::Series {
                 core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
             }
             if is_throttled {
@@ -239,7 +245,7 @@ async fn send_to_one(
     to.on_ended(request);
     let Endpoint { name, history, .. } = to.endpoint();
     if let Some(rejection) =
-        losses.rejection.as_ref().filter(|_| history.rejection_lines.allows(now))
+        losses.rejection.as_ref().filter(|_| history.rejection_log_limit.allows(now))
     {
         core.log.error(&format!("a held request is dropped: endpoint '{name}' {rejection}"));
     }

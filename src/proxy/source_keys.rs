@@ -26,23 +26,32 @@ pub fn on_request(
 /// Remembers the credentials in a common head as its source's newest, and returns the source's key.
 fn on_head(core: &Core, seat: &GroupState, source: &SourceName, head: &[u8]) -> SourceKey {
     let credentials = Credentials::of(head);
-    let key = key_of(seat, source, head, &credentials);
-    core.known_sources.on_request(key, credentials, core.just_now(), || {
-        let group = seat.seat_of.as_ref().unwrap_or(&seat.name).clone();
+    let key = compute_source_key(seat, source, head, &credentials);
+    core.known_sources.on_request(key, credentials, core.cached_now(), || {
+        let group = seat.parent_group.as_ref().unwrap_or(&seat.name).clone();
         SourceNames { tenant: group.tenant, group: group.group, source: source.without_port() }
     });
     key
 }
 
 /// Returns a request that an earlier process has held, with its source's key.
-pub fn of_inherited(seat: &GroupState, source: &SourceName, request: WriteRequest) -> WriteRequest {
-    let key = key_of(seat, source, request.head(), &Credentials::of(request.head()));
+pub fn key_inherited_request(
+    seat: &GroupState,
+    source: &SourceName,
+    request: WriteRequest,
+) -> WriteRequest {
+    let key = compute_source_key(seat, source, request.head(), &Credentials::of(request.head()));
     request.with_source(key)
 }
 
 /// Queues store the key, so it must stay the same from release to release.
-fn key_of(seat: &GroupState, source: &SourceName, head: &[u8], shown: &Credentials) -> SourceKey {
-    let group = seat.seat_of.as_ref().unwrap_or(&seat.name);
+fn compute_source_key(
+    seat: &GroupState,
+    source: &SourceName,
+    head: &[u8],
+    shown: &Credentials,
+) -> SourceKey {
+    let group = seat.parent_group.as_ref().unwrap_or(&seat.name);
     let path = head.split(|byte| matches!(byte, b' ' | b'?')).nth(1).unwrap_or_default();
     let user = shown.user().unwrap_or_default();
     let of = |kind: &[u8], name: &[u8]| {

@@ -47,7 +47,7 @@ pub struct SourceResolver {
     /// A trusted proxy has sent a PROXY header without a client.
     is_unnamed: bool,
     /// The peer is a trusted proxy, whose headers may name the client.
-    is_through_proxy: bool,
+    is_trusted_proxy: bool,
     relay_token_made: Option<UnixMillis>,
     /// The 100 ms tick at which the relay token's age was last checked.
     token_checked_at: Millis,
@@ -59,7 +59,7 @@ pub struct SourceResolver {
     claimed: Option<ClaimedIdentity>,
     /// Only with replica labels: the identity from the head alone. `replica` is the sender of the
     /// previous request.
-    by_head: Option<ClaimedIdentity>,
+    identity_from_head: Option<ClaimedIdentity>,
     replica: Option<Sender>,
     /// The replica label value of the previous request's sender. Cleared when the head names
     /// another client.
@@ -69,7 +69,7 @@ pub struct SourceResolver {
     login: VerifiedIdentity,
     credentials: CredentialReader,
     /// The connection has carried requests of several sources, so it belongs to a load balancer.
-    is_shared: bool,
+    is_shared_connection: bool,
     /// `--cluster-mode mirror`.
     is_mirror: bool,
     resolved: Option<ResolvedSource>,
@@ -183,7 +183,7 @@ impl SourceResolver {
         let identity_config = core.config().identity_config.clone();
         SourceResolver {
             is_unnamed: false,
-            is_through_proxy: identity_config.trusts(peer.ip()),
+            is_trusted_proxy: identity_config.trusts(peer.ip()),
             identity_config,
             is_mirror: core
                 .config()
@@ -201,13 +201,13 @@ impl SourceResolver {
             token_checked_at: Millis(0),
             has_earlier_node: false,
             claimed: None,
-            by_head: None,
+            identity_from_head: None,
             replica: None,
             sender_value: None,
             has_new_rules: false,
             login: VerifiedIdentity::default(),
             credentials: CredentialReader::default(),
-            is_shared: false,
+            is_shared_connection: false,
             resolved: None,
             own_relay_token: RefCell::default(),
         }
@@ -238,7 +238,7 @@ impl SourceResolver {
             }
             None => self.is_unnamed = true,
         }
-        self.is_through_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
+        self.is_trusted_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
     }
 
     /// Returns whether a node of this cluster has sealed the relay token. That includes an expired
@@ -274,7 +274,7 @@ impl SourceResolver {
         if has_new_rules {
             self.has_earlier_node = has_earlier_node;
             self.identity_config = config.identity_config.clone();
-            self.is_through_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
+            self.is_trusted_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
         }
         // In `User` mode the operator has declared that users identify sources, not tenants.
         if self.identity_config.identity != IdentityMode::User {
@@ -282,7 +282,7 @@ impl SourceResolver {
         }
         let forwarded = self.forwarded_client(head);
         let is_same_head = self.target == head.target
-            && is_joined_of(&self.tenant_lines, tenant_lines())
+            && is_concatenation(&self.tenant_lines, tenant_lines())
             && self.relay_token == token
             && self.forwarded == forwarded
             && !has_new_rules;
@@ -299,21 +299,22 @@ impl SourceResolver {
         if self.identity_config.replica_labels.is_empty() {
             self.claim(claimed, has_new_rules);
         } else {
-            if self.by_head.as_ref().is_some_and(|before| before.group != claimed.group) {
+            if self.identity_from_head.as_ref().is_some_and(|before| before.group != claimed.group)
+            {
                 // A gateway has sent the request of another tenant.
                 self.replica = None;
             }
             let is_same_client = |before: &ClaimedIdentity| {
                 (&before.group, &before.name) == (&claimed.group, &claimed.name)
             };
-            if has_new_rules || !self.by_head.as_ref().is_some_and(is_same_client) {
+            if has_new_rules || !self.identity_from_head.as_ref().is_some_and(is_same_client) {
                 self.sender_value = None;
             }
             self.has_new_rules |= has_new_rules;
             // Until its body is read, a request comes from the same replica as the last one.
             let named = claimed.of_replica(self.replica.as_ref(), self.peer, self.connection);
             self.claim(named, has_new_rules);
-            self.by_head = Some(claimed);
+            self.identity_from_head = Some(claimed);
         }
         self.forwarded = forwarded;
         for (last, now) in [(&mut self.target, head.target), (&mut self.relay_token, token)] {
@@ -327,23 +328,25 @@ impl SourceResolver {
 
     /// Returns whether the relaying node has already named the source and removed its replica
     /// labels.
-    pub fn is_stripped(&self) -> bool {
+    pub fn has_labels_removed(&self) -> bool {
         let is_named = |it: &ClaimedIdentity| it.login_of_unnamed.is_none();
-        self.by_head.as_ref().is_some_and(|it| it.hop == Hop::FromNode && is_named(it))
+        self.identity_from_head.as_ref().is_some_and(|it| it.hop == Hop::FromNode && is_named(it))
     }
 
     /// Finds the senders of a request with these replica labels, the main one first. A request without series
     /// has none.
     pub async fn find_senders(&mut self, tallies: &[Tally]) -> Vec<Sender> {
-        let Some(by_head) = &self.by_head else { return vec![Sender::ByHead] };
+        let Some(identity_from_head) = &self.identity_from_head else {
+            return vec![Sender::ByHead];
+        };
         if tallies.is_empty() {
             return Vec::new();
         }
         let context = SenderContext {
             labels: &self.identity_config.replica_labels,
-            group: &by_head.group,
-            client: &by_head.name,
-            is_named: by_head.login_of_unnamed.is_none(),
+            group: &identity_from_head.group,
+            client: &identity_from_head.name,
+            is_named: identity_from_head.login_of_unnamed.is_none(),
             connection: self.sender_value.as_ref(),
             now: self.core.now(),
         };
@@ -360,14 +363,14 @@ impl SourceResolver {
     /// `sender` is `None` for a request without samples, such as Prometheus' metadata, which is
     /// attributed to the previous request's replica. Returns false if no source is known for it.
     pub fn on_replica(&mut self, sender: Option<Sender>) -> bool {
-        let Some(by_head) = &self.by_head else { return true };
+        let Some(identity_from_head) = &self.identity_from_head else { return true };
         if sender.is_none() {
-            return self.replica.is_some() || by_head.login_of_unnamed.is_none();
+            return self.replica.is_some() || identity_from_head.login_of_unnamed.is_none();
         }
         let has_new_rules = std::mem::take(&mut self.has_new_rules);
         if has_new_rules || self.replica != sender {
             let had_no_name = self.replica.as_ref().and_then(Sender::value).is_none();
-            let named = by_head.of_replica(sender.as_ref(), self.peer, self.connection);
+            let named = identity_from_head.of_replica(sender.as_ref(), self.peer, self.connection);
             self.replica = sender;
             self.claim(named, has_new_rules || had_no_name);
         }
@@ -384,11 +387,11 @@ impl SourceResolver {
             *same = claimed;
         } else if self.claimed.as_ref() != Some(&claimed) {
             let is_other = |resolved: &&ResolvedSource| {
-                let group = resolved.group.seat_of.as_ref().unwrap_or(&resolved.group.name);
+                let group = resolved.group.parent_group.as_ref().unwrap_or(&resolved.group.name);
                 resolved.source.name != claimed.name || *group != claimed.group
             };
             if let Some(other) = self.resolved.as_ref().filter(is_other).filter(|_| !is_renamed) {
-                self.is_shared = true;
+                self.is_shared_connection = true;
                 other.source.on_shared_connection();
             }
             self.claimed = Some(claimed);
@@ -401,7 +404,7 @@ impl SourceResolver {
     /// request, since a load balancer sends several clients' requests on one connection.
     fn forwarded_client(&self, head: &Head<'_>) -> Option<SocketAddr> {
         let is_trusted = |ip| self.identity_config.trusts(ip);
-        self.is_through_proxy.then(|| forwarded::client(head.headers, self.peer, is_trusted))
+        self.is_trusted_proxy.then(|| forwarded::client(head.headers, self.peer, is_trusted))
     }
 
     /// Checks the age of the cached relay token once per 100 ms tick, to save a clock read per
@@ -465,7 +468,7 @@ impl SourceResolver {
         address: SocketAddr,
     ) -> Result<ClaimedIdentity, Refusal> {
         let tenant = match self.has_earlier_node {
-            true => self.identity_config.tenant_headers.earlier_tenant(head),
+            true => self.identity_config.tenant_headers.legacy_tenant_name(head),
             false => self.identity_config.tenant_headers.tenant(head),
         };
         let parameters = Parameters::read(head.target);
@@ -502,7 +505,7 @@ impl SourceResolver {
     }
 
     /// Returns whether the request carries journal copies from the leader, not a source's data.
-    pub fn brings_copies(&self) -> bool {
+    pub fn carries_journal_copies(&self) -> bool {
         self.claimed.as_ref().is_some_and(|claimed| claimed.hop == Hop::CopiesOfNode)
     }
 
@@ -524,7 +527,7 @@ impl SourceResolver {
     pub fn on_request(&mut self, payload: Payload) -> Result<RouteDecision, Refusal> {
         self.attach()?;
         let source = self.source();
-        if self.is_shared {
+        if self.is_shared_connection {
             source.on_shared_connection();
         }
         let now = self.core.now();
@@ -542,19 +545,19 @@ impl SourceResolver {
 
     /// Looks up or registers the source, and finds its current seat.
     pub fn attach(&mut self) -> Result<(), Refusal> {
-        let is_current = |resolved: &ResolvedSource| resolved.source.is_in(resolved.group.id);
+        let is_current = |resolved: &ResolvedSource| resolved.source.is_in_seat(resolved.group.id);
         if !self.resolved.as_ref().is_some_and(is_current) {
             let claimed = self.claimed.as_ref().expect("a head came before");
             let ClaimedIdentity { group, name, weight, address, .. } = claimed;
             let attached = self.core.groups.attach(group, name, *weight, *address);
-            let (group, source) = attached.map_err(|full| self.on_full(full))?;
+            let (group, source) = attached.map_err(|full| self.on_registry_full(full))?;
             let (weight, ledger) = (*weight, OnceCell::new());
             self.resolved = Some(ResolvedSource { group, source, weight, ledger });
         }
         Ok(())
     }
 
-    fn on_full(&self, full: RegistryFull) -> Refusal {
+    fn on_registry_full(&self, full: RegistryFull) -> Refusal {
         let (counter, refusal) = match full {
             RegistryFull::Groups => (Counter::GroupsRefused, Refusal::TooManyGroups),
             RegistryFull::Sources => (Counter::SourcesRefused, Refusal::TooManySources),
@@ -670,6 +673,6 @@ impl SourceResolver {
 }
 
 /// Returns whether `whole` is the concatenation of `parts`.
-fn is_joined_of<'p>(whole: &[u8], mut parts: impl Iterator<Item = &'p [u8]>) -> bool {
+fn is_concatenation<'p>(whole: &[u8], mut parts: impl Iterator<Item = &'p [u8]>) -> bool {
     parts.try_fold(whole, |rest, part| rest.strip_prefix(part)).is_some_and(<[u8]>::is_empty)
 }

@@ -24,7 +24,7 @@ use crate::base::limits::{
 use crate::base::time::Millis;
 use crate::proxy::core::Core;
 use crate::runtime::buffers::BudgetShare;
-use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::tls::fault::TlsFault;
 use crate::tls::session::{TlsSession, sealed_bytes_max};
 use crate::upstream::conn::write_sealed;
@@ -60,7 +60,7 @@ impl CapturedAnswer {
 struct TlsState {
     session: TlsSession,
     /// Received ciphertext. The bytes from `opened` on have not been decrypted yet.
-    sealed: Vec<u8>,
+    ciphertext: Vec<u8>,
     opened: usize,
     has_received: bool,
 }
@@ -75,7 +75,7 @@ impl SourceStream {
     pub fn start_tls(&mut self, session: TlsSession, received: &[u8]) {
         self.tls = Some(Box::new(TlsState {
             session,
-            sealed: received.to_vec(),
+            ciphertext: received.to_vec(),
             opened: 0,
             has_received: !received.is_empty(),
         }));
@@ -101,15 +101,15 @@ impl SourceStream {
     pub async fn handshake(&mut self) -> Result<(), TlsFault> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         loop {
-            tls.opened += tls.session.handshake(&tls.sealed[tls.opened..]);
+            tls.opened += tls.session.handshake(&tls.ciphertext[tls.opened..]);
             // If the write fails, the next read reports why.
-            let _ = tls.write_due(&mut self.stream).await;
+            let _ = tls.flush_tls_output(&mut self.stream).await;
             match tls.session.end() {
                 Some(end) => return Err(end.err().unwrap_or(TlsFault::Closed)),
                 None if !tls.session.is_handshaking() => return Ok(()),
                 None => {}
             }
-            tls.read_sealed(&mut self.stream, FIRST_READ_BYTES)
+            tls.read_ciphertext(&mut self.stream, FIRST_READ_BYTES)
                 .await
                 .map_err(|_| TlsFault::Closed)?;
         }
@@ -131,7 +131,7 @@ impl SourceStream {
     }
 
     /// Starts buffering the next response, up to `room` bytes, instead of writing it.
-    pub fn capture_answers(&mut self, room: usize) {
+    pub fn capture_next_answer(&mut self, room: usize) {
         self.captured = Some(Box::new(CapturedAnswer { bytes: Vec::new(), room }));
     }
 
@@ -153,7 +153,7 @@ impl SourceStream {
     }
 
     /// Writes the first `piece` bytes of `bytes`, and gives all of them back.
-    pub async fn write_front(&mut self, bytes: Vec<u8>, piece: usize) -> BufResult<(), Vec<u8>> {
+    pub async fn write_prefix(&mut self, bytes: Vec<u8>, piece: usize) -> BufResult<(), Vec<u8>> {
         if let Some(captured) = &mut self.captured {
             captured.push(&bytes[..piece]);
             return (Ok(()), bytes);
@@ -174,7 +174,7 @@ impl SourceStream {
     pub async fn shutdown(&mut self) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.session.send_close_notify();
-            tls.write_due(&mut self.stream).await?;
+            tls.flush_tls_output(&mut self.stream).await?;
         }
         self.stream.shutdown().await
     }
@@ -191,7 +191,7 @@ impl TlsState {
     ) -> io::Result<usize> {
         let from = plain.len();
         loop {
-            self.opened += self.session.open_up_to(&self.sealed[self.opened..], plain, to);
+            self.opened += self.session.open_up_to(&self.ciphertext[self.opened..], plain, to);
             if plain.len() > from {
                 return Ok(plain.len() - from);
             }
@@ -200,30 +200,32 @@ impl TlsState {
                 Some(Ok(())) => return Ok(0),
                 Some(Err(fault)) => {
                     // The source gets an alert, if it still reads.
-                    let _ = self.write_due(stream).await;
+                    let _ = self.flush_tls_output(stream).await;
                     return Err(io::Error::other(fault));
                 }
             }
-            self.read_sealed(stream, to - from).await?;
+            self.read_ciphertext(stream, to - from).await?;
         }
     }
 
     /// Reads about enough ciphertext for `room` bytes of plaintext. All earlier ciphertext must
     /// have been decrypted.
-    async fn read_sealed(&mut self, stream: &mut TcpStream, room: usize) -> io::Result<()> {
+    async fn read_ciphertext(&mut self, stream: &mut TcpStream, room: usize) -> io::Result<()> {
         let wanted = sealed_bytes_max(room.min(BUFFER_BYTES)).max(FIRST_READ_BYTES);
-        let mut sealed = std::mem::take(&mut self.sealed);
+        let mut ciphertext = std::mem::take(&mut self.ciphertext);
         self.opened = 0;
         // Shrink the buffer too, so that a stream that expects little data holds little memory.
-        if sealed.capacity() < wanted || sealed.capacity() > wanted.max(FIRST_READ_BYTES) * 8 {
-            sealed = Vec::with_capacity(wanted);
+        if ciphertext.capacity() < wanted
+            || ciphertext.capacity() > wanted.max(FIRST_READ_BYTES) * 8
+        {
+            ciphertext = Vec::with_capacity(wanted);
         }
-        sealed.clear();
-        let (read, sealed) = stream.read(sealed).await;
-        self.sealed = sealed;
+        ciphertext.clear();
+        let (read, ciphertext) = stream.read(ciphertext).await;
+        self.ciphertext = ciphertext;
         match read? {
             0 => {
-                self.sealed.clear();
+                self.ciphertext.clear();
                 self.session.on_end();
             }
             _ => self.has_received = true,
@@ -233,14 +235,14 @@ impl TlsState {
 
     async fn write(&mut self, stream: &mut TcpStream, plain: &[u8]) -> io::Result<()> {
         let session = &mut self.session;
-        let seal = |piece: &[u8], sealed: &mut Vec<u8>| {
-            session.seal(piece, sealed);
+        let seal = |piece: &[u8], ciphertext: &mut Vec<u8>| {
+            session.seal(piece, ciphertext);
             session.end()
         };
         write_sealed(stream, plain, seal).await
     }
 
-    async fn write_due(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+    async fn flush_tls_output(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         let mut due = Vec::new();
         self.session.write_pending(&mut due);
         if due.is_empty() { Ok(()) } else { stream.write_all(due).await.0.map(drop) }
@@ -342,7 +344,7 @@ impl ReadBuffer {
         let is_long = self.bytes().len() >= BUFFER_BYTES;
         let bytes = if is_long { HEAD_BUFFER_BYTES } else { BUFFER_BYTES };
         let mut share = self.share.take();
-        self.take_share(bytes, &mut share)?;
+        self.reserve_body_budget(bytes, &mut share)?;
         self.share = share;
         self.exchange_buffer(0, bytes);
         Ok(())
@@ -354,7 +356,7 @@ impl ReadBuffer {
         stream: &mut SourceStream,
         slot: &DeadlineSlot,
         due: Millis,
-        wait: WaitKind,
+        wait: BusyOrIdleWait,
     ) -> Result<(), ReadError> {
         let buffer = std::mem::take(&mut self.buffer);
         let start = std::mem::take(&mut self.start);
@@ -386,7 +388,7 @@ impl ReadBuffer {
         let mut deadline = BodyDeadline::new(&self.core, self.bytes().len(), length);
         while self.bytes().len() < length {
             self.make_room(front, length, at_once)?;
-            self.read(stream, slot, deadline.due, WaitKind::Busy).await?;
+            self.read(stream, slot, deadline.due, BusyOrIdleWait::Busy).await?;
             deadline.on_bytes(&self.core, self.bytes().len());
         }
         Ok(())
@@ -394,7 +396,7 @@ impl ReadBuffer {
 
     /// Reads a body of `length` bytes into the separate buffer `piece`, which must have the
     /// capacity.
-    pub async fn read_apart(
+    pub async fn read_body_into(
         &mut self,
         stream: &mut SourceStream,
         slot: &DeadlineSlot,
@@ -402,7 +404,7 @@ impl ReadBuffer {
         length: usize,
     ) -> Result<(Vec<u8>, Option<BudgetShare>), ReadError> {
         let mut share = None;
-        self.take_share(length, &mut share)?;
+        self.reserve_body_budget(length, &mut share)?;
         let (start, end) = (piece.len(), piece.len() + length);
         let have = length.min(self.bytes().len());
         piece.extend_from_slice(&self.bytes()[..have]);
@@ -411,7 +413,7 @@ impl ReadBuffer {
         while piece.len() < end {
             let from = piece.len();
             let read = stream.read(piece.slice_mut(from..end));
-            let read = slot.within(deadline.due, WaitKind::Busy, read).await;
+            let read = slot.within(deadline.due, BusyOrIdleWait::Busy, read).await;
             let (read, slice) = read.map_err(|Elapsed| ReadError::TimedOut)?;
             piece = slice.into_inner();
             match read {
@@ -442,7 +444,7 @@ impl ReadBuffer {
             if left > self.buffer.capacity() - self.buffer.len() {
                 self.exchange_buffer(0, BUFFER_BYTES);
             }
-            self.read(stream, slot, deadline.due, WaitKind::Busy).await?;
+            self.read(stream, slot, deadline.due, BusyOrIdleWait::Busy).await?;
             deadline.on_bytes(&self.core, length - left + self.bytes().len());
         }
     }
@@ -471,12 +473,12 @@ impl ReadBuffer {
             if body.data_bytes > limit {
                 return Err(ReadError::TooLarge);
             }
-            self.take_share(body.buffer.capacity(), &mut body.share)?;
+            self.reserve_body_budget(body.buffer.capacity(), &mut body.share)?;
             if chunks.is_done() {
                 return Ok(body);
             }
             self.move_to_front();
-            self.read(stream, slot, deadline.due, WaitKind::Busy).await?;
+            self.read(stream, slot, deadline.due, BusyOrIdleWait::Busy).await?;
             deadline.on_bytes(&self.core, body.data_bytes);
         }
     }
@@ -492,14 +494,14 @@ impl ReadBuffer {
     }
 
     /// Returns the last `length` consumed bytes, that is, the body that was just read.
-    pub fn last_used(&self, length: usize) -> &[u8] {
+    pub fn last_consumed_bytes(&self, length: usize) -> &[u8] {
         &self.buffer[self.start - length..self.start]
     }
 
     /// Gives up the buffer, whose last `length` consumed bytes are a body, and returns it with the
     /// body's offset. Returns `None` if the buffer is oversized. Bytes after the body move to a new
     /// buffer.
-    pub fn give_away(&mut self, length: usize) -> Option<(Vec<u8>, usize)> {
+    pub fn take_buffer_with_body(&mut self, length: usize) -> Option<(Vec<u8>, usize)> {
         let (start, end) = (self.start - length, self.start);
         if self.buffer.capacity() > buffer_capacity(end) {
             return None;
@@ -540,7 +542,7 @@ impl ReadBuffer {
         let wanted = length.min(have.max(at_once));
         if self.buffer.capacity() - self.start < wanted {
             let mut share = self.share.take();
-            self.take_share(wanted, &mut share)?;
+            self.reserve_body_budget(wanted, &mut share)?;
             self.share = share;
             self.exchange_buffer(front, wanted);
         }
@@ -549,7 +551,11 @@ impl ReadBuffer {
 
     /// Reserves a buffer of `bytes` from the budget for large bodies, unless `share` already covers
     /// it.
-    fn take_share(&self, bytes: usize, share: &mut Option<BudgetShare>) -> Result<(), ReadError> {
+    fn reserve_body_budget(
+        &self,
+        bytes: usize,
+        share: &mut Option<BudgetShare>,
+    ) -> Result<(), ReadError> {
         if bytes <= BUFFER_BYTES || share.as_ref().is_some_and(|s| s.bytes() >= bytes) {
             return Ok(());
         }
@@ -592,7 +598,7 @@ impl Drop for ReadBuffer {
 /// A deadline that is extended whenever the body has made enough progress.
 struct BodyDeadline {
     due: Millis,
-    next_step: usize,
+    next_extension_at_bytes: usize,
     step: usize,
 }
 
@@ -600,14 +606,18 @@ impl BodyDeadline {
     /// `length` is 0 if it is not known.
     fn new(core: &Core, bytes: usize, length: usize) -> BodyDeadline {
         let step = BODY_PROGRESS_BYTES.max(length / BODY_PROGRESS_STEPS);
-        BodyDeadline { due: core.just_now().after(BODY_DEADLINE), next_step: bytes + step, step }
+        BodyDeadline {
+            due: core.cached_now().after(BODY_DEADLINE),
+            next_extension_at_bytes: bytes + step,
+            step,
+        }
     }
 
     fn on_bytes(&mut self, core: &Core, bytes: usize) {
-        if bytes >= self.next_step {
+        if bytes >= self.next_extension_at_bytes {
             *self = BodyDeadline {
                 due: core.now().after(BODY_DEADLINE),
-                next_step: bytes + self.step,
+                next_extension_at_bytes: bytes + self.step,
                 ..*self
             };
         }

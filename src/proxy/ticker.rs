@@ -9,7 +9,9 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-use crate::base::limits::{CORE_STALLED_AFTER, STANDSTILL, TICK_100MS, UNCONNECTED_REMEMBERED};
+use crate::base::limits::{
+    CORE_STALLED_AFTER, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
+};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Event, NodeRole};
@@ -72,7 +74,7 @@ impl Ticker {
         {
             let now = self.clock.now();
             self.settings = self.shared_settings.load_full();
-            if self.has_stood_still(now, last_core_tick) {
+            if self.has_stalled(now, last_core_tick) {
                 // Requests that arrived during the stall are still unread, so their sources only
                 // seem silent.
                 distrust_until = now.after(self.settings.tick.times(2));
@@ -82,7 +84,7 @@ impl Ticker {
             next_tick = next_tick.min(now.after(self.settings.tick));
             let is_tick = now >= next_tick;
             let may_elect = now >= distrust_until;
-            self.beat(&mut monitors, now, may_elect, is_tick);
+            self.tick_100ms(&mut monitors, now, may_elect, is_tick);
             for core in &self.cores {
                 core.wake();
             }
@@ -98,8 +100,8 @@ impl Ticker {
     }
 
     /// Returns whether this process, or one of its cores, has been stalled.
-    fn has_stood_still(&self, now: Millis, last_core_tick: Millis) -> bool {
-        let has_stood = |tick: Millis| now.since(tick) > STANDSTILL;
+    fn has_stalled(&self, now: Millis, last_core_tick: Millis) -> bool {
+        let has_stood = |tick: Millis| now.since(tick) > STALL_THRESHOLD;
         // Relaxed: the timestamps guard no other data.
         has_stood(last_core_tick)
             || self
@@ -110,22 +112,24 @@ impl Ticker {
 
     /// Checks all groups. On a health tick (`is_tick`) it also marks silent sources as lost, and
     /// forgets old ones.
-    pub fn beat(
+    pub fn tick_100ms(
         &self,
         monitors: &mut HashMap<GroupId, GroupMonitor>,
         now: Millis,
         may_elect: bool,
         is_tick: bool,
     ) {
-        self.counters.add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_short()));
+        self.counters
+            .add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_nearly_full()));
         let groups = self.groups.all();
         let mut moved = MovedSources::default();
-        for group in groups.values().filter(|it| it.seat_of.is_some() || !it.seats.is_empty()) {
-            monitors.entry(group.id).or_default().give_up_moved(group, &mut moved);
+        for group in groups.values().filter(|it| it.parent_group.is_some() || !it.seats.is_empty())
+        {
+            monitors.entry(group.id).or_default().export_moved(group, &mut moved);
         }
         for group in groups.values() {
             let monitor = monitors.entry(group.id).or_default();
-            monitor.take_in_moved(group, &mut moved);
+            monitor.import_moved(group, &mut moved);
             monitor.update(group, now);
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
@@ -150,7 +154,7 @@ impl Ticker {
     }
 
     fn log_clocks(&self, group: &GroupState, monitor: &mut GroupMonitor) {
-        for (source, fault) in monitor.take_clock_news() {
+        for (source, fault) in monitor.take_clock_changes() {
             let Some(name) = group.source_name(source) else { continue };
             let fault = fault.unwrap_or_else(|| "is right again".into());
             let group = String::from_utf8_lossy(&group.name.group);
@@ -212,7 +216,8 @@ impl Ticker {
             // If the source were forgotten between two scrapes, its push interval could never be
             // learned.
             let keeps_none = candidate.presence.connected || candidate.presence.ends_connections;
-            let span = if keeps_none && has_room { span.max(UNCONNECTED_REMEMBERED) } else { span };
+            let span =
+                if keeps_none && has_room { span.max(UNCONNECTED_STANDBY_TTL) } else { span };
             candidate.silence(now) >= span
         };
         group.forget(|source| {

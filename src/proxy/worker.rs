@@ -20,7 +20,9 @@ use crate::election::group_state::GroupRegistry;
 use crate::journal::io::writer::HoldDirWriter;
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::conn;
-use crate::proxy::core::{Accepted, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings};
+use crate::proxy::core::{
+    AcceptedConnection, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings,
+};
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::SideReader;
@@ -52,7 +54,7 @@ pub struct WorkerSettings {
     pub cores: usize,
     /// Number of cores that have stopped serving connections.
     pub drained_cores: Arc<AtomicUsize>,
-    /// `None` if the listeners require neither a login nor TLS.
+    /// Also holds the listeners' TLS settings. `None` if they require neither a login nor TLS.
     pub password_checker: Option<Arc<PasswordChecker>>,
     /// The CPU to pin the core's thread to, if any.
     pub cpu: Option<usize>,
@@ -91,10 +93,10 @@ impl Worker {
                     run(core, wake_reader).await
                 })?
             })?;
-        Worker::when_started(handle, thread, &started)
+        Worker::wait_until_started(handle, thread, &started)
     }
 
-    fn when_started(
+    fn wait_until_started(
         handle: Arc<CoreHandle>,
         thread: JoinHandle<io::Result<()>>,
         started: &Receiver<DriverKind>,
@@ -164,7 +166,7 @@ fn new_core(
         deadlines: Deadlines::new(waker),
         read_pool: ReadPool::new(start.headroom),
         draining: Cell::new(false),
-        last_reading: Cell::default(),
+        last_clock_reading: Cell::default(),
         date: Cell::new(HttpDate::at(unix_now())),
         jitter: Cell::new(seed),
     }
@@ -269,9 +271,9 @@ impl Drop for ConnectionCount {
     }
 }
 
-fn serve_connection(core: &Rc<Core>, accepted: Accepted) {
+fn serve_connection(core: &Rc<Core>, accepted: AcceptedConnection) {
     let counted = ConnectionCount(core.clone());
-    let Accepted { stream, peer, number } = accepted;
+    let AcceptedConnection { stream, peer, number } = accepted;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     core.handle.counters.add(Counter::Connections, 1);
     let (core, turns) = (core.clone(), &core.turns);

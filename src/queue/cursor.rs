@@ -11,12 +11,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::limits::{
-    QUEUE_FRESH_BYTES_MAX, QUEUE_FRESH_OUT_MAX, QUEUE_FRESH_RANGES_MAX, QUEUE_IN_FLIGHT_BYTES_MAX,
+    QUEUE_FRESH_BYTES_MAX, QUEUE_FRESH_IN_FLIGHT_MAX, QUEUE_FRESH_RANGES_MAX,
+    QUEUE_IN_FLIGHT_BYTES_MAX,
 };
 use crate::queue::format::Sequence;
 
 #[derive(Debug)]
-struct GivenRecord {
+struct HandedOutRecord {
     sequence: Sequence,
     segment: Sequence,
     bytes: usize,
@@ -27,7 +28,7 @@ struct GivenRecord {
 #[derive(Debug)]
 pub struct Cursor {
     /// Begins with the first unsent record.
-    in_flight: VecDeque<GivenRecord>,
+    in_flight: VecDeque<HandedOutRecord>,
     unsent_bytes: usize,
     sent: Sequence,
     in_flight_max: usize,
@@ -53,7 +54,7 @@ impl Cursor {
     pub fn on_handed_out(&mut self, sequence: Sequence, segment: Sequence, bytes: usize) {
         let last = self.in_flight.back().map_or(self.sent, |record| record.sequence);
         assert!(sequence > last, "records are given in order: {sequence} after {last}");
-        self.in_flight.push_back(GivenRecord { sequence, segment, bytes, is_sent: false });
+        self.in_flight.push_back(HandedOutRecord { sequence, segment, bytes, is_sent: false });
         self.unsent_bytes += bytes;
     }
 
@@ -97,8 +98,9 @@ impl Cursor {
     }
 
     pub fn unsent_among(&self, first: Sequence, last: Sequence) -> u64 {
-        let among =
-            |record: &&GivenRecord| (first..=last).contains(&record.sequence) && !record.is_sent;
+        let among = |record: &&HandedOutRecord| {
+            (first..=last).contains(&record.sequence) && !record.is_sent
+        };
         self.in_flight.iter().filter(among).count() as u64
     }
 
@@ -138,7 +140,8 @@ pub struct OutOfTurn {
 
 impl OutOfTurn {
     pub fn has_room(&self) -> bool {
-        self.in_flight.len() < QUEUE_FRESH_OUT_MAX && self.in_flight_bytes < QUEUE_FRESH_BYTES_MAX
+        self.in_flight.len() < QUEUE_FRESH_IN_FLIGHT_MAX
+            && self.in_flight_bytes < QUEUE_FRESH_BYTES_MAX
     }
 
     pub fn on_handed_out(&mut self, sequence: Sequence, bytes: usize) {
@@ -177,7 +180,7 @@ impl OutOfTurn {
     }
 
     /// Reports that the reader has reached this record.
-    pub fn on_turn(&mut self, sequence: Sequence) -> SendState {
+    pub fn on_reader_reached(&mut self, sequence: Sequence) -> SendState {
         if let Some(record) = self.in_flight.get_mut(&sequence) {
             record.is_in_cursor = true;
             return SendState::InFlight;
@@ -266,7 +269,7 @@ mod tests {
     }
 
     fn turns(ahead: &mut OutOfTurn, range: std::ops::Range<u64>) -> Vec<SendState> {
-        range.map(|number| ahead.on_turn(Sequence(number))).collect()
+        range.map(|number| ahead.on_reader_reached(Sequence(number))).collect()
     }
 
     #[test]
@@ -309,7 +312,7 @@ mod tests {
     #[test]
     fn no_more_is_out_than_there_is_room_for() {
         let mut ahead = OutOfTurn::default();
-        for number in 0..QUEUE_FRESH_OUT_MAX as u64 {
+        for number in 0..QUEUE_FRESH_IN_FLIGHT_MAX as u64 {
             assert!(ahead.has_room());
             ahead.on_handed_out(Sequence(number), 1);
         }

@@ -63,9 +63,9 @@ pub struct Dispatch {
     /// Records handed out before their turn; only with `out_of_order: allowed`.
     fresh: VecDeque<PendingRecord>,
     /// The mark: all records up to this one have been sent or dropped.
-    covered: Sequence,
+    sent_mark: Sequence,
     /// The endpoint's `Retry-After` forbids any request before this time.
-    closed_until: Millis,
+    retry_after_until: Millis,
 }
 
 impl Dispatch {
@@ -76,8 +76,8 @@ impl Dispatch {
             settings: SendSettings { in_flight_max: rule.in_flight_max.max(1), ..rule },
             in_order: VecDeque::new(),
             fresh: VecDeque::new(),
-            covered: Sequence(0),
-            closed_until: Millis(0),
+            sent_mark: Sequence(0),
+            retry_after_until: Millis(0),
         }
     }
 
@@ -151,7 +151,7 @@ impl Dispatch {
         let mut until = now.after(self.backoff.pause(tries));
         if let Some(asked) = retry_after {
             let asked = now.after(asked.min(RETRY_AFTER_MAX));
-            self.closed_until = self.closed_until.max(asked);
+            self.retry_after_until = self.retry_after_until.max(asked);
             // Spread the retries: several senders may have been given the same time.
             until = until.max(asked.after(self.backoff.jitter(self.settings.backoff_min)));
         }
@@ -163,8 +163,8 @@ impl Dispatch {
 
     /// Handles a change of the endpoint's address. Waiting records are due at once, because backoff
     /// and `Retry-After` applied to the old address. Requests in flight are unaffected.
-    pub fn on_moved(&mut self) {
-        self.closed_until = Millis(0);
+    pub fn on_address_changed(&mut self) {
+        self.retry_after_until = Millis(0);
         for item in self.fresh.iter_mut().chain(&mut self.in_order) {
             if let SendStage::Paused(until) = &mut item.stage {
                 (*until, item.tries) = (Millis(0), 0);
@@ -174,9 +174,9 @@ impl Dispatch {
 
     /// Advances the mark: all records up to `sequence` have been sent, or dropped to make room.
     /// Returns whether the mark has moved.
-    pub fn on_covered(&mut self, sequence: Sequence) -> bool {
-        let is_news = sequence > self.covered;
-        self.covered = self.covered.max(sequence);
+    pub fn advance_sent_mark(&mut self, sequence: Sequence) -> bool {
+        let is_news = sequence > self.sent_mark;
+        self.sent_mark = self.sent_mark.max(sequence);
         self.drop_finished();
         is_news
     }
@@ -187,10 +187,10 @@ impl Dispatch {
     }
 
     fn drop_finished(&mut self) {
-        let covered = self.covered;
+        let sent_mark = self.sent_mark;
         // Requests in flight stay even when their records were dropped: later records must not
         // overtake them.
-        self.in_order.retain(|item| item.sequence > covered || item.stage == SendStage::InFlight);
+        self.in_order.retain(|item| item.sequence > sent_mark || item.stage == SendStage::InFlight);
         if self.settings.out_of_order == OutOfOrder::Allowed {
             self.in_order.retain(|item| item.stage != SendStage::Ended);
             self.fresh.retain(|item| item.stage != SendStage::Ended);
@@ -200,8 +200,8 @@ impl Dispatch {
     /// Returns the next time after `now` at which [`Dispatch::poll_start`] may have a request.
     pub fn due(&self, now: Millis) -> Option<Millis> {
         let due = self.items().filter_map(|item| match item.stage {
-            SendStage::Waiting => Some(self.closed_until),
-            SendStage::Paused(until) => Some(until.max(self.closed_until)),
+            SendStage::Waiting => Some(self.retry_after_until),
+            SendStage::Paused(until) => Some(until.max(self.retry_after_until)),
             SendStage::InFlight | SendStage::Ended => None,
         });
         due.filter(|due| *due > now).min()
@@ -209,7 +209,7 @@ impl Dispatch {
 
     /// Returns whether the endpoint's `Retry-After` forbids any request now.
     pub fn is_paused(&self, now: Millis) -> bool {
-        now < self.closed_until
+        now < self.retry_after_until
     }
 
     /// Returns the backoff after `tries` failures, for a record that is tracked elsewhere.
@@ -338,7 +338,7 @@ mod tests {
         assert_eq!(started(&mut all, 0), [1, 2, 4]);
         all.on_ended(Sequence(1));
         assert_eq!(started(&mut all, 0), [0_u64; 0], "after a crash it would be repeated");
-        all.on_covered(Sequence(1));
+        all.advance_sent_mark(Sequence(1));
         assert_eq!(started(&mut all, 0), [3]);
     }
 
@@ -348,7 +348,7 @@ mod tests {
         for expected in [&[1][..], &[2, 3], &[4]] {
             assert_eq!(started(&mut all, 0), expected);
             expected.iter().for_each(|number| all.on_ended(Sequence(*number)));
-            all.on_covered(Sequence(expected[expected.len() - 1]));
+            all.advance_sent_mark(Sequence(expected[expected.len() - 1]));
         }
         assert_eq!((all.oldest(), all.due(Millis(0))), (None, None));
     }
@@ -366,7 +366,7 @@ mod tests {
         assert!((130..=160).contains(&due.0), "{due:?}");
         assert_eq!(started(&mut all, due.0), [1]);
         all.on_ended(Sequence(1));
-        all.on_covered(Sequence(2));
+        all.advance_sent_mark(Sequence(2));
         assert_eq!(started(&mut all, 200), [3, 4]);
     }
 
@@ -388,13 +388,13 @@ mod tests {
         all.on_failed(Sequence(1), Some(Millis(20_000)), Millis(0));
         all.on_failed(Sequence(4), None, Millis(0));
         assert_eq!(started(&mut all, 10), [0_u64; 0]);
-        all.on_moved();
+        all.on_address_changed();
         assert_eq!(started(&mut all, 10), [1, 4], "and 2 is under way to where it was");
         all.on_failed(Sequence(1), None, Millis(10));
         assert!(all.due(Millis(10)) <= Some(Millis(10 + 30 + 30)), "as after a first failure");
         assert_eq!(started(&mut all, 100), [1]);
         all.on_ended(Sequence(1));
-        all.on_covered(Sequence(1));
+        all.advance_sent_mark(Sequence(1));
         assert_eq!(started(&mut all, 100), [3]);
     }
 
@@ -403,7 +403,7 @@ mod tests {
         let mut all =
             dispatch(SendSettings { in_flight_max: 1, ..RULE }, &[(1, &[1]), (1, &[1]), (1, &[1])]);
         assert_eq!(started(&mut all, 0), [1]);
-        all.on_covered(Sequence(2));
+        all.advance_sent_mark(Sequence(2));
         assert_eq!(started(&mut all, 0), [0_u64; 0]);
         all.on_ended(Sequence(1));
         assert_eq!(started(&mut all, 0), [3]);

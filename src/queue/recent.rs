@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::base::limits::QUEUE_RECENT_MAX;
+use crate::base::limits::QUEUE_RECENT_BODIES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::queue::format::Sequence;
 
@@ -22,12 +22,12 @@ impl RecentBodies {
     pub fn on_stored(&mut self, source: SourceKey, hash: u128, sequence: Sequence) {
         self.places.insert((source, hash), sequence);
         self.order.push_back(((source, hash), sequence));
-        while self.places.len() > QUEUE_RECENT_MAX
+        while self.places.len() > QUEUE_RECENT_BODIES_MAX
             && let Some((key, sequence)) = self.order.pop_front()
         {
             self.forget(key, sequence);
         }
-        if self.order.len() > 2 * QUEUE_RECENT_MAX {
+        if self.order.len() > 2 * QUEUE_RECENT_BODIES_MAX {
             let places = &self.places;
             self.order.retain(|(key, sequence)| places.get(key) == Some(sequence));
         }
@@ -103,13 +103,13 @@ mod tests {
     fn what_all_have_is_forgotten_and_leaves_room_for_what_they_have_not() {
         let mut recent = RecentBodies::default();
         recent.on_stored(A, 0, Sequence(1));
-        for number in 2..=4 * QUEUE_RECENT_MAX as u64 {
+        for number in 2..=4 * QUEUE_RECENT_BODIES_MAX as u64 {
             recent.on_stored(A, 7, Sequence(number));
             recent.on_stored_everywhere(A, 7);
             assert_eq!(recent.sequence_of(A, 7), None);
         }
         assert_eq!(recent.sequence_of(A, 0), Some(Sequence(1)));
-        assert!(recent.order.len() <= 2 * QUEUE_RECENT_MAX, "{}", recent.order.len());
+        assert!(recent.order.len() <= 2 * QUEUE_RECENT_BODIES_MAX, "{}", recent.order.len());
         // An undone record leaves nothing behind either.
         recent.on_stored(A, 7, Sequence(1 << 40));
         recent.on_undone(Sequence(1 << 40));
@@ -119,11 +119,14 @@ mod tests {
     #[test]
     fn no_more_are_remembered_than_there_is_room_for() {
         let mut recent = RecentBodies::default();
-        let count = QUEUE_RECENT_MAX as u64 + 10;
+        let count = QUEUE_RECENT_BODIES_MAX as u64 + 10;
         for number in 1..=count {
             recent.on_stored(A, u128::from(number), Sequence(number));
         }
-        assert_eq!((recent.places.len(), recent.order.len()), (QUEUE_RECENT_MAX, QUEUE_RECENT_MAX));
+        assert_eq!(
+            (recent.places.len(), recent.order.len()),
+            (QUEUE_RECENT_BODIES_MAX, QUEUE_RECENT_BODIES_MAX)
+        );
         assert_eq!(recent.sequence_of(A, 10), None);
         assert_eq!(recent.sequence_of(A, 11), Some(Sequence(11)));
     }

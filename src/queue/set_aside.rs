@@ -31,7 +31,7 @@ pub struct AsideRecord {
 
 /// The records of one source.
 #[derive(Debug, Default)]
-pub struct SourceLine {
+pub struct SourceBacklog {
     /// In the order of the queue, and never empty.
     pub records: VecDeque<AsideRecord>,
     /// The last denial, as in "answers 401: token expired". `None` before the first round.
@@ -39,7 +39,7 @@ pub struct SourceLine {
     is_denied_in_round: bool,
 }
 
-impl SourceLine {
+impl SourceBacklog {
     fn place_of(&self, meta: RecordMeta) -> Result<usize, usize> {
         self.records.binary_search_by_key(&meta.sequence, |record| record.meta.sequence)
     }
@@ -56,20 +56,20 @@ enum Stage {
 
 /// Action for a record that has reached the head of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum RecordAction {
     Send,
     /// Earlier records of its source are set aside.
     SetAside,
     /// Run a retry round first: this source is about to overtake set-aside records for the first
     /// time, and their denial may have ended.
-    AfterRound,
+    AfterRetryRound,
 }
 
 #[derive(Debug)]
 pub struct SetAside {
     /// Sources that may overtake the records in here.
-    overtaking: BTreeSet<SourceKey>,
-    lines: BTreeMap<SourceKey, SourceLine>,
+    sources_allowed_ahead: BTreeSet<SourceKey>,
+    lines: BTreeMap<SourceKey, SourceBacklog>,
     records: u64,
     bytes: u64,
     stage: Stage,
@@ -80,7 +80,7 @@ impl SetAside {
     pub fn new(mut found: Vec<AsideRecord>) -> SetAside {
         let stage = Stage::Resting(Millis(0));
         let mut aside = SetAside {
-            overtaking: BTreeSet::new(),
+            sources_allowed_ahead: BTreeSet::new(),
             lines: BTreeMap::new(),
             records: 0,
             bytes: 0,
@@ -96,7 +96,7 @@ impl SetAside {
     pub fn on_stored(&mut self, record: AsideRecord, denial: Option<String>, now: Millis) {
         if self.lines.is_empty() && self.stage != Stage::InFlight {
             self.stage = Stage::Resting(now.after(QUEUE_SET_ASIDE_PAUSE));
-            self.overtaking.clear();
+            self.sources_allowed_ahead.clear();
         }
         self.insert(record);
         if let Some(line) = self.lines.get_mut(&record.meta.source).filter(|_| denial.is_some()) {
@@ -114,18 +114,18 @@ impl SetAside {
     }
 
     /// Decides what to do with the next record of `source` in the queue.
-    pub fn on_turn(&mut self, source: SourceKey) -> Turn {
+    pub fn on_reader_reached(&mut self, source: SourceKey) -> RecordAction {
         if self.lines.contains_key(&source) {
-            return Turn::SetAside;
+            return RecordAction::SetAside;
         }
         if self.lines.is_empty()
-            || self.overtaking.len() >= KNOWN_SOURCES_MAX
-            || !self.overtaking.insert(source)
+            || self.sources_allowed_ahead.len() >= KNOWN_SOURCES_MAX
+            || !self.sources_allowed_ahead.insert(source)
         {
-            return Turn::Send;
+            return RecordAction::Send;
         }
         self.end_pause();
-        Turn::AfterRound
+        RecordAction::AfterRetryRound
     }
 
     /// Makes the next try due at once.
@@ -195,16 +195,16 @@ impl SetAside {
     }
 
     /// Returns the record to drop first: the oldest of the source that has the most.
-    pub fn most_dispensable(&self) -> Option<AsideRecord> {
+    pub fn next_to_drop(&self) -> Option<AsideRecord> {
         self.lines.values().max_by_key(|line| line.records.len())?.records.front().copied()
     }
 
-    pub fn lines(&self) -> &BTreeMap<SourceKey, SourceLine> {
+    pub fn lines(&self) -> &BTreeMap<SourceKey, SourceBacklog> {
         &self.lines
     }
 
     pub fn has(&self, meta: RecordMeta) -> bool {
-        let has = |line: &SourceLine| line.place_of(meta).is_ok();
+        let has = |line: &SourceBacklog| line.place_of(meta).is_ok();
         self.lines.get(&meta.source).is_some_and(has)
     }
 
@@ -290,14 +290,14 @@ mod tests {
     #[test]
     fn a_source_overtakes_others_only_after_they_were_denied_once_more() {
         let mut aside = SetAside::new(Vec::new());
-        assert_eq!(aside.on_turn(SourceKey(2)), Turn::Send);
+        assert_eq!(aside.on_reader_reached(SourceKey(2)), RecordAction::Send);
         aside.on_stored(record(1, 1), None, Millis(100));
         assert_eq!(
-            [1, 2].map(|it| aside.on_turn(SourceKey(it))),
-            [Turn::SetAside, Turn::AfterRound]
+            [1, 2].map(|it| aside.on_reader_reached(SourceKey(it))),
+            [RecordAction::SetAside, RecordAction::AfterRetryRound]
         );
         assert_eq!(round(&mut aside, &[1], 100), [1]);
-        assert_eq!(aside.on_turn(SourceKey(2)), Turn::Send);
+        assert_eq!(aside.on_reader_reached(SourceKey(2)), RecordAction::Send);
         assert!(!aside.holds_up_queue(Millis(101)));
     }
 
@@ -308,7 +308,7 @@ mod tests {
             aside.on_stored(record(sequence, 1), None, Millis(100));
         }
         aside.on_stored(record(0, 2), None, Millis(100));
-        assert_eq!(aside.most_dispensable(), Some(record(1, 1)));
+        assert_eq!(aside.next_to_drop(), Some(record(1, 1)));
         assert!(!aside.holds_up_queue(Millis(100)), "it has just been denied");
         assert_eq!(round(&mut aside, &[], 100 + PAUSE), [0, 1, 2, 3]);
     }

@@ -86,7 +86,7 @@ pub struct Elapsed;
 
 /// Kinds of waits, which a shutdown treats differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitKind {
+pub enum BusyOrIdleWait {
     /// The wait is for something that is under way, and a shutdown lets it finish.
     Busy,
     /// The wait is for something that may never come, and a shutdown ends it at once.
@@ -97,10 +97,10 @@ pub enum WaitKind {
 #[derive(Debug)]
 pub struct DeadlineSlot {
     due: Cell<Millis>,
-    wait_kind: Cell<WaitKind>,
+    busy_or_idle: Cell<BusyOrIdleWait>,
     is_over: Cell<bool>,
     waker: RefCell<Option<Waker>>,
-    works_without_wait: Cell<u32>,
+    immediate_completions: Cell<u32>,
     yielded: Rc<YieldedTasks>,
 }
 
@@ -113,7 +113,7 @@ struct YieldedTasks {
 
 /// Number of operations that may complete immediately before the task must yield. Pipelined small
 /// requests stay fast, and a core still runs all tasks within a millisecond.
-const WORKS_WITHOUT_WAIT_MAX: u32 = 64;
+const IMMEDIATE_COMPLETIONS_MAX: u32 = 64;
 
 const NEVER: Millis = Millis(u64::MAX);
 
@@ -122,24 +122,28 @@ impl DeadlineSlot {
     pub async fn within<T>(
         &self,
         due: Millis,
-        wait_kind: WaitKind,
+        busy_or_idle: BusyOrIdleWait,
         work: impl Future<Output = T>,
     ) -> Result<T, Elapsed> {
-        self.arm(due, wait_kind);
+        self.arm(due, busy_or_idle);
         let mut work = pin!(work);
         let mut has_waited = false;
         let done = poll_fn(|context| match work.as_mut().poll(context) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
             Poll::Pending => {
                 has_waited = true;
-                self.poll_over(context)
+                self.poll_elapsed(context)
             }
         });
         let done = done.await;
         self.due.set(NEVER);
-        self.works_without_wait.set(if has_waited { 0 } else { self.works_without_wait.get() + 1 });
-        if self.works_without_wait.get() == WORKS_WITHOUT_WAIT_MAX {
-            self.works_without_wait.set(0);
+        self.immediate_completions.set(if has_waited {
+            0
+        } else {
+            self.immediate_completions.get() + 1
+        });
+        if self.immediate_completions.get() == IMMEDIATE_COMPLETIONS_MAX {
+            self.immediate_completions.set(0);
             self.yield_to_others().await;
         }
         done
@@ -164,15 +168,15 @@ impl DeadlineSlot {
         round.await;
     }
 
-    /// Sets the deadline for a wait that polls [`DeadlineSlot::poll_over`] itself.
-    pub fn arm(&self, due: Millis, wait_kind: WaitKind) {
+    /// Sets the deadline for a wait that polls [`DeadlineSlot::poll_elapsed`] itself.
+    pub fn arm(&self, due: Millis, busy_or_idle: BusyOrIdleWait) {
         self.is_over.set(false);
-        self.wait_kind.set(wait_kind);
+        self.busy_or_idle.set(busy_or_idle);
         self.due.set(due);
     }
 
     /// Returns [`Elapsed`] if the time is up. Otherwise the task is woken when it is.
-    pub fn poll_over<T>(&self, context: &mut Context<'_>) -> Poll<Result<T, Elapsed>> {
+    pub fn poll_elapsed<T>(&self, context: &mut Context<'_>) -> Poll<Result<T, Elapsed>> {
         if self.is_over.get() {
             return Poll::Ready(Err(Elapsed));
         }
@@ -238,10 +242,10 @@ impl Deadlines {
     pub fn slot(&self) -> Rc<DeadlineSlot> {
         let slot = Rc::new(DeadlineSlot {
             due: Cell::new(NEVER),
-            wait_kind: Cell::new(WaitKind::Busy),
+            busy_or_idle: Cell::new(BusyOrIdleWait::Busy),
             is_over: Cell::new(false),
             waker: RefCell::new(None),
-            works_without_wait: Cell::new(0),
+            immediate_completions: Cell::new(0),
             yielded: self.yielded.clone(),
         });
         self.slots.borrow_mut().push(slot.clone());
@@ -251,8 +255,9 @@ impl Deadlines {
     /// Ends the waits that are due, and all idle ones while `draining`.
     pub fn sweep(&self, now: Millis, draining: bool) {
         self.slots.borrow_mut().retain(|slot| {
-            let idle =
-                draining && slot.wait_kind.get() == WaitKind::Idle && slot.due.get() != NEVER;
+            let idle = draining
+                && slot.busy_or_idle.get() == BusyOrIdleWait::Idle
+                && slot.due.get() != NEVER;
             if idle || slot.due.get() <= now {
                 slot.end();
             }
@@ -278,7 +283,8 @@ mod tests {
     fn a_wait_ends_at_its_time_and_not_before() {
         let deadlines = deadlines();
         let slot = deadlines.slot();
-        let mut wait = pin!(slot.within(Millis(100), WaitKind::Busy, std::future::pending::<()>()));
+        let mut wait =
+            pin!(slot.within(Millis(100), BusyOrIdleWait::Busy, std::future::pending::<()>()));
         assert!(poll(&mut wait).is_pending());
         deadlines.sweep(Millis(99), true);
         assert!(poll(&mut wait).is_pending());
@@ -291,8 +297,8 @@ mod tests {
         let deadlines = deadlines();
         let (idle, busy) = (deadlines.slot(), deadlines.slot());
         let forever = std::future::pending::<()>;
-        let mut idle = pin!(idle.within(Millis(1000), WaitKind::Idle, forever()));
-        let mut busy = pin!(busy.within(Millis(1000), WaitKind::Busy, forever()));
+        let mut idle = pin!(idle.within(Millis(1000), BusyOrIdleWait::Idle, forever()));
+        let mut busy = pin!(busy.within(Millis(1000), BusyOrIdleWait::Busy, forever()));
         assert!(poll(&mut idle).is_pending() && poll(&mut busy).is_pending());
         deadlines.sweep(Millis(1), false);
         assert!(poll(&mut idle).is_pending());
@@ -305,11 +311,11 @@ mod tests {
     fn work_that_is_done_in_time_is_not_disturbed_by_an_old_deadline() {
         let deadlines = deadlines();
         let slot = deadlines.slot();
-        let mut first = pin!(slot.within(Millis(10), WaitKind::Busy, async { 1 }));
+        let mut first = pin!(slot.within(Millis(10), BusyOrIdleWait::Busy, async { 1 }));
         assert_eq!(poll(&mut first), Poll::Ready(Ok(1)));
         deadlines.sweep(Millis(1000), false);
         let mut second =
-            pin!(slot.within(Millis(2000), WaitKind::Busy, std::future::pending::<()>()));
+            pin!(slot.within(Millis(2000), BusyOrIdleWait::Busy, std::future::pending::<()>()));
         assert!(poll(&mut second).is_pending());
     }
 
@@ -318,8 +324,10 @@ mod tests {
         let deadlines = deadlines();
         let slot = deadlines.slot();
         let mut greedy = pin!(async {
-            for _ in 0..WORKS_WITHOUT_WAIT_MAX {
-                slot.within(NEVER, WaitKind::Busy, async {}).await.expect("there is no deadline");
+            for _ in 0..IMMEDIATE_COMPLETIONS_MAX {
+                slot.within(NEVER, BusyOrIdleWait::Busy, async {})
+                    .await
+                    .expect("there is no deadline");
             }
         });
         assert!(poll(&mut greedy).is_pending());

@@ -11,7 +11,7 @@ use monoio::{IoUringDriver, LegacyDriver, RuntimeBuilder};
 /// Value of `--driver`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DriverChoice {
-    /// io_uring if it can be built, else epoll.
+    /// io_uring if the kernel allows it, else epoll.
     #[default]
     Auto,
     /// io_uring or an error.

@@ -87,7 +87,7 @@ counters! {
     Misdirected = "highlander_requests_misdirected_total":
         "Requests that another node relayed to us while we did not lead.",
     RelayTokensForged = "highlander_passes_forged_total":
-        "Passes that no node of ours has made, or that are too old.",
+        "Relay tokens that no node of this cluster has made, or that are too old.",
     Datagrams = "highlander_cluster_datagrams_total": "Datagrams of other nodes that were taken.",
     DatagramsForeign = "highlander_cluster_datagrams_foreign_total":
         "Datagrams that were sealed by nobody of ours.",
@@ -183,13 +183,13 @@ pub struct Counters {
 
 impl Default for Counters {
     fn default() -> Self {
-        Counters::of_endpoints(0)
+        Counters::with_endpoint_count(0)
     }
 }
 
 impl Counters {
     /// Makes the counters of a thread that sends to this many endpoints.
-    pub fn of_endpoints(endpoints: usize) -> Counters {
+    pub fn with_endpoint_count(endpoints: usize) -> Counters {
         Counters {
             counters: CachePadded::new([const { AtomicU64::new(0) }; Counter::ALL.len()]),
             requests: CachePadded::default(),
@@ -348,9 +348,9 @@ impl AnswerClass {
 pub const BUCKET_ENDS_SECONDS: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 10.0, 30.0];
 
-const BUCKET_ENDS_NANOS: [u64; BUCKET_ENDS_SECONDS.len()] = in_nanos();
+const BUCKET_ENDS_NANOS: [u64; BUCKET_ENDS_SECONDS.len()] = bucket_ends_in_nanos();
 
-const fn in_nanos() -> [u64; BUCKET_ENDS_SECONDS.len()] {
+const fn bucket_ends_in_nanos() -> [u64; BUCKET_ENDS_SECONDS.len()] {
     let mut nanos = [0; BUCKET_ENDS_SECONDS.len()];
     let mut place = 0;
     while place < BUCKET_ENDS_SECONDS.len() {
@@ -422,7 +422,7 @@ mod tests {
 
     #[test]
     fn answers_of_each_endpoint_are_counted_in_a_place_of_their_own() {
-        let counters = Counters::of_endpoints(2);
+        let counters = Counters::with_endpoint_count(2);
         for (place, class) in AnswerClass::ALL.iter().enumerate() {
             assert_eq!(*class as usize, place);
             counters.add_endpoint_answer(1, *class, (place == 0).then_some(Nanos(1)));

@@ -49,7 +49,7 @@ pub fn connections_that_fit(per_connection: usize, others: usize) -> usize {
     };
     let descriptors =
         current.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    fit(descriptors, per_connection, others)
+    connections_within_limit(descriptors, per_connection, others)
 }
 
 /// Descriptors of a queue with this many connections to its endpoint. Each connection takes two,
@@ -62,7 +62,7 @@ pub fn admin_descriptors(is_there: bool) -> usize {
     if is_there { ADMIN_DESCRIPTORS } else { 0 }
 }
 
-fn fit(descriptors: usize, per_connection: usize, others: usize) -> usize {
+fn connections_within_limit(descriptors: usize, per_connection: usize, others: usize) -> usize {
     (descriptors.saturating_sub(DESCRIPTORS_RESERVED + others) / (1 + per_connection)).max(1)
 }
 
@@ -80,9 +80,12 @@ mod tests {
 
     #[test]
     fn endpoint_descriptors_count_for_each_connection_and_others_once() {
-        assert_eq!(fit(1064, 1, 0), 500);
-        assert_eq!(fit(1064, 4, 0), 200);
-        assert_eq!(fit(1064 + 77, 4, 77), 200);
-        assert_eq!((fit(1064, 0, 0), fit(10, 32, 0)), (1000, 1));
+        assert_eq!(connections_within_limit(1064, 1, 0), 500);
+        assert_eq!(connections_within_limit(1064, 4, 0), 200);
+        assert_eq!(connections_within_limit(1064 + 77, 4, 77), 200);
+        assert_eq!(
+            (connections_within_limit(1064, 0, 0), connections_within_limit(10, 32, 0)),
+            (1000, 1)
+        );
     }
 }

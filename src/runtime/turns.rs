@@ -13,22 +13,22 @@ use crate::base::time::{Millis, Nanos};
 use crate::runtime::clock::Clock;
 
 /// A turn is remembered for one to two such periods, so that a scrape each minute sees every one.
-const PERIOD: Millis = Millis(60_000);
+const LONGEST_TURN_WINDOW: Millis = Millis(60_000);
 
 /// Once a turn has lasted this long, no further body is decoded in it. A typical request takes
 /// about as long.
-const FULL_AFTER: Nanos = Nanos(1_000_000);
+const TURN_TIME_BUDGET: Nanos = Nanos(1_000_000);
 
 pub struct Turns {
     clock: Clock,
     began: Cell<Option<Nanos>>,
     last_task: RefCell<Option<Waker>>,
-    longest: Cell<Longest>,
+    longest: Cell<LongestTurns>,
 }
 
 /// The longest turn of a period, and that of the one before.
 #[derive(Clone, Copy, Debug, Default)]
-struct Longest {
+struct LongestTurns {
     period: u64,
     nanos: [u64; 2],
 }
@@ -69,8 +69,8 @@ impl Turns {
     }
 
     /// Returns whether longer work should wait for the next turn.
-    pub fn is_full(&self) -> bool {
-        self.began.get().is_some_and(|began| self.clock.nanos().0 - began.0 >= FULL_AFTER.0)
+    pub fn is_turn_budget_spent(&self) -> bool {
+        self.began.get().is_some_and(|began| self.clock.nanos().0 - began.0 >= TURN_TIME_BUDGET.0)
     }
 
     pub fn longest(&self, now: Millis) -> Nanos {
@@ -79,18 +79,18 @@ impl Turns {
     }
 }
 
-impl Longest {
-    fn at(self, now: Millis) -> Longest {
-        let period = now.0 / PERIOD.0;
+impl LongestTurns {
+    fn at(self, now: Millis) -> LongestTurns {
+        let period = now.0 / LONGEST_TURN_WINDOW.0;
         match period.saturating_sub(self.period) {
             0 => self,
-            1 => Longest { period, nanos: [0, self.nanos[0]] },
-            _ => Longest { period, nanos: [0, 0] },
+            1 => LongestTurns { period, nanos: [0, self.nanos[0]] },
+            _ => LongestTurns { period, nanos: [0, 0] },
         }
     }
 
-    fn with(self, nanos: u64) -> Longest {
-        Longest { nanos: [self.nanos[0].max(nanos), self.nanos[1]], ..self }
+    fn with(self, nanos: u64) -> LongestTurns {
+        LongestTurns { nanos: [self.nanos[0].max(nanos), self.nanos[1]], ..self }
     }
 }
 
@@ -113,7 +113,8 @@ mod tests {
                 monoio::spawn(async {}).await;
                 pass(1_000);
             }
-            [Millis(0), PERIOD, PERIOD.times(2)].map(|now| turns.longest(now).0)
+            [Millis(0), LONGEST_TURN_WINDOW, LONGEST_TURN_WINDOW.times(2)]
+                .map(|now| turns.longest(now).0)
         });
         assert_eq!(longest.ok(), Some([12, 12, 0]));
     }
@@ -129,7 +130,7 @@ mod tests {
                 turns.on_work();
                 for nanos in [999_999, 1] {
                     NANOS.fetch_add(nanos, Ordering::Relaxed);
-                    seen.push(turns.is_full());
+                    seen.push(turns.is_turn_budget_spent());
                 }
             }
             seen

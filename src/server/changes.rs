@@ -18,7 +18,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
     // Listing all fields makes the compiler ask for a decision about new ones.
     let Config {
         listen,
-        web: of_sources,
+        web: source_access,
         admin,
         endpoints,
         health_tick,
@@ -50,7 +50,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
     let web = |admin: &Option<Admin>| admin.as_ref().and_then(|it| it.web.clone());
     let fixed = [
         ("--listen", *listen != now.listen),
-        ("--web-config", *of_sources != now.web),
+        ("--web-config", *source_access != now.web),
         ("--admin", address(admin) != address(&now.admin)),
         ("--admin-web-config", web(admin) != web(&now.admin)),
         ("--instance-id", *instance_id != now.instance_id),
@@ -101,11 +101,11 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
             "which rules give a group, and what stands before them, can't change while it runs";
         changes.faults.push(format!("sources: {what}: restart"));
     }
-    let fixed = fixed.into_iter().chain(of_cluster(cluster.as_ref(), now.cluster.as_ref()));
+    let fixed = fixed.into_iter().chain(cluster_changes(cluster.as_ref(), now.cluster.as_ref()));
     for (flag, _) in fixed.filter(|(_, differs)| *differs) {
         changes.faults.push(format!("{flag} can't change while it runs: restart"));
     }
-    of_endpoints(endpoints, &now.endpoints, &mut changes);
+    diff_endpoints(endpoints, &now.endpoints, &mut changes);
     let free = free.into_iter().filter(|(_, differs)| *differs);
     changes.taken.extend(free.map(|(flag, _)| format!("{flag} changed")));
     changes
@@ -126,7 +126,7 @@ fn moves_groups(before: &SourceRules, now: &SourceRules) -> bool {
     (gives_groups(before) || gives_groups(now)) && without_weights(before) != without_weights(now)
 }
 
-fn of_cluster(
+fn cluster_changes(
     before: Option<&Cluster>,
     now: Option<&Cluster>,
 ) -> impl Iterator<Item = (&'static str, bool)> {
@@ -162,15 +162,19 @@ fn of_cluster(
     differs.into_iter()
 }
 
-fn of_endpoints(before: &[EndpointSetting], now: &[EndpointSetting], changes: &mut ConfigChanges) {
+fn diff_endpoints(
+    before: &[EndpointSetting],
+    now: &[EndpointSetting],
+    changes: &mut ConfigChanges,
+) {
     for is in now {
         let name = &is.name;
         let Some(was) = before.iter().find(|was| was.name == *name) else {
             changes.taken.push(format!("endpoint '{name}' added"));
-            changes.faults.extend(of_others_queue(is, before));
+            changes.faults.extend(queue_conflict(is, before));
             continue;
         };
-        changes.faults.extend(of_delivery(was, is));
+        changes.faults.extend(delivery_restart_reason(was, is));
         if without_tls(was) != without_tls(is) || was.tls != is.tls {
             changes.taken.push(format!("endpoint '{name}' changed"));
         } else if is.tls.is_some() {
@@ -196,7 +200,7 @@ fn without_tls(endpoint: &EndpointSetting) -> EndpointSetting {
 }
 
 /// Returns the change of an endpoint's delivery that needs a restart, if there is one.
-fn of_delivery(was: &EndpointSetting, is: &EndpointSetting) -> Option<String> {
+fn delivery_restart_reason(was: &EndpointSetting, is: &EndpointSetting) -> Option<String> {
     let name = &is.name;
     let fault = |what: &str| Some(format!("endpoint '{name}': {what}"));
     match (&was.delivery, &is.delivery) {
@@ -210,14 +214,17 @@ fn of_delivery(was: &EndpointSetting, is: &EndpointSetting) -> Option<String> {
             if was.out_of_order != is.out_of_order {
                 return fault("out_of_order can't change while it has a queue: restart");
             }
-            let key = queue_key(queue, other)?;
+            let key = first_differing_queue_key(queue, other)?;
             fault(&format!("queue.{key} can't change while it runs: restart"))
         }
     }
 }
 
 /// Returns the first key in which two queues differ; `on_removed` may differ.
-pub fn queue_key(queue: &QueueSetting, other: &QueueSetting) -> Option<&'static str> {
+pub fn first_differing_queue_key(
+    queue: &QueueSetting,
+    other: &QueueSetting,
+) -> Option<&'static str> {
     let QueueSetting {
         dir,
         bytes_max,
@@ -242,7 +249,7 @@ pub fn queue_key(queue: &QueueSetting, other: &QueueSetting) -> Option<&'static 
 
 /// Returns an error if a new endpoint uses the queue of an existing one. An unnamed endpoint is
 /// named after its URL's host and port, so changing those creates a new endpoint.
-fn of_others_queue(is: &EndpointSetting, before: &[EndpointSetting]) -> Option<String> {
+fn queue_conflict(is: &EndpointSetting, before: &[EndpointSetting]) -> Option<String> {
     let Delivery::Queued(queue) = &is.delivery else { return None };
     let has_it = |was: &&EndpointSetting| matches!(&was.delivery, Delivery::Queued(other) if other.dir == queue.dir);
     let was = before.iter().find(has_it)?;

@@ -85,7 +85,7 @@ impl EndpointRegistry {
         }
         let first = next.direct().next();
         let has_room = first.is_none_or(|it| self.routes.find(&it.route).is_some());
-        match has_room || self.routes.have_room() {
+        match has_room || self.routes.has_free_slot() {
             true => Ok(next),
             false => Err(EndpointError::TooMany(
                 "the first endpoint has changed too often since the start".into(),
@@ -293,11 +293,11 @@ mod tests {
                 [Some(0), Some(1), Some(2)]
             );
         }
-        assert!(routes.have_room());
+        assert!(routes.has_free_slot());
         for host in 3..ROUTES_EVER_MAX {
             routes.add(&of(host));
         }
-        assert!(!routes.have_room() && routes.add(&of(ROUTES_EVER_MAX)).is_none());
+        assert!(!routes.has_free_slot() && routes.add(&of(ROUTES_EVER_MAX)).is_none());
         assert_eq!(routes.add(&of(5)).map(|id| id.0), Some(5));
     }
 }

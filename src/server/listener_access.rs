@@ -13,7 +13,7 @@ use crate::runtime::log::Log;
 use crate::tls::ClientTls;
 use crate::tls::node_certificate::NodeCertificate;
 
-pub fn of_admin(admin: Option<&Admin>, log: &Log) -> Result<ListenerAccess, StartError> {
+pub fn admin_access(admin: Option<&Admin>, log: &Log) -> Result<ListenerAccess, StartError> {
     let read: ReadRules = match admin.and_then(|admin| admin.web.clone()) {
         Some(path) => read_rules(path, None),
         None => Box::new(|| AccessRules::open_to_all().map_err(|error| vec![error.to_string()])),
@@ -33,7 +33,7 @@ pub struct SourceAccess {
     pub nodes_tls: Option<ClientTls>,
 }
 
-pub fn of_sources(config: &Config, log: &Log) -> Result<SourceAccess, StartError> {
+pub fn source_access(config: &Config, log: &Log) -> Result<SourceAccess, StartError> {
     let Some(path) = config.web.clone() else { return Ok(SourceAccess::default()) };
     let node_certificate = match &config.cluster {
         Some(cluster) => {

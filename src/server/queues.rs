@@ -149,7 +149,7 @@ impl OpenedQueue {
         let place = resources.admin_state.sender_counters.get(endpoint.id.0);
         // An earlier sender of this endpoint has ended, so the counters have one writer.
         let counters = place.map(|place| {
-            place.get_or_init(|| Arc::new(Counters::of_endpoints(endpoint.id.0 + 1))).clone()
+            place.get_or_init(|| Arc::new(Counters::with_endpoint_count(endpoint.id.0 + 1))).clone()
         });
         let setup = SenderSetup {
             endpoint: endpoint.clone(),
@@ -281,7 +281,7 @@ impl RetiringQueue {
                 fault("out_of_order can't change before its queue is closed")
             }
             Delivery::Queued(queue) if is_own => {
-                let key = super::changes::queue_key(&self.setting, queue)?;
+                let key = super::changes::first_differing_queue_key(&self.setting, queue)?;
                 fault(&format!("queue.{key} can't change before its queue is closed"))
             }
             Delivery::Queued(queue) if queue.dir == *dir => fault(&format!(

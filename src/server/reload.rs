@@ -74,7 +74,7 @@ impl Reloader {
         shared: SharedCoreSettings,
         state: ReloadState,
     ) -> Reloader {
-        admin_state.upstreams.store(Arc::new(state.shown()));
+        admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
         let (is_ending, state) = (AtomicBool::new(false), Mutex::new(state));
         Reloader(Arc::new(ReloadContext {
             read,
@@ -100,7 +100,7 @@ impl Reloader {
                     log.warn(&warning);
                 }
                 let said = self.apply(&mut state, ready);
-                admin_state.reloads.on_taken(admin_state.clock.unix_now());
+                admin_state.reloads.on_applied(admin_state.clock.unix_now());
                 log.info(&format!("configuration read again for {who}: {said}"));
                 Ok(said)
             }
@@ -208,7 +208,7 @@ impl Reloader {
                 return Err(faults);
             }
         };
-        faults.extend(unresolved(&state.registry, &registry));
+        faults.extend(await_new_addresses(&state.registry, &registry));
         if !faults.is_empty() {
             return Err(faults);
         }
@@ -242,7 +242,7 @@ impl Reloader {
         admin_state.memory.set_budget(config.hold_bytes_max);
         admin_state.groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
         (state.config, state.registry) = (config, registry);
-        admin_state.upstreams.store(Arc::new(state.shown()));
+        admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
         let late = notify_cores(&admin_state.cores, &state.settings);
         let mut said = match changes.is_empty() {
             true => "nothing has changed".to_owned(),
@@ -294,7 +294,7 @@ impl Reloader {
             .info(&format!("queue of endpoint '{name}' closed, with {left} requests in it"));
         let mut state = self.lock();
         state.retiring.retain(|it| !is_it(it));
-        admin_state.upstreams.store(Arc::new(state.shown()));
+        admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
     }
 }
 
@@ -345,7 +345,7 @@ impl ReloadState {
         removed
     }
 
-    fn shown(&self) -> Upstreams {
+    fn upstreams_for_status(&self) -> Upstreams {
         let retiring: Vec<&ActiveQueue> =
             self.retiring.iter().filter_map(|it| it.queue.as_ref()).collect();
         let gone = retiring.iter().map(|it| it.endpoint.clone());
@@ -359,7 +359,7 @@ impl ReloadState {
 
 /// Waits for the addresses of new and moved endpoints, because requests to them would be refused
 /// until then. Returns a fault for each host without an address.
-fn unresolved(previous: &EndpointRegistry, now: &EndpointRegistry) -> Vec<String> {
+fn await_new_addresses(previous: &EndpointRegistry, now: &EndpointRegistry) -> Vec<String> {
     let is_there = |it: &&Arc<Endpoint>| previous.endpoints().any(|other| Arc::ptr_eq(it, other));
     let new: Vec<_> = now.endpoints().filter(|it| !is_there(it)).collect();
     let lack = || new.iter().filter(|it| it.addresses.now().is_empty());
@@ -392,6 +392,6 @@ fn describe(error: EndpointError) -> String {
 }
 
 /// Refuses every reload, for servers that were started without a file or flags.
-pub fn no_source() -> ReadConfig {
+pub fn not_reloadable() -> ReadConfig {
     Box::new(|_| Err(vec!["it was not started with a configuration that can be read again".into()]))
 }

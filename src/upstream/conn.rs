@@ -85,7 +85,7 @@ pub struct UpstreamWriter {
 enum WriteMode {
     /// Unencrypted. The second handle writes a separate head and body in one call, see
     /// [`crate::upstream::conn`].
-    Plain(Option<SecondHandle>),
+    Plain(Option<DirectWriteHandle>),
     Tls(Rc<RefCell<TlsSession>>),
 }
 
@@ -106,7 +106,11 @@ struct TlsReader {
 
 impl UpstreamConn {
     /// Wraps a fresh connection without TLS.
-    pub fn new(to: Destination, stream: TcpStream, second: Option<SecondHandle>) -> UpstreamConn {
+    pub fn new(
+        to: Destination,
+        stream: TcpStream,
+        second: Option<DirectWriteHandle>,
+    ) -> UpstreamConn {
         UpstreamConn::with(to, stream, WriteMode::Plain(second))
     }
 
@@ -145,7 +149,7 @@ impl UpstreamConn {
 
     /// Completes the TLS handshake. On error an alert has been sent, and the connection must be
     /// closed.
-    pub async fn shake_hands(&mut self) -> Result<(), TlsFault> {
+    pub async fn complete_handshake(&mut self) -> Result<(), TlsFault> {
         let UpstreamReader { bytes, socket, tls: Some(tls) } = &mut self.reader else {
             return Ok(());
         };
@@ -417,7 +421,7 @@ impl ConnPool {
 
     /// Records whether an endpoint is failing, and its TLS error if any. Returns whether that is a
     /// change, so that it is logged once and not per request.
-    pub fn note_result(&self, id: EndpointId, is_failing: bool, tls: Option<TlsFault>) -> bool {
+    pub fn record_health(&self, id: EndpointId, is_failing: bool, tls: Option<TlsFault>) -> bool {
         let cell = &self.health[id.0];
         let logged = cell.get();
         let is_news =
@@ -430,9 +434,9 @@ impl ConnPool {
 
 /// A duplicate handle to a socket, for non-blocking vectored writes.
 #[derive(Debug)]
-pub struct SecondHandle(Handle);
+pub struct DirectWriteHandle(Handle);
 
-impl SecondHandle {
+impl DirectWriteHandle {
     /// Writes as much of both pieces as there is room for, and returns the number of bytes. An
     /// error counts as 0 bytes: the ordinary write that follows will report it.
     pub fn write_at_once(&self, pieces: [&[u8]; 2]) -> usize {
@@ -446,7 +450,7 @@ impl SecondHandle {
 pub async fn dial(
     address: SocketAddr,
     driver_kind: DriverKind,
-) -> io::Result<(TcpStream, SecondHandle)> {
+) -> io::Result<(TcpStream, DirectWriteHandle)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
     socket.set_nonblocking(true)?;
@@ -464,7 +468,7 @@ pub async fn dial(
         }
     }
     handle.set_nonblocking(driver_kind.wants_nonblocking())?;
-    Ok((stream, SecondHandle(handle)))
+    Ok((stream, DirectWriteHandle(handle)))
 }
 
 #[cfg(test)]
@@ -509,7 +513,7 @@ mod tests {
     #[test]
     fn a_fault_of_tls_is_news_once_and_again_when_it_was_gone() {
         let pool = ConnPool::default();
-        let note = |is_failing, tls| pool.note_result(EndpointId(1), is_failing, tls);
+        let note = |is_failing, tls| pool.record_health(EndpointId(1), is_failing, tls);
         let (expired, other) = (Some(TlsFault::Expired), Some(TlsFault::WrongName));
         assert!(!note(false, None));
         assert!(note(true, None), "unreachable");
@@ -518,7 +522,7 @@ mod tests {
         assert!(note(true, other) && note(false, None));
         assert!(note(true, other));
         assert!(
-            !pool.note_result(EndpointId(0), false, None),
+            !pool.record_health(EndpointId(0), false, None),
             "of another endpoint nothing is known"
         );
     }

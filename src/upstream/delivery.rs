@@ -128,7 +128,7 @@ impl Delivery {
 
 fn log_invalid_series(to: Recipient<'_>, (status, text): (u16, &str), repaired: &Repaired) {
     let (Repaired { series, samples, named, .. }, endpoint) = (repaired, to.endpoint());
-    if *series == 0 || !endpoint.history.invalid_series_lines.allows(to.context.now()) {
+    if *series == 0 || !endpoint.history.invalid_series_log_limit.allows(to.context.now()) {
         return;
     }
     let more = if *series > named.len() { " and more" } else { "" };

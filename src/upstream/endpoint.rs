@@ -74,17 +74,17 @@ pub struct AnswerHistory {
     pub zstd_unsupported: UnsupportedFormat,
     pub version_2_unsupported: UnsupportedFormat,
     pub waiting: WaitingRequests,
-    pub invalid_series_lines: LinePause,
-    pub rejection_lines: LinePause,
+    pub invalid_series_log_limit: LogRateLimit,
+    pub rejection_log_limit: LogRateLimit,
     pub refusals: ErrorStreak,
 }
 
 /// Rate-limits log lines about a loss that may recur with every scrape. Holds the earliest time of
 /// the next line.
 #[derive(Debug, Default)]
-pub struct LinePause(AtomicU64);
+pub struct LogRateLimit(AtomicU64);
 
-impl LinePause {
+impl LogRateLimit {
     /// Returns true at most once a minute.
     pub fn allows(&self, now: Millis) -> bool {
         let next = |due| (now.0 >= due).then_some(now.after(ERROR_SHOWN_FOR).0);
@@ -137,17 +137,17 @@ impl Endpoint {
 pub struct Endpoints {
     all: Arc<[Arc<Endpoint>]>,
     /// Position of each endpoint by its [`EndpointId`].
-    places: Arc<[Option<u8>]>,
+    index_by_id: Arc<[Option<u8>]>,
 }
 
 impl Endpoints {
     pub fn new(all: Vec<Arc<Endpoint>>) -> Endpoints {
         let numbers = all.iter().map(|endpoint| endpoint.id.0 + 1).max().unwrap_or_default();
-        let mut places = vec![None; numbers];
+        let mut index_by_id = vec![None; numbers];
         for (place, endpoint) in all.iter().enumerate() {
-            places[endpoint.id.0] = u8::try_from(place).ok();
+            index_by_id[endpoint.id.0] = u8::try_from(place).ok();
         }
-        Endpoints { all: all.into(), places: places.into() }
+        Endpoints { all: all.into(), index_by_id: index_by_id.into() }
     }
 
     pub fn all(&self) -> &[Arc<Endpoint>] {
@@ -165,7 +165,7 @@ impl Endpoints {
 
     /// Position in the configuration.
     pub fn place(&self, id: EndpointId) -> Option<usize> {
-        self.places.get(id.0).copied().flatten().map(usize::from)
+        self.index_by_id.get(id.0).copied().flatten().map(usize::from)
     }
 
     /// Returns whether a connection's destination still matches the current configuration.

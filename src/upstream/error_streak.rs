@@ -19,23 +19,24 @@ pub struct ErrorStreak {
     /// One bit for each status already logged in this streak. 0 if there is no streak.
     statuses: AtomicU64,
     count: AtomicU64,
-    first: AtomicU64,
-    last: AtomicU64,
-    quiet: AtomicU64,
+    first_error_at: AtomicU64,
+    last_error_at: AtomicU64,
+    quiet_period_ms: AtomicU64,
 }
 
 impl ErrorStreak {
     /// Returns whether the status is new in this streak.
     pub fn on_refused(&self, status: u16, now: Millis) -> bool {
         let bit = 1 << (status % 100 % 32 + if status < 500 { 0 } else { 32 });
-        let last = Millis(self.last.swap(now.0, Ordering::Relaxed));
+        let last_error_at = Millis(self.last_error_at.swap(now.0, Ordering::Relaxed));
         self.count.fetch_add(1, Ordering::Relaxed);
         let before = self.statuses.fetch_or(bit, Ordering::Relaxed);
         if before == 0 {
-            let is_relapse = last != Millis(0) && now.since(last) < QUIET_AFTER_RELAPSE;
-            let quiet = if is_relapse { QUIET_AFTER_RELAPSE } else { QUIET };
-            self.quiet.store(quiet.0, Ordering::Relaxed);
-            self.first.store(now.0, Ordering::Relaxed);
+            let is_relapse =
+                last_error_at != Millis(0) && now.since(last_error_at) < QUIET_AFTER_RELAPSE;
+            let quiet_period_ms = if is_relapse { QUIET_AFTER_RELAPSE } else { QUIET };
+            self.quiet_period_ms.store(quiet_period_ms.0, Ordering::Relaxed);
+            self.first_error_at.store(now.0, Ordering::Relaxed);
         }
         before & bit == 0
     }
@@ -45,10 +46,13 @@ impl ErrorStreak {
     pub fn on_taken(&self, now: impl FnOnce() -> Millis) -> Option<(u64, Millis)> {
         let read = |time: &AtomicU64| Millis(time.load(Ordering::Relaxed));
         let ends = self.statuses.load(Ordering::Relaxed) != 0
-            && now().since(read(&self.last)) >= read(&self.quiet)
+            && now().since(read(&self.last_error_at)) >= read(&self.quiet_period_ms)
             && self.statuses.swap(0, Ordering::Relaxed) != 0;
         ends.then(|| {
-            (self.count.swap(0, Ordering::Relaxed), read(&self.last).since(read(&self.first)))
+            (
+                self.count.swap(0, Ordering::Relaxed),
+                read(&self.last_error_at).since(read(&self.first_error_at)),
+            )
         })
     }
 }

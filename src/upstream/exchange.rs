@@ -15,9 +15,9 @@ use std::task::Poll;
 use monoio::io::{AsyncReadRent as _, AsyncWriteRentExt as _};
 use monoio::net::TcpStream;
 
-use crate::base::limits::{ERROR_BODY_DEADLINE, FIRST_READ_BYTES, PARK_MAX};
+use crate::base::limits::{ERROR_BODY_DEADLINE, FIRST_READ_BYTES, LEADER_WAIT_TIMEOUT};
 use crate::base::time::Millis;
-use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
@@ -116,7 +116,7 @@ impl OutgoingRequest {
         request: &WriteRequest,
     ) -> Result<OutgoingRequest, HeadError> {
         let (bytes, range) = request.bytes();
-        let head = Some(Arc::new(route.own_head(request.head())?));
+        let head = Some(Arc::new(route.head_for_endpoint(request.head())?));
         let range = range.end - request.body().len()..range.end;
         Ok(OutgoingRequest { head, bytes, range, method: RequestMethod::Other })
     }
@@ -171,7 +171,7 @@ enum ExchangeResult {
 
 /// Connect timeout for another node. A live node accepts sooner, and a longer wait would outlast
 /// the election of a new leader.
-const NODE_CONNECTS_MAX: Millis = Millis(2000);
+const NODE_CONNECT_TIMEOUT: Millis = Millis(2000);
 
 /// Limit on reads that yield no final response while the request is being written. Reading then
 /// pauses until the write is done, because endless 1xx responses would occupy the core.
@@ -287,7 +287,7 @@ async fn try_send(
         }
         Destination::Node(node, _) => {
             let tls = context.nodes_tls;
-            connect(context, slot, to, (node, tls, &WayOut::Direct), layout, NODE_CONNECTS_MAX)
+            connect(context, slot, to, (node, tls, &WayOut::Direct), layout, NODE_CONNECT_TIMEOUT)
                 .await?
         }
     };
@@ -318,7 +318,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
     if let Some(error) = error.filter(|error| **error != SendError::NotLeading) {
         context.endpoints.of(id).last_error.note(context.now(), || error.to_string());
     }
-    if !context.pool.note_result(id, error.is_some(), tls) {
+    if !context.pool.record_health(id, error.is_some(), tls) {
         return;
     }
     // With a single endpoint, its name adds nothing.
@@ -358,7 +358,7 @@ pub async fn read_more(
     slot: &DeadlineSlot,
     due: Millis,
 ) -> Result<usize, SendError> {
-    match slot.within(due, WaitKind::Busy, conn.reader.read_more()).await {
+    match slot.within(due, BusyOrIdleWait::Busy, conn.reader.read_more()).await {
         Err(Elapsed) => Err(SendError::TimedOut),
         Ok(read) => read.map_err(|_| SendError::Unreachable),
     }
@@ -401,7 +401,7 @@ async fn connect(
     timeout: Millis,
 ) -> Result<UpstreamConn, SendError> {
     let due = context.now().after(timeout);
-    let dialled = slot.within(due, WaitKind::Busy, dial(address, context.driver)).await;
+    let dialled = slot.within(due, BusyOrIdleWait::Busy, dial(address, context.driver)).await;
     let (mut stream, second) = match dialled {
         Ok(Ok(both)) => both,
         Ok(Err(_)) => return Err(SendError::Unreachable),
@@ -414,11 +414,13 @@ async fn connect(
     drop(second);
     if let WayOut::Tunnel(proxy, host, port) = way_out {
         let opened = Box::pin(open_tunnel(&mut stream, proxy.connect_head(host, *port)));
-        slot.within(due, WaitKind::Busy, opened).await.map_err(|Elapsed| SendError::TimedOut)??;
+        slot.within(due, BusyOrIdleWait::Busy, opened)
+            .await
+            .map_err(|Elapsed| SendError::TimedOut)??;
     }
     let session = tls.session().map_err(SendError::Tls)?;
     // Boxed, because a handshake is rare and would enlarge the future of every request.
-    Box::pin(shake_hands(slot, due, UpstreamConn::over_tls(to, stream, session))).await
+    Box::pin(complete_handshake(slot, due, UpstreamConn::over_tls(to, stream, session))).await
 }
 
 /// Opens a CONNECT tunnel through a proxy. In TLS the client speaks first, so no bytes may follow
@@ -444,12 +446,12 @@ async fn open_tunnel(stream: &mut TcpStream, connect: Vec<u8>) -> Result<(), Sen
     }
 }
 
-async fn shake_hands(
+async fn complete_handshake(
     slot: &DeadlineSlot,
     due: Millis,
     mut conn: UpstreamConn,
 ) -> Result<UpstreamConn, SendError> {
-    match slot.within(due, WaitKind::Busy, conn.shake_hands()).await {
+    match slot.within(due, BusyOrIdleWait::Busy, conn.complete_handshake()).await {
         Ok(Ok(())) if conn.reader.bytes.is_empty() => Ok(conn),
         // The endpoint sent data before it had a request.
         Ok(Ok(())) => Err(SendError::Unreadable),
@@ -523,12 +525,12 @@ async fn write_and_read(
         Destination::Endpoint(..) | Destination::Redirected(..) => timeout,
         // The other node must time out first. It may park the request, and then connect, write and
         // wait.
-        Destination::Node(..) => timeout.times(3).after(PARK_MAX),
+        Destination::Node(..) => timeout.times(3).after(LEADER_WAIT_TIMEOUT),
     };
     let UpstreamConn { reader, writer, wrote_all, .. } = conn;
     let mut write = pin!(writer.write_all(head, bytes, range));
     let (mut early, mut early_reads) = (None, 0);
-    slot.arm(now.after(timeout), WaitKind::Busy);
+    slot.arm(now.after(timeout), BusyOrIdleWait::Busy);
     let written = poll_fn(|cx| {
         if let Poll::Ready(written) = write.as_mut().poll(cx) {
             return Poll::Ready(Ok(written));
@@ -545,9 +547,9 @@ async fn write_and_read(
             early = Some(read);
             // The endpoint has answered or closed. It need not read the rest, so the write gets
             // little time.
-            slot.arm(context.now().after(timeout.min(EARLY_ANSWER_TIMEOUT)), WaitKind::Busy);
+            slot.arm(context.now().after(timeout.min(EARLY_ANSWER_TIMEOUT)), BusyOrIdleWait::Busy);
         }
-        slot.poll_over(cx)
+        slot.poll_elapsed(cx)
     });
     let written = written.await;
     if let Ok(written) = &written {
@@ -559,7 +561,7 @@ async fn write_and_read(
         (None, Err(Elapsed)) => return Err(SendError::TimedOut),
         (None, Ok(_)) => {
             let due = context.now().after(answer_timeout);
-            match slot.within(due, WaitKind::Busy, reader.read_more()).await {
+            match slot.within(due, BusyOrIdleWait::Busy, reader.read_more()).await {
                 Ok(read) => read,
                 Err(Elapsed) => return Err(SendError::TimedOut),
             }
@@ -728,8 +730,8 @@ mod tests {
             let own = OutgoingRequest::with_head_of(&route, &request).expect("a head");
             assert!(Arc::ptr_eq(&own.bytes, &request.bytes().0));
             assert_eq!(&own.bytes[own.range], b"body");
-            let own_head = String::from_utf8(own.head.expect("a head").to_vec());
-            assert_eq!(own_head, Ok(head.replace("Host: a", &format!("Host: {host}"))));
+            let head_for_endpoint = String::from_utf8(own.head.expect("a head").to_vec());
+            assert_eq!(head_for_endpoint, Ok(head.replace("Host: a", &format!("Host: {host}"))));
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::base::time::Millis;
 use crate::credentials::io::renewer::{CredentialRenewer, Lease};
-use crate::runtime::clock::{DeadlineSlot, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::upstream::conn::{Destination, EndpointId};
 use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
@@ -94,7 +94,7 @@ impl Hop<'_> {
         if let Some((renewer, lease)) = self.credentials.zip(lease).filter(|_| answer.status >= 400)
         {
             exchange::await_error_message(context, slot, &mut conn, &answer).await;
-            lease.credential.hide_in(&mut conn.reader.bytes[answer.bytes..]);
+            lease.credential.redact_in(&mut conn.reader.bytes[answer.bytes..]);
             if matches!(answer.status, 401 | 403)
                 && !renewer.is_denial_final(outgoing.head(), &lease, context.now())
             {
@@ -115,7 +115,9 @@ async fn lease_of(
 ) -> Option<Arc<Lease>> {
     let due = context.now().after(FIRST_CREDENTIAL_MAX);
     while renewer.is_starting() && context.now() < due {
-        let _ = slot.within(context.now().after(Millis(10)), WaitKind::Busy, pending::<()>()).await;
+        let _ = slot
+            .within(context.now().after(Millis(10)), BusyOrIdleWait::Busy, pending::<()>())
+            .await;
     }
     renewer.lease(context.now())
 }

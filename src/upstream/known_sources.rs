@@ -26,10 +26,10 @@ const CREDENTIAL_BYTES_MAX: usize = 8 * 1024;
 /// Number of earlier credentials remembered per source, to detect senders that share it.
 const REPLACED_MAX: usize = 32;
 /// How long a sender's other shards may still use the old token after a new one appears.
-const STRAGGLERS_END: Millis = Millis(1_000);
+const OLD_TOKEN_GRACE: Millis = Millis(1_000);
 /// How long a source counts as shared by several senders. Longer than the longest scrape interval,
 /// so that each sender pushes again in this time.
-const SHARED_FOR: Millis = Millis(660_000);
+const MULTI_SENDER_REMEMBERED: Millis = Millis(660_000);
 
 /// The names under which the status shows a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct KnownSource {
     replaced: Vec<u64>,
     /// The source has returned to earlier credentials, so until this time it may be several
     /// senders.
-    shared_until: Millis,
+    multi_sender_until: Millis,
     /// Digest of credentials that an endpoint has denied while accepting newer ones.
     expired: Option<u64>,
 }
@@ -58,7 +58,7 @@ pub struct KnownSource {
 impl KnownSource {
     /// Returns the credentials that have replaced these, if there are any.
     pub fn successor_of(&self, old: &Credentials, now: Millis) -> Option<&Credentials> {
-        let is_usable = !self.newest.bytes().is_empty() && now >= self.shared_until;
+        let is_usable = !self.newest.bytes().is_empty() && now >= self.multi_sender_until;
         (is_usable && self.newest != *old).then_some(&self.newest)
     }
 
@@ -69,7 +69,7 @@ impl KnownSource {
     /// Returns this entry updated with the credentials `shown`, or `None` if nothing changes.
     fn with_newest(&self, shown: &Credentials, now: Millis) -> Option<KnownSource> {
         let is_earlier = self.replaced.contains(&digest_of(shown));
-        if self.newest == *shown || is_earlier && now.since(self.newest_since) < STRAGGLERS_END {
+        if self.newest == *shown || is_earlier && now.since(self.newest_since) < OLD_TOKEN_GRACE {
             return None;
         }
         let replaced = [digest_of(&self.newest)].into_iter().chain(self.replaced.iter().copied());
@@ -77,7 +77,11 @@ impl KnownSource {
             newest: shown.clone(),
             newest_since: now,
             replaced: replaced.take(REPLACED_MAX).collect(),
-            shared_until: if is_earlier { now.after(SHARED_FOR) } else { self.shared_until },
+            multi_sender_until: if is_earlier {
+                now.after(MULTI_SENDER_REMEMBERED)
+            } else {
+                self.multi_sender_until
+            },
             expired: self.expired.filter(|_| !is_earlier),
             ..self.clone()
         })
@@ -196,7 +200,7 @@ mod tests {
         assert_eq!(successor_of_a(&[a(0), b(5000), a(5010)], 6000), Some(token("b")));
         let in_turn = [a(0), b(10), a(15_000), b(16_500)];
         assert_eq!(successor_of_a(&in_turn, 17_000), None);
-        assert_eq!(successor_of_a(&in_turn, 16_500 + SHARED_FOR.0), Some(token("b")));
+        assert_eq!(successor_of_a(&in_turn, 16_500 + MULTI_SENDER_REMEMBERED.0), Some(token("b")));
         assert_eq!(successor_of_a(&[a(0), (Credentials::default(), 5000)], 6000), None);
         let long = token(&"b".repeat(CREDENTIAL_BYTES_MAX));
         assert_eq!(successor_of_a(&[a(0), (long, 5000)], 6000), None);

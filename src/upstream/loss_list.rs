@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::base::limits::{LOSS_PRESENT, LOSSES_MAX};
+use crate::base::limits::{LOSS_ONGOING_FOR, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
 use crate::runtime::copy_on_write::CopyOnWrite;
@@ -142,7 +142,7 @@ impl Loss {
         })
     }
 
-    fn is_of_same_kind(&self, other: &Loss) -> bool {
+    fn is_same_kind(&self, other: &Loss) -> bool {
         self.cause == other.cause && self.group == other.group && self.endpoint == other.endpoint
     }
 
@@ -174,9 +174,9 @@ impl Loss {
         }
     }
 
-    pub fn is_present(&self, now: UnixMillis) -> bool {
+    pub fn is_ongoing(&self, now: UnixMillis) -> bool {
         match self.noted {
-            Some(noted) => self.cause != LossCause::Silence && now < noted.after(LOSS_PRESENT),
+            Some(noted) => self.cause != LossCause::Silence && now < noted.after(LOSS_ONGOING_FOR),
             None => true,
         }
     }
@@ -192,14 +192,14 @@ impl Loss {
 
 #[derive(Debug, Default)]
 pub struct LossList {
-    stretches: CopyOnWrite<Stretches>,
+    entries: CopyOnWrite<LossEntries>,
     /// The last 429 of each group whose samples wait in a ledger, as a loss without samples. Most
     /// recent first.
     throttlings: CopyOnWrite<VecDeque<Arc<Loss>>>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Stretches {
+struct LossEntries {
     /// Most recently updated first.
     all: VecDeque<Arc<Loss>>,
     changes: u64,
@@ -209,7 +209,7 @@ impl LossList {
     /// Extends an ongoing entry with the same group, cause and endpoint, or starts a new one.
     pub fn add(&self, loss: Loss) {
         if loss.samples > 0 || loss.requests > 0 || loss.cause == LossCause::Silence {
-            self.stretches.update(|list| list.add(loss.clone()));
+            self.entries.update(|list| list.add(loss.clone()));
         }
     }
 
@@ -237,10 +237,10 @@ impl LossList {
     /// Ends the group's ongoing silence, if it has one.
     pub fn end_silence(&self, group: &GroupLabels, now: UnixMillis) {
         let is_its = |it: &Loss| it.noted.is_none() && it.group.as_ref() == Some(group);
-        if !self.stretches.load().all.iter().any(|it| is_its(it)) {
+        if !self.entries.load().all.iter().any(|it| is_its(it)) {
             return;
         }
-        self.stretches.update(|list| {
+        self.entries.update(|list| {
             if let Some(silence) = list.all.iter_mut().find(|it| is_its(it)).map(Arc::make_mut) {
                 (silence.to, silence.noted) = (now, Some(now));
                 list.changes += 1;
@@ -250,10 +250,10 @@ impl LossList {
 
     /// Merges an entry from another node, unless this list's copy is at least as recent.
     pub fn on_reported(&self, loss: Loss) {
-        if self.stretches.load().place_for(&loss).is_none() {
+        if self.entries.load().place_for(&loss).is_none() {
             return;
         }
-        self.stretches.update(|list| {
+        self.entries.update(|list| {
             let Some((known, place)) = list.place_for(&loss) else { return };
             let known = known.and_then(|at| list.all.remove(at));
             let node = known.map_or_else(|| loss.node.clone(), |it| it.node.clone());
@@ -265,7 +265,7 @@ impl LossList {
 
     /// Restores the entries of an earlier process, given in the order of [`LossList::all`].
     pub fn restore(&self, earlier: Vec<Loss>) {
-        self.stretches.update(|list| {
+        self.entries.update(|list| {
             list.all.extend(earlier.iter().cloned().map(Arc::new));
             list.all.truncate(LOSSES_MAX);
         });
@@ -273,21 +273,21 @@ impl LossList {
 
     /// Returns all entries, most recently updated first.
     pub fn all(&self) -> Vec<Loss> {
-        self.stretches.load().all.iter().map(|it| Loss::clone(it)).collect()
+        self.entries.load().all.iter().map(|it| Loss::clone(it)).collect()
     }
 
     /// Returns a number that grows with each change.
     pub fn changes(&self) -> u64 {
-        self.stretches.load().changes
+        self.entries.load().changes
     }
 }
 
-impl Stretches {
+impl LossEntries {
     /// Returns the index of our copy of a reported entry, if any, and the entry's new index.
     /// Returns `None` if the report adds nothing.
     fn place_for(&self, loss: &Loss) -> Option<(Option<usize>, usize)> {
         let known =
-            self.all.iter().position(|it| it.listed == loss.listed && it.is_of_same_kind(loss));
+            self.all.iter().position(|it| it.listed == loss.listed && it.is_same_kind(loss));
         let extent = |it: &Loss| (it.noted, it.samples, it.requests);
         let is_older = |it: &Arc<Loss>| it.noted.is_some() && it.noted < loss.noted;
         let place = self.all.iter().position(is_older).unwrap_or(self.all.len());
@@ -297,8 +297,8 @@ impl Stretches {
 
     fn add(&mut self, mut loss: Loss) {
         let now = loss.noted.unwrap_or(loss.to);
-        let is_same = |it: &Loss| it.node.is_none() && it.is_of_same_kind(&loss);
-        let place = self.all.iter().position(|it| is_same(it) && it.is_present(now));
+        let is_same = |it: &Loss| it.node.is_none() && it.is_same_kind(&loss);
+        let place = self.all.iter().position(|it| is_same(it) && it.is_ongoing(now));
         let examples = std::mem::take(&mut loss.examples);
         if let Some(before) = place.and_then(|place| self.all.remove(place)) {
             (loss.from, loss.to) = (loss.from.min(before.from), loss.to.max(before.to));
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn losses_of_one_group_and_cause_are_one_stretch_until_there_is_a_pause() {
-        let (list, later) = (LossList::default(), 4 + LOSS_PRESENT.0 as i64);
+        let (list, later) = (LossList::default(), 4 + LOSS_ONGOING_FOR.0 as i64);
         for (group, at) in [("a", 1), ("b", 1), ("a", 2), ("a", 3), ("a", 4), ("a", later)] {
             list.add(rejected(group, at));
         }
@@ -365,7 +365,7 @@ mod tests {
         let (list, group) = (LossList::default(), GroupLabels::default());
         list.begin_silence(group.clone(), UnixMillis(5));
         list.begin_silence(group.clone(), UnixMillis(7));
-        assert!(list.all()[0].is_present(UnixMillis(i64::MAX)));
+        assert!(list.all()[0].is_ongoing(UnixMillis(i64::MAX)));
         list.end_silence(&group, UnixMillis(9));
         list.begin_silence(group, UnixMillis(10));
         let listed: Vec<_> = list.all().iter().map(|it| (it.from.0, it.noted)).collect();

@@ -19,14 +19,14 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Limit on consecutive single-sample requests that get 413. Beyond it the endpoint evidently
 /// refuses everything, and further splitting would cost two requests per sample.
-const TOO_LARGE_ALONE_MAX: u32 = 16;
+const UNSPLITTABLE_MAX: u32 = 16;
 
 /// One request on its way to one endpoint.
 #[derive(Clone, Debug, Default)]
 pub struct Redelivery {
     /// A stack of unsent pieces; the last is sent next. All have the common head.
     pieces: Vec<WriteRequest>,
-    too_large_alone: u32,
+    unsplittable_count: u32,
     losses: Losses,
 }
 
@@ -57,7 +57,7 @@ impl fmt::Display for Rejection {
 
 /// An attempt that has left something to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FailedTry {
+pub struct FailedAttempt {
     /// `None`: there was no answer.
     pub status: Option<WriteStatus>,
     /// See [`Delivery::message`].
@@ -65,7 +65,7 @@ pub struct FailedTry {
     pub retry_after: Option<Millis>,
 }
 
-impl FailedTry {
+impl FailedAttempt {
     pub fn is_denied(&self) -> bool {
         self.status == Some(WriteStatus::Denied)
     }
@@ -78,7 +78,7 @@ impl Redelivery {
     }
 
     /// Sends the remaining pieces in order, and stops at the first that must be retried later.
-    pub async fn try_once(&mut self, to: Recipient<'_>) -> Result<Losses, FailedTry> {
+    pub async fn try_once(&mut self, to: Recipient<'_>) -> Result<Losses, FailedAttempt> {
         let bytes_max = to.context.decoded_bytes_max;
         while let Some(piece) = self.pieces.pop() {
             let delivery = match (to.may_send)() {
@@ -89,7 +89,7 @@ impl Redelivery {
             let (mut failed, status) = (None, delivery.status());
             let rejection = || Rejection::ByEndpoint(delivery.message());
             match (status, &delivery.result) {
-                (Some(WriteStatus::Taken), _) => self.too_large_alone = 0,
+                (Some(WriteStatus::Taken), _) => self.unsplittable_count = 0,
                 (Some(WriteStatus::TooLarge), _) => match self.halves(&piece, bytes_max) {
                     Some([first, second]) => {
                         to.context.counters.add(Counter::Halved, 1);
@@ -109,7 +109,7 @@ impl Redelivery {
                     _,
                 ) => {
                     let (message, retry_after) = (delivery.message(), delivery.retry_after(to));
-                    failed = Some(FailedTry { status, message, retry_after });
+                    failed = Some(FailedAttempt { status, message, retry_after });
                     self.pieces.push(piece);
                 }
             }
@@ -135,10 +135,10 @@ impl Redelivery {
     pub async fn try_within_series_limit(
         &mut self,
         to: Recipient<'_>,
-    ) -> Result<Losses, FailedTry> {
+    ) -> Result<Losses, FailedAttempt> {
         loop {
             match self.try_once(to).await {
-                Err(FailedTry { status: Some(WriteStatus::Throttled), message, .. })
+                Err(FailedAttempt { status: Some(WriteStatus::Throttled), message, .. })
                     if names_series_limit(&message) =>
                 {
                     let piece = self.pieces.pop().expect("a failed try leaves its piece");
@@ -173,11 +173,11 @@ impl Redelivery {
     }
 
     fn halves(&mut self, piece: &WriteRequest, bytes_max: usize) -> Option<[WriteRequest; 2]> {
-        if self.too_large_alone >= TOO_LARGE_ALONE_MAX {
+        if self.unsplittable_count >= UNSPLITTABLE_MAX {
             return None;
         }
         let halves = piece.halves(bytes_max).ok().flatten();
-        self.too_large_alone += u32::from(halves.is_none());
+        self.unsplittable_count += u32::from(halves.is_none());
         halves
     }
 
@@ -200,7 +200,9 @@ async fn send_with_newest_credentials(request: &WriteRequest, to: Recipient<'_>)
         let known = sources.find(request.source())?;
         let head = known.successor_of(&own, to.context.now())?.put_into(request.head());
         // The endpoint's own credentials may replace those of the source.
-        let shown = |head: &[u8]| to.endpoint().route.own_head(head).map(|it| Credentials::of(&it));
+        let shown = |head: &[u8]| {
+            to.endpoint().route.head_for_endpoint(head).map(|it| Credentials::of(&it))
+        };
         (shown(&head) != shown(request.head()) && (to.may_send)()).then_some(head)
     };
     let is_expired = sources.find(request.source()).is_some_and(|known| known.has_expired(&own));

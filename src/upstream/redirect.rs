@@ -7,7 +7,7 @@
 use std::future::pending;
 
 use crate::base::time::Millis;
-use crate::runtime::clock::{DeadlineSlot, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn};
 use crate::upstream::endpoint::SendContext;
 use crate::upstream::exchange::{
@@ -17,7 +17,7 @@ use crate::upstream::hop::{Hop, send};
 use crate::upstream::redirect_servers::RedirectServer;
 use crate::wire::http::answer::{AnswerHead, WriteStatus};
 use crate::wire::http::redirect::{
-    Credentials, HOPS_MAX, location, may_know_credentials, next_url, redirected_head,
+    Credentials, HOPS_MAX, location, may_send_credentials, next_url, redirected_head,
 };
 use crate::wire::http::url::{Scheme, Url, redacted};
 
@@ -62,7 +62,7 @@ async fn follow(
         let to = location.map_or(String::new(), |it| format!(" to {}", redacted(it)));
         let text = format!("redirects{to} ({status}), which is not followed: {why}");
         endpoint.last_error.note(context.now(), || text.clone());
-        if context.pool.note_result(id, true, None) {
+        if context.pool.record_health(id, true, None) {
             context.log.warn(&format!("endpoint '{name}' {text}"));
         }
         SendError::Redirected
@@ -87,7 +87,7 @@ async fn follow(
             return Err(give_up("the credentials would go without TLS"));
         }
         // As in Go, credentials stay removed once the request has left their host.
-        if !may_know_credentials(&first_host, &url.host) {
+        if !may_send_credentials(&first_host, &url.host) {
             credentials = Credentials::Removed;
         }
         let (server, is_new) = endpoint
@@ -135,7 +135,8 @@ async fn wait_until_known(
     let due = context.now().after(context.endpoints.of(id).remote_timeout);
     let is_known = || server.tls.get().is_some() && !server.addresses.now().is_empty();
     while !is_known() && context.now() < due {
-        let _ = slot.within(context.now().after(PAUSE), WaitKind::Busy, pending::<()>()).await;
+        let _ =
+            slot.within(context.now().after(PAUSE), BusyOrIdleWait::Busy, pending::<()>()).await;
     }
 }
 

@@ -15,7 +15,7 @@
 use std::ops::Range;
 
 /// A scrape may deviate from its schedule by up to a twentieth of the interval.
-const JITTER_PARTS: i64 = 20;
+const JITTER_INTERVAL_DIVISOR: i64 = 20;
 /// Stands in for the interval of a series with a single sample: Prometheus' default.
 const UNKNOWN_INTERVAL_MS: i64 = 60_000;
 /// VictoriaMetrics keeps about twelve digits of a value.
@@ -62,7 +62,7 @@ impl Compared<'_> {
             for (replica, samples) in self.replicas.iter().enumerate() {
                 let next = samples.get(samples.partition_point(|it| it.time <= gap.start));
                 if next.is_none_or(|it| it.time >= gap.end)
-                    && surround(&good_scrapes(replica)?, time)
+                    && is_between_scrapes(&good_scrapes(replica)?, time)
                 {
                     finding = Finding::AbsentOnPurpose;
                 }
@@ -92,11 +92,11 @@ impl Compared<'_> {
                 .any(|both| matches!(both, (Some(a), Some(b)) if a < b));
             let is_between = known.get(at + 1).is_some_and(|(after, of_after)| {
                 let follows = |both| matches!(both, (&Some(a), &Some(b)) if a + 1 == b);
-                after - before <= interval + interval / JITTER_PARTS
+                after - before <= interval + interval / JITTER_INTERVAL_DIVISOR
                     && of_before.iter().zip(of_after).any(follows)
             });
             match !has_one_replica
-                && (is_between || time - before < interval / 2 - interval / JITTER_PARTS)
+                && (is_between || time - before < interval / 2 - interval / JITTER_INTERVAL_DIVISOR)
             {
                 true => found.push((Finding::Doubled, *time)),
                 false => last = at,
@@ -109,7 +109,7 @@ impl Compared<'_> {
     fn empty_rounds(&self, interval: i64) -> Vec<(Range<i64>, i64)> {
         let mut times: Vec<i64> = self.replicas.iter().flatten().map(|it| it.time).collect();
         times.sort_unstable();
-        let (half, jitter) = (interval / 2, interval / JITTER_PARTS);
+        let (half, jitter) = (interval / 2, interval / JITTER_INTERVAL_DIVISOR);
         let mut found: Vec<(Range<i64>, i64)> = Vec::new();
         for time in times {
             let next = self.stored.partition_point(|it| it.time < time);
@@ -150,7 +150,7 @@ fn interval_of(times: impl Iterator<Item = i64> + Clone) -> Option<i64> {
 }
 
 /// Returns whether two scrapes in a row lie around a time.
-fn surround(scrapes: &[i64], time: i64) -> bool {
+fn is_between_scrapes(scrapes: &[i64], time: i64) -> bool {
     let next = scrapes.partition_point(|it| *it < time);
     let around =
         next.checked_sub(1).zip(scrapes.get(next)).map(|(before, after)| after - scrapes[before]);

@@ -22,6 +22,6 @@ mod proxy;
 mod released;
 mod sample_log;
 mod support;
-mod verify;
 #[path = "../support/v2.rs"]
 mod v2;
+mod verify;

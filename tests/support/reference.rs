@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use highlander::base::time::UnixMillis;
 use highlander::wire::remote_write::edits;
 use highlander::wire::remote_write::error::BodyError;
-use highlander::wire::remote_write::label_cache::{Identity, LabelCache, LabelKey};
+use highlander::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey};
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::replica_labels::{ReplicaLabels, Tally};
@@ -401,7 +401,13 @@ fn target(hasher: &SeriesHasher, labels: &Labels) -> TargetId {
 /// Asserts that reading a body without its replica labels is reading what is left when they are taken out.
 pub fn check_without(protocol: Protocol, body: &[u8], labels: &ReplicaLabels, aliases: &[Alias]) {
     let reader = || SampleReader::new(SeriesHasher::new(1));
-    let found = reader().read_without(labels, (protocol, body), aliases, None, DECODED_BYTES_MAX);
+    let found = reader().read_without_replica_labels(
+        labels,
+        (protocol, body),
+        aliases,
+        None,
+        DECODED_BYTES_MAX,
+    );
     check_cached(protocol, &[body, body], labels, aliases, &mut PlainCache::default());
     let read = |message: &[u8]| reader().read(protocol, message, aliases, DECODED_BYTES_MAX);
     let expected = labels.strip(protocol, body).and_then(|it| Ok((read(&it.message)?, it)));
@@ -437,7 +443,13 @@ pub fn check_cached(
     for body in bodies {
         let read = |cache: Option<&mut dyn LabelCache>| {
             let mut reader = SampleReader::new(SeriesHasher::new(1));
-            reader.read_without(labels, (protocol, body), aliases, cache, DECODED_BYTES_MAX)
+            reader.read_without_replica_labels(
+                labels,
+                (protocol, body),
+                aliases,
+                cache,
+                DECODED_BYTES_MAX,
+            )
         };
         assert_eq!(read(Some(cache)), read(None));
     }
@@ -466,20 +478,20 @@ fn first(protocol: Protocol, block: &[u8], decoded_bytes_max: usize) -> Option<i
 
 /// The plain twin of the shared label cache.
 #[derive(Default)]
-pub struct PlainCache(pub HashMap<LabelKey, Identity>);
+pub struct PlainCache(pub HashMap<LabelSetKey, Identity>);
 
 impl LabelCache for PlainCache {
-    fn guess(&mut self, _: LabelKey) -> Option<Identity> {
+    fn guess(&mut self, _: LabelSetKey) -> Option<Identity> {
         None
     }
 
-    fn find(&mut self, key: LabelKey) -> Option<Identity> {
+    fn find(&mut self, key: LabelSetKey) -> Option<Identity> {
         self.0.get(&key).copied()
     }
 
-    fn prefetch(&self, _: &[LabelKey]) {}
+    fn prefetch(&self, _: &[LabelSetKey]) {}
 
-    fn add(&mut self, key: LabelKey, identity: Identity) {
+    fn add(&mut self, key: LabelSetKey, identity: Identity) {
         assert!(self.0.insert(key, identity).is_none(), "a series is added once");
     }
 }

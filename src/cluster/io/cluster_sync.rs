@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::limits::{LOW_MARK_SLACK, PARK_MAX, PROMOTION_RESERVED, RECONNECT_MAX};
+use crate::base::limits::{
+    LEADER_WAIT_TIMEOUT, LOW_MARK_SLACK, RECONNECT_MAX, RESTART_PROMOTION_GRACE,
+};
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceStatus};
 use crate::cluster::io::lead_transfers::LeadTransfers;
@@ -92,7 +94,7 @@ impl ClusterSync {
                 member.on_seats(&group.name, seat_statuses(&groups, &group), now);
             }
         }
-        for group in groups.values().filter(|group| group.seat_of.is_none()) {
+        for group in groups.values().filter(|group| group.parent_group.is_none()) {
             set_other_leader(member, group);
         }
         self.transfers.on_time(member, &self.ledgers, now);
@@ -130,7 +132,7 @@ impl ClusterSync {
             // Keep holding requests for the next leader: one of them may be the last of a source
             // that died together with the old leader.
             self.publish(&group, Event::LeadLost(NodeRole::LeaderGone));
-            return self.leaderless_groups.push((group, now.after(PARK_MAX)));
+            return self.leaderless_groups.push((group, now.after(LEADER_WAIT_TIMEOUT)));
         }
         let was_ours = group.view().role == NodeRole::Leader;
         let event = match leader {
@@ -143,7 +145,7 @@ impl ClusterSync {
                 });
                 let is_unknown =
                     status.as_ref().is_none_or(|it| it.epoch == GroupView::EMPTY.epoch);
-                let inheritance = self.inherit(&group, now);
+                let inheritance = self.take_inheritance(&group, now);
                 if !was_ours && status.is_some() {
                     let leadership = member.leadership();
                     group.set_progress(
@@ -186,15 +188,15 @@ impl ClusterSync {
     }
 
     /// Takes the lead of all groups that were found in `--hold-dir`, on a node without a cluster.
-    pub fn resume_alone(&self, now: Millis) {
+    pub fn resume_without_cluster(&self, now: Millis) {
         for group in self.groups.all().values() {
             self.publish(group, Event::LeadLost(NodeRole::LeaderUnknown));
-            let prior = self.resume(group, &self.inherit(group, now));
+            let prior = self.resume(group, &self.take_inheritance(group, now));
             self.publish(group, Event::LeadTaken(prior));
         }
     }
 
-    fn inherit(&self, group: &GroupState, now: Millis) -> Inheritance {
+    fn take_inheritance(&self, group: &GroupState, now: Millis) -> Inheritance {
         Inheritance::take(
             group,
             (now, self.thread_settings.load().expiry.expiry),
@@ -284,7 +286,8 @@ impl ClusterSync {
         let SourceStatus { name, weight, address, payload, silence_max } = status;
         let (seat, source) = self.groups.attach(group, &name, weight, address).ok()?;
         if !self.has_heard(&source, silence_max, now) {
-            let granted = if led_last { silence_max.max(PROMOTION_RESERVED) } else { silence_max };
+            let granted =
+                if led_last { silence_max.max(RESTART_PROMOTION_GRACE) } else { silence_max };
             let expiry = self.thread_settings.load().expiry.expiry;
             source.expect(now, source.reconnect_grace_period(granted, expiry));
         }
@@ -403,7 +406,7 @@ impl ClusterSync {
     }
 
     /// Lets the ledgers drop the held samples that other leaders have delivered.
-    pub fn release_covered(&self, member: &ClusterMember) {
+    pub fn release_delivered_samples(&self, member: &ClusterMember) {
         for (name, group) in self.groups.all().iter() {
             if !matches!(group.view().role, NodeRole::Leader | NodeRole::LeaderUnknown) {
                 self.inherit_low_mark(
@@ -456,7 +459,7 @@ fn report_groups(
     }
     let mut unregistered = Vec::new();
     // Additional seats are not registered separately.
-    for (name, group) in after.iter().filter(|(_, group)| group.seat_of.is_none()) {
+    for (name, group) in after.iter().filter(|(_, group)| group.parent_group.is_none()) {
         // A group that was removed and recreated does not know its leader yet.
         let is_new = before.get(name).is_none_or(|known| known.id != group.id);
         if is_new && !member.on_group_added(name, now) {
@@ -527,7 +530,7 @@ mod tests {
     #[test]
     fn who_is_held_is_held_for_a_while_when_the_leader_has_gone() {
         for (mode, led, held_until) in [
-            (ClusterMode::Mirror, NodeRole::Mirror, Millis(1000).after(PARK_MAX)),
+            (ClusterMode::Mirror, NodeRole::Mirror, Millis(1000).after(LEADER_WAIT_TIMEOUT)),
             (ClusterMode::Relay, NodeRole::Relay(address(2)), Millis(0)),
         ] {
             let (mut member, mut sync) = alone(mode);
@@ -592,7 +595,7 @@ mod tests {
                 assert_eq!(roles, [NodeRole::LeaderUnknown; 2]);
             }
         }
-        assert!(moved.is_in(seat.id) && moved.is_placed());
+        assert!(moved.is_in_seat(seat.id) && moved.is_placed());
         let held_tracked_since = |group: &GroupState| group.marks.inherited_tracked_since.time();
         assert_eq!(
             held_tracked_since(&group),
@@ -602,11 +605,11 @@ mod tests {
         let relay = NodeRole::Relay(other.address);
         let led_elsewhere = GroupLeader::OtherNode(other.address);
         assert_eq!(on_led(&mut sync, led_elsewhere, other), [relay; 2]);
-        assert!(moved.is_in(group.id) && !moved.is_placed(), "that node places it");
+        assert!(moved.is_in_seat(group.id) && !moved.is_placed(), "that node places it");
         // An overlap count may be late.
         sync.groups.move_source(&moved, &group, &seat);
         sync.sync_groups(&mut alone(ClusterMode::Relay).0, Millis(2000));
-        assert!(moved.is_in(group.id));
+        assert!(moved.is_in_seat(group.id));
         on_led(&mut sync, GroupLeader::ThisNode, other);
         assert!(held_tracked_since(&group) > UnixMillis::MIN);
     }
@@ -650,7 +653,7 @@ mod tests {
         };
         let message = ClusterMessage::GroupStatuses(vec![status]).encode();
         member.on_datagram(Stamp { process: 1, sequence: 1 }, &message, Millis(1)).expect("good");
-        sync.release_covered(&member);
+        sync.release_delivered_samples(&member);
         assert_eq!(group.marks.inherited_tracked_since.time(), low.before(LOW_MARK_SLACK));
     }
 

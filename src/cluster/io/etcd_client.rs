@@ -8,7 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_MAX};
+use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_TIMEOUT};
 use crate::base::time::Millis;
 use crate::cluster::etcd_api::{EtcdResponse, EtcdResponseError, LOGIN_PATH, login_request};
 use crate::http_client::{Connection, request_head, tls_to};
@@ -188,7 +188,7 @@ impl EtcdHost {
         body: &[u8],
         session: Option<&EtcdSession>,
     ) -> Result<EtcdResponse, HostError> {
-        let timeout = Duration::from(LEASE_REQUEST_MAX);
+        let timeout = Duration::from(LEASE_REQUEST_TIMEOUT);
         let (deadline, mut headers) =
             (Instant::now() + timeout, vec![("Content-Type", "application/json")]);
         if let Some(EtcdSession::Token(token)) = session {

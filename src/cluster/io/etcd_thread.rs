@@ -169,11 +169,9 @@ impl EtcdWorker {
             LeaseStep::Grant => self.grant(),
             LeaseStep::Renew(lease) => self.renew(lease),
             LeaseStep::ReadKeys => self.read_keys(),
-            LeaseStep::TakeKeys(lease, keys) => self.run_transaction(&self.names.take_request(
-                &keys,
-                self.identity.as_bytes(),
-                lease,
-            )),
+            LeaseStep::TakeKeys(lease, keys) => self.run_transaction(
+                &self.names.acquire_keys_request(&keys, self.identity.as_bytes(), lease),
+            ),
             LeaseStep::DeleteKeys(keys) => self.run_transaction(&self.names.delete_request(&keys)),
         };
         match done {

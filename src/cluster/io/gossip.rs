@@ -15,7 +15,8 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::base::limits::{
-    DATAGRAM_ROOM_BYTES, DATAGRAMS_PER_TURN, GOSSIP_SLEEP_MAX, LEAVE_MAX, MARKS_EVERY, TRANSFER_MAX,
+    DATAGRAM_ROOM_BYTES, DATAGRAMS_PER_TURN, GOSSIP_SLEEP_MAX, LEAVE_MAX, LEDGER_TRANSFER_TIMEOUT,
+    LOW_MARKS_ANNOUNCED_EVERY,
 };
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
@@ -61,7 +62,9 @@ impl RunningGossip {
     pub fn leave(&self) {
         // Relaxed: the flags guard no other data.
         self.leave_requested.store(true, Ordering::Relaxed);
-        let _ = self.left.recv_timeout(TRANSFER_MAX.after(LEAVE_MAX).after(Millis(1000)).into());
+        let _ = self
+            .left
+            .recv_timeout(LEDGER_TRANSFER_TIMEOUT.after(LEAVE_MAX).after(Millis(1000)).into());
     }
 
     /// Announces that this node is leaving, and stops the thread.
@@ -141,14 +144,14 @@ impl GossipThread {
             sync.update_lease_ends(&member);
             handle.publish(member.is_ready(now), member.others().iter().map(|node| node.address));
             if now >= next_release {
-                next_release = now.after(MARKS_EVERY);
-                sync.release_covered(&member);
+                next_release = now.after(LOW_MARKS_ANNOUNCED_EVERY);
+                sync.release_delivered_samples(&member);
                 sync.watch_mirrors(&mut member, now);
                 self.admin.into_iter().for_each(|admin| member.announce_admin(admin));
                 handle.set_addresses(member.addresses().collect());
             }
             if self.has_copies && now >= next_copies {
-                next_copies = now.after(MARKS_EVERY);
+                next_copies = now.after(LOW_MARKS_ANNOUNCED_EVERY);
                 member.announce_accepts_copies();
                 sync.update_next_leaders(&member);
             }
@@ -215,7 +218,7 @@ fn apply_effects(
     }
     // One command for all keys: each command costs a range over every key.
     if let Some(lease_sync) = lease_sync {
-        lease_sync.give_back(&released);
+        lease_sync.release_keys(&released);
     }
 }
 

@@ -10,7 +10,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use crate::base::limits::{ANNOUNCEMENT_AWAITED, LEASE, LEAVE_MAX, TRANSFER_MAX, TRANSFERS_MAX};
+use crate::base::limits::{
+    ANNOUNCEMENT_TIMEOUT, LEASE, LEAVE_MAX, LEDGER_TRANSFER_TIMEOUT, LEDGER_TRANSFERS_MAX,
+};
 use crate::base::time::Millis;
 use crate::cluster::group_status::GroupKey;
 use crate::cluster::member::ClusterMember;
@@ -21,12 +23,12 @@ use crate::ledger::io::registry::LedgerRegistry;
 
 #[derive(Debug, Default)]
 pub struct LeadTransfers {
-    moves: BTreeMap<GroupName, Move>,
-    leaving: Option<Leaving>,
+    moves: BTreeMap<GroupName, PendingTransfer>,
+    leaving: Option<LeavePhase>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Leaving {
+enum LeavePhase {
     TransfersSince(Millis),
     /// The remaining groups are offered without their ledgers.
     OffersSince(Millis),
@@ -34,16 +36,16 @@ enum Leaving {
 
 /// One group on its way to another node.
 #[derive(Debug)]
-struct Move {
+struct PendingTransfer {
     began: Millis,
     tried: Vec<Node>,
-    stage: Stage,
+    stage: TransferStage,
     /// Why the last attempt failed.
     failure: Option<String>,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum TransferStage {
     Waiting,
     Sending(Node, Arc<LeadTransfer>),
     OfferedUntil(Node, Millis),
@@ -53,57 +55,63 @@ enum Stage {
 impl LeadTransfers {
     /// Starts moving a group to another node.
     pub fn request(&mut self, group: GroupName, now: Millis) {
-        let new = Move { began: now, tried: Vec::new(), stage: Stage::Waiting, failure: None };
+        let new = PendingTransfer {
+            began: now,
+            tried: Vec::new(),
+            stage: TransferStage::Waiting,
+            failure: None,
+        };
         self.moves.entry(group).or_insert(new);
     }
 
     /// Starts moving all groups away, because this node is shutting down.
     pub fn leave(&mut self, now: Millis) {
-        self.leaving.get_or_insert(Leaving::TransfersSince(now));
+        self.leaving.get_or_insert(LeavePhase::TransfersSince(now));
     }
 
     /// Returns whether a leaving node may stop: its groups have new leaders, or waiting would not
     /// help.
     pub fn has_left(&self, member: &ClusterMember, now: Millis) -> bool {
-        let Some(Leaving::OffersSince(since)) = self.leaving else { return false };
+        let Some(LeavePhase::OffersSince(since)) = self.leaving else { return false };
         member.leadership().has_left() || now.since(since) >= LEAVE_MAX
     }
 
     pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &LedgerRegistry, now: Millis) {
-        if let Some(Leaving::TransfersSince(since)) = self.leaving {
+        if let Some(LeavePhase::TransfersSince(since)) = self.leaving {
             ledgers.context.groups.set_leaving();
             member.leadership().own_groups().for_each(|group| self.request(group.clone(), since));
         }
         let groups = ledgers.context.groups.all();
         let mut sending =
-            self.moves.values().filter(|it| matches!(it.stage, Stage::Sending(..))).count();
+            self.moves.values().filter(|it| matches!(it.stage, TransferStage::Sending(..))).count();
         self.moves.retain(|name, it| {
             let group = groups.get(name);
             let is_own =
                 member.leadership().status(name).is_some_and(|it| it.leader == member.me());
             match it.stage {
-                _ if !is_own => it.stage = Stage::Waiting,
-                Stage::Waiting
-                    if sending >= TRANSFERS_MAX && now.since(it.began) < TRANSFER_MAX => {}
+                _ if !is_own => it.stage = TransferStage::Waiting,
+                TransferStage::Waiting
+                    if sending >= LEDGER_TRANSFERS_MAX
+                        && now.since(it.began) < LEDGER_TRANSFER_TIMEOUT => {}
                 _ => {
-                    sending += usize::from(matches!(it.stage, Stage::Waiting));
+                    sending += usize::from(matches!(it.stage, TransferStage::Waiting));
                     it.step((name, group), member, ledgers, now);
                 }
             }
-            if matches!(it.stage, Stage::Waiting | Stage::GivenUp) {
+            if matches!(it.stage, TransferStage::Waiting | TransferStage::GivenUp) {
                 group.iter().for_each(|group| group.set_lead_transfer(None));
             }
-            is_own && (self.leaving.is_some() || !matches!(it.stage, Stage::GivenUp))
+            is_own && (self.leaving.is_some() || !matches!(it.stage, TransferStage::GivenUp))
         });
-        let is_over = self.moves.values().all(|it| matches!(it.stage, Stage::GivenUp));
-        if is_over && matches!(self.leaving, Some(Leaving::TransfersSince(_))) {
-            self.leaving = Some(Leaving::OffersSince(now));
+        let is_over = self.moves.values().all(|it| matches!(it.stage, TransferStage::GivenUp));
+        if is_over && matches!(self.leaving, Some(LeavePhase::TransfersSince(_))) {
+            self.leaving = Some(LeavePhase::OffersSince(now));
             member.leave(now);
         }
     }
 }
 
-impl Move {
+impl PendingTransfer {
     fn step(
         &mut self,
         (name, group): (&GroupName, Option<&Arc<GroupState>>),
@@ -111,31 +119,35 @@ impl Move {
         ledgers: &LedgerRegistry,
         now: Millis,
     ) {
-        let is_late = now.since(self.began) >= TRANSFER_MAX;
+        let is_late = now.since(self.began) >= LEDGER_TRANSFER_TIMEOUT;
         let failure = match &self.stage {
-            Stage::GivenUp => return,
+            TransferStage::GivenUp => return,
             _ if is_late => "the time is over".to_owned(),
-            Stage::Waiting => return self.try_next((name, group), member, ledgers, now),
-            Stage::Sending(to, _) | Stage::OfferedUntil(to, _) if !member.others().contains(to) => {
+            TransferStage::Waiting => {
+                return self.try_next_candidate((name, group), member, ledgers, now);
+            }
+            TransferStage::Sending(to, _) | TransferStage::OfferedUntil(to, _)
+                if !member.others().contains(to) =>
+            {
                 "the other node has gone".to_owned()
             }
-            Stage::Sending(to, transfer) => match transfer.result.get() {
+            TransferStage::Sending(to, transfer) => match transfer.result.get() {
                 None => return,
                 Some(Ok(())) => return self.offer(name, *to, member, now),
                 Some(Err(why)) => {
                     format!("the node at {} was given it, but {why}", transfer.to.listen)
                 }
             },
-            Stage::OfferedUntil(_, until) if now < *until => return,
-            Stage::OfferedUntil(..) => "the other node has not taken the lead".to_owned(),
+            TransferStage::OfferedUntil(_, until) if now < *until => return,
+            TransferStage::OfferedUntil(..) => "the other node has not taken the lead".to_owned(),
         };
-        (self.stage, self.failure) = (Stage::Waiting, Some(failure));
+        (self.stage, self.failure) = (TransferStage::Waiting, Some(failure));
         if is_late {
             self.give_up(name, ledgers);
         }
     }
 
-    fn try_next(
+    fn try_next_candidate(
         &mut self,
         (name, group): (&GroupName, Option<&Arc<GroupState>>),
         member: &mut ClusterMember,
@@ -154,13 +166,13 @@ impl Move {
                 if !ledgers.all().contains_key(&group.id) {
                     let _ = transfer.result.set(Ok(()));
                 }
-                self.stage = Stage::Sending(node, transfer);
+                self.stage = TransferStage::Sending(node, transfer);
             }
-            (None, Some(_)) if now.since(self.began) < ANNOUNCEMENT_AWAITED => {}
+            (None, Some(_)) if now.since(self.began) < ANNOUNCEMENT_TIMEOUT => {}
             // A node of an older release accepts no transfer, and relies on the journal copies.
             _ => self.offer(name, first, member, now),
         }
-        if let Stage::Sending(node, _) | Stage::OfferedUntil(node, _) = self.stage {
+        if let TransferStage::Sending(node, _) | TransferStage::OfferedUntil(node, _) = self.stage {
             self.tried.push(node);
         }
     }
@@ -169,11 +181,11 @@ impl Move {
         // If the datagrams that return the lease are lost, it has to expire first.
         let until = now.after(LEAVE_MAX).after(LEASE);
         member.transfer_lead(name, to, until, now);
-        self.stage = Stage::OfferedUntil(to, until);
+        self.stage = TransferStage::OfferedUntil(to, until);
     }
 
     fn give_up(&mut self, name: &GroupName, ledgers: &LedgerRegistry) {
-        self.stage = Stage::GivenUp;
+        self.stage = TransferStage::GivenUp;
         if let Some(why) = &self.failure {
             let group = String::from_utf8_lossy(&name.group);
             let group = group.escape_debug();

@@ -64,7 +64,7 @@ impl LeaseSync {
     }
 
     /// Releases groups that this node does not lead any more.
-    pub fn give_back(&mut self, keys: &[GroupKey]) {
+    pub fn release_keys(&mut self, keys: &[GroupKey]) {
         let keys: Vec<GroupKey> =
             keys.iter().filter(|key| self.wanted.contains(*key)).copied().collect();
         if self.request_release(&keys) {
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn what_was_granted_before_a_release_was_heard_does_not_count() {
         let (mut member, mut leases, commands, events) = wanting(&["a"], 9);
-        leases.give_back(&[key("a")]);
+        leases.release_keys(&[key("a")]);
         assert_eq!(commands.try_recv(), Ok(LeaseCommand::Release(vec![key("a")])));
         // The key is wanted again at once. The grant under way belongs to the time before the
         // release.
@@ -177,7 +177,7 @@ mod tests {
         );
         leases.exchange(&mut member, Millis(120_001));
         assert_eq!(commands.try_recv(), Ok(LeaseCommand::Release(vec![key("a")])));
-        leases.give_back(&[key("b")]);
+        leases.release_keys(&[key("b")]);
         assert_eq!(
             commands.try_recv(),
             Ok(LeaseCommand::Release(vec![key("b")])),
@@ -191,7 +191,7 @@ mod tests {
         events.send(LeaseEvent::Refused { key: key("b") }).expect("there is room");
         leases.exchange(&mut member, Millis(2));
         assert_eq!(commands.try_recv(), Ok(LeaseCommand::Want(vec![key("b")])));
-        leases.give_back(&[key("a"), key("b"), GroupKey(7)]);
+        leases.release_keys(&[key("a"), key("b"), GroupKey(7)]);
         assert_eq!(commands.try_recv(), Ok(LeaseCommand::Release(vec![key("a"), key("b")])));
         assert!(commands.is_empty());
     }

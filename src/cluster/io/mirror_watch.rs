@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::limits::{GROUP_STATUS_EXPIRY, SENDER_BATCH_WAIT_MAX, UNCONFIRMED_MAX};
+use crate::base::limits::{GROUP_STATUS_EXPIRY, MIRROR_UNCONFIRMED_TIMEOUT, SENDER_BATCH_WAIT_MAX};
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
 use crate::cluster::member::ClusterMember;
 use crate::cluster::node::Node;
 use crate::election::codec::source_key;
 use crate::election::group_view::NodeRole;
-use crate::election::mirror_state::Reach;
+use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{Payload, SourceId};
 use crate::ledger::io::registry::LedgerRegistry;
 
@@ -39,7 +39,7 @@ impl MirrorWatch {
         self.heard_elsewhere.retain(|_, (_, reported)| now.since(*reported) < GROUP_STATUS_EXPIRY);
         let (before, mut heard_here) = (std::mem::take(&mut self.unconfirmed), Vec::new());
         for seat in ledgers.context.groups.all().values() {
-            let name = seat.seat_of.as_ref().unwrap_or(&seat.name);
+            let name = seat.parent_group.as_ref().unwrap_or(&seat.name);
             let leader = member.leadership().status(name).map(|it| it.leader);
             let other = leader
                 .filter(|_| seat.view().role == NodeRole::Mirror && seat.other_leader().is_some());
@@ -60,20 +60,20 @@ impl MirrorWatch {
                     Some(*self.unconfirmed.entry((leader, source.id)).or_insert(since))
                 });
                 match since {
-                    None => source.mirror.set_reach(Reach::Both),
-                    Some(since) if now.since(since) < UNCONFIRMED_MAX => {
-                        source.mirror.set_reach(Reach::Unconfirmed)
+                    None => source.mirror.set_reach(MirrorReach::Both),
+                    Some(since) if now.since(since) < MIRROR_UNCONFIRMED_TIMEOUT => {
+                        source.mirror.set_reach(MirrorReach::Unconfirmed)
                     }
-                    Some(_) if source.mirror.reach() >= Reach::OnlyHere => {}
+                    Some(_) if source.mirror.reach() >= MirrorReach::OnlyHere => {}
                     Some(_) => {
                         // Only remote write is held, and held requests must be transferred before
                         // relaying starts.
                         let holds = source.heard().payload == Payload::RemoteWrite
                             && ledgers.all().contains_key(&seat.id);
                         source.mirror.set_reach(if holds {
-                            Reach::OnlyHere
+                            MirrorReach::OnlyHere
                         } else {
-                            Reach::Relayed
+                            MirrorReach::Relayed
                         });
                         let group = String::from_utf8_lossy(&name.group);
                         ledgers.context.log.warn(&format!(

@@ -65,7 +65,7 @@ impl Leadership {
         let is_contending = group.status.as_ref().is_none_or(|it| it.leader != self.me)
             && group.vacant_since.is_some()
             && self.may_claim(key, group, now)
-            && now >= group.takeover_until;
+            && now >= group.may_take_over_until;
         if !is_contending || place(asker).is_none_or(|asker| place(self.me) <= Some(asker)) {
             return false;
         }

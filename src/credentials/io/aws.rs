@@ -8,7 +8,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::client::{IssuerClient, IssuerFault, Question, read_secret};
+use super::client::{IssuerClient, IssuerFault, IssuerRequest, read_secret};
 use crate::credentials::aws_profiles::{Profile, Profiles};
 use crate::credentials::credential::Credential;
 use crate::credentials::issued::{self, Issued, for_header};
@@ -81,7 +81,7 @@ pub fn fetch(setting: &Aws, client: &IssuerClient) -> Result<Issued<Signer>, Iss
 impl Chain<'_> {
     fn first(&self) -> Found {
         if let Some((access_key, secret_key)) = &self.setting.keys {
-            return lasting(access_key, &secret_key.0, None);
+            return static_keys(access_key, &secret_key.0, None);
         }
         let is_open = self.setting.profile.is_none();
         if let Some(keys) = self.of_environment().filter(|_| is_open) {
@@ -103,7 +103,7 @@ impl Chain<'_> {
     fn of_environment(&self) -> Option<Found> {
         let access_key = self.environment.first(&["AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY"])?;
         let secret_key = self.environment.first(&["AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY"])?;
-        Some(lasting(access_key, secret_key, self.environment.get("AWS_SESSION_TOKEN")))
+        Some(static_keys(access_key, secret_key, self.environment.get("AWS_SESSION_TOKEN")))
     }
 
     /// `depth` counts the profiles that have led to this one.
@@ -117,7 +117,7 @@ impl Chain<'_> {
         });
         let own = of("aws_access_key_id").zip(of("aws_secret_access_key"));
         let own = own.map(|(access_key, secret_key)| {
-            lasting(access_key, secret_key, of("aws_session_token"))
+            static_keys(access_key, secret_key, of("aws_session_token"))
         });
         let unsupported = ["credential_process", "sso_session", "sso_start_url", "mfa_serial"];
         let keys = match (of("source_profile"), own, of("credential_source")) {
@@ -176,13 +176,13 @@ impl Chain<'_> {
         let token = token.as_deref().or(self.environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
         let header = token.map(|token| ("Authorization", token));
         let (headers, secrets) = (header.as_slice(), token.as_slice());
-        let question = Question {
+        let question = IssuerRequest {
             method: "GET",
             url,
             headers,
             secrets,
             is_local: true,
-            ..Question::default()
+            ..IssuerRequest::default()
         };
         self.client.ask(&question, issued::aws_keys)
     }
@@ -204,29 +204,31 @@ impl Chain<'_> {
         let host =
             variable("ec2_metadata_service_endpoint").unwrap_or(default).trim_end_matches('/');
         let text = |body: &str, _| Ok(body.lines().next().unwrap_or_default().trim().to_owned());
-        let local = || Question { method: "GET", is_local: true, ..Question::default() };
+        let local = || IssuerRequest { method: "GET", is_local: true, ..IssuerRequest::default() };
         let (url, headers) = (
             &format!("{host}/latest/api/token"),
             &[("X-Aws-Ec2-Metadata-Token-Ttl-Seconds", "300")],
         );
-        let token =
-            match self.client.ask(&Question { method: "PUT", url, headers, ..local() }, text) {
-                Ok(token) => Ok(token),
-                Err(fault) if is("ec2_metadata_v1_disabled", "true") => return Err(fault),
-                // Fall back to IMDSv1, which needs no token. A container may exceed the hop limit
-                // of IMDSv2.
-                Err(fault) => Err(format!(", after {}", fault.message)),
-            };
+        let token = match self
+            .client
+            .ask(&IssuerRequest { method: "PUT", url, headers, ..local() }, text)
+        {
+            Ok(token) => Ok(token),
+            Err(fault) if is("ec2_metadata_v1_disabled", "true") => return Err(fault),
+            // Fall back to IMDSv1, which needs no token. A container may exceed the hop limit
+            // of IMDSv2.
+            Err(fault) => Err(format!(", after {}", fault.message)),
+        };
         let header = token.as_deref().ok().map(|token| ("X-Aws-Ec2-Metadata-Token", token));
         let (url, headers) =
             (&format!("{host}/latest/meta-data/iam/security-credentials/"), header.as_slice());
-        let role = self.client.ask(&Question { url, headers, ..local() }, text);
+        let role = self.client.ask(&IssuerRequest { url, headers, ..local() }, text);
         let before = token.as_ref().err().map_or("", String::as_str);
         let role = role.map_err(|fault| {
             format!("no keys are set up, and the instance's service {}{before}", fault.message)
         })?;
-        let question = Question { url: &format!("{url}{role}"), headers, ..local() };
-        Ok(Issued { outlives_its_end: true, ..self.client.ask(&question, issued::aws_keys)? })
+        let question = IssuerRequest { url: &format!("{url}{role}"), headers, ..local() };
+        Ok(Issued { is_usable_after_expiry: true, ..self.client.ask(&question, issued::aws_keys)? })
     }
 
     fn of_web_identity(&self, file: &str, role: &Role<'_>) -> Found {
@@ -266,13 +268,13 @@ impl Chain<'_> {
         let common =
             [("RoleArn", role.arn), ("RoleSessionName", session), ("Version", "2011-06-15")];
         let (url, form) = (&self.sts_url(), &[&common, fields].concat());
-        let question = Question {
+        let question = IssuerRequest {
             method: "POST",
             url,
             form,
             secrets: &[secret],
             signed_by,
-            ..Question::default()
+            ..IssuerRequest::default()
         };
         self.client.ask(&question, issued::aws_keys)
     }
@@ -295,7 +297,7 @@ fn regional_sts(region: &str, uses_fips: bool) -> String {
     format!("https://{name}.{region}.{domain}/")
 }
 
-fn lasting(access_key: &str, secret_key: &str, token: Option<&str>) -> Found {
+fn static_keys(access_key: &str, secret_key: &str, token: Option<&str>) -> Found {
     let keys =
         issued::keys(access_key, secret_key, token).map_err(|why| format!("the set-up {why}"))?;
     Ok(Issued::new(keys, None))

@@ -1,6 +1,6 @@
 //! Tokens of Microsoft Entra ID: for an application's secret, a workload's token, or a managed identity.
 
-use super::client::{IssuerClient, IssuerFault, Question, read_secret};
+use super::client::{IssuerClient, IssuerFault, IssuerRequest, read_secret};
 use crate::base::secret::Secret;
 use crate::credentials::issued::{self, Issued};
 use crate::credentials::setting::{Azure, AzureIdentity};
@@ -24,13 +24,13 @@ pub fn fetch(
         let scope = format!("{} openid offline_access profile", setting.scope);
         let common =
             [("client_id", client_id), ("grant_type", "client_credentials"), ("scope", &scope)];
-        let question = Question {
+        let question = IssuerRequest {
             method: "POST",
             url,
             headers: &[("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")],
             form: &[&common, proof].concat(),
             secrets: &[secret],
-            ..Question::default()
+            ..IssuerRequest::default()
         };
         client.ask(&question, issued::token)
     };
@@ -62,9 +62,10 @@ fn discover(
     let query = form::encode(&[("api-version", "1.1"), ("authorization_endpoint", &authorize)]);
     let url = &format!("{authority}/common/discovery/instance?{query}");
     // The result is ignored: only the library's token cache uses it, and works without it too.
-    let _ = client.ask(&Question { method: "GET", url, ..Question::default() }, |_, _| Ok(()));
+    let _ = client
+        .ask(&IssuerRequest { method: "GET", url, ..IssuerRequest::default() }, |_, _| Ok(()));
     let url = &format!("{authority}/{tenant_id}/v2.0/.well-known/openid-configuration");
-    let question = Question { method: "GET", url, ..Question::default() };
+    let question = IssuerRequest { method: "GET", url, ..IssuerRequest::default() };
     client.ask(&question, |body, _| issued::token_endpoint(body, tenant_id))
 }
 
@@ -93,13 +94,13 @@ fn managed(
     let mut query =
         vec![("api-version", version), ("resource", setting.scope.trim_end_matches("/.default"))];
     query.extend(client_id.map(|id| ("client_id", id)));
-    let question = Question {
+    let question = IssuerRequest {
         method: "GET",
         url: &format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, form::encode(&query)),
         headers: &[header],
         secrets: &[app_service.unwrap_or_default().1],
         is_local: true,
-        ..Question::default()
+        ..IssuerRequest::default()
     };
     client.ask(&question, issued::token)
 }

@@ -14,12 +14,12 @@ use crate::tls::TlsForHost;
 use crate::tls::fault::TlsFault;
 use crate::wire::http::form;
 use crate::wire::http::forward_proxy::ProxyRules;
-use crate::wire::http::redirect::{HOPS_MAX, location, may_know_credentials, next_url};
+use crate::wire::http::redirect::{HOPS_MAX, location, may_send_credentials, next_url};
 use crate::wire::http::url::{Scheme, Url, redacted};
 
 /// Timeout of one request, from the established connection to the end of the response.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
-const CONNECT_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// As in Go's client for OAuth 2.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Enough for the longest explanations of Azure.
@@ -32,7 +32,7 @@ pub struct IssuerClient {
 
 /// A request to an issuer. It has no `Debug`, because headers and fields may be secrets.
 #[derive(Default)]
-pub struct Question<'q> {
+pub struct IssuerRequest<'q> {
     pub method: &'q str,
     pub url: &'q str,
     pub headers: &'q [(&'q str, &'q str)],
@@ -60,7 +60,7 @@ impl IssuerClient {
     /// Sends a request, and parses the body of a 2xx response with `read`.
     pub fn ask<T>(
         &self,
-        question: &Question<'_>,
+        question: &IssuerRequest<'_>,
         read: impl FnOnce(&str, UnixMillis) -> Result<T, &'static str>,
     ) -> Result<T, IssuerFault> {
         let fault = |status, message: &str| IssuerFault {
@@ -78,7 +78,7 @@ impl IssuerClient {
             hide(secret, &mut body);
             hide(&form::escape_field(secret), &mut body);
         }
-        question.signed_by.inspect(|it| it.hide_in(&mut body));
+        question.signed_by.inspect(|it| it.redact_in(&mut body));
         let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
         Err(fault(
             Some(status),
@@ -88,7 +88,7 @@ impl IssuerClient {
 
     /// Follows only redirects that are safe for secrets: to the same host or a subdomain, and never
     /// from https to http.
-    fn follow(&self, question: &Question<'_>, mut url: Url) -> io::Result<(u16, Vec<u8>)> {
+    fn follow(&self, question: &IssuerRequest<'_>, mut url: Url) -> io::Result<(u16, Vec<u8>)> {
         let first = url.clone();
         for _ in 0..HOPS_MAX {
             let Response { status, head, body, .. } = self.exchange(question, &url)?;
@@ -96,7 +96,7 @@ impl IssuerClient {
                 return Ok((status, body));
             };
             let is_safe = |it: &Url| {
-                may_know_credentials(&first.host, &it.host)
+                may_send_credentials(&first.host, &it.host)
                     && (it.scheme == Scheme::Https || first.scheme == Scheme::Http)
             };
             match next_url(status, Some(location), &url).ok().filter(is_safe) {
@@ -109,12 +109,12 @@ impl IssuerClient {
         Err(io::Error::other("it redirects without end"))
     }
 
-    fn exchange(&self, question: &Question<'_>, url: &Url) -> io::Result<Response> {
+    fn exchange(&self, question: &IssuerRequest<'_>, url: &Url) -> io::Result<Response> {
         let proxy = self.proxies.of(url.scheme, &url.host, url.port).filter(|_| !question.is_local);
         let (host, port) = proxy.map_or((&url.host, url.port), |it| (&it.host, it.port));
-        let mut connection = Connection::open(&format!("{host}:{port}"), CONNECT_MAX)?;
+        let mut connection = Connection::open(&format!("{host}:{port}"), CONNECT_TIMEOUT)?;
         let (body, deadline) =
-            (form::encode(question.form).into_bytes(), Instant::now() + ANSWER_MAX);
+            (form::encode(question.form).into_bytes(), Instant::now() + RESPONSE_TIMEOUT);
         let head = head_of(question, url, &body)?;
         if url.scheme == Scheme::Http {
             let head = proxy.map(|it| it.plain_head(&head)).unwrap_or(head);
@@ -138,7 +138,7 @@ pub fn read_secret(path: &Path) -> Result<String, IssuerFault> {
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 
-fn head_of(question: &Question<'_>, url: &Url, body: &[u8]) -> io::Result<Vec<u8>> {
+fn head_of(question: &IssuerRequest<'_>, url: &Url, body: &[u8]) -> io::Result<Vec<u8>> {
     let (method, Url { authority, path, query, .. }) = (question.method, url);
     let (path, mark) =
         (if path.is_empty() { "/" } else { path }, if query.is_empty() { "" } else { "?" });

@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 
-use super::client::{IssuerClient, IssuerFault, Question, read_secret};
+use super::client::{IssuerClient, IssuerFault, IssuerRequest, read_secret};
 use crate::base::secret::Secret;
 use crate::credentials::issued::{self, Issued};
 use crate::credentials::setting::{ClientSecret, OAuth2};
@@ -57,13 +57,13 @@ fn ask(
             form.push(field);
         }
     }
-    let question = Question {
+    let question = IssuerRequest {
         method: "POST",
         url: &setting.token_url.to_string(),
         headers: if place == SecretPlace::Header { &header } else { &[] },
         form: &form,
         secrets: &secrets,
-        ..Question::default()
+        ..IssuerRequest::default()
     };
     client.ask(&question, issued::token)
 }

@@ -12,7 +12,7 @@ use super::client::{IssuerClient, IssuerFault};
 use super::{aws, azure, oauth2};
 use crate::base::time::Millis;
 use crate::credentials::credential::Credential;
-use crate::credentials::denials::{Denial, Denials, Place};
+use crate::credentials::denials::{Denial, DenialKey, Denials};
 use crate::credentials::issued::Issued;
 use crate::credentials::setting::Issuer;
 use crate::runtime::clock::Clock;
@@ -22,12 +22,12 @@ use crate::tls::TlsForHost;
 use crate::wire::http::forward_proxy::ProxyRules;
 
 /// Shortest interval between two requests to an issuer.
-const PAUSE_MIN: Millis = Millis(1_000);
+const FETCH_INTERVAL_MIN: Millis = Millis(1_000);
 /// Longest backoff after a failure. Sending resumes at most this long after the issuer recovers.
 const PAUSE_MAX: Millis = Millis(8_000);
 /// A credential is not used in the last fifth of its lifetime, because a request takes time. This
 /// caps that margin.
-const MARGIN_MAX: Millis = Millis(10_000);
+const EXPIRY_MARGIN_MAX: Millis = Millis(10_000);
 /// Even a credential that never expires is fetched this often, because its file may be replaced.
 const RENEWED_AT_LEAST_EVERY: Millis = Millis(3_600_000);
 
@@ -51,7 +51,7 @@ pub struct Lease {
     pub credential: Credential,
     asked: Millis,
     used_until: Millis,
-    outlives_its_end: bool,
+    is_usable_after_expiry: bool,
 }
 
 struct Fetcher {
@@ -88,7 +88,10 @@ impl CredentialRenewer {
     }
 
     pub fn lease(&self, now: Millis) -> Option<Arc<Lease>> {
-        self.shared.current.load_full().filter(|it| now < it.used_until || it.outlives_its_end)
+        self.shared
+            .current
+            .load_full()
+            .filter(|it| now < it.used_until || it.is_usable_after_expiry)
     }
 
     /// Returns whether the issuer has yet to answer for the first time.
@@ -112,7 +115,7 @@ impl CredentialRenewer {
         if now >= used.used_until {
             return false;
         }
-        let place = Place::of(head);
+        let place = DenialKey::of(head);
         let denial = self.shared.denials.update(|it| it.on_denied(place, used.asked, now));
         if denial == Denial::First {
             // A full channel means that the thread will renew anyway.
@@ -123,7 +126,7 @@ impl CredentialRenewer {
 
     pub fn on_taken(&self, head: &[u8]) {
         let denials = self.shared.denials.load();
-        let place = (!denials.is_empty()).then(|| Place::of(head));
+        let place = (!denials.is_empty()).then(|| DenialKey::of(head));
         if let Some(place) = place.filter(|it| denials.contains(*it)) {
             self.shared.denials.update(|it| it.on_taken(place));
         }
@@ -132,11 +135,11 @@ impl CredentialRenewer {
 
 impl Fetcher {
     fn run(mut self, renewals: &Receiver<()>) {
-        let mut backoff = PAUSE_MIN;
+        let mut backoff = FETCH_INTERVAL_MIN;
         loop {
             let pause = match self.renew() {
                 Some(pause) => {
-                    backoff = PAUSE_MIN;
+                    backoff = FETCH_INTERVAL_MIN;
                     pause
                 }
                 None => {
@@ -145,8 +148,8 @@ impl Fetcher {
                     pause
                 }
             };
-            thread::sleep(PAUSE_MIN.into());
-            if renewals.recv_timeout(pause.since(PAUSE_MIN).into())
+            thread::sleep(FETCH_INTERVAL_MIN.into());
+            if renewals.recv_timeout(pause.since(FETCH_INTERVAL_MIN).into())
                 == Err(RecvTimeoutError::Disconnected)
             {
                 return;
@@ -158,13 +161,13 @@ impl Fetcher {
     fn renew(&mut self) -> Option<Millis> {
         let asked = self.clock.now();
         let fetched = self.fetch().and_then(|it| match it.lifetime {
-            Some(Millis(0)) if !it.outlives_its_end => {
+            Some(Millis(0)) if !it.is_usable_after_expiry => {
                 Err("the issuer's credential has ended already: is the clock right?".into())
             }
             Some(_) | None => Ok(it),
         });
         let name = &self.endpoint;
-        let Issued { value: credential, lifetime, outlives_its_end } = match fetched {
+        let Issued { value: credential, lifetime, is_usable_after_expiry } = match fetched {
             Ok(issued) => issued,
             Err(IssuerFault { message, .. }) => {
                 // Log only the first failure: the messages contain request IDs, so they always
@@ -176,12 +179,12 @@ impl Fetcher {
             }
         };
         let life = lifetime.unwrap_or(Millis(u64::MAX));
-        let used_until = asked.after(life.since(Millis(life.0 / 5).min(MARGIN_MAX)));
+        let used_until = asked.after(life.since(Millis(life.0 / 5).min(EXPIRY_MARGIN_MAX)));
         self.shared.current.store(Some(Arc::new(Lease {
             credential,
             asked,
             used_until,
-            outlives_its_end,
+            is_usable_after_expiry,
         })));
         if self.shared.fault.swap(None).is_some() {
             self.log.info(&format!("endpoint '{name}' has credentials again"));

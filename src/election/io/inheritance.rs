@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::limits::UNCONNECTED_REMEMBERED;
+use crate::base::limits::UNCONNECTED_STANDBY_TTL;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Epoch, NodeRole, PriorLead};
@@ -27,7 +27,9 @@ impl Inheritance {
         let sources = group.sources();
         let inherited = sources.all.iter().filter_map(|it| Some((it.clone(), it.inherited()?)));
         let inheritance = Inheritance(
-            inherited.filter(|(_, it)| now.since(it.taken_in) < UNCONNECTED_REMEMBERED).collect(),
+            inherited
+                .filter(|(_, it)| now.since(it.inherited_at) < UNCONNECTED_STANDBY_TTL)
+                .collect(),
         );
         inheritance.expect_sources(now, expiry, has_heard);
         // This must come last: the ticker removes a source that is neither inherited nor expected.
@@ -71,8 +73,9 @@ impl Inheritance {
             self.0.iter().map(|(_, inherited)| inherited.seat_number()).collect();
         let open = |number: &u16| {
             // Seat numbers are kept, because records of both processes may be read together.
-            let seat =
-                groups.open_seat_from(group, NodeRole::LeaderUnknown, (*number).into()).ok()?;
+            let seat = groups
+                .open_seat_from_number(group, NodeRole::LeaderUnknown, (*number).into())
+                .ok()?;
             for (source, inherited) in self.0.iter().filter(|(_, it)| it.seat_number() == *number) {
                 groups.move_source(source, group, &seat);
                 if inherited.summary.seat.as_ref().is_some_and(|seat| seat.is_placed) {
@@ -89,7 +92,7 @@ impl Inheritance {
     pub fn restore(&self, seat: &GroupState) -> PriorLead {
         let sources = seat.sources();
         let of_seat = self.0.iter().filter(|(source, inherited)| {
-            (inherited.seat_number() > 1) == seat.seat_of.is_some()
+            (inherited.seat_number() > 1) == seat.parent_group.is_some()
                 && sources.all.iter().any(|it| it.id == source.id)
         });
         // Older releases record `tracked_since` per seat, but the ledger has one value for all.

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
-use crate::base::limits::{PROMOTION_RESERVED, STATE_WRITE_DEADLINE};
+use crate::base::limits::{RESTART_PROMOTION_GRACE, STATE_WRITE_DEADLINE};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::progress::GroupProgress;
@@ -111,12 +111,12 @@ impl StateFile {
                 logged = fault;
             }
         })?;
-        Ok(StateFileThread { wake, ended, is_late: false, log: own_log })
+        Ok(StateFileThread { wake, ended, is_write_overdue: false, log: own_log })
     }
 
     /// Writes the file if a promoted source has changed.
     fn update(&mut self, groups: &GroupRegistry) -> io::Result<()> {
-        let mut promoted = match self.opened.elapsed() < Duration::from(PROMOTION_RESERVED) {
+        let mut promoted = match self.opened.elapsed() < Duration::from(RESTART_PROMOTION_GRACE) {
             // Keep the old entries: their sources may still reconnect.
             true => self.written.clone(),
             false => PromotedSources::new(),
@@ -125,7 +125,7 @@ impl StateFile {
             let source = group_state.view().promoted.map(|promoted| promoted.source);
             let name = source.and_then(|source| group_state.source_name(source));
             let before = self.written.get(group);
-            let data = summary_of(group_state).or(before.and_then(|before| before.data));
+            let data = summarize_group_data(group_state).or(before.and_then(|before| before.data));
             // A group without a promoted source keeps its last one, whose remaining data may still
             // come.
             if let Some(name) = name.or_else(|| before.map(|before| before.name.clone())) {
@@ -142,12 +142,12 @@ impl StateFile {
         if is_new || newest != self.newest {
             self.newest = newest;
             // If this fails, a group may at worst wait needlessly for its sources after a restart.
-            let _ = self.set_time();
+            let _ = self.touch_modified_time();
         }
         Ok(())
     }
 
-    fn set_time(&self) -> io::Result<()> {
+    fn touch_modified_time(&self) -> io::Result<()> {
         let Some(newest) = self.newest else { return Ok(()) };
         let since = Duration::from_millis(u64::try_from(newest.0).unwrap_or(0));
         let file = File::options().append(true).open(&self.path)?;
@@ -170,17 +170,17 @@ impl StateFile {
 pub struct StateFileThread {
     wake: Sender<()>,
     ended: Receiver<()>,
-    is_late: bool,
+    is_write_overdue: bool,
     log: Log,
 }
 
 impl StateFileThread {
     pub fn request_update(&mut self) {
-        let is_late = matches!(self.wake.try_send(()), Err(TrySendError::Full(())));
-        if is_late && !self.is_late {
+        let is_write_overdue = matches!(self.wake.try_send(()), Err(TrySendError::Full(())));
+        if is_write_overdue && !self.is_write_overdue {
             self.log.warn("who is promoted is not written down yet: the disk takes its time");
         }
-        self.is_late = is_late;
+        self.is_write_overdue = is_write_overdue;
     }
 
     /// Writes the file a last time and stops the thread, with a timeout in case the disk hangs.
@@ -191,7 +191,7 @@ impl StateFileThread {
     }
 }
 
-fn summary_of(group: &GroupState) -> Option<DataSummary> {
+fn summarize_group_data(group: &GroupState) -> Option<DataSummary> {
     let interval_max = group.progress()?.interval_max;
     let interval_max = Millis(interval_max.0.checked_next_power_of_two()?);
     Some(DataSummary { interval_max, sources: group.sources().all.len() })

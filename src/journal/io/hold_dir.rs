@@ -29,7 +29,7 @@ pub struct HoldDir<D: Disk> {
     /// The last segment's file, while it is being written.
     open: Option<D::File>,
     /// Number and size of a retired file kept for reuse, because its pages are already cached.
-    spare: Option<(u64, u64)>,
+    spare_segment: Option<(u64, u64)>,
     sources: BTreeMap<SourceKey, RecordedSource>,
     /// The last error, and the time before which the disk is not retried.
     fault: Option<(HoldDirFault, Millis)>,
@@ -102,7 +102,7 @@ impl<D: Disk> HoldDir<D> {
             clock,
             segments,
             open: None,
-            spare: None,
+            spare_segment: None,
             sources: BTreeMap::new(),
             fault: None,
             record_prefixes: Vec::new(),
@@ -169,7 +169,7 @@ impl<D: Disk> HoldDir<D> {
             if dir.needed_bytes(oldest) == 0 {
                 return dir.retire_oldest();
             }
-            if !dir.space.is_short() {
+            if !dir.space.is_nearly_full() {
                 return Ok(());
             }
             dir.remove_spare()?;
@@ -249,17 +249,17 @@ impl<D: Disk> HoldDir<D> {
     fn begin_segment(&mut self, bytes_min: u64, taken_max: u64) -> Result<(), HoldDirFault> {
         let bytes = bytes_min.max(self.space.segment_bytes);
         // Under load, files fill faster than the 100 ms tick deletes them.
-        if self.spare.is_none()
+        if self.spare_segment.is_none()
             && self.segments.front().is_some_and(|it| self.needed_bytes(it) == 0)
         {
             self.retire_oldest()?;
         }
-        if self.spare.is_some_and(|(_, of_spare)| of_spare != bytes)
+        if self.spare_segment.is_some_and(|(_, of_spare)| of_spare != bytes)
             || self.space.taken() > taken_max
         {
             self.remove_spare()?;
         }
-        if self.spare.is_none() && !self.space.take(bytes, taken_max) {
+        if self.spare_segment.is_none() && !self.space.take(bytes, taken_max) {
             return Err(HoldDirFault::Full);
         }
         // Relaxed: the number only has to be unique.
@@ -273,7 +273,7 @@ impl<D: Disk> HoldDir<D> {
             Err(error) => {
                 // Otherwise each retry on a full disk would leave a file behind.
                 let _ = self.disk.remove_if_there(&segment_name(number));
-                self.space.give(bytes);
+                self.space.release_bytes(bytes);
                 Err(error.into())
             }
         }
@@ -281,9 +281,9 @@ impl<D: Disk> HoldDir<D> {
 
     fn open_file(&mut self, number: u64) -> io::Result<D::File> {
         let name = segment_name(number);
-        let file = match self.spare.take() {
-            Some((spare, _)) => {
-                self.disk.rename(&spare_name(spare), &name)?;
+        let file = match self.spare_segment.take() {
+            Some((spare_segment, _)) => {
+                self.disk.rename(&spare_name(spare_segment), &name)?;
                 self.disk.open(&name)?
             }
             None => self.disk.create(&name)?,
@@ -324,11 +324,11 @@ impl<D: Disk> HoldDir<D> {
     fn retire_oldest(&mut self) -> Result<(), HoldDirFault> {
         let HoldSegment { number, bytes, .. } = self.segments[0];
         let name = segment_name(number);
-        if self.spare.is_none() && self.disk.rename(&name, &spare_name(number)).is_ok() {
-            self.spare = Some((number, bytes));
+        if self.spare_segment.is_none() && self.disk.rename(&name, &spare_name(number)).is_ok() {
+            self.spare_segment = Some((number, bytes));
         } else {
             self.disk.remove_if_there(&name)?;
-            self.space.give(bytes);
+            self.space.release_bytes(bytes);
         }
         self.segments.pop_front();
         self.open.take_if(|_| self.segments.is_empty());
@@ -337,10 +337,10 @@ impl<D: Disk> HoldDir<D> {
     }
 
     fn remove_spare(&mut self) -> Result<(), HoldDirFault> {
-        if let Some((number, bytes)) = self.spare {
+        if let Some((number, bytes)) = self.spare_segment {
             self.disk.remove_if_there(&spare_name(number))?;
-            self.space.give(bytes);
-            self.spare = None;
+            self.space.release_bytes(bytes);
+            self.spare_segment = None;
         }
         Ok(())
     }
@@ -350,7 +350,7 @@ impl RecordedSource {
     /// Records are kept for `--hold-window`, so that the next process knows what is stored. When
     /// space is low, they are kept only back to the oldest held request.
     fn needed_since(&self, space: &HoldDirSpace) -> UnixMillis {
-        match (self.group.is_forgotten(), space.is_short()) {
+        match (self.group.is_forgotten(), space.is_nearly_full()) {
             (true, _) => UnixMillis::MAX,
             (false, true) => self.group.marks.held_since.time(),
             (false, false) => self.group.marks.recorded_since.time(),
@@ -399,7 +399,7 @@ impl HoldDirSpace {
         self.bytes_max - self.segment_bytes
     }
 
-    fn is_short(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.taken() > self.bytes_max / 4 * 3
     }
 
@@ -408,7 +408,7 @@ impl HoldDirSpace {
         self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
-    fn give(&self, bytes: u64) {
+    fn release_bytes(&self, bytes: u64) {
         self.taken.fetch_sub(bytes, Ordering::Relaxed);
     }
 }

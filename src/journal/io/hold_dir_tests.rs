@@ -4,7 +4,7 @@ use super::*;
 use crate::election::group_state::GroupRegistry;
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
-use crate::journal::io::summaries::record_of;
+use crate::journal::io::summaries::build_record;
 use crate::journal::record::RecordContent;
 use crate::queue::io::disk::LockedDir;
 use crate::wire::remote_write::protocol::Protocol;
@@ -48,7 +48,7 @@ impl Process {
         }
         let request = WriteRequest::new(vec![7; 1000], 0, Protocol::V1);
         let mut record =
-            record_of(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
+            build_record(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
         let dir = &mut self.opened.dirs[0];
         dir.on_tick_100ms()?;
         dir.append(&mut record, &seat)

@@ -18,7 +18,7 @@ use crate::election::source_state::SourceState;
 use crate::journal::io::hold_dir::{
     HoldDir, HoldDirSpace, HoldSegment, read_segment, segment_name, spare_name,
 };
-use crate::journal::io::summaries::{inherited_of, take_in};
+use crate::journal::io::summaries::{take_in, to_inherited};
 use crate::journal::record::{END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD};
 use crate::ledger::io::driver::inherited::Inherited;
 use crate::queue::format::Salt;
@@ -176,7 +176,7 @@ impl FoundRecords {
             }
             RecordKind::Source | RecordKind::Table => false,
         };
-        if is_needed && let Some(inherited) = inherited_of(&content, &settings.replica_labels) {
+        if is_needed && let Some(inherited) = to_inherited(&content, &settings.replica_labels) {
             self.records.push(FoundRecord { sequence, time, source, inherited });
         }
     }

@@ -15,7 +15,7 @@ use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Builds the record of a request. The sequence number is assigned when it is written to a file.
-pub fn record_of<'r>(
+pub fn build_record<'r>(
     seat: &GroupState,
     source: &SourceState,
     content: RecordContent<'r>,
@@ -23,7 +23,7 @@ pub fn record_of<'r>(
 ) -> Record<'r> {
     let heard = source.heard();
     let source = RecordSource {
-        group: seat.seat_of.as_ref().unwrap_or(&seat.name).clone(),
+        group: seat.parent_group.as_ref().unwrap_or(&seat.name).clone(),
         name: source.name.clone(),
         weight: heard.weight,
         address: heard.address,
@@ -31,7 +31,7 @@ pub fn record_of<'r>(
             silence_max: source.failover_timeout(),
             clock_offset_ms: source.clock_offset_ms(),
             newest_sample: source.newest_sample(),
-            whole_since: UnixMillis::MIN,
+            gapless_since: UnixMillis::MIN,
             tracked_since: seat.marks.delivered_before(),
             seat: seat_summary(seat, source),
         },
@@ -48,7 +48,7 @@ fn seat_summary(seat: &GroupState, source: &SourceState) -> Option<SeatSummary> 
     // A connection does not outlive its process.
     let stays = |name: &SourceName| !matches!(name, SourceName::Connection(..));
     Some(SeatSummary {
-        number: seat.seat_of.as_ref().and_then(|_| seat_number(&seat.name)).unwrap_or(1),
+        number: seat.parent_group.as_ref().and_then(|_| seat_number(&seat.name)).unwrap_or(1),
         is_placed: source.is_placed(),
         epoch: view.epoch,
         promoted: promoted.map(|it| it.name.clone()).filter(stays),
@@ -58,11 +58,11 @@ fn seat_summary(seat: &GroupState, source: &SourceState) -> Option<SeatSummary> 
 
 /// True if the group has one source.
 pub fn has_single_source(seat: &GroupState) -> bool {
-    seat.sources().all.len() < 2 && seat.seat_of.is_none() && seat.seats.is_empty()
+    seat.sources().all.len() < 2 && seat.parent_group.is_none() && seat.seats.is_empty()
 }
 
 /// Copies a record's request into owned memory. Returns `None` for records not about a request.
-pub fn inherited_of(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) -> Option<Inherited> {
+pub fn to_inherited(content: &RecordContent<'_>, labels: &Arc<ReplicaLabels>) -> Option<Inherited> {
     let RecordContent { kind, protocol, id, head, body, .. } = *content;
     let request =
         || WriteRequest::new([head, body].concat(), head.len(), protocol).with_received_digest(id);
@@ -90,7 +90,11 @@ pub fn take_in(
     if source.newest_sample().is_none() {
         source.set_clock_offset_ms(recorded.summary.clock_offset_ms);
     }
-    source.on_inherited(InheritedSource { summary: recorded.summary.clone(), time, taken_in: now });
+    source.on_inherited(InheritedSource {
+        summary: recorded.summary.clone(),
+        time,
+        inherited_at: now,
+    });
     source.detach();
     Ok((seat, source))
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::source_state::SourceState;
-use crate::journal::io::summaries::record_of;
+use crate::journal::io::summaries::build_record;
 use crate::journal::record::{RecordContent, RecordKind};
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::driver::inherited::Inherited;
@@ -25,8 +25,8 @@ pub fn encode(
 ) -> Vec<u8> {
     let (seats, mut bytes) = (groups.seats_of(group), Vec::new());
     let mut put = |source: &SourceState, content: RecordContent<'_>, time| {
-        let seat = seats.iter().find(|seat| source.is_in(seat.id)).unwrap_or(group);
-        let mut record = record_of(seat, source, content, time);
+        let seat = seats.iter().find(|seat| source.is_in_seat(seat.id)).unwrap_or(group);
+        let mut record = build_record(seat, source, content, time);
         if !source.is_live() {
             record.source.summary.silence_max = Millis(0);
         }

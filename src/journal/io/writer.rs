@@ -31,7 +31,7 @@ use rustix::time::{
 };
 
 use crate::base::limits::{
-    HOLD_INBOX_BYTES_MAX, HOLD_QUICK_WRITE, HOLD_SLOW_NAMED_AFTER, HOLD_WINDOW,
+    HOLD_INBOX_BYTES_MAX, HOLD_QUICK_WRITE, HOLD_SLOW_REPORTED_AFTER, HOLD_WINDOW,
     HOLD_WRITE_DEADLINE, QUEUE_SLOW_FOR, TICK_100MS,
 };
 use crate::base::time::Millis;
@@ -56,14 +56,14 @@ pub struct HoldDirWriter {
     /// When the current I/O began. Like all times here it is in milliseconds, with 0 for none.
     busy_since: AtomicU64,
     /// Time spent in slow I/O since the disk was last fast.
-    slow_spent: AtomicU64,
+    slow_io_time: AtomicU64,
     slow_until: AtomicU64,
     /// Cores that have waited for a record.
     cores: ArcSwap<Vec<Arc<CoreWaker>>>,
     /// Number of unwritten records for which [`QueuedRecord::is_acknowledged_early`] holds, and
     /// when such a record was last lost.
-    early_records: AtomicUsize,
-    early_record_lost: AtomicU64,
+    acked_unwritten_records: AtomicUsize,
+    acked_record_lost_at: AtomicU64,
     /// The two parts of a [`FaultReport`].
     fault: ArrayQueue<HoldDirFault>,
     unwritten: AtomicU64,
@@ -124,11 +124,11 @@ impl WriterThread {
             has_ended: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
             busy_since: AtomicU64::new(0),
-            slow_spent: AtomicU64::new(0),
+            slow_io_time: AtomicU64::new(0),
             slow_until: AtomicU64::new(0),
             cores: ArcSwap::default(),
-            early_records: AtomicUsize::new(0),
-            early_record_lost: AtomicU64::new(0),
+            acked_unwritten_records: AtomicUsize::new(0),
+            acked_record_lost_at: AtomicU64::new(0),
             fault: ArrayQueue::new(1),
             unwritten: AtomicU64::new(0),
             timer: timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?,
@@ -141,7 +141,9 @@ impl WriterThread {
             writing.run(dir);
         })?;
         writer.thread.get_or_init(|| started.thread().clone());
-        thread::Builder::new().name("hold-dir timer".into()).spawn(move || watching.watch())?;
+        thread::Builder::new()
+            .name("hold-dir timer".into())
+            .spawn(move || watching.run_watchdog())?;
         Ok(WriterThread { writer, ended })
     }
 
@@ -161,7 +163,8 @@ impl HoldDirWriter {
     /// once.
     pub fn submit(&self, queued: QueuedRecord) -> WriteTicket {
         let (ticket, wait) = (queued.ticket.clone(), queued.wait);
-        self.early_records.fetch_add(queued.is_acknowledged_early().into(), Ordering::Relaxed);
+        self.acked_unwritten_records
+            .fetch_add(queued.is_acknowledged_early().into(), Ordering::Relaxed);
         // A fast disk needs no limit: each body in the inbox belongs to a request that is waiting.
         if self.is_slow() && !self.has_room(wait) {
             self.on_done(&queued, Err(HoldDirFault::Slow));
@@ -195,9 +198,9 @@ impl HoldDirWriter {
 
     /// Returns whether the next process may miss held samples that were already acknowledged.
     pub fn may_lose_acknowledged(&self) -> bool {
-        // Acquire: a lost record sets `early_record_lost` before it leaves this count.
-        self.early_records.load(Ordering::Acquire) > 0 && self.is_slow()
-            || self.time_since(&self.early_record_lost).is_some_and(|it| it < HOLD_WINDOW)
+        // Acquire: a lost record sets `acked_record_lost_at` before it leaves this count.
+        self.acked_unwritten_records.load(Ordering::Acquire) > 0 && self.is_slow()
+            || self.time_since(&self.acked_record_lost_at).is_some_and(|it| it < HOLD_WINDOW)
     }
 
     fn wake(&self) {
@@ -239,7 +242,7 @@ impl HoldDirWriter {
         // Only a write proves that the disk is fast again: most 100 ms ticks do no I/O.
         let is_over = self.clock.now().0 >= self.slow_until.load(Ordering::Relaxed);
         if was_quick && is_over && results.iter().any(Result::is_ok) {
-            self.slow_spent.store(0, Ordering::Relaxed);
+            self.slow_io_time.store(0, Ordering::Relaxed);
             self.is_slow.store(false, Ordering::Relaxed);
         }
         let mut cores = Vec::new();
@@ -267,7 +270,7 @@ impl HoldDirWriter {
         }
         self.busy_since.store(0, Ordering::Relaxed);
         if took >= HOLD_QUICK_WRITE {
-            self.slow_spent.fetch_add(took.0, Ordering::Relaxed);
+            self.slow_io_time.fetch_add(took.0, Ordering::Relaxed);
             // A short stall is soon forgotten, but a disk that keeps stalling stays marked as slow.
             let until = self.clock.now().after(took.times(10).min(QUEUE_SLOW_FOR));
             self.slow_until.fetch_max(until.0, Ordering::Relaxed);
@@ -277,7 +280,7 @@ impl HoldDirWriter {
     }
 
     /// Runs the watchdog thread, which marks the disk as slow when the timer fires.
-    fn watch(&self) {
+    fn run_watchdog(&self) {
         loop {
             // An interrupted read only causes an extra check.
             let _ = rustix::io::read(&self.timer, &mut [0; 8]);
@@ -328,17 +331,17 @@ impl HoldDirWriter {
     }
 
     fn should_report_slow(&self) -> bool {
-        let (spent, busy) = (Millis(self.slow_spent.load(Ordering::Relaxed)), self.busy_for());
-        busy >= HOLD_QUICK_WRITE && spent.after(busy) >= HOLD_SLOW_NAMED_AFTER
+        let (spent, busy) = (Millis(self.slow_io_time.load(Ordering::Relaxed)), self.busy_for());
+        busy >= HOLD_QUICK_WRITE && spent.after(busy) >= HOLD_SLOW_REPORTED_AFTER
     }
 
     fn on_done(&self, queued: &QueuedRecord, result: Result<(), HoldDirFault>) {
         if queued.is_acknowledged_early() {
             if result.is_err() {
-                self.early_record_lost.store(self.clock.now().0, Ordering::Relaxed);
+                self.acked_record_lost_at.store(self.clock.now().0, Ordering::Relaxed);
             }
             // Release: see `may_lose_acknowledged`.
-            self.early_records.fetch_sub(1, Ordering::Release);
+            self.acked_unwritten_records.fetch_sub(1, Ordering::Release);
         }
         self.settle(&queued.ticket, result);
     }

@@ -8,7 +8,7 @@ use super::*;
 use crate::election::group_state::GroupRegistry;
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
-use crate::journal::io::summaries::record_of;
+use crate::journal::io::summaries::build_record;
 use crate::journal::record::RecordContent;
 use crate::queue::io::disk::LockedDir;
 use crate::wire::remote_write::protocol::Protocol;
@@ -110,7 +110,7 @@ impl Rig {
         let (seat, source) = attached.expect("there is room");
         let request = WriteRequest::new(body, 0, Protocol::V1);
         let content = RecordContent::held(&request, b"");
-        let record = record_of(&seat, &source, content, Clock::start().unix_now());
+        let record = build_record(&seat, &source, content, Clock::start().unix_now());
         let waiter = (wait, &self.core.0);
         self.thread.writer.submit(QueuedRecord::new(&record, Some(&request), seat, waiter))
     }

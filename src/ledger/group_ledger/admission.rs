@@ -16,7 +16,7 @@
 
 use super::{Admission, GroupLedger, Room, time_of};
 use crate::base::limits::{
-    OWN_REQUESTS_IN_FLIGHT_MAX, SENDER_LAG_MAX, SENDER_RETURN_MAX, THROTTLED_WAIT_MAX,
+    REPLAYS_IN_FLIGHT_MAX, SENDER_LAG_MAX, SENDER_RETRIES_WITHIN, THROTTLED_WAIT_MAX,
 };
 use crate::base::time::Millis;
 use crate::ledger::rule::{LedgerRole, ahead_ms_max};
@@ -67,7 +67,7 @@ impl GroupLedger {
         // forwarding them.
         let may_pile_up = leads
             && !self.backoff.is_failing()
-            && self.sources[source].held_requests > OWN_REQUESTS_IN_FLIGHT_MAX
+            && self.sources[source].held_requests > REPLAYS_IN_FLIGHT_MAX
             && self.sources[source].backlog.is_backlog(position);
         if !may_be_behind && !may_be_ahead && !may_pile_up && self.room < Room::Short {
             return None;
@@ -131,7 +131,7 @@ impl GroupLedger {
         let gives_up = self.role == LedgerRole::Leads
             && !self.sources[source].retries.retries_after_429()
             && self.backoff.throttled_for(now) >= Some(THROTTLED_WAIT_MAX);
-        self.held.count_work(samples.len());
+        self.held.add_work_done(samples.len());
         for sample in samples {
             let found = self.table.guess(&mut trail, sample.series);
             let look_up =
@@ -147,7 +147,7 @@ impl GroupLedger {
                 continue;
             }
             if gives_up {
-                self.give_up_dropped(index, source, now);
+                self.give_up_blocking_throttled(index, source, now);
             }
             let series = &self.table[index];
             let (stored, interval) = (series.stored(), series.estimator.interval().unpack());
@@ -171,8 +171,8 @@ impl GroupLedger {
     }
 
     /// Gives up this source's throttled request that blocks a series, if the sender got the 429.
-    fn give_up_dropped(&mut self, index: SeriesIndex, source: Slot, now: Millis) {
-        let Some(link) = self.first_refused(index, self.table[index].held) else { return };
+    fn give_up_blocking_throttled(&mut self, index: SeriesIndex, source: Slot, now: Millis) {
+        let Some(link) = self.first_awaiting_retry(index, self.table[index].held) else { return };
         let request = &self.held[link.request];
         // After a 5xx the sender would not have dropped the sample.
         let throttled = State::Refused(RetryCause::Throttled);
@@ -189,7 +189,8 @@ impl GroupLedger {
     /// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
     fn ahead_ms_max(&self, series: &Series) -> i64 {
         // A follower may learn what is stored only from the leader's low mark, which lags.
-        let late = if self.role == LedgerRole::Follows { SENDER_RETURN_MAX.0 as i64 } else { 0 };
+        let late =
+            if self.role == LedgerRole::Follows { SENDER_RETRIES_WITHIN.0 as i64 } else { 0 };
         ahead_ms_max(series, self.settings.hold_window).saturating_add(late)
     }
 

@@ -1,6 +1,6 @@
 //! Builds batches of the samples that may be sent, and handles the endpoints' responses.
 
-use super::{Answer, Batch, GroupLedger, Push, Quota, minute_of};
+use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
 use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::rule::{LedgerRole, Next};
@@ -48,14 +48,14 @@ impl GroupLedger {
     /// Returns a series of this request that has a batch in flight. If such requests were sent in
     /// pieces, each round of a backlog would need more requests than the previous one.
     fn series_in_flight(&self, index: RequestIndex) -> Option<SeriesIndex> {
-        let samples = self.held[index].samples.iter().inspect(|_| self.held.count_work(1));
+        let samples = self.held[index].samples.iter().inspect(|_| self.held.add_work_done(1));
         let mut series = samples.filter(|it| it.state != State::Settled).map(|it| it.series);
         series.find(|it| self.table[*it].flight.is_in_flight())
     }
 
     /// Returns the first sample from `first` on that awaits a retry. There must be none before
     /// `first`.
-    pub(super) fn first_refused(&mut self, index: SeriesIndex, first: Link) -> Option<Link> {
+    pub(super) fn first_awaiting_retry(&mut self, index: SeriesIndex, first: Link) -> Option<Link> {
         let flight = &mut self.table[index].flight;
         if !flight.has_refused() {
             return None;
@@ -81,7 +81,7 @@ impl GroupLedger {
         let request = &mut self.held[index];
         (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
         let (count, fast_path) = (request.samples.len(), self.fast_path(index));
-        self.held.count_work(count);
+        self.held.add_work_done(count);
         // A small sender's backlog has many rounds of a few series per request: visit each once.
         let mut seen = Vec::new();
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
@@ -126,7 +126,7 @@ impl GroupLedger {
         }
         let (mut first, mut stored, mut goes) = (series.held, series.stored(), false);
         loop {
-            let next = match self.first_refused(index, first) {
+            let next = match self.first_awaiting_retry(index, first) {
                 Some(refused) => Next::Goes(refused, self.held[refused].interval),
                 None => self.rule(index, stored).next(first, now),
             };
@@ -191,7 +191,7 @@ impl GroupLedger {
         let is_final = match answer {
             Answer::Stored | Answer::Rejected | Answer::Denied => true,
             Answer::Throttled { quota, .. } => {
-                quota == Quota::Series && !self.sources[promoted].retries.retries_after_429()
+                quota == LimitKind::Series && !self.sources[promoted].retries.retries_after_429()
             }
             Answer::Failed { .. } => false,
         };
@@ -208,7 +208,7 @@ impl GroupLedger {
         if is_final && matches!(answer, Answer::Throttled { .. }) {
             self.note_given_up(request, &places);
         }
-        self.held.count_work(places.len());
+        self.held.add_work_done(places.len());
         self.held.resume_deferred(request, &places);
         let fast_path = self
             .fast_path(request)
@@ -289,7 +289,7 @@ impl GroupLedger {
         let mut links: Vec<_> = places.iter().map(|&place| Link { request, place }).collect();
         links.sort_by_key(|link| self.held[*link].time);
         let series = links.iter().map(|link| self.held[*link].series).collect();
-        let answer = Answer::Throttled { retry_after: None, quota: Quota::Rate };
+        let answer = Answer::Throttled { retry_after: None, quota: LimitKind::Rate };
         links.into_iter().for_each(|link| self.on_decided(link, answer, now));
         self.reexamine_series(series, now);
     }

@@ -5,11 +5,11 @@
 //! simulation and a fuzz target check that a ledger
 //! [without the fast path](GroupLedger::without_fast_path) behaves identically.
 
-use super::{GroupLedger, PRESENT_MS};
+use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger};
 use crate::base::time::Millis;
-use crate::ledger::rule::{FastPath, LedgerRole, Next, Round};
+use crate::ledger::rule::{FastPath, LedgerRole, Next, RelativeRound};
 use crate::ledger::state::held::{HeldSample, State};
-use crate::ledger::state::intervals::{LastDistance, Timing};
+use crate::ledger::state::intervals::{LastDistanceCache, Timing};
 use crate::ledger::state::link::{Link, RequestIndex};
 use crate::ledger::state::series::{SendState, Stamp};
 use crate::wire::remote_write::samples::Kind;
@@ -35,7 +35,7 @@ impl GroupLedger {
             promoted: best,
             has_backlog,
             time_min: predecessor.map_or(i64::MIN, |(_, until)| until),
-            time_max: self.present + PRESENT_MS,
+            time_max: self.present + CLOCK_AHEAD_TOLERANCE_MS,
         })
     }
 
@@ -46,16 +46,16 @@ impl GroupLedger {
         fast_path: FastPath,
         (link, timing): (Link, Timing),
         minute: u8,
-        (early, last): (&mut Vec<Link>, &mut LastDistance),
+        (early, last): (&mut Vec<Link>, &mut LastDistanceCache),
     ) -> bool {
         let HeldSample { time, series: index, kind, .. } = self.held[link];
         let series = &mut self.table[index];
         let Some((stored, packed, interval)) = fast_path.qualifies(series) else { return false };
-        let is_next = Round::of(time, stored, interval) != Round::Stored;
+        let is_next = RelativeRound::of(time, stored, interval) != RelativeRound::Stored;
         let is_usual = |it: &HeldSample| {
             it.state == State::Waiting
                 && it.next == Link::NONE
-                && Round::of(it.time, stored, interval) != Round::Stored
+                && RelativeRound::of(it.time, stored, interval) != RelativeRound::Stored
                 && it.time < time
         };
         let waiting = series.held.some();

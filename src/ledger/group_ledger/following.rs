@@ -3,7 +3,7 @@
 //! The other process's held requests arrive through [`GroupLedger::on_acknowledged`]. Once this
 //! process leads, it sends whatever these inputs have not covered.
 
-use super::intake::Via;
+use super::intake::ArrivalRoute;
 use super::{GroupLedger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -24,7 +24,7 @@ impl GroupLedger {
         now: Millis,
     ) -> RequestId {
         let (request, _, mut series) =
-            self.link_request(self.slot(source), samples, (None, Via::Sent), now);
+            self.link_request(self.slot(source), samples, (None, ArrivalRoute::Sent), now);
         // A leader would resend all samples in doubt, so first drop those that it has covered.
         if self.role == LedgerRole::Leads {
             series.drain(..).for_each(|series| self.drop_covered(series, now));

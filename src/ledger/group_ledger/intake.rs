@@ -1,11 +1,13 @@
 //! Adds the samples of an incoming request to their series.
 
-use super::{Admission, Batch, GroupLedger, Orphan, PRESENT_MS, Push, Room, minute_of, time_of};
+use super::{
+    Admission, Batch, CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, Orphan, Push, Room, minute_of, time_of,
+};
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::held::{HeldSample, RequestId, State};
-use crate::ledger::state::intervals::{Interval, LastDistance, PackedInterval, Timing};
+use crate::ledger::state::intervals::{Interval, LastDistanceCache, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::retries::Fingerprint;
@@ -28,7 +30,7 @@ const OVERLAP_COUNT_EVERY: u32 = 16;
 
 /// How a request reached the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Via {
+pub(super) enum ArrivalRoute {
     /// Directly from its source, which gets the endpoints' response. A sample can therefore be sent
     /// without a table entry.
     Source,
@@ -57,7 +59,7 @@ impl GroupLedger {
             }
             return refusal;
         }
-        self.take(source, samples, (push, Via::Source), now)
+        self.take(source, samples, (push, ArrivalRoute::Source), now)
     }
 
     /// Adds a request that another process has acknowledged, and that therefore can't be refused.
@@ -69,7 +71,7 @@ impl GroupLedger {
     ) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        self.take(source, samples, (push, Via::Held), now)
+        self.take(source, samples, (push, ArrivalRoute::Held), now)
     }
 
     /// Records that the endpoints keep a source from getting past this position.
@@ -95,7 +97,7 @@ impl GroupLedger {
         let in_time = self.present.saturating_sub(self.window_ms());
         let (table, known) = (&self.table, &mut self.sources[source]);
         (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
-        let reached = newest.min(self.present + PRESENT_MS);
+        let reached = newest.min(self.present + CLOCK_AHEAD_TOLERANCE_MS);
         if reached > known.reached {
             (known.reached, known.reached_at) = (reached, now);
         }
@@ -118,7 +120,7 @@ impl GroupLedger {
         &mut self,
         source: Slot,
         samples: &[Sample],
-        (push, via): (Option<Push>, Via),
+        (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
     ) -> Admission {
         let (index, untracked, unusual) = self.link_request(source, samples, (push, via), now);
@@ -152,7 +154,7 @@ impl GroupLedger {
     /// Adds a request that another process has held, without updating its source's progress.
     pub fn on_inherited(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> RequestId {
         let (index, _, unusual) =
-            self.link_request(self.slot(source), samples, (None, Via::Held), now);
+            self.link_request(self.slot(source), samples, (None, ArrivalRoute::Held), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         self.send_later(index)
     }
@@ -164,7 +166,8 @@ impl GroupLedger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (index, ..) = self.link_request(self.slot(source), samples, (None, Via::Sent), now);
+        let (index, ..) =
+            self.link_request(self.slot(source), samples, (None, ArrivalRoute::Sent), now);
         self.held[index].is_own = true;
         self.send_later(index)
     }
@@ -196,14 +199,15 @@ impl GroupLedger {
         &mut self,
         source: Slot,
         samples: &[Sample],
-        (push, via): (Option<Push>, Via),
+        (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
     ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
         let request = self.held.add(source, samples.len(), now);
-        self.held.count_work(samples.len());
+        self.held.add_work_done(samples.len());
         self.sources[source].held_requests += 1;
-        let may_grow =
-            self.room < Room::Full || self.role == LedgerRole::Follows || via != Via::Source;
+        let may_grow = self.room < Room::Full
+            || self.role == LedgerRole::Follows
+            || via != ArrivalRoute::Source;
         let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
         let (mut trail, mut missed, mut prefetched) = (EntryPredictor::default(), u32::MAX, 0);
         self.unnamed.clear();
@@ -246,9 +250,9 @@ impl GroupLedger {
         // The sender has retried these after all, so let the storage decide about them.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (fast_path, mut early, mut unusual) = (self.fast_path(request), Vec::new(), Vec::new());
-        let mut distance = LastDistance::default();
+        let mut distance = LastDistanceCache::default();
         let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
-        for link in order_of(samples).map(|place| Link { request, place }) {
+        for link in intake_order(samples).map(|place| Link { request, place }) {
             let (series, stamp) = (self.held[link].series, self.held.stamp(link));
             if series == SeriesIndex::NONE {
                 continue;
@@ -262,13 +266,14 @@ impl GroupLedger {
             }
             // A timestamp in the future would hide the current scrapes.
             let (scope, is_present) =
-                (self.held[link].scope, stamp.time() <= self.present + PRESENT_MS);
+                (self.held[link].scope, stamp.time() <= self.present + CLOCK_AHEAD_TOLERANCE_MS);
             let timing = match role {
                 Role::Up => Timing::OF_UP,
                 _ if is_present => self.targets.on_sample(scope, stamp, &self.table[series]),
                 _ => Timing::default(),
             };
-            let timing = Timing { spans_gap: timing.spans_gap || via == Via::Held, ..timing };
+            let timing =
+                Timing { spans_gap: timing.spans_gap || via == ArrivalRoute::Held, ..timing };
             let mut is_older = false;
             if !fast_path.is_some_and(|fast_path| {
                 self.link_on_fast_path(
@@ -397,7 +402,8 @@ impl GroupLedger {
         if !was_confirmed
             && interval != before
             && series.estimator.is_exact()
-            && (timing.is_of_scrape == Some(true) || !self.targets.has_up(self.held[link].scope))
+            && (timing.matches_scrape_times == Some(true)
+                || !self.targets.has_up(self.held[link].scope))
             && let Some((values, interval)) = series.last_values().zip(interval.unpack())
         {
             self.gaps.on_stored(index, values, interval, now);
@@ -411,7 +417,8 @@ impl GroupLedger {
         } else {
             series.estimator.if_confirmed(interval)
         };
-        self.held[link].is_backfill = is_older && !is_retry && self.is_own_round(index, stamp);
+        self.held[link].is_backfill =
+            is_older && !is_retry && self.has_round_to_itself(index, stamp);
         let series = &mut self.table[index];
         let twin = self.held.find_duplicate(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {
@@ -441,7 +448,7 @@ impl GroupLedger {
     }
 
     /// Returns whether no other source's sample can have been stored in this sample's round.
-    fn is_own_round(&self, index: SeriesIndex, sample: Stamp) -> bool {
+    fn has_round_to_itself(&self, index: SeriesIndex, sample: Stamp) -> bool {
         let series = &self.table[index];
         if !series.is_mixed() {
             return true;
@@ -511,7 +518,7 @@ fn overlap_count_every(samples: &[Sample]) -> u32 {
 }
 
 /// Returns the indices of a request's samples, in the order in which they are added.
-fn order_of(samples: &[Sample]) -> impl Iterator<Item = u32> + use<> {
+fn intake_order(samples: &[Sample]) -> impl Iterator<Item = u32> + use<> {
     let mut sorted = Vec::new();
     if samples.len() > UNSORTED_SAMPLES_MAX && !samples.is_sorted_by_key(time_of) {
         sorted.extend(0..samples.len() as u32);

@@ -31,8 +31,8 @@ impl GroupLedger {
             return self.end(link, |counts| counts.late += 1);
         }
         if let Some(first) = rule.first_stored_after(link, interval) {
-            self.gaps.open_before(series, first, interval, now);
-            if self.gaps.around(series, time, interval).is_some() {
+            self.gaps.open_initial_gap(series, first, interval, now);
+            if self.gaps.gap_containing(series, time, interval).is_some() {
                 self.gaps.fill(series, time, interval, now);
                 return self.end(link, |counts| counts.before_first += 1);
             }

@@ -29,7 +29,7 @@ const CHUNK_ENTRIES: usize = COPIES_BATCH_BYTES / ENTRY_BYTES;
 /// A table export in progress.
 #[derive(Debug)]
 pub struct TableExport {
-    upper_halves: Vec<u64>,
+    series_id_upper_halves: Vec<u64>,
     exported: usize,
 }
 
@@ -45,7 +45,7 @@ pub struct Unsettled {
 impl GroupLedger {
     /// No series may be added until the export has ended.
     pub fn begin_export(&self) -> TableExport {
-        TableExport { upper_halves: self.table.upper_halves(), exported: 0 }
+        TableExport { series_id_upper_halves: self.table.series_id_upper_halves(), exported: 0 }
     }
 
     /// Returns the next chunk, and whether it is the last. `probe` is the hash of a fixed series,
@@ -56,7 +56,7 @@ impl GroupLedger {
         probe: SeriesId,
         now: Millis,
     ) -> (Vec<u8>, bool) {
-        let (from, all) = (export.exported, export.upper_halves.len());
+        let (from, all) = (export.exported, export.series_id_upper_halves.len());
         export.exported = all.min(from + CHUNK_ENTRIES);
         let is_last = export.exported == all;
         let mut chunk = Vec::with_capacity(HEAD_BYTES + (export.exported - from) * ENTRY_BYTES);
@@ -64,9 +64,9 @@ impl GroupLedger {
         chunk.put_u8(u8::from(is_last));
         chunk.put_i64(self.tracked_since.time);
         chunk.put_i64(self.tracked_since.gapless_until);
-        chunk.put_u16(self.most_known.0 as u16);
-        chunk.put_u64(now.since(self.most_known.1).0);
-        let halves = export.upper_halves[from..export.exported].iter();
+        chunk.put_u16(self.recent_peak_sources.0 as u16);
+        chunk.put_u64(now.since(self.recent_peak_sources.1).0);
+        let halves = export.series_id_upper_halves[from..export.exported].iter();
         for (half, series) in halves.zip(self.table.entries_from(from)).filter(|it| *it.0 != FREE) {
             chunk.put_u64(*half);
             chunk.put_u64(series.key);
@@ -88,11 +88,11 @@ impl GroupLedger {
         (head.get_u128() == probe.0).then_some(())?;
         let is_last = head.get_u8() == 1;
         let tracked_since = TrackedSince {
-            time: head.get_i64().max(TrackedSince::NONE.time).min(self.present),
+            time: head.get_i64().max(TrackedSince::ALWAYS.time).min(self.present),
             gapless_until: head.get_i64(),
         };
-        let most_known = (usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
-        self.most_known = self.most_known.max(most_known);
+        let recent_peak_sources = (usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
+        self.recent_peak_sources = self.recent_peak_sources.max(recent_peak_sources);
         let unknown = self.sources.unknown();
         let slots =
             sources.iter().filter_map(|(there, id)| Some((*there, self.sources.slot_of(*id)?)));

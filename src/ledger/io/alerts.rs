@@ -63,7 +63,7 @@ impl Alerts {
 
     /// Forgets the alerts that have ended, and returns the stale markers to generate for one
     /// source.
-    pub fn poll_owed(
+    pub fn poll_owed_markers(
         &mut self,
         ledger: &GroupLedger,
         now: Millis,

@@ -10,7 +10,9 @@ use crate::wire::remote_write::encoding::{Decoded, Decoder};
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::{ReplicaLabels, Tally};
-use crate::wire::remote_write::samples::{Alias, LabelSet, LeftOut, Reading, SampleReader};
+use crate::wire::remote_write::samples::{
+    Alias, LabelSet, OmittedReplicaLabels, Reading, SampleReader,
+};
 use crate::wire::remote_write::selection::{Selection, select, stale_markers};
 use crate::wire::remote_write::series::SeriesHasher;
 use crate::wire::remote_write::series_labels::each_series;
@@ -22,15 +24,15 @@ const EDITED_BYTES_KEPT_MAX: usize = 4 << 20;
 
 /// The contents of an outgoing request, relative to the incoming request that it is made from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum OutgoingContent {
     Whole,
-    Part(Part),
-    StaleMarkers(StaleMarkers),
+    OwnedSelection(OwnedSelection),
+    GeneratedStaleMarkers(GeneratedStaleMarkers),
 }
 
 /// Stale markers that the proxy generates, each with its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StaleMarkers {
+pub enum GeneratedStaleMarkers {
     /// For the series of the samples at these indices, in ascending order.
     OfSamples(Vec<(u32, UnixMillis)>),
     OfLabels(Vec<(LabelSet, UnixMillis)>),
@@ -38,7 +40,7 @@ pub enum StaleMarkers {
 
 /// The samples, exemplars and metadata of a request that are sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Part {
+pub struct OwnedSelection {
     pub samples: Vec<u32>,
     pub exemplar_series: Vec<u32>,
     pub has_metadata: bool,
@@ -54,7 +56,7 @@ pub enum Message {
 
 /// A body that has been decoded.
 #[derive(Debug)]
-pub struct Opened {
+pub struct DecodedBody {
     pub message: Message,
     /// `None`: the samples can't be parsed, or have not been parsed yet.
     pub reading: Option<Reading>,
@@ -76,30 +78,30 @@ struct CachedReader {
     cache: Option<(Arc<LabelTable>, Cursor)>,
 }
 
-impl Content {
-    pub fn samples(samples: Vec<u32>) -> Content {
-        Content::Part(Part { samples, ..Part::default() })
+impl OutgoingContent {
+    pub fn samples(samples: Vec<u32>) -> OutgoingContent {
+        OutgoingContent::OwnedSelection(OwnedSelection { samples, ..OwnedSelection::default() })
     }
 }
 
-impl StaleMarkers {
+impl GeneratedStaleMarkers {
     /// Returns the markers at these indices.
-    pub fn part(&self, places: &[u32]) -> StaleMarkers {
+    pub fn part(&self, places: &[u32]) -> GeneratedStaleMarkers {
         let places = places.iter().map(|place| *place as usize);
         match self {
-            StaleMarkers::OfSamples(all) => {
-                StaleMarkers::OfSamples(places.map(|it| all[it]).collect())
+            GeneratedStaleMarkers::OfSamples(all) => {
+                GeneratedStaleMarkers::OfSamples(places.map(|it| all[it]).collect())
             }
-            StaleMarkers::OfLabels(all) => {
-                StaleMarkers::OfLabels(places.map(|it| all[it].clone()).collect())
+            GeneratedStaleMarkers::OfLabels(all) => {
+                GeneratedStaleMarkers::OfLabels(places.map(|it| all[it].clone()).collect())
             }
         }
     }
 
     pub fn bytes(&self) -> usize {
         match self {
-            StaleMarkers::OfSamples(all) => size_of_val(&all[..]),
-            StaleMarkers::OfLabels(all) => {
+            GeneratedStaleMarkers::OfSamples(all) => size_of_val(&all[..]),
+            GeneratedStaleMarkers::OfLabels(all) => {
                 all.iter().map(|it| size_of_val(it) + it.0.bytes()).sum()
             }
         }
@@ -107,8 +109,8 @@ impl StaleMarkers {
 
     fn times(&self) -> Vec<UnixMillis> {
         match self {
-            StaleMarkers::OfSamples(all) => all.iter().map(|(_, time)| *time).collect(),
-            StaleMarkers::OfLabels(all) => all.iter().map(|(_, time)| *time).collect(),
+            GeneratedStaleMarkers::OfSamples(all) => all.iter().map(|(_, time)| *time).collect(),
+            GeneratedStaleMarkers::OfLabels(all) => all.iter().map(|(_, time)| *time).collect(),
         }
     }
 }
@@ -129,7 +131,11 @@ impl BodyReader {
 
     /// Runs `work` under the size limit for new requests. Held requests may have been accepted
     /// under a higher limit, before a reload.
-    pub fn limited<T>(&mut self, bytes_max: usize, work: impl FnOnce(&mut BodyReader) -> T) -> T {
+    pub fn with_size_limit<T>(
+        &mut self,
+        bytes_max: usize,
+        work: impl FnOnce(&mut BodyReader) -> T,
+    ) -> T {
         let for_held = std::mem::replace(&mut self.decoded_bytes_max, bytes_max);
         let result = work(self);
         self.decoded_bytes_max = for_held.max(bytes_max);
@@ -142,13 +148,13 @@ impl BodyReader {
         (protocol, body): (Protocol, &[u8]),
         labels: &ReplicaLabels,
         aliases: &[Alias],
-    ) -> Result<(Opened, Vec<Tally>), BodyError> {
+    ) -> Result<(DecodedBody, Vec<Tally>), BodyError> {
         let message = self.decoder.decode(body, self.decoded_bytes_max)?;
         let read = self.reader.read(labels, (protocol, message), aliases, self.decoded_bytes_max);
         match read {
-            Ok((reading, LeftOut { tallies, edits: Some(edits) })) => {
+            Ok((reading, OmittedReplicaLabels { tallies, edits: Some(edits) })) => {
                 let message = Message::InDecoder(self.decoder.last(), edits);
-                Ok((Opened { message, reading: Some(reading) }, tallies))
+                Ok((DecodedBody { message, reading: Some(reading) }, tallies))
             }
             Err(error) if labels.is_empty() => Err(error),
             // Replica labels are stripped even from a request with malformed samples.
@@ -156,7 +162,7 @@ impl BodyReader {
                 let (stripped, reading) =
                     (labels.strip(protocol, message)?, read.ok().map(|it| it.0));
                 Ok((
-                    Opened { message: Message::Whole(stripped.message), reading },
+                    DecodedBody { message: Message::Whole(stripped.message), reading },
                     stripped.tallies,
                 ))
             }
@@ -167,14 +173,14 @@ impl BodyReader {
     pub fn read(
         &mut self,
         request: &WriteRequest,
-        opened: Option<Opened>,
+        opened: Option<DecodedBody>,
         aliases: &[Alias],
-    ) -> Result<Opened, BodyError> {
+    ) -> Result<DecodedBody, BodyError> {
         let (protocol, limit, none) =
             (request.protocol(), self.decoded_bytes_max, ReplicaLabels::default());
         let labels = request.replica_labels().unwrap_or(&none);
         let message = match opened {
-            Some(opened @ Opened { reading: Some(_), .. }) if aliases.is_empty() => {
+            Some(opened @ DecodedBody { reading: Some(_), .. }) if aliases.is_empty() => {
                 return Ok(opened);
             }
             opened => opened.map(|it| it.message),
@@ -189,7 +195,7 @@ impl BodyReader {
         let read =
             read.map(|(labels, it)| self.reader.read(labels, (protocol, it), aliases, limit));
         match message.zip(read) {
-            Some((message, read)) => Ok(Opened { message, reading: read.ok().map(|it| it.0) }),
+            Some((message, read)) => Ok(DecodedBody { message, reading: read.ok().map(|it| it.0) }),
             None => Ok(self.open((protocol, request.body()), labels, aliases)?.0),
         }
     }
@@ -199,12 +205,14 @@ impl BodyReader {
         &mut self,
         request: &WriteRequest,
         message: Option<&Message>,
-        content: &Content,
+        content: &OutgoingContent,
     ) -> Result<WriteRequest, BodyError> {
         let written = match content {
-            Content::Whole => self.write_points(request, message, None),
-            Content::Part(part) => self.write_points(request, message, Some(part)),
-            Content::StaleMarkers(markers) => {
+            OutgoingContent::Whole => self.write_points(request, message, None),
+            OutgoingContent::OwnedSelection(part) => {
+                self.write_points(request, message, Some(part))
+            }
+            OutgoingContent::GeneratedStaleMarkers(markers) => {
                 let (labels, times) = (self.labels(request, content)?, markers.times());
                 // Two samples in the same series entry would yield only one marker.
                 if labels.len() != times.len() {
@@ -225,15 +233,15 @@ impl BodyReader {
     pub fn labels(
         &mut self,
         request: &WriteRequest,
-        content: &Content,
+        content: &OutgoingContent,
     ) -> Result<Vec<LabelSet>, BodyError> {
         let places = match content {
-            Content::Whole => None,
-            Content::Part(part) => Some(part.samples.clone()),
-            Content::StaleMarkers(StaleMarkers::OfSamples(all)) => {
+            OutgoingContent::Whole => None,
+            OutgoingContent::OwnedSelection(part) => Some(part.samples.clone()),
+            OutgoingContent::GeneratedStaleMarkers(GeneratedStaleMarkers::OfSamples(all)) => {
                 Some(all.iter().map(|(place, _)| *place).collect())
             }
-            Content::StaleMarkers(StaleMarkers::OfLabels(all)) => {
+            OutgoingContent::GeneratedStaleMarkers(GeneratedStaleMarkers::OfLabels(all)) => {
                 return Ok(all.iter().map(|(labels, _)| labels.clone()).collect());
             }
         };
@@ -254,7 +262,7 @@ impl BodyReader {
         &mut self,
         request: &WriteRequest,
         message: Option<&Message>,
-        part: Option<&Part>,
+        part: Option<&OwnedSelection>,
     ) -> Result<WriteRequest, BodyError> {
         if part.is_none() && request.replica_labels().is_none() {
             return Ok(request.clone());
@@ -288,7 +296,7 @@ impl BodyReader {
         };
         let block = match part {
             None => self.encoder.encode(message)?,
-            Some(Part { samples, exemplar_series, has_metadata }) => {
+            Some(OwnedSelection { samples, exemplar_series, has_metadata }) => {
                 let selection = Selection { samples, exemplar_series, has_metadata: *has_metadata };
                 self.encoder.encode(&select(request.protocol(), message, selection)?)?
             }
@@ -304,10 +312,10 @@ impl CachedReader {
         message: (Protocol, &[u8]),
         aliases: &[Alias],
         decoded_bytes_max: usize,
-    ) -> Result<(Reading, LeftOut), BodyError> {
+    ) -> Result<(Reading, OmittedReplicaLabels), BodyError> {
         let mut table = self.cache.as_mut().map(|(table, cursor)| table.open(cursor));
         let cache = table.as_mut().map(|it| it as _);
-        self.samples.read_without(labels, message, aliases, cache, decoded_bytes_max)
+        self.samples.read_without_replica_labels(labels, message, aliases, cache, decoded_bytes_max)
     }
 }
 
@@ -322,6 +330,6 @@ mod tests {
             (BodyReader::new(SeriesHasher::new(1), 1000), snappy::encode(&[0; 500]));
         let body = body.expect("it is small");
         let is_taken = |it: &mut BodyReader| it.decoder.decode(&body, it.decoded_bytes_max).is_ok();
-        assert!(!reader.limited(100, is_taken) && is_taken(&mut reader));
+        assert!(!reader.with_size_limit(100, is_taken) && is_taken(&mut reader));
     }
 }

@@ -17,12 +17,12 @@ use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 
-use crate::base::limits::{HOLD_WINDOW, OWN_REQUESTS_IN_FLIGHT_MAX};
+use crate::base::limits::{HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, LeadTransfer};
 use crate::election::group_view::{Epoch, Peer};
-use crate::election::mirror_state::Reach;
+use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::transfer::TableExport;
@@ -30,7 +30,7 @@ use crate::ledger::group_ledger::{
     Admission, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, Room,
 };
 use crate::ledger::io::alerts::Alerts;
-use crate::ledger::io::body_reader::{Content, Part, StaleMarkers};
+use crate::ledger::io::body_reader::{GeneratedStaleMarkers, OutgoingContent, OwnedSelection};
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::exemplars::Exemplars;
 use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
@@ -59,7 +59,7 @@ const REJECTED_MAX: usize = 256;
 
 /// The state of a ledger that other threads read without its lock.
 #[derive(Debug, Default)]
-pub struct Published {
+pub struct PublishedLedgerState {
     pub is_unread: AtomicBool,
     pub aliases: ArcSwap<Vec<Alias>>,
     pub status: ArcSwap<LedgerStatus>,
@@ -74,7 +74,7 @@ pub struct LedgerStatus {
     /// Arrival of the oldest held request.
     pub held_since: Option<Millis>,
     /// Since when requests have been parsed and tracked. `None`: they are forwarded unread.
-    pub reads_since: Option<Millis>,
+    pub parses_bodies_since: Option<Millis>,
     pub counts: BTreeMap<SourceId, SampleCounts>,
     /// The live sources, while this node leads the group and reads its requests.
     pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
@@ -92,7 +92,7 @@ pub struct LedgerStatus {
     clippy::large_enum_variant,
     reason = "the large one is the usual one, and lives on the stack"
 )]
-pub enum Intake {
+pub enum IntakeOutcome {
     /// The source gets the endpoints' response to `outgoing`, or 204 if there is none. A held
     /// request must be written to the journal first.
     Taken { outgoing: Option<Outgoing>, is_held: bool },
@@ -103,7 +103,7 @@ pub enum Intake {
     /// The group has no room for the request.
     Full,
     /// The held requests are being transferred to another node, and this one would be left behind.
-    Moving,
+    TransferInProgress,
 }
 
 /// How a request reached this node from its source.
@@ -116,7 +116,7 @@ pub enum Path {
 
 /// The other node, if any, that also has a held request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AlsoAt {
+enum OtherHolder {
     Nobody,
     /// The source pushes the request to the leader too.
     Mirror,
@@ -125,7 +125,7 @@ enum AlsoAt {
 
 /// The kind of sender that a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pusher {
+enum SenderKind {
     Promoted,
     /// On a follower, every source counts as a standby.
     Standby,
@@ -140,7 +140,7 @@ enum Pusher {
 pub struct Outgoing {
     pub source: Arc<SourceState>,
     pub request: WriteRequest,
-    pub content: Content,
+    pub content: OutgoingContent,
     pub denial_timeout: DenialTimeout,
     ticket: Ticket,
 }
@@ -161,13 +161,13 @@ struct HeldBody {
     source: Arc<SourceState>,
     request: WriteRequest,
     /// Generated stale markers, held instead of the request's own samples and encoded when sent.
-    markers: Option<Arc<StaleMarkers>>,
+    markers: Option<Arc<GeneratedStaleMarkers>>,
     arrived: Millis,
     /// The request's arrival on the wall clock, at this process or an earlier one.
     recorded: UnixMillis,
     /// The number of samples, if the request has no exemplars or metadata.
-    only_samples: Option<usize>,
-    also_at: AlsoAt,
+    sample_count_if_plain: Option<usize>,
+    also_at: OtherHolder,
 }
 
 /// The state of this ledger's [`transfer`]s.
@@ -182,9 +182,9 @@ struct Transfers {
     /// The `tracked_since` of a leader whose whole table has arrived, and the arrival time.
     tracked_since: Option<(TrackedSince, Millis)>,
     /// When a chunk of a leader's table last arrived.
-    table_came: Option<Millis>,
+    last_table_chunk_at: Option<Millis>,
     /// Since when a leadership transfer has been waiting for the endpoints' responses.
-    waits_since: Option<Millis>,
+    awaits_responses_since: Option<Millis>,
 }
 
 #[derive(Debug)]
@@ -219,14 +219,14 @@ struct Reports {
 struct NotedLoss {
     loss: Loss,
     /// One of the lost samples, as an example.
-    example: Option<(WriteRequest, Content)>,
+    example: Option<(WriteRequest, OutgoingContent)>,
 }
 
 pub struct LedgerDriver {
     /// The group's first seat.
     group: Arc<GroupState>,
     context: Arc<LedgerContext>,
-    published: Arc<Published>,
+    published: Arc<PublishedLedgerState>,
     ledger: GroupLedger,
     ranking: Ranking,
     /// The epochs of the views that the ranking was built from.
@@ -253,8 +253,8 @@ pub struct LedgerDriver {
     /// Memory of all bodies and lists above, and the last sum that was reported.
     body_bytes: usize,
     reported: MemoryUse,
-    reads_since: Option<Millis>,
-    alone_since: Option<Millis>,
+    parses_bodies_since: Option<Millis>,
+    single_source_since: Option<Millis>,
     /// When the once-a-second work is next due.
     next_second: Millis,
     /// A request has arrived since the ranking last changed.
@@ -269,7 +269,7 @@ impl LedgerDriver {
     pub fn new(
         group: Arc<GroupState>,
         context: Arc<LedgerContext>,
-        published: Arc<Published>,
+        published: Arc<PublishedLedgerState>,
     ) -> LedgerDriver {
         let settings =
             LedgerSettings { hold_window: HOLD_WINDOW, out_of_order: OutOfOrder::Refused };
@@ -300,8 +300,8 @@ impl LedgerDriver {
             in_flight: Vec::new(),
             body_bytes: 0,
             reported: MemoryUse::default(),
-            reads_since: None,
-            alone_since: None,
+            parses_bodies_since: None,
+            single_source_since: None,
             next_second: Millis(0),
             is_ranking_confirmed: false,
             is_stopping: false,
@@ -324,7 +324,11 @@ impl LedgerDriver {
         let seat = self.shard_series.seat(id)?;
         let value = seat.value.clone();
         if seat.example.is_none() {
-            self.jobs.name(Named::ShardSeries(id), request, Content::samples(vec![places[0]]));
+            self.jobs.name(
+                Named::ShardSeries(id),
+                request,
+                OutgoingContent::samples(vec![places[0]]),
+            );
         }
         Some((places, value))
     }
@@ -338,17 +342,19 @@ impl LedgerDriver {
         reading: Option<Reading>,
         path: Path,
         at: Moment,
-    ) -> Intake {
+    ) -> IntakeOutcome {
         if self.group.lead_transfer().is_some() {
-            return Intake::Moving;
+            return IntakeOutcome::TransferInProgress;
         }
         if !self.epochs.contains(&(seat.id, seat.view().epoch)) || !self.ranking.is_live(source.id)
         {
             self.follow_election(Some(source), at);
         }
         self.follow_lead(at);
-        if self.ledger.role() == LedgerRole::Follows && source.mirror.reach() >= Reach::OnlyHere {
-            return Intake::Moving;
+        if self.ledger.role() == LedgerRole::Follows
+            && source.mirror.reach() >= MirrorReach::OnlyHere
+        {
+            return IntakeOutcome::TransferInProgress;
         }
         self.is_ranking_confirmed = true;
         if let Some(reading) = reading.as_ref().filter(|_| path == Path::ThroughMirror) {
@@ -357,17 +363,18 @@ impl LedgerDriver {
         let is_promoted =
             self.ledger.role() != LedgerRole::Follows && self.ranking.is_best(source.id);
         if !is_promoted && reading.is_none() && self.room() >= Room::Short {
-            return Intake::Full;
+            return IntakeOutcome::Full;
         }
         // Rejected rounds count as stored, so a retry after a 4xx would look covered. Forward it
         // unread instead: one of several endpoints may still lack the samples.
         let reading = reading.filter(|_| !(is_promoted && self.take_rejected(request)));
-        let pusher = if is_promoted { Pusher::Promoted } else { Pusher::Standby };
+        let pusher = if is_promoted { SenderKind::Promoted } else { SenderKind::Standby };
         let is_mirrored =
             self.ledger.role() == LedgerRole::Follows && self.context.settings.load().is_mirror;
-        let also_at = if is_mirrored { AlsoAt::Mirror } else { AlsoAt::Nobody };
+        let also_at = if is_mirrored { OtherHolder::Mirror } else { OtherHolder::Nobody };
         let intake = self.take_in(HeldBody::of(source, request, also_at, at), reading, pusher, at);
-        self.unanswered += usize::from(matches!(intake, Intake::Taken { outgoing: Some(_), .. }));
+        self.unanswered +=
+            usize::from(matches!(intake, IntakeOutcome::Taken { outgoing: Some(_), .. }));
         self.release();
         intake
     }
@@ -382,43 +389,43 @@ impl LedgerDriver {
         &mut self,
         mut body: HeldBody,
         reading: Option<Reading>,
-        pusher: Pusher,
+        pusher: SenderKind,
         at: Moment,
-    ) -> Intake {
-        let is_promoted = pusher == Pusher::Promoted;
+    ) -> IntakeOutcome {
+        let is_promoted = pusher == SenderKind::Promoted;
         let (source, request) = (&body.source, &body.request);
         let forwarded = |body: &HeldBody, content, batch| {
             body.outgoing(content, DenialTimeout::None, Ticket::Forwarded(batch))
         };
         let Some(mut reading) = reading else {
-            let outgoing = is_promoted.then(|| forwarded(&body, Content::Whole, None));
+            let outgoing = is_promoted.then(|| forwarded(&body, OutgoingContent::Whole, None));
             if !is_promoted {
                 self.body_bytes += body.bytes();
                 self.unread.push_back(body);
             }
-            return Intake::Taken { outgoing, is_held: !is_promoted };
+            return IntakeOutcome::Taken { outgoing, is_held: !is_promoted };
         };
         self.correct_clock(source, &mut reading.samples);
         let admission = match pusher {
-            Pusher::OtherProcess => {
+            SenderKind::OtherProcess => {
                 self.ledger.on_acknowledged(source.id, &reading.samples, at.now)
             }
-            Pusher::Promoted | Pusher::Standby => {
+            SenderKind::Promoted | SenderKind::Standby => {
                 self.ledger.on_request(source.id, &reading.samples, at.now)
             }
         };
         let (id, batch, is_held) = match admission {
             Admission::Taken { request, batch, is_held } => (request, batch, is_held),
-            Admission::Behind => return Intake::Behind,
-            Admission::Ahead => return Intake::Ahead,
-            Admission::Full => return Intake::Full,
+            Admission::Behind => return IntakeOutcome::Behind,
+            Admission::Ahead => return IntakeOutcome::Ahead,
+            Admission::Full => return IntakeOutcome::Full,
         };
         self.name_targets(request);
         self.name_own_counter(source.id, request, at.now);
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);
         let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
-        body.only_samples = (!has_extras).then_some(reading.samples.len());
+        body.sample_count_if_plain = (!has_extras).then_some(reading.samples.len());
         let samples = batch.as_ref().map_or(&[][..], |batch| &batch.places);
         let (entries, has_metadata) =
             (reading.exemplar_series.len(), reading.has_metadata && is_promoted);
@@ -439,14 +446,16 @@ impl LedgerDriver {
         let goes = batch.is_some()
             || is_promoted && (is_whole || has_metadata || !exemplar_series.is_empty());
         let content = match is_whole {
-            true => Content::Whole,
-            false => {
-                Content::Part(Part { samples: samples.to_vec(), exemplar_series, has_metadata })
-            }
+            true => OutgoingContent::Whole,
+            false => OutgoingContent::OwnedSelection(OwnedSelection {
+                samples: samples.to_vec(),
+                exemplar_series,
+                has_metadata,
+            }),
         };
         let outgoing = goes.then(|| forwarded(&body, content, batch));
         self.keep(id, body);
-        Intake::Taken { outgoing, is_held }
+        IntakeOutcome::Taken { outgoing, is_held }
     }
 
     fn keep(&mut self, id: RequestId, body: HeldBody) {
@@ -486,7 +495,8 @@ impl LedgerDriver {
 
     /// Returns whether there are samples to send that no longer wait for any source.
     pub fn has_unsent(&self) -> bool {
-        self.ledger.role() != LedgerRole::Follows && self.ledger.first_ready().is_some()
+        self.ledger.role() != LedgerRole::Follows
+            && self.ledger.oldest_ready_or_deferred().is_some()
     }
 
     /// Returns the next request to send from held data. Only the group's home core calls this.
@@ -505,7 +515,7 @@ impl LedgerDriver {
     }
 
     fn may_send(&self, now: Millis) -> bool {
-        self.in_flight.len() < OWN_REQUESTS_IN_FLIGHT_MAX && self.group.may_send(|| now)
+        self.in_flight.len() < REPLAYS_IN_FLIGHT_MAX && self.group.may_send(|| now)
     }
 
     fn poll_held(&mut self, now: Millis) -> Option<Outgoing> {
@@ -518,13 +528,16 @@ impl LedgerDriver {
 
     fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
         if let Some((source, request, exemplar_series)) = self.exemplars.poll_due() {
-            let content = Content::Part(Part { exemplar_series, ..Part::default() });
+            let content = OutgoingContent::OwnedSelection(OwnedSelection {
+                exemplar_series,
+                ..OwnedSelection::default()
+            });
             let (denial_timeout, ticket) = (DenialTimeout::None, Ticket::Exemplars);
             return Some(Outgoing { source, request, content, denial_timeout, ticket });
         }
         let first = self.first_unread().filter(|_| now >= self.unread_due)?;
         let body = self.unread.remove(first)?;
-        let outgoing = body.outgoing(Content::Whole, DenialTimeout::Full, Ticket::Unread);
+        let outgoing = body.outgoing(OutgoingContent::Whole, DenialTimeout::Full, Ticket::Unread);
         self.unread.push_front(body);
         self.unread_due = Millis(u64::MAX);
         Some(outgoing)
@@ -540,7 +553,7 @@ impl LedgerDriver {
         self.unanswered -= 1;
         if answer == Answer::Rejected
             && matches!(outgoing.ticket, Ticket::Forwarded(_))
-            && outgoing.content == Content::Whole
+            && outgoing.content == OutgoingContent::Whole
         {
             self.rejected.truncate(REJECTED_MAX - 1);
             self.rejected.push_front((outgoing.request.digest(), at.now));
@@ -624,38 +637,46 @@ impl HeldBody {
     fn of(
         source: &Arc<SourceState>,
         request: &WriteRequest,
-        also_at: AlsoAt,
+        also_at: OtherHolder,
         at: Moment,
     ) -> HeldBody {
         let (source, request) = (source.clone(), request.clone());
         let (arrived, recorded) = (at.now, at.unix_now);
-        HeldBody { source, request, markers: None, arrived, recorded, only_samples: None, also_at }
+        HeldBody {
+            source,
+            request,
+            markers: None,
+            arrived,
+            recorded,
+            sample_count_if_plain: None,
+            also_at,
+        }
     }
 
     /// Returns the request's arrival time, to compare with a leader's low mark. `None`: the leader
     /// may never have received the request.
     fn recorded_for_leader(&self) -> Option<UnixMillis> {
         let is_unheard =
-            self.also_at == AlsoAt::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
+            self.also_at == OtherHolder::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
         (!is_unheard).then_some(self.recorded)
     }
 
     /// Returns the content of an outgoing request with the samples at these indices.
-    fn content(&self, places: &[u32]) -> Content {
-        let is_whole = self.markers.is_none() && self.only_samples == Some(places.len());
-        if is_whole { Content::Whole } else { self.part(places) }
+    fn content(&self, places: &[u32]) -> OutgoingContent {
+        let is_whole = self.markers.is_none() && self.sample_count_if_plain == Some(places.len());
+        if is_whole { OutgoingContent::Whole } else { self.part(places) }
     }
 
-    fn part(&self, places: &[u32]) -> Content {
+    fn part(&self, places: &[u32]) -> OutgoingContent {
         match &self.markers {
-            Some(markers) => Content::StaleMarkers(markers.part(places)),
-            None => Content::samples(places.to_vec()),
+            Some(markers) => OutgoingContent::GeneratedStaleMarkers(markers.part(places)),
+            None => OutgoingContent::samples(places.to_vec()),
         }
     }
 
     fn outgoing(
         &self,
-        content: Content,
+        content: OutgoingContent,
         denial_timeout: DenialTimeout,
         ticket: Ticket,
     ) -> Outgoing {

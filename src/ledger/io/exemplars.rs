@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::{Batch, Fate, GroupLedger, SampleKey};
+use crate::ledger::group_ledger::{Batch, GroupLedger, SampleKey, SampleWhereabouts};
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -26,7 +26,7 @@ pub struct Exemplars {
     waiting: BTreeMap<SampleKey, Vec<(u64, u32)>>,
     due: VecDeque<(u64, Vec<u32>)>,
     pub is_in_flight: bool,
-    last_number: u64,
+    last_request_key: u64,
     bytes: usize,
 }
 
@@ -41,24 +41,26 @@ impl Exemplars {
         ledger: &GroupLedger,
     ) -> Vec<u32> {
         let (mut at_once, mut due, mut count) = (Vec::new(), Vec::new(), 0);
-        self.last_number += 1;
-        for (index, (place, sample)) in (0..).zip(samples_before(source.id, reading, ledger)) {
+        self.last_request_key += 1;
+        for (index, (place, sample)) in
+            (0..).zip(samples_owning_exemplars(source.id, reading, ledger))
+        {
             let goes_now =
                 batch.zip(place).is_some_and(|(it, at)| it.places.binary_search(&at).is_ok());
-            match sample.filter(|_| !goes_now).map(|it| (it, ledger.fate_of(it))) {
-                Some((sample, Fate::Held)) => {
-                    self.waiting.entry(sample).or_default().push((self.last_number, index));
+            match sample.filter(|_| !goes_now).map(|it| (it, ledger.sample_whereabouts(it))) {
+                Some((sample, SampleWhereabouts::Held)) => {
+                    self.waiting.entry(sample).or_default().push((self.last_request_key, index));
                     count += 1;
                 }
-                Some((_, Fate::NewestStored)) if !is_promoted => due.push(index),
+                Some((_, SampleWhereabouts::NewestStored)) if !is_promoted => due.push(index),
                 Some(_) | None => at_once.extend((is_promoted || goes_now).then_some(index)),
             }
         }
         count += due.len();
         if count > 0 {
             self.bytes += request.bytes_allocated() + count * EXEMPLAR_BYTES;
-            self.requests.insert(self.last_number, (source.clone(), request.clone(), count));
-            self.due.extend((!due.is_empty()).then_some((self.last_number, due)));
+            self.requests.insert(self.last_request_key, (source.clone(), request.clone(), count));
+            self.due.extend((!due.is_empty()).then_some((self.last_request_key, due)));
         }
         at_once
     }
@@ -88,7 +90,7 @@ impl Exemplars {
     pub fn discard_unsendable(&mut self, ledger: &GroupLedger, leads: bool) {
         let mut ended = Vec::new();
         self.waiting.retain(|sample, entries| {
-            let stays = ledger.fate_of(*sample) == Fate::Held;
+            let stays = ledger.sample_whereabouts(*sample) == SampleWhereabouts::Held;
             ended.extend(entries.iter().filter(|_| !stays).map(|(number, _)| (*number, 1)));
             stays
         });
@@ -114,7 +116,7 @@ impl Exemplars {
 }
 
 /// Returns the sample that each exemplar entry belongs to, with its index if it is in this request.
-fn samples_before(
+fn samples_owning_exemplars(
     source: SourceId,
     reading: &Reading,
     ledger: &GroupLedger,

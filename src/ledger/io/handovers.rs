@@ -27,12 +27,12 @@ pub struct HandoverUnderWay {
 }
 
 #[derive(Debug)]
-struct Watched {
+struct TrackedHandover {
     under_way: HandoverUnderWay,
     group: GroupName,
     handover: Handover,
     /// The newest request that was held when the hand-over started.
-    last: RequestId,
+    last_held_request: RequestId,
     stored_before: Option<UnixMillis>,
     covered_before: u64,
     cost: HandoverCost,
@@ -41,7 +41,7 @@ struct Watched {
 #[derive(Debug, Default)]
 pub struct Handovers {
     seen: BTreeMap<GroupId, Epoch>,
-    watched: Vec<Watched>,
+    watched: Vec<TrackedHandover>,
 }
 
 impl Handovers {
@@ -70,7 +70,7 @@ impl Handovers {
             // No hand-over finishes while an endpoint is down, so keep only the latest for each
             // seat.
             self.watched.retain(|it| it.under_way.seat != seat.id || !ledger.is_failing());
-            self.watched.push(Watched {
+            self.watched.push(TrackedHandover {
                 under_way: HandoverUnderWay {
                     seat: seat.id,
                     from: name(from),
@@ -79,7 +79,7 @@ impl Handovers {
                 },
                 group: seat.name.clone(),
                 handover,
-                last: ledger.last_request(),
+                last_held_request: ledger.last_request(),
                 stored_before: ledger.newest_stored(),
                 covered_before: covered(ledger, to),
                 cost: HandoverCost { has_common_series, ..HandoverCost::default() },
@@ -89,8 +89,12 @@ impl Handovers {
 
     /// Records the response to `samples` samples of a held request. `None`: an unparsable request.
     pub fn on_answer(&mut self, request: Option<RequestId>, samples: u64, answer: Answer) {
-        let is_its = |it: &&mut Watched| request.is_none_or(|request| request <= it.last);
-        let Some(Watched { cost, .. }) = self.watched.iter_mut().find(is_its) else { return };
+        let is_its = |it: &&mut TrackedHandover| {
+            request.is_none_or(|request| request <= it.last_held_request)
+        };
+        let Some(TrackedHandover { cost, .. }) = self.watched.iter_mut().find(is_its) else {
+            return;
+        };
         match answer {
             Answer::Stored => cost.replayed += samples,
             Answer::Rejected | Answer::Denied => cost.lost += samples,
@@ -109,8 +113,8 @@ impl Handovers {
         at: Moment,
     ) {
         self.watched.iter_mut().for_each(|it| it.cost.peak_bytes = it.cost.peak_bytes.max(bytes));
-        for watched in self.watched.extract_if(.., |it| is_done(it.last)) {
-            let Watched { under_way, group, handover, mut cost, .. } = watched;
+        for watched in self.watched.extract_if(.., |it| is_done(it.last_held_request)) {
+            let TrackedHandover { under_way, group, handover, mut cost, .. } = watched;
             let ends = watched.stored_before.zip(ledger.newest_stored());
             cost.bridged = Millis(ends.map_or(0, |(before, after)| after.0.abs_diff(before.0)));
             cost.skipped = covered(ledger, handover.to).saturating_sub(watched.covered_before);

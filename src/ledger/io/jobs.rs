@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::election::source::{GroupId, SourceId};
-use crate::ledger::io::body_reader::{BodyReader, Content};
+use crate::ledger::io::body_reader::{BodyReader, OutgoingContent};
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::targets::Scope;
 use crate::upstream::loss_list::Loss;
@@ -21,7 +21,7 @@ const LABEL_LOOKUPS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub struct Jobs {
-    namings: VecDeque<BodyJob>,
+    label_lookups: VecDeque<BodyJob>,
     shrinks_left: usize,
 }
 
@@ -30,12 +30,12 @@ pub struct Jobs {
 #[must_use]
 pub struct BodyJob {
     pub request: WriteRequest,
-    content: Content,
-    purpose: Purpose,
+    content: OutgoingContent,
+    purpose: BodyJobPurpose,
 }
 
 #[derive(Debug)]
-enum Purpose {
+enum BodyJobPurpose {
     /// Re-encodes the few remaining samples of a request, at these indices, as a smaller body.
     Shrink(RequestId, Vec<u32>),
     Name(Named),
@@ -65,10 +65,10 @@ impl Jobs {
 
     /// Queues a look-up of these samples' labels. Losses bypass the limit: they are not requested
     /// again, and there are at most two a second.
-    pub fn name(&mut self, named: Named, request: &WriteRequest, content: Content) {
-        if self.namings.len() < LABEL_LOOKUPS_MAX || matches!(named, Named::Loss(_)) {
-            let (request, purpose) = (request.clone(), Purpose::Name(named));
-            self.namings.push_back(BodyJob { request, content, purpose });
+    pub fn name(&mut self, named: Named, request: &WriteRequest, content: OutgoingContent) {
+        if self.label_lookups.len() < LABEL_LOOKUPS_MAX || matches!(named, Named::Loss(_)) {
+            let (request, purpose) = (request.clone(), BodyJobPurpose::Name(named));
+            self.label_lookups.push_back(BodyJob { request, content, purpose });
         }
     }
 
@@ -76,17 +76,19 @@ impl Jobs {
     /// the content of the shrunk body.
     pub fn poll(
         &mut self,
-        sparse: impl FnOnce() -> Option<(RequestId, Vec<u32>, WriteRequest, Content)>,
+        sparse: impl FnOnce() -> Option<(RequestId, Vec<u32>, WriteRequest, OutgoingContent)>,
     ) -> Option<BodyJob> {
-        self.namings.pop_front().or_else(|| {
+        self.label_lookups.pop_front().or_else(|| {
             self.shrinks_left = self.shrinks_left.checked_sub(1)?;
             let (id, places, request, content) = sparse()?;
-            Some(BodyJob { request, content, purpose: Purpose::Shrink(id, places) })
+            Some(BodyJob { request, content, purpose: BodyJobPurpose::Shrink(id, places) })
         })
     }
 
     pub fn has_losses(&self) -> bool {
-        self.namings.iter().any(|it| matches!(it.purpose, Purpose::Name(Named::Loss(_))))
+        self.label_lookups
+            .iter()
+            .any(|it| matches!(it.purpose, BodyJobPurpose::Name(Named::Loss(_))))
     }
 }
 
@@ -94,11 +96,11 @@ impl BodyJob {
     pub fn run(self, reader: &mut BodyReader) -> DoneJob {
         let BodyJob { request, content, purpose } = self;
         match purpose {
-            Purpose::Shrink(id, places) => {
+            BodyJobPurpose::Shrink(id, places) => {
                 DoneJob::Shrunk(id, places, reader.write(&request, None, &content).ok())
             }
             // The body was parsed on arrival. If that fails now, a report merely lacks a name.
-            Purpose::Name(named) => {
+            BodyJobPurpose::Name(named) => {
                 DoneJob::Named(named, reader.labels(&request, &content).unwrap_or_default())
             }
         }

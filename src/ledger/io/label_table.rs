@@ -19,7 +19,7 @@ use arc_swap::{ArcSwap, Guard};
 
 use crate::base::time::Millis;
 use crate::ledger::state::trail::EntryPredictor;
-use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelKey, PREFETCHED_MAX};
+use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey, PREFETCHED_MAX};
 use crate::wire::remote_write::samples::{Role, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
@@ -145,11 +145,11 @@ impl Table {
     }
 
     /// Returns the first slot of a key in the index.
-    fn home(&self, LabelKey(key): LabelKey) -> usize {
+    fn home(&self, LabelSetKey(key): LabelSetKey) -> usize {
         (((key as u64 >> 32) * self.index.len() as u64) >> 32) as usize
     }
 
-    fn probe(&self, key: LabelKey) -> impl Iterator<Item = &AtomicU32> {
+    fn probe(&self, key: LabelSetKey) -> impl Iterator<Item = &AtomicU32> {
         let (before, from_home) = self.index.split_at(self.home(key));
         from_home.iter().chain(before)
     }
@@ -157,10 +157,10 @@ impl Table {
 
 impl Entry {
     #[inline(always)]
-    fn identity_of(&self, key: LabelKey) -> Option<Identity> {
+    fn identity_of(&self, key: LabelSetKey) -> Option<Identity> {
         // Acquire: whoever sees the check sees the other fields, which never change afterwards.
         let check = self.check.load(Ordering::Acquire);
-        (check & !ROLE_MASK == check_of(key)).then(|| {
+        (check & !ROLE_MASK == key_check_value(key)).then(|| {
             let [low, high] = self.series.each_ref().map(|it| it.load(Ordering::Relaxed));
             Identity {
                 series: SeriesId(u128::from(high) << 64 | u128::from(low)),
@@ -170,44 +170,44 @@ impl Entry {
         })
     }
 
-    fn write(&self, key: LabelKey, Identity { series, target, role }: Identity) {
+    fn write(&self, key: LabelSetKey, Identity { series, target, role }: Identity) {
         self.series[0].store(series.0 as u64, Ordering::Relaxed);
         self.series[1].store((series.0 >> 64) as u64, Ordering::Relaxed);
         self.target.store(target.0, Ordering::Relaxed);
         // Release: see `identity_of`.
-        self.check.store(check_of(key) | role as u64, Ordering::Release);
+        self.check.store(key_check_value(key) | role as u64, Ordering::Release);
     }
 }
 
 // The index is accessed relaxed: a slot is only a hint, and each entry is checked by itself.
 impl LabelCache for OpenTable<'_> {
     #[inline]
-    fn guess(&mut self, key: LabelKey) -> Option<Identity> {
+    fn guess(&mut self, key: LabelSetKey) -> Option<Identity> {
         let table = &**self.table;
         self.cursor.trail.guess(|number| table.entry(number)?.identity_of(key))
     }
 
-    fn find(&mut self, key: LabelKey) -> Option<Identity> {
+    fn find(&mut self, key: LabelSetKey) -> Option<Identity> {
         let slots = self.table.probe(key).map(|it| it.load(Ordering::Relaxed));
-        let tagged = slots.take_while(|it| *it != 0).filter(|it| it >> NUMBER_BITS == tag_of(key));
+        let tagged = slots.take_while(|it| *it != 0).filter(|it| it >> NUMBER_BITS == key_tag(key));
         let (number, identity) = tagged
-            .map(number_in)
+            .map(slot_entry_number)
             .find_map(|number| Some((number, self.table.entry(number)?.identity_of(key)?)))?;
         self.cursor.trail.on_found(number);
         Some(identity)
     }
 
     /// Loads the slots, and then their entries. Without a branch between them, their cache misses overlap.
-    fn prefetch(&self, keys: &[LabelKey]) {
+    fn prefetch(&self, keys: &[LabelSetKey]) {
         let mut slots = [0; PREFETCHED_MAX];
         for (slot, key) in slots.iter_mut().zip(keys) {
             *slot = self.table.index[self.table.home(*key)].load(Ordering::Relaxed);
         }
-        let entries = slots.iter().filter_map(|slot| self.table.entry(number_in(*slot)));
+        let entries = slots.iter().filter_map(|slot| self.table.entry(slot_entry_number(*slot)));
         std::hint::black_box(entries.fold(0, |all, it| all ^ it.check.load(Ordering::Relaxed)));
     }
 
-    fn add(&mut self, key: LabelKey, identity: Identity) {
+    fn add(&mut self, key: LabelSetKey, identity: Identity) {
         let OpenTable { table, cursor } = self;
         let number = cursor.reserved.next().unwrap_or_else(|| {
             // Relaxed: only the numbers have to differ.
@@ -224,7 +224,7 @@ impl LabelCache for OpenTable<'_> {
         };
         let Some(entries) = entries else { return };
         entries[number % CHUNK_ENTRIES].write(key, identity);
-        let slot = tag_of(key) << NUMBER_BITS | (number as u32 + 1);
+        let slot = key_tag(key) << NUMBER_BITS | (number as u32 + 1);
         let free = table.probe(key).filter(|it| it.load(Ordering::Relaxed) == 0);
         let mut taken =
             free.map(|it| it.compare_exchange(0, slot, Ordering::Relaxed, Ordering::Relaxed));
@@ -234,16 +234,16 @@ impl LabelCache for OpenTable<'_> {
 
 /// Returns a key's check value, which is never 0 and leaves the role bits free.
 #[inline(always)]
-fn check_of(LabelKey(key): LabelKey) -> u64 {
+fn key_check_value(LabelSetKey(key): LabelSetKey) -> u64 {
     (key as u64 ^ (key >> 64) as u64) & !ROLE_MASK | (ROLE_MASK + 1)
 }
 
-fn tag_of(LabelKey(key): LabelKey) -> u32 {
+fn key_tag(LabelSetKey(key): LabelSetKey) -> u32 {
     (key >> 64) as u32 >> NUMBER_BITS
 }
 
 /// Returns the entry number in a slot, or an out-of-range number for a free slot.
-fn number_in(slot: u32) -> usize {
+fn slot_entry_number(slot: u32) -> usize {
     (slot as usize % (1 << NUMBER_BITS)).wrapping_sub(1)
 }
 
@@ -254,18 +254,22 @@ mod tests {
 
     const FREE: usize = 1 << 30;
 
-    fn all_series(count: usize) -> Vec<(LabelKey, Identity)> {
+    fn all_series(count: usize) -> Vec<(LabelSetKey, Identity)> {
         let hasher = SeriesHasher::new(1);
         let series = |number: usize| {
             let [key, series] = [b"k", b"s"].map(|it| hasher.of(&[(it, &number.to_le_bytes())]));
             let (target, role) = (TargetId(number as u64), ROLES[number % ROLES.len()]);
-            (LabelKey(key.0), Identity { series, target, role })
+            (LabelSetKey(key.0), Identity { series, target, role })
         };
         (0..count).map(series).collect()
     }
 
     /// Looks each series up as a reader does. Returns how many were guessed, and how many were found.
-    fn scrape(table: &LabelTable, cursor: &mut Cursor, all: &[(LabelKey, Identity)]) -> [usize; 2] {
+    fn scrape(
+        table: &LabelTable,
+        cursor: &mut Cursor,
+        all: &[(LabelSetKey, Identity)],
+    ) -> [usize; 2] {
         let (mut open, mut counts) = (table.open(cursor), [0; 2]);
         for (key, identity) in all {
             open.prefetch(&[*key]);

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::ledger::group_ledger::Room;
 
 /// A group may hold this many times the free memory.
-const SHARE_OF_FREE: usize = 4;
+const HELD_TO_FREE_RATIO_MAX: usize = 4;
 
 #[derive(Debug)]
 pub struct HoldMemory {
@@ -54,7 +54,7 @@ impl HoldMemory {
         match budget.saturating_sub(self.taken()) {
             // Held requests drain on their own, and must not keep new series out of the tables.
             0 if self.tables.load(Ordering::Relaxed) >= budget / 4 * 3 => Room::Full,
-            free if own.held / SHARE_OF_FREE >= free => Room::Short,
+            free if own.held / HELD_TO_FREE_RATIO_MAX >= free => Room::Short,
             _ => Room::Enough,
         }
     }
@@ -65,14 +65,14 @@ impl HoldMemory {
     }
 
     /// Returns whether so little is free that a group may have reached its share.
-    pub fn is_short(&self) -> bool {
-        self.taken() / SHARE_OF_FREE >= self.budget().saturating_sub(self.taken())
+    pub fn is_nearly_full(&self) -> bool {
+        self.taken() / HELD_TO_FREE_RATIO_MAX >= self.budget().saturating_sub(self.taken())
     }
 
     /// Returns whether copies from other leaders fit. They may exceed a leader's share, so that all
     /// of them fit; the rest is reserved for the groups that this node leads.
     pub fn has_room_for_copies(&self) -> bool {
-        self.taken() / (4 * SHARE_OF_FREE) < self.budget().saturating_sub(self.taken())
+        self.taken() / (4 * HELD_TO_FREE_RATIO_MAX) < self.budget().saturating_sub(self.taken())
     }
 
     /// Returns whether a transfer fits. It may exceed the budget by another node's whole memory,
@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(memory.room_for(small), Room::Enough);
         memory.change(none, large);
         assert_eq!([large, small].map(|it| memory.room_for(it)), [Room::Short, Room::Enough]);
-        assert!(memory.is_short() && memory.has_room_for_copies());
+        assert!(memory.is_nearly_full() && memory.has_room_for_copies());
         memory.change(none, MemoryUse { table: 0, held: 200 });
         assert_eq!(memory.room_for(small), Room::Short);
         memory.change(none, MemoryUse { table: 700, held: 0 });

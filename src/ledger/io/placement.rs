@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::limits::{JOINED_PERCENT_MIN, REPLICA_PERCENT_MIN};
+use crate::base::limits::{REPLICA_OVERLAP_PERCENT_MIN, SEAT_MERGE_OVERLAP_PERCENT};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Event, NodeRole};
@@ -28,7 +28,7 @@ use crate::wire::remote_write::samples::LabelSet;
 /// The percentage of a standby's series that the promoted source may lack without a warning.
 const MISSING_PERCENT_MAX: usize = 20;
 /// How long a per-replica counter stays in the status after its last sample: a few slow scrapes.
-const OWN_COUNTER_SHOWN: Millis = Millis(300_000);
+const OWN_COUNTER_SHOWN_FOR: Millis = Millis(300_000);
 /// A warning is logged only if its source has had none for this long.
 const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
 
@@ -37,13 +37,13 @@ pub struct Placement {
     /// The last complete overlap count of each source.
     overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A later count of only refused requests. It can keep two sources together, but nothing else.
-    of_refused: BTreeMap<SourceId, OverlapCount<SourceId>>,
+    refused_overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
     /// For each source, an example of a per-replica counter, and when one was last seen.
-    pub own_counters: BTreeMap<SourceId, (String, Millis)>,
+    pub replica_local_counters: BTreeMap<SourceId, (String, Millis)>,
     /// The sources for which a warning was logged, and when they last had one.
-    logged: BTreeMap<SourceId, Millis>,
+    warning_last_seen: BTreeMap<SourceId, Millis>,
 }
 
 impl Placement {
@@ -57,10 +57,10 @@ impl Placement {
     ) {
         let Some((seat, source)) = ranking.find(id) else { return };
         if !overlap.has_taken {
-            self.of_refused.insert(id, overlap);
+            self.refused_overlap_counts.insert(id, overlap);
             return;
         }
-        self.of_refused.remove(&id);
+        self.refused_overlap_counts.remove(&id);
         source.set_interval(overlap.shortest_interval());
         self.overlap_counts.insert(id, overlap);
         if group.view().role != NodeRole::Leader {
@@ -77,14 +77,14 @@ impl Placement {
         source.on_overlap_count(others.any(lacks));
         // A promoted source that has not pushed to this process yet seems to share no series.
         let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
-        // A source that has just returned, or is being refused, may show overlap that the complete
-        // counts have missed.
+        // A source that has just returned, or is being refused, may share series that the last
+        // finished overlap count has missed. Such a source is not moved to another seat yet.
         let is_undecided = |other: SourceId| {
             let running = ledger.overlap(other);
-            let unfinished = running.iter().chain(self.of_refused.get(&other));
+            let unfinished = running.iter().chain(self.refused_overlap_counts.get(&other));
             let so_far = unfinished.map(|it| it.percent_with(id)).max();
-            self.shared_series_percent(id, other) < Some(REPLICA_PERCENT_MIN)
-                && so_far >= Some(REPLICA_PERCENT_MIN)
+            self.shared_series_percent(id, other) < Some(REPLICA_OVERLAP_PERCENT_MIN)
+                && so_far >= Some(REPLICA_OVERLAP_PERCENT_MIN)
         };
         // While the endpoints fail, a source retries its first requests, which show few series.
         let is_held_up =
@@ -122,8 +122,8 @@ impl Placement {
             let percent = self.shared_series_percent(source.id, promoted.source)?;
             // When two seats merge, the older one remains.
             let is_alike = match is_promoted {
-                true => percent >= JOINED_PERCENT_MIN && seat.id < own.id,
-                false => percent >= REPLICA_PERCENT_MIN,
+                true => percent >= SEAT_MERGE_OVERLAP_PERCENT && seat.id < own.id,
+                false => percent >= REPLICA_OVERLAP_PERCENT_MIN,
             };
             is_alike.then_some((percent, seat.id == own.id, seat))
         });
@@ -157,11 +157,11 @@ impl Placement {
         now: Millis,
     ) {
         self.overlap_counts.retain(|id, _| ranking.find(*id).is_some());
-        self.of_refused.retain(|id, _| ranking.find(*id).is_some());
+        self.refused_overlap_counts.retain(|id, _| ranking.find(*id).is_some());
         self.missing.retain(|id, _| ranking.find(*id).is_some());
 
-        self.own_counters.retain(|_, (_, seen)| now.since(*seen) < OWN_COUNTER_SHOWN);
-        self.logged.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
+        self.replica_local_counters.retain(|_, (_, seen)| now.since(*seen) < OWN_COUNTER_SHOWN_FOR);
+        self.warning_last_seen.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
         for seat in seats {
             let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
             let own = ranking.sources.iter().filter(|(it, _)| it.id == seat.id);
@@ -171,19 +171,19 @@ impl Placement {
                 let is_twice =
                     self.overlap_counts.get(&source.id).is_some_and(OverlapCount::is_sent_twice);
                 let twice = || is_twice.then(|| ReplicaNote::twice(name));
-                notes.extend(labels.oddity(source.id, name).or_else(twice));
+                notes.extend(labels.shared_source_warning(source.id, name).or_else(twice));
                 let shard =
                     shard_series.seat(seat.id).filter(|_| seat.view().is_promoted(source.id));
                 notes.extend(shard.and_then(|it| {
                     Some(ReplicaNote::shards(&it.value, &it.beside, it.example.clone()?))
                 }));
-                let counter = self.own_counters.get(&source.id);
-                notes.extend(
-                    counter.map(|(example, _)| ReplicaNote::own_counters(name, example.clone())),
-                );
+                let counter = self.replica_local_counters.get(&source.id);
+                notes.extend(counter.map(|(example, _)| {
+                    ReplicaNote::replica_local_counters(name, example.clone())
+                }));
                 let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
                 notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
-                if notes.len() > before && self.logged.insert(source.id, now).is_none() {
+                if notes.len() > before && self.warning_last_seen.insert(source.id, now).is_none() {
                     notes[before..].iter().for_each(|note| log.warn(&note.to_string()));
                 }
             }

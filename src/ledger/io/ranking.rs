@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::base::limits::SENDER_RETURN_MAX;
+use crate::base::limits::SENDER_RETRIES_WITHIN;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{NodeRole, PinState};
@@ -15,13 +15,14 @@ use crate::election::source::{Payload, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::state::sources::RankedSource;
 
+/// A placeholder in the ranking for a source that is expected, but has not pushed to this node yet.
 const STAND_IN: SourceId = SourceId(u64::MAX);
 
 #[derive(Debug, Default)]
 pub struct Ranking {
     /// The best first.
     pub ranked: Vec<RankedSource>,
-    /// Seat and state of each ranked source, except the stand-in.
+    /// The seat and the state of each entry in `ranked`, except for placeholders.
     pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
     /// The number of sources that are expected back, and since when.
     expected: Option<(usize, Millis)>,
@@ -44,7 +45,7 @@ impl Ranking {
         self.sources.clear();
         for seat in seats {
             let sources = seat.sources();
-            let own = sources.all.iter().filter(|it| it.is_in(seat.id));
+            let own = sources.all.iter().filter(|it| it.is_in_seat(seat.id));
             let own = own.filter(|it| it.heard().payload == Payload::RemoteWrite);
             self.sources.extend(own.map(|source| (seat.clone(), source.clone())));
         }
@@ -81,7 +82,7 @@ impl Ranking {
                 seat.view().is_promoted(source.id) || source.presence().last_heard >= *since
             };
             let back = self.sources.iter().filter(is_back).count();
-            !is_led || back >= *count || now.since(*since) >= SENDER_RETURN_MAX
+            !is_led || back >= *count || now.since(*since) >= SENDER_RETRIES_WITHIN
         });
         if self.expected.is_some() {
             let seat = group.id.0 as u32;

@@ -19,7 +19,7 @@ use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::ledger::io::driver::{LedgerDriver, LedgerStatus, Published};
+use crate::ledger::io::driver::{LedgerDriver, LedgerStatus, PublishedLedgerState};
 use crate::runtime::core_lock::CoreLock;
 use crate::runtime::metrics::Counters;
 use crate::wire::remote_write::samples::Alias;
@@ -33,7 +33,7 @@ pub struct LedgerRegistry {
 pub struct LedgerHandle {
     /// The group's first seat.
     pub group: Arc<GroupState>,
-    published: Arc<Published>,
+    published: Arc<PublishedLedgerState>,
     pub ledger: CoreLock<LedgerDriver>,
 }
 
@@ -50,7 +50,7 @@ impl LedgerRegistry {
             if let Some(ledger) = all.get(&group.id) {
                 return ledger.clone();
             }
-            let published = Arc::<Published>::default();
+            let published = Arc::<PublishedLedgerState>::default();
             let ledger = LedgerDriver::new(group.clone(), self.context.clone(), published.clone());
             let shared =
                 LedgerHandle { group: group.clone(), published, ledger: CoreLock::new(ledger) };

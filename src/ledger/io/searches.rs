@@ -39,7 +39,7 @@ pub struct Question {
 }
 
 impl Question {
-    pub fn is_about(&self, GroupName { tenant, group }: &GroupName) -> bool {
+    pub fn matches_group(&self, GroupName { tenant, group }: &GroupName) -> bool {
         self.tenant.as_ref().is_none_or(|it| it == tenant)
             && self.group.as_ref().is_none_or(|it| it == group)
     }
@@ -85,12 +85,12 @@ impl Searches {
         let search = self.0.load().iter().find(|it| it.question == *question)?.clone();
         search.progress.update(|it| it.asked = now);
         let found = search.progress.load().found.clone();
-        Some((found, search.goes_on(now)))
+        Some((found, search.is_active(now)))
     }
 
     /// Returns whether requests have to be passed to [`Searches::on_request`].
     #[inline]
-    pub fn is_any(&self) -> bool {
+    pub fn has_active_search(&self) -> bool {
         !self.0.load().is_empty()
     }
 
@@ -103,9 +103,9 @@ impl Searches {
         now: Millis,
     ) {
         self.forget_abandoned(now);
-        let (all, group) = (self.0.load(), seat.seat_of.as_ref().unwrap_or(&seat.name));
+        let (all, group) = (self.0.load(), seat.parent_group.as_ref().unwrap_or(&seat.name));
         let active: Vec<_> =
-            all.iter().filter(|it| it.question.is_about(group) && it.goes_on(now)).collect();
+            all.iter().filter(|it| it.question.matches_group(group) && it.is_active(now)).collect();
         let mut decoder = Decoder::default();
         let message =
             (!active.is_empty()).then(|| request.message(&mut decoder, decoded_bytes_max));
@@ -128,7 +128,7 @@ impl Searches {
 }
 
 impl Search {
-    fn goes_on(&self, now: Millis) -> bool {
+    fn is_active(&self, now: Millis) -> bool {
         now.since(self.began) < SERIES_SEARCH_MAX && self.progress.load().found.len() < FOUND_MAX
     }
 

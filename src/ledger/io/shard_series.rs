@@ -119,7 +119,7 @@ impl ShardSeries {
         *seen = now;
         // By then both sources have sent the `up` of a common target.
         let has_lasted = sample.time > since.after(SENDER_BATCH_WAIT_MAX);
-        let seats = [source.id, other].map(|it| least_name(it, ranking));
+        let seats = [source.id, other].map(|it| seat_and_first_name(it, ranking));
         let [Some((seat, value)), Some((_, beside))] = seats else { return false };
         if !has_lasted || value <= beside {
             return false;
@@ -144,7 +144,7 @@ impl ShardSeries {
     }
 
     /// Forgets the series that have ended.
-    pub fn on_time(&mut self, now: Millis) {
+    pub fn forget_ended_series(&mut self, now: Millis) {
         if now < self.next_sweep {
             return;
         }
@@ -172,7 +172,7 @@ fn pair(one: SourceId, other: SourceId) -> [SourceId; 2] {
 }
 
 /// Returns a source's seat, and the first source name in it. `None`: the source has no seat yet.
-fn least_name(source: SourceId, ranking: &Ranking) -> Option<(GroupId, &str)> {
+fn seat_and_first_name(source: SourceId, ranking: &Ranking) -> Option<(GroupId, &str)> {
     let (seat, _) = ranking.find(source).filter(|(_, it)| it.is_placed())?;
     let own = ranking.sources.iter().filter(|(at, it)| at.id == seat.id && it.is_placed());
     Some((seat.id, own.map(|(_, it)| &*it.name_without_port).min()?))

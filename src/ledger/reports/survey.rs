@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::election::source::SourceId;
-use crate::ledger::state::scrapes::{Scrapes, Stretch};
+use crate::ledger::state::scrapes::{GoodScrapeSpan, Scrapes};
 use crate::ledger::state::series::{Series, Stamp};
 use crate::ledger::state::sources::{Slot, Sources, required_watermark};
 use crate::ledger::state::table::SeriesTable;
@@ -47,14 +47,14 @@ pub struct SeriesCount {
 pub struct TargetCount {
     /// Targets that the source scrapes successfully.
     pub reached: usize,
-    /// The number of targets with each [`Lack`], in the order of its variants.
+    /// The number of targets with each [`TargetProblem`], in the order of its variants.
     pub lacking: [usize; 3],
     pub worst: Vec<ProblemTarget>,
 }
 
 /// The ways in which a source lacks a target that a replica has, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lack {
+pub enum TargetProblem {
     /// The source's last two scrapes have failed.
     Unreachable,
     /// The source has not attempted a scrape for two rounds.
@@ -65,11 +65,11 @@ pub enum Lack {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProblemTarget {
-    pub lack: Lack,
+    pub lack: TargetProblem,
     pub since: i64,
     /// `None` until the target's next `up` has come.
     pub name: Option<Arc<str>>,
-    pub had_by: SourceId,
+    pub healthy_source: SourceId,
 }
 
 /// The good scrapes that only a standby had.
@@ -98,7 +98,7 @@ pub struct Survey {
     counted: usize,
     counts: Vec<SeriesCount>,
     /// Calls of `advance` since the targets were last surveyed.
-    rested: usize,
+    calls_since_survey: usize,
 }
 
 impl Survey {
@@ -119,9 +119,9 @@ impl Survey {
             self.counted = 0;
             self.counts.clear();
         }
-        self.rested += 1;
-        if self.rested * TARGETS_PER_STEP >= targets.iter_mut().len() {
-            self.rested = 0;
+        self.calls_since_survey += 1;
+        if self.calls_since_survey * TARGETS_PER_STEP >= targets.iter_mut().len() {
+            self.calls_since_survey = 0;
             self.filled = count_filled(targets);
             for slot in live {
                 let count = count_targets(targets, sources, slot);
@@ -172,10 +172,11 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
     let mut count = TargetCount::default();
     for target in targets.iter_mut().filter(|it| it.has_up()) {
         let mut ups = target.scrapes.iter();
-        let odd = ups.clone().filter_map(|it| oddity(target, it, sources, source)).min();
+        let odd =
+            ups.clone().filter_map(|it| find_target_problem(target, it, sources, source)).min();
         count.reached += usize::from(ups.any(|it| good_stretch(it, sources, source).is_some()));
         if let Some(odd) = odd {
-            target.is_odd = true;
+            target.may_be_reported = true;
             count.lacking[odd.lack as usize] += 1;
             count.worst.insert(count.worst.partition_point(|it| *it < odd), odd);
             count.worst.truncate(WORST_MAX);
@@ -185,7 +186,7 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
 }
 
 /// Returns the source's current stretch of good scrapes.
-fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<Stretch> {
+fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<GoodScrapeSpan> {
     let (log, interval_ms) =
         (scrapes.log(source)?, scrapes.interval().map_or(UNKNOWN_INTERVAL_MS, |it| it.ms));
     let (newest, kind) = log.newest();
@@ -193,7 +194,7 @@ fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<St
         .filter(|_| kind == Kind::Value && is_current(sources, source, newest, interval_ms))
 }
 
-fn oddity(
+fn find_target_problem(
     target: &Target,
     scrapes: &Scrapes,
     sources: &Sources,
@@ -201,7 +202,7 @@ fn oddity(
 ) -> Option<ProblemTarget> {
     let (own, log, interval_ms) = (&sources[source], scrapes.log(source), scrapes.interval()?.ms);
     let mut replicas = own.replicas.iter();
-    let (had_by, other) =
+    let (healthy_source, other) =
         replicas.find_map(|it| Some((*it, good_stretch(scrapes, sources, *it)?)))?;
     let last = log.and_then(|it| it.last_stretch()).map(|it| it.last + interval_ms);
     // The first round that the replica has and this source lacks.
@@ -213,13 +214,20 @@ fn oddity(
         it.lacked_by == source && it.minutes.count_ones() >= FILLED_MINUTES_MIN && is_lasting
     });
     let (lack, since) = match failed {
-        Some(failed) if failed >= second && other.last >= since => (Lack::Unreachable, since),
+        Some(failed) if failed >= second && other.last >= since => {
+            (TargetProblem::Unreachable, since)
+        }
         _ if other.last >= second
             && own.has_passed(required_watermark(since + 2 * interval_ms, interval_ms)) =>
         {
-            (Lack::Absent, since)
+            (TargetProblem::Absent, since)
         }
-        _ => (Lack::Unsteady, often?.since),
+        _ => (TargetProblem::Unsteady, often?.since),
     };
-    Some(ProblemTarget { lack, since, name: target.name.clone(), had_by: sources[had_by].id })
+    Some(ProblemTarget {
+        lack,
+        since,
+        name: target.name.clone(),
+        healthy_source: sources[healthy_source].id,
+    })
 }

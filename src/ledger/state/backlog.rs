@@ -29,14 +29,14 @@ pub struct Backlog {
     /// caused by the endpoints.
     lags_since: Option<Millis>,
     /// The source was asked to retry, and has neither pushed nor been declared lost since.
-    is_due_back: bool,
+    is_retry_expected: bool,
 }
 
 impl Backlog {
     /// Records a request that was refused because the endpoints are failing or catching up. Its
     /// retry is awaited until `due`.
     pub fn on_delayed(&mut self, position: i64, present: i64, due: Millis) {
-        (self.backlog_until, self.is_due_back) = (Some(present), true);
+        (self.backlog_until, self.is_retry_expected) = (Some(present), true);
         self.await_next(position, due);
     }
 
@@ -78,13 +78,13 @@ impl Backlog {
         while self.delays.front().is_some_and(|(due, _)| *due <= now) {
             self.delays.pop_front();
         }
-        self.is_due_back = false;
+        self.is_retry_expected = false;
         self.lags_since = is_late.then(|| self.lags_since.unwrap_or(now));
     }
 
     /// A source that comes back gets a new window to catch up.
     pub fn on_lost(&mut self) {
-        (self.lags_since, self.is_due_back) = (None, false);
+        (self.lags_since, self.is_retry_expected) = (None, false);
     }
 
     /// Returns the deadline for samples up to `time`, if the endpoints have kept the source from
@@ -95,7 +95,7 @@ impl Backlog {
         // The election may take longer than a window to declare a hanging source lost.
         Some(due)
             .filter(|due| now < *due)
-            .or(self.is_due_back.then(|| now.after(SENDER_BACKOFF_MAX)))
+            .or(self.is_retry_expected.then(|| now.after(SENDER_BACKOFF_MAX)))
     }
 
     /// Returns false if [`Backlog::awaited_until`] would return `None` for every time.

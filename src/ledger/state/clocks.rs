@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::election::clock_offset::CLOCK_OFFSET_REPORTED;
+use crate::election::clock_offset::REPORTABLE_CLOCK_OFFSET_MIN;
 use crate::election::source::SourceId;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ impl Clocks {
     pub fn on_offset(&mut self, source: SourceId, offset_ms: Option<i64>) -> i64 {
         let Some(offset_ms) = offset_ms.map(|it| it.max(0)) else { return self.ahead_ms(source) };
         let mut known = [self.ahead_ms(source), 0].into_iter().chain(self.0.values().copied());
-        let near = known.find(|it| it.abs_diff(offset_ms) < CLOCK_OFFSET_REPORTED.0);
+        let near = known.find(|it| it.abs_diff(offset_ms) < REPORTABLE_CLOCK_OFFSET_MIN.0);
         drop(known);
         match near.unwrap_or(offset_ms) {
             0 => _ = self.0.remove(&source),

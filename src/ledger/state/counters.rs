@@ -69,7 +69,7 @@ impl Counters {
             None if ahead > 0 => (counter.reference, counter.value) = (sample.source().0, value),
             None => {}
         }
-        counter.is_apart()
+        counter.differs_between_replicas()
     }
 
     #[inline(always)]
@@ -97,7 +97,9 @@ impl Counters {
     #[inline(always)]
     pub fn is_per_replica(&self, index: SeriesIndex) -> bool {
         let chunk = self.chunks.get(index.chunk());
-        chunk.and_then(|it| it.get(index.place_in_chunk())).is_some_and(|it| it.is_apart())
+        chunk
+            .and_then(|it| it.get(index.place_in_chunk()))
+            .is_some_and(|it| it.differs_between_replicas())
     }
 
     pub fn bytes(&self) -> usize {
@@ -111,7 +113,7 @@ impl Counter {
         let rise = value.get() - std::mem::replace(&mut self.value, value).get();
         // A decrease suggests a gauge named like a counter. A restart causes one too, so a counter
         // already known to differ between the sources keeps that state.
-        let may_be_gauge = rise < 0.0 && !self.is_apart();
+        let may_be_gauge = rise < 0.0 && !self.differs_between_replicas();
         if rise > 0.0 || may_be_gauge {
             let exponent = ((rise.abs() as f32).to_bits() >> 23) as u8;
             self.rise = exponent.max(self.rise.saturating_sub(1));
@@ -123,8 +125,9 @@ impl Counter {
     #[inline(always)]
     fn compare(&mut self, value: RoughValue, rounds: f64) {
         let rise = 2.0 * f64::from(f32::from_bits(u32::from(self.rise) << 23));
-        let is_apart = (value.get() - self.value.get()).abs() > rise * (RISES_APART_MAX + rounds);
-        self.half_rounds = match is_apart {
+        let differs_between_replicas =
+            (value.get() - self.value.get()).abs() > rise * (RISES_APART_MAX + rounds);
+        self.half_rounds = match differs_between_replicas {
             true if self.half_rounds & 1 == 0 => {
                 (self.half_rounds + 2).min(2 * ROUNDS_APART_MIN) | 1
             }
@@ -133,7 +136,7 @@ impl Counter {
         };
     }
 
-    fn is_apart(&self) -> bool {
+    fn differs_between_replicas(&self) -> bool {
         self.half_rounds >= 2 * ROUNDS_APART_MIN
     }
 }

@@ -52,13 +52,18 @@ impl Gaps {
     }
 
     /// Returns the gap in which a sample at this time would be the first of its round.
-    pub fn around(&self, series: SeriesIndex, time: i64, interval: Interval) -> Option<[i64; 2]> {
+    pub fn gap_containing(
+        &self,
+        series: SeriesIndex,
+        time: i64,
+        interval: Interval,
+    ) -> Option<[i64; 2]> {
         let (&(_, end), &begin) = self.begins.range((series, time)..=(series, i64::MAX)).next()?;
         (time - begin > interval.half() && end - time > interval.half()).then_some([begin, end])
     }
 
     /// Records the time before a series' first stored sample as a gap, unless already recorded.
-    pub fn open_before(
+    pub fn open_initial_gap(
         &mut self,
         series: SeriesIndex,
         first: i64,
@@ -73,7 +78,7 @@ impl Gaps {
 
     /// Splits a gap at a late sample that was stored, or counted as lost.
     pub fn fill(&mut self, series: SeriesIndex, time: i64, interval: Interval, now: Millis) {
-        if let Some([begin, end]) = self.around(series, time, interval) {
+        if let Some([begin, end]) = self.gap_containing(series, time, interval) {
             self.begins.remove(&(series, end));
             self.on_stored(series, [begin, time], interval, now);
             self.on_stored(series, [time, end], interval, now);

@@ -235,7 +235,7 @@ impl HeldRequests {
     /// Returns the samples of a series from `first` on.
     pub fn chain(&self, first: Link) -> impl Iterator<Item = Link> + Clone {
         std::iter::successors(first.some(), |link| {
-            self.count_work(1);
+            self.add_work_done(1);
             self[*link].next.some()
         })
     }
@@ -246,7 +246,7 @@ impl HeldRequests {
     }
 
     #[inline(always)]
-    pub fn count_work(&self, work_done: usize) {
+    pub fn add_work_done(&self, work_done: usize) {
         self.work_done.set(self.work_done.get() + work_done as u64);
     }
 
@@ -316,7 +316,7 @@ impl HeldRequests {
     pub fn is_sparse(&self, index: RequestIndex, parts: usize) -> bool {
         let HeldRequest { samples, unsettled, .. } = &self[index];
         let waiting = || {
-            self.count_work(samples.len());
+            self.add_work_done(samples.len());
             samples.iter().filter(|it| it.state == State::Waiting).count()
         };
         unsettled * parts <= samples.len() && waiting() == *unsettled
@@ -399,7 +399,7 @@ impl HeldRequests {
     }
 
     /// Returns the oldest request that is ready or deferred.
-    pub fn first_ready(&self) -> Option<RequestId> {
+    pub fn oldest_ready_or_deferred(&self) -> Option<RequestId> {
         self.deferred.keys().map(|(_, id)| id).chain(self.ready.keys().next()).min().copied()
     }
 

@@ -13,7 +13,7 @@
 
 /// The unit of distances, which have [`DISTANCE_BITS`] bits: up to 13 minutes. Whole seconds, and
 /// one and a half times those, are exact.
-const UNIT_MS: i64 = 25;
+const DISTANCE_UNIT_MS: i64 = 25;
 const DISTANCE_BITS: usize = 15;
 const DISTANCE_MAX: u16 = (1 << DISTANCE_BITS) - 1;
 const DISTANCES: u64 = (1 << (4 * DISTANCE_BITS)) - 1;
@@ -45,10 +45,10 @@ impl Span {
     /// Rounds a distance to the nearest nonzero span.
     #[inline(always)]
     fn of(ms: i64) -> Span {
-        let ms = ms.clamp(UNIT_MS, i64::from(DISTANCE_MAX) * UNIT_MS);
+        let ms = ms.clamp(DISTANCE_UNIT_MS, i64::from(DISTANCE_MAX) * DISTANCE_UNIT_MS);
         let whole = (ms + 500) / 1000 * 1000;
         let ms = if (ms - whole).abs() * ALIGNED_PARTS <= whole { whole } else { ms };
-        Span(((ms + UNIT_MS / 2) / UNIT_MS) as u16)
+        Span(((ms + DISTANCE_UNIT_MS / 2) / DISTANCE_UNIT_MS) as u16)
     }
 
     /// Returns whether a known span is a whole number of seconds, as intervals are.
@@ -63,7 +63,7 @@ impl Span {
     }
 
     fn ms(self) -> Option<i64> {
-        (self.0 > 0).then(|| i64::from(self.0) * UNIT_MS)
+        (self.0 > 0).then(|| i64::from(self.0) * DISTANCE_UNIT_MS)
     }
 }
 
@@ -73,7 +73,7 @@ pub struct Timing {
     /// The target's interval; 0 if it is unknown.
     pub target_interval: i64,
     /// `None`: the scrapes around that time are not known.
-    pub is_of_scrape: Option<bool>,
+    pub matches_scrape_times: Option<bool>,
     /// The distance to the next sample may span a gap: the source missed a scrape, the series was
     /// absent, or not all samples reached this node.
     pub spans_gap: bool,
@@ -82,7 +82,7 @@ pub struct Timing {
 impl Timing {
     /// An `up` learns its interval from its own distances.
     pub const OF_UP: Timing =
-        Timing { target_interval: 0, is_of_scrape: Some(true), spans_gap: false };
+        Timing { target_interval: 0, matches_scrape_times: Some(true), spans_gap: false };
 }
 
 /// Packs the last four distances, the newest in the lowest bits. Above them, two bits count the
@@ -93,12 +93,12 @@ pub struct IntervalEstimator(pub(in crate::ledger) u64);
 /// Caches the last call of [`IntervalEstimator::on_distance`]. The series of a target arrive
 /// consecutively, and have the same history.
 #[derive(Debug, Default)]
-pub struct LastDistance {
+pub struct LastDistanceCache {
     asked: (IntervalEstimator, i64, Timing),
     answer: Option<IntervalEstimator>,
 }
 
-impl LastDistance {
+impl LastDistanceCache {
     /// Returns the estimator updated with a distance, or `None` if that would change the interval.
     #[inline(always)]
     pub fn same_interval(
@@ -170,16 +170,16 @@ impl IntervalEstimator {
     pub fn on_distance(
         &mut self,
         ms: i64,
-        Timing { target_interval, is_of_scrape, spans_gap }: Timing,
+        Timing { target_interval, matches_scrape_times, spans_gap }: Timing,
     ) {
         // A slow rule may be evaluated at the very moment of a scrape.
         let is_next = target_interval == 0 || 2 * ms <= 3 * target_interval || self.is_scraped();
-        let matches = match is_of_scrape {
+        let matches = match matches_scrape_times {
             Some(true) if is_next => (self.matches() + 1).min(MATCHES_MAX),
             Some(false) => self.matches().saturating_sub(1),
             Some(true) | None => self.matches(),
         };
-        let ms = if is_of_scrape == Some(true) && is_next && target_interval > 0 {
+        let ms = if matches_scrape_times == Some(true) && is_next && target_interval > 0 {
             target_interval
         } else {
             ms
@@ -197,27 +197,31 @@ impl IntervalEstimator {
         let may_miss = shortest.ms().is_some_and(|it| {
             2 * it >= target_interval || shortest.is_whole() && ms > target_interval
         });
-        let (shorts, distances) = match is_of_scrape {
+        let (short_distances, distances) = match matches_scrape_times {
             Some(_) if matches >= MATCHES_MIN && target_interval > 0 => {
                 (0, u64::from(Span::of(target_interval).0) * EACH_DISTANCE)
             }
             _ if spans_gap && new > shortest && may_miss => (
-                self.shorts(),
+                self.short_distances(),
                 if target_interval > 0 && self.is_refuted_by(new) {
                     self.with(new)
                 } else {
                     self.0
                 },
             ),
-            _ if self.shorts() == RAISED && new.is_whole() && shortest.0.is_multiple_of(new.0) => {
+            _ if self.short_distances() == RAISED
+                && new.is_whole()
+                && shortest.0.is_multiple_of(new.0) =>
+            {
                 (if new == shortest { RAISED } else { 0 }, self.with(new))
             }
             // An unconfirmed estimate may span missed scrapes, so it ignores only odd distances.
             _ if new < shortest
                 && (self.is_confirmed() || is_odd)
-                && (self.shorts_in_row() < SHORT_IGNORED || is_odd && 2 * ms < target_interval) =>
+                && (self.short_distances_in_row() < SHORT_IGNORED
+                    || is_odd && 2 * ms < target_interval) =>
             {
-                ((self.shorts_in_row() + 1).min(SHORT_IGNORED), self.0)
+                ((self.short_distances_in_row() + 1).min(SHORT_IGNORED), self.0)
             }
             // The first distance came from a scrape that was off schedule.
             _ if new.is_whole() && !shortest.is_whole() && self.distances()[1].0 == 0 => {
@@ -225,14 +229,15 @@ impl IntervalEstimator {
             }
             _ => {
                 let distances = self.with(new);
-                let is_raised =
-                    IntervalEstimator(distances).shortest() > shortest || self.shorts() == RAISED;
+                let is_raised = IntervalEstimator(distances).shortest() > shortest
+                    || self.short_distances() == RAISED;
                 let is_multiple =
                     target_interval == 0 && shortest.is_whole() && new.0.is_multiple_of(shortest.0);
                 (if is_raised && is_multiple { RAISED } else { 0 }, distances)
             }
         };
-        self.0 = u64::from(shorts << 2 | matches) << (4 * DISTANCE_BITS) | distances & DISTANCES;
+        self.0 = u64::from(short_distances << 2 | matches) << (4 * DISTANCE_BITS)
+            | distances & DISTANCES;
     }
 
     /// Returns whether missed scrapes can't explain a longer distance. They produce multiples of
@@ -270,12 +275,12 @@ impl IntervalEstimator {
     }
 
     #[inline(always)]
-    fn shorts(self) -> u8 {
+    fn short_distances(self) -> u8 {
         (self.0 >> (4 * DISTANCE_BITS + 2)) as u8
     }
 
-    fn shorts_in_row(self) -> u8 {
-        self.shorts() % RAISED
+    fn short_distances_in_row(self) -> u8 {
+        self.short_distances() % RAISED
     }
 
     #[inline(always)]
@@ -394,7 +399,7 @@ mod tests {
         for ms in distances {
             estimator.on_distance(
                 ms.abs(),
-                Timing { target_interval, is_of_scrape: None, spans_gap: *ms < 0 },
+                Timing { target_interval, matches_scrape_times: None, spans_gap: *ms < 0 },
             );
         }
         estimator.interval().unpack().map(|it| it.ms)
@@ -431,10 +436,10 @@ mod tests {
     #[test]
     fn a_series_takes_its_targets_interval_and_is_scraped_from_its_second_match_on() {
         let mut estimator = IntervalEstimator::default();
-        let mut on = |ms, is_of_scrape| {
+        let mut on = |ms, matches_scrape_times| {
             estimator.on_distance(
                 ms,
-                Timing { target_interval: 15_000, is_of_scrape, spans_gap: false },
+                Timing { target_interval: 15_000, matches_scrape_times, spans_gap: false },
             );
             (estimator.interval().unpack().map(|it| it.ms), estimator.is_scraped())
         };

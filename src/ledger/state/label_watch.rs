@@ -151,7 +151,7 @@ impl LabelWatch {
     }
 
     /// Returns a warning if the labels show that several senders share the source called `name`.
-    pub fn oddity(&self, source: SourceId, name: &str) -> Option<ReplicaNote> {
+    pub fn shared_source_warning(&self, source: SourceId, name: &str) -> Option<ReplicaNote> {
         let watched = self.sources.get(&source)?;
         let shared = || Some(ReplicaNote::shared(name, watched.repeating_label.clone()?));
         watched.pair_label.map(|label| ReplicaNote::pairs(name, label)).or_else(shared)
@@ -224,7 +224,9 @@ impl LabelWatch {
     }
 
     fn dissolve_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
-        let is_wrong = |pair: &Pair| pair.sources.contains(&source) && !self.holds(pair, context);
+        let is_wrong = |pair: &Pair| {
+            pair.sources.contains(&source) && !self.is_pair_still_valid(pair, context)
+        };
         let (wrong, pairs): (Vec<Pair>, Vec<Pair>) = self.pairs.iter().cloned().partition(is_wrong);
         let is_of = |pairs: &[Pair], alias: &Alias| {
             let mut differences = pairs.iter().flat_map(|pair| &pair.differences);
@@ -236,7 +238,7 @@ impl LabelWatch {
 
     /// True while each source keeps its own label values, and a quarter of one source's series are
     /// shared, as is required within a seat.
-    fn holds(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
+    fn is_pair_still_valid(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
         let watched = pair.sources.map(|source| &self.sources[&source]);
         let keeps_values = |(own, other): (usize, usize)| {
             pair.differences.iter().all(|Difference { name, values }| {
@@ -612,7 +614,7 @@ mod tests {
     #[test]
     fn several_senders_behind_one_source_are_told_from_one_server() {
         // Each word is a request, and each of its letters a value.
-        let oddity = |name: &str, requests: &str, has_same_targets: bool| {
+        let shared_source_warning = |name: &str, requests: &str, has_same_targets: bool| {
             let mut group = Group::new();
             for request in requests.split(' ') {
                 let sets: Vec<_> =
@@ -625,17 +627,28 @@ mod tests {
                     first..first + 50,
                 );
             }
-            group.watch.oddity(A, "s")
+            group.watch.shared_source_warning(A, "s")
         };
-        assert_eq!(oddity("r", "a b a b a b", true), Some(ReplicaNote::shared("s", "r".into())));
-        assert_eq!(oddity("r", "a b a b a b", false), None, "targets");
-        assert_eq!(oddity("r", "ab ab ab ab ab ab", true), None, "probes from two regions");
-        assert_eq!(oddity("r", "a b c d a b c d", true), None, "hosts");
-        assert_eq!(oddity("r", "a a a b b b", true), None, "a reload");
         assert_eq!(
-            oddity("prometheus", "a b a b a b", false),
+            shared_source_warning("r", "a b a b a b", true),
+            Some(ReplicaNote::shared("s", "r".into()))
+        );
+        assert_eq!(shared_source_warning("r", "a b a b a b", false), None, "targets");
+        assert_eq!(
+            shared_source_warning("r", "ab ab ab ab ab ab", true),
+            None,
+            "probes from two regions"
+        );
+        assert_eq!(shared_source_warning("r", "a b c d a b c d", true), None, "hosts");
+        assert_eq!(shared_source_warning("r", "a a a b b b", true), None, "a reload");
+        assert_eq!(
+            shared_source_warning("prometheus", "a b a b a b", false),
             Some(ReplicaNote::pairs("s", "prometheus"))
         );
-        assert_eq!(oddity("prometheus", "a b ab a b a b", false), None, "an exporter's own");
+        assert_eq!(
+            shared_source_warning("prometheus", "a b ab a b a b", false),
+            None,
+            "an exporter's own"
+        );
     }
 }

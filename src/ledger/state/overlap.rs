@@ -8,9 +8,9 @@ use crate::base::time::Millis;
 use crate::ledger::state::intervals::Interval;
 
 /// Long enough for every shard of a sender to push.
-const LASTS_MIN: Millis = Millis(6_000);
+const COUNT_DURATION_MIN: Millis = Millis(6_000);
 /// A few slow series must not put off the result.
-const LASTS_MAX: Millis = Millis(60_000);
+const COUNT_DURATION_MAX: Millis = Millis(60_000);
 
 /// The overlap of one source with the others. `S` is the type that identifies a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct OverlapCount<S> {
     samples: u64,
     common: Vec<(S, u64)>,
     /// Samples that look as if two senders had scraped their series.
-    twice: u64,
+    samples_sent_twice: u64,
     /// The shortest and the longest interval seen.
     intervals_ms: [i64; 2],
     /// Some samples were accepted. A refused request is retried again and again, and shows only a
@@ -34,7 +34,7 @@ impl<S: Copy + Eq> OverlapCount<S> {
             began,
             samples: 0,
             common: Vec::new(),
-            twice: 0,
+            samples_sent_twice: 0,
             intervals_ms,
             has_taken: false,
         }
@@ -54,12 +54,13 @@ impl<S: Copy + Eq> OverlapCount<S> {
     }
 
     pub fn on_sent_twice(&mut self, weight: u64) {
-        self.twice += weight;
+        self.samples_sent_twice += weight;
     }
 
     pub fn is_over(&self, now: Millis) -> bool {
         now.since(self.began)
-            >= Millis(self.intervals_ms[1].unsigned_abs()).clamp(LASTS_MIN, LASTS_MAX)
+            >= Millis(self.intervals_ms[1].unsigned_abs())
+                .clamp(COUNT_DURATION_MIN, COUNT_DURATION_MAX)
     }
 
     /// Returns the percentage of the samples whose series the other source sends too.
@@ -75,7 +76,7 @@ impl<S: Copy + Eq> OverlapCount<S> {
 
     /// Returns whether two senders seem to share this source's name.
     pub fn is_sent_twice(&self) -> bool {
-        self.twice * 2 > self.samples
+        self.samples_sent_twice * 2 > self.samples
     }
 
     pub fn shortest_interval(&self) -> Millis {
@@ -84,8 +85,9 @@ impl<S: Copy + Eq> OverlapCount<S> {
 
     /// Converts the identifiers of the other sources.
     pub fn renamed<T>(&self, name: impl Fn(S) -> T) -> OverlapCount<T> {
-        let OverlapCount { began, samples, twice, intervals_ms, has_taken, .. } = *self;
+        let OverlapCount { began, samples, samples_sent_twice, intervals_ms, has_taken, .. } =
+            *self;
         let common = self.common.iter().map(|(other, count)| (name(*other), *count)).collect();
-        OverlapCount { began, samples, common, twice, intervals_ms, has_taken }
+        OverlapCount { began, samples, common, samples_sent_twice, intervals_ms, has_taken }
     }
 }

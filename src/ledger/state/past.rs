@@ -11,7 +11,7 @@ const KNOWN_BITS: u32 = 26;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoredHistory {
     /// Milliseconds back to the last value before the newest sample; 0 if there is none.
-    pub value_before: i64,
+    pub ms_to_previous_value: i64,
     /// Milliseconds back to the first stored value.
     pub known: i64,
     /// More than one source, or another process, has stored samples of the series.
@@ -26,7 +26,7 @@ impl StoredHistory {
     #[inline(always)]
     pub fn pack(self) -> PackedStoredHistory {
         let fitted = |ms: i64, bits: u32| ms.min((1 << bits) - 1);
-        let all = fitted(self.value_before, VALUE_BITS)
+        let all = fitted(self.ms_to_previous_value, VALUE_BITS)
             | fitted(self.known, KNOWN_BITS) << VALUE_BITS
             | i64::from(self.is_mixed) << (VALUE_BITS + KNOWN_BITS);
         let [bytes @ .., _, _] = all.to_le_bytes();
@@ -41,7 +41,7 @@ impl PackedStoredHistory {
         bytes[..6].copy_from_slice(&self.0);
         let all = i64::from_le_bytes(bytes);
         StoredHistory {
-            value_before: all & ((1 << VALUE_BITS) - 1),
+            ms_to_previous_value: all & ((1 << VALUE_BITS) - 1),
             known: all >> VALUE_BITS & ((1 << KNOWN_BITS) - 1),
             is_mixed: all >> (VALUE_BITS + KNOWN_BITS) == 1,
         }
@@ -54,11 +54,12 @@ mod tests {
 
     #[test]
     fn distances_are_kept_exactly_and_one_that_is_too_long_spoils_no_other_field() {
-        let past = StoredHistory { value_before: 600_001, known: 64_800_001, is_mixed: true };
+        let past =
+            StoredHistory { ms_to_previous_value: 600_001, known: 64_800_001, is_mixed: true };
         assert_eq!(past.pack().unpack(), past);
-        let long = StoredHistory { value_before: i64::MAX, known: 7, is_mixed: false };
-        assert_eq!(long.pack().unpack(), StoredHistory { value_before: 2_097_151, ..long });
-        let old = StoredHistory { value_before: 7, known: i64::MAX, is_mixed: false };
+        let long = StoredHistory { ms_to_previous_value: i64::MAX, known: 7, is_mixed: false };
+        assert_eq!(long.pack().unpack(), StoredHistory { ms_to_previous_value: 2_097_151, ..long });
+        let old = StoredHistory { ms_to_previous_value: 7, known: i64::MAX, is_mixed: false };
         assert_eq!(old.pack().unpack(), StoredHistory { known: 67_108_863, ..old });
     }
 }

@@ -30,7 +30,7 @@ pub enum Presence {
 
 /// Parameters for asking whether a better source has scraped the round of a standby's sample.
 #[derive(Clone, Copy, Debug)]
-pub struct Question {
+pub struct PresenceQuery {
     pub sample: Stamp,
     pub better: Slot,
     /// The better source's next sample of the series. It may come before the `up` of its scrape.
@@ -44,7 +44,7 @@ pub struct Question {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Stretch {
+pub struct GoodScrapeSpan {
     pub first: i64,
     pub last: i64,
 }
@@ -65,7 +65,7 @@ pub struct ScrapeLog {
     pub source: Slot,
     /// The first scrape since the source has discovered the target, good or not.
     pub began: i64,
-    stretches: Vec<Stretch>,
+    stretches: Vec<GoodScrapeSpan>,
     /// The newest first.
     recent: [(i64, Kind); RECENT_MAX],
     /// For targets without `up`: the last stale marker that came less than a round after a value,
@@ -138,7 +138,7 @@ impl Scrapes {
     }
 
     /// Returns whether a better source has successfully scraped the round of a sample.
-    pub fn presence(&self, question: Question) -> Presence {
+    pub fn presence(&self, question: PresenceQuery) -> Presence {
         let (own, interval) =
             (self.log(question.sample.source()), self.interval().or(question.interval));
         let (time, age_max) = (question.sample.time(), interval.map_or(0, |it| 2 * it.gap));
@@ -166,7 +166,7 @@ impl Scrapes {
         };
         // A scrape that a fill has covered is not stored, so it covers nothing itself.
         let filled = question.stored.filter(|_| is_taken_over).map(|it| it.time() + covered);
-        let end = |it: Stretch| it.last + if Some(it.last) > filled { covered } else { 0 };
+        let end = |it: GoodScrapeSpan| it.last + if Some(it.last) > filled { covered } else { 0 };
         if let Some(found) = log.stretch_where(|it| (it.first..=end(it)).contains(&time)) {
             return found;
         }
@@ -201,7 +201,7 @@ impl Scrapes {
             // The better source has dropped the target. The standby's last round counts only if the
             // standby keeps scraping the target.
             Kind::StaleMarker if is_next(newest) => {
-                match own.map(|it| (it.newest(), it.last_good())) {
+                match own.map(|it| (it.newest(), it.last_good_scrape_time())) {
                     Some(((_, Kind::StaleMarker), good)) if good <= Some(newest) => in_last(),
                     Some(((scrape, _), _)) if scrape > newest => Presence::Missed,
                     Some(_) | None => Presence::Unknown(question.sample.source(), known_at),
@@ -252,7 +252,7 @@ impl Scrapes {
     /// scrape since `from`, or that part of the log has been evicted.
     pub fn is_whole(&self, source: Slot, [from, to]: [i64; 2], interval: Interval) -> Option<bool> {
         let (log, interval) = (self.log(source)?, self.interval().unwrap_or(interval));
-        log.last_good().filter(|last| *last >= from - interval.gap)?;
+        log.last_good_scrape_time().filter(|last| *last >= from - interval.gap)?;
         if log.stretches.len() == STRETCHES_MAX && from < log.stretches[0].first {
             return None;
         }
@@ -283,7 +283,7 @@ impl ScrapeLog {
             Some(_) | None => {
                 self.stretches.drain(..self.stretches.len().saturating_sub(STRETCHES_MAX - 1));
                 self.stretches.reserve_exact(1);
-                self.stretches.push(Stretch { first: time, last: time });
+                self.stretches.push(GoodScrapeSpan { first: time, last: time });
             }
         }
         kind != Kind::Value && kind_before == Kind::Value
@@ -320,11 +320,11 @@ impl ScrapeLog {
         self.newest() != (self.began, Kind::StaleMarker)
     }
 
-    pub fn last_stretch(&self) -> Option<Stretch> {
+    pub fn last_stretch(&self) -> Option<GoodScrapeSpan> {
         self.stretches.last().copied()
     }
 
-    pub fn last_good(&self) -> Option<i64> {
+    pub fn last_good_scrape_time(&self) -> Option<i64> {
         self.last_stretch().map(|it| it.last)
     }
 
@@ -333,7 +333,7 @@ impl ScrapeLog {
         self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
     }
 
-    fn stretch_where(&self, is_meant: impl Fn(Stretch) -> bool) -> Option<Presence> {
+    fn stretch_where(&self, is_meant: impl Fn(GoodScrapeSpan) -> bool) -> Option<Presence> {
         let place = self.stretches.iter().rposition(|it| is_meant(*it))?;
         Some(Presence::Scraped { resumed: (place > 0).then(|| self.stretches[place].first) })
     }
@@ -373,7 +373,7 @@ mod tests {
         let sample = Stamp::new(1000 * second, B, Kind::Value);
         let (stored, interval) = (Some(stored), Some(INTERVAL));
         let question =
-            Question { sample, better: A, next: None, stored, may_be_covered: true, interval };
+            PresenceQuery { sample, better: A, next: None, stored, may_be_covered: true, interval };
         matches!(scrapes.presence(question), Presence::Scraped { .. })
     }
 

@@ -5,7 +5,9 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-use crate::ledger::state::intervals::{IntervalEstimator, LastDistance, PackedInterval, Timing};
+use crate::ledger::state::intervals::{
+    IntervalEstimator, LastDistanceCache, PackedInterval, Timing,
+};
 use crate::ledger::state::link::Link;
 use crate::ledger::state::past::{PackedStoredHistory, StoredHistory};
 use crate::ledger::state::sources::Slot;
@@ -174,21 +176,24 @@ impl Series {
 
     pub fn stored(&self) -> Stored {
         let value_time = self.stored.some().and_then(|newest| match newest.is_marker() {
-            true => self.value_before(),
+            true => self.ms_to_previous_value(),
             false => Some(newest.time()),
         });
         Stored { newest: self.stored.some(), value_time, filled: None }
     }
 
     /// Returns the time of the last stored value before the newest sample.
-    fn value_before(&self) -> Option<i64> {
-        let distance = self.past.unpack().value_before;
+    fn ms_to_previous_value(&self) -> Option<i64> {
+        let distance = self.past.unpack().ms_to_previous_value;
         (distance > 0).then(|| self.stored.time() - distance)
     }
 
     /// Returns the times of the last two stored values, unless a stale marker has followed.
     pub fn last_values(&self) -> Option<[i64; 2]> {
-        Some([self.value_before().filter(|_| !self.stored.is_marker())?, self.stored.time()])
+        Some([
+            self.ms_to_previous_value().filter(|_| !self.stored.is_marker())?,
+            self.stored.time(),
+        ])
     }
 
     /// Returns whether more than one source, or another process, has stored samples of the series.
@@ -210,11 +215,15 @@ impl Series {
         past.is_mixed |= newest.source() != sample.source();
         if ahead > 0 {
             if let Some(time) = self.stored().value_time {
-                (past.value_before, past.known) = (sample.time() - time, past.known + ahead);
+                (past.ms_to_previous_value, past.known) =
+                    (sample.time() - time, past.known + ahead);
             }
             self.stored = sample;
-        } else if ahead < 0 && !sample.is_marker() && Some(sample.time()) > self.value_before() {
-            past.value_before = -ahead;
+        } else if ahead < 0
+            && !sample.is_marker()
+            && Some(sample.time()) > self.ms_to_previous_value()
+        {
+            past.ms_to_previous_value = -ahead;
         }
         self.past = past.pack();
     }
@@ -310,7 +319,7 @@ impl Series {
         &mut self,
         sample: Stamp,
         timing: Timing,
-        last: &mut LastDistance,
+        last: &mut LastDistanceCache,
     ) -> bool {
         let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
         let Some(place) = self.newest.iter().position(is_own) else { return false };

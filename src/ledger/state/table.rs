@@ -17,7 +17,7 @@ use crate::wire::remote_write::series::SeriesId;
 pub const PARTS: usize = 256;
 /// Look-ups to prefetch together, so that their cache misses overlap.
 pub const PREFETCHED_MAX: usize = 32;
-/// Marks a free entry in [`SeriesTable::upper_halves`]. Real values use only 40 bits.
+/// Marks a free entry in [`SeriesTable::series_id_upper_halves`]. Real values use only 40 bits.
 pub const FREE: u64 = u64::MAX;
 /// Entries that are allocated together: 256 KiB.
 const CHUNK_ENTRIES: usize = 4096;
@@ -40,7 +40,7 @@ impl SeriesIndex {
 
 #[derive(Debug)]
 pub struct SeriesTable {
-    parts: Box<[Part]>,
+    parts: Box<[IndexPartition]>,
     chunks: Vec<Vec<Series>>,
     free: Vec<SeriesIndex>,
     series: usize,
@@ -49,7 +49,7 @@ pub struct SeriesTable {
 
 /// An open-addressed table, at most three quarters full.
 #[derive(Debug, Default)]
-struct Part {
+struct IndexPartition {
     places: Box<[Place]>,
     used: usize,
 }
@@ -64,7 +64,7 @@ const EMPTY: Place = Place { tag: 0, entry: SeriesIndex::NONE };
 
 impl Default for SeriesTable {
     fn default() -> SeriesTable {
-        let parts = (0..PARTS).map(|_| Part::default()).collect();
+        let parts = (0..PARTS).map(|_| IndexPartition::default()).collect();
         SeriesTable { parts, chunks: Vec::new(), free: Vec::new(), series: 0, index_bytes: 0 }
     }
 }
@@ -147,7 +147,8 @@ impl SeriesTable {
 
     /// Rebuilds a part so that it is half full.
     fn rebuild(&mut self, part: usize, places: Vec<Place>) {
-        let mut rebuilt = Part { places: vec![EMPTY; 2 * places.len() + 4].into(), used: 0 };
+        let mut rebuilt =
+            IndexPartition { places: vec![EMPTY; 2 * places.len() + 4].into(), used: 0 };
         places.into_iter().for_each(|place| rebuilt.insert(place));
         self.index_bytes += size_of_val(&*rebuilt.places);
         self.index_bytes -= size_of_val(&*std::mem::replace(&mut self.parts[part], rebuilt).places);
@@ -161,7 +162,7 @@ impl SeriesTable {
     }
 
     /// Returns the upper half of each entry's identity, in the order of the entries. Free ones have [`FREE`].
-    pub fn upper_halves(&self) -> Vec<u64> {
+    pub fn series_id_upper_halves(&self) -> Vec<u64> {
         let mut halves = vec![FREE; self.series + self.free.len()];
         for (number, part) in (0..).zip(&self.parts) {
             part.entries()
@@ -197,7 +198,7 @@ impl std::ops::IndexMut<SeriesIndex> for SeriesTable {
     }
 }
 
-impl Part {
+impl IndexPartition {
     /// Returns where probing starts. It depends only on the tag and the table's size.
     fn home(&self, tag: u32) -> usize {
         ((u64::from(tag) * self.places.len() as u64) >> 32) as usize

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use crate::base::text::shortened;
 use crate::ledger::state::intervals::{Interval, IntervalEstimator, PackedInterval, Timing};
 use crate::ledger::state::link::SeriesIndex;
-use crate::ledger::state::scrapes::{Presence, Question, ScrapeLog, Scrapes};
+use crate::ledger::state::scrapes::{Presence, PresenceQuery, ScrapeLog, Scrapes};
 use crate::ledger::state::series::{Series, Stamp};
 use crate::ledger::state::sources::Slot;
 use crate::wire::remote_write::samples::{Kind, TargetId};
@@ -48,7 +48,7 @@ impl Scope {
 
 /// Recent fills of a target's samples from a standby.
 #[derive(Clone, Copy, Debug)]
-pub struct Fills {
+pub struct FillStreak {
     /// The promoted source that lacked the samples.
     pub lacked_by: Slot,
     /// One bit for each minute with a fill. The lowest bit is the current minute.
@@ -61,12 +61,12 @@ pub struct Fills {
 pub struct Target {
     /// One for each `up`, or a single one of all series if the target has none.
     pub scrapes: Vec<Scrapes>,
-    pub fills: Option<Fills>,
+    pub fills: Option<FillStreak>,
     /// The number of good scrapes that a standby has filled in, and the time of the last.
     pub filled_scrapes: Option<(u32, i64)>,
     pub name: Option<Arc<str>>,
     /// The target may appear in a report, so it needs a name.
-    pub is_odd: bool,
+    pub may_be_reported: bool,
     /// The minute of its last sample, wrapping.
     minute: u8,
 }
@@ -89,7 +89,7 @@ pub struct Targets {
     /// The good scrapes that standbys have filled in, also of targets that have ended.
     pub filled_scrapes: u64,
     /// Logs beyond those that [`TARGET_BYTES`] includes, at the last sweep.
-    more_logs: usize,
+    extra_scrape_logs: usize,
     /// Caches the last look-up: a target's samples arrive consecutively, mostly with equal
     /// timestamps.
     last: Option<((TargetId, u8), Scope)>,
@@ -144,8 +144,13 @@ impl Target {
         let spans_gap =
             interval.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
         // The `up` of a scrape in a gap may have been lost.
-        let is_of_scrape = (found.is_some() || is_known && !spans_gap).then_some(found.is_some());
-        Timing { target_interval: interval.unpack().map_or(0, |it| it.ms), is_of_scrape, spans_gap }
+        let matches_scrape_times =
+            (found.is_some() || is_known && !spans_gap).then_some(found.is_some());
+        Timing {
+            target_interval: interval.unpack().map_or(0, |it| it.ms),
+            matches_scrape_times,
+            spans_gap,
+        }
     }
 
     fn is_whole(&self, source: Slot, times: [i64; 2], interval: Interval) -> Option<bool> {
@@ -192,7 +197,7 @@ impl Targets {
             self.no_target.on_scrape(SeriesIndex::NONE, source, (time, Kind::Value), estimator);
         }
         let has_failed = self.all.get_mut(scope.0 as usize).map_or(kind != Kind::Value, |target| {
-            target.is_odd |= kind == Kind::Down;
+            target.may_be_reported |= kind == Kind::Down;
             target.on_scrape(index, source, (time, kind), estimator)
         });
         if has_failed {
@@ -264,7 +269,7 @@ impl Targets {
     }
 
     /// Returns whether a better source has scraped the round of a sample.
-    pub fn presence(&self, scope: Scope, question: Question) -> Presence {
+    pub fn presence(&self, scope: Scope, question: PresenceQuery) -> Presence {
         let all = &self.target(scope).scrapes;
         // Ignore an `up` that fails for the standby too: its samples cannot come from there.
         let counts = |it: &&Scrapes| {
@@ -272,12 +277,12 @@ impl Targets {
             let gap = it.interval().map_or(0, |it| it.gap);
             let reaches = |log: &ScrapeLog| {
                 log.newest().1 == Kind::Value
-                    || log.last_good() >= Some(question.sample.time() - gap)
+                    || log.last_good_scrape_time() >= Some(question.sample.time() - gap)
             };
             all.len() == 1 || own.is_some_and(reaches)
         };
         let answers = all.iter().filter(counts).map(|it| it.presence(question));
-        answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
+        answers.reduce(weaker_presence).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
     }
 
     /// Returns whether a stale marker comes from a good scrape, and so ends its series on purpose.
@@ -296,7 +301,10 @@ impl Targets {
             Some(Kind::Down | Kind::StaleMarker) => Presence::Missed,
             None => {
                 let answers = all.iter().map(|it| it.presence_at(marker, series));
-                answers.reduce(weaker).filter(|_| all.len() < UPS_MAX).unwrap_or(Presence::Missed)
+                answers
+                    .reduce(weaker_presence)
+                    .filter(|_| all.len() < UPS_MAX)
+                    .unwrap_or(Presence::Missed)
             }
         }
     }
@@ -304,7 +312,7 @@ impl Targets {
     /// Returns whether a source has sent an `up` of a good scrape at this time or later.
     pub fn has_scraped_since(&self, scope: Scope, source: Slot, time: i64) -> bool {
         let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(source));
-        self.has_up(scope) && logs.any(|it| it.last_good() >= Some(time))
+        self.has_up(scope) && logs.any(|it| it.last_good_scrape_time() >= Some(time))
     }
 
     /// Returns whether a sample is a stale marker with the timestamp of a failed scrape, of a
@@ -372,17 +380,18 @@ impl Targets {
         let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
         if kind == Kind::Value && target.scrapes.iter().any(|it| it.up == series) {
             let before = target.filled_scrapes.map_or(0, |(count, _)| count);
-            (target.filled_scrapes, target.is_odd) = (Some((before.saturating_add(1), time)), true);
+            (target.filled_scrapes, target.may_be_reported) =
+                (Some((before.saturating_add(1), time)), true);
             self.filled_scrapes += 1;
         }
         let before = target.fills.filter(|it| it.lacked_by == lacked_by);
-        let fills = before.unwrap_or(Fills { lacked_by, minutes: 0, since: time });
-        target.fills = Some(Fills { minutes: fills.minutes | 1, ..fills });
+        let fills = before.unwrap_or(FillStreak { lacked_by, minutes: 0, since: time });
+        target.fills = Some(FillStreak { minutes: fills.minutes | 1, ..fills });
     }
 
     pub fn needs_name(&self, scope: Scope) -> bool {
         let target = self.all.get(scope.0 as usize);
-        target.is_some_and(|it| it.is_odd && it.name.is_none()) && self.names < NAMES_MAX
+        target.is_some_and(|it| it.may_be_reported && it.name.is_none()) && self.names < NAMES_MAX
     }
 
     pub fn set_name(&mut self, scope: Scope, name: &str) {
@@ -400,12 +409,12 @@ impl Targets {
     /// Forgets targets whose last minute satisfies `has_ended`, and the scrapes of forgotten
     /// sources. Call this once a minute.
     pub fn sweep(&mut self, has_ended: impl Fn(u8) -> bool, is_known: impl Fn(Slot) -> bool) {
-        (self.last, self.last_timing, self.more_logs) = (None, None, 0);
+        (self.last, self.last_timing, self.extra_scrape_logs) = (None, None, 0);
         self.no_target.keep_logs(&is_known);
         self.scopes.retain(|_, scope| {
             let target = &mut self.all[scope.0 as usize];
             target.scrapes.retain(|it| !has_ended(it.minute));
-            self.more_logs += target.keep_logs(&is_known).saturating_sub(2);
+            self.extra_scrape_logs += target.keep_logs(&is_known).saturating_sub(2);
             let has_ended = has_ended(target.minute);
             target.fills.iter_mut().for_each(|fills| fills.minutes <<= 1);
             target.fills.take_if(|fills| fills.minutes == 0);
@@ -421,13 +430,13 @@ impl Targets {
     pub fn bytes(&self) -> usize {
         self.all.len() * TARGET_BYTES
             + self.names * NAME_BYTES_MAX
-            + self.more_logs * LOG_BYTES
+            + self.extra_scrape_logs * LOG_BYTES
             + (self.failures.len() + self.stand_ins.len()) * size_of::<Stamp>()
     }
 }
 
 /// Combines the results for two `up` series: missed wins over unknown, and unknown over scraped.
-fn weaker(one: Presence, other: Presence) -> Presence {
+fn weaker_presence(one: Presence, other: Presence) -> Presence {
     match (one, other) {
         (Presence::Missed, _) | (_, Presence::Missed) => Presence::Missed,
         (unknown @ Presence::Unknown(..), _) | (_, unknown @ Presence::Unknown(..)) => unknown,

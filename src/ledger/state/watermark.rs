@@ -23,7 +23,7 @@ pub struct Watermark {
     /// The arrival time and oldest timestamp of recent requests. Both ascend.
     pushed: VecDeque<(Millis, i64)>,
     /// The arrival time of each recent backlog request, keyed by its oldest timestamp.
-    piled_up: BTreeMap<(i64, Tail), Millis>,
+    backlog_requests: BTreeMap<(i64, Tail), Millis>,
     /// The oldest timestamp of each unanswered request, which blocks its shard.
     unanswered: Vec<i64>,
     /// The watermark: the minimum over the three collections above.
@@ -35,7 +35,7 @@ pub struct Watermark {
 impl Watermark {
     pub const NONE: Watermark = Watermark {
         pushed: VecDeque::new(),
-        piled_up: BTreeMap::new(),
+        backlog_requests: BTreeMap::new(),
         unanswered: Vec::new(),
         time: i64::MIN,
         resumed: (Millis(0), i64::MIN),
@@ -48,11 +48,11 @@ impl Watermark {
 
     pub fn on_push(&mut self, time: i64, tail: Option<Tail>, now: Millis) {
         self.forget(now, |_, _| false);
-        if self.pushed.is_empty() && self.piled_up.is_empty() {
+        if self.pushed.is_empty() && self.backlog_requests.is_empty() {
             self.resumed = (now, self.time);
         }
-        if let Some(tail) = tail.filter(|_| self.piled_up.len() < BACKLOG_REQUESTS_MAX) {
-            self.piled_up.insert((time, tail), now);
+        if let Some(tail) = tail.filter(|_| self.backlog_requests.len() < BACKLOG_REQUESTS_MAX) {
+            self.backlog_requests.insert((time, tail), now);
         } else {
             while self.pushed.back().is_some_and(|(_, later)| *later >= time) {
                 self.pushed.pop_back();
@@ -60,8 +60,8 @@ impl Watermark {
             self.pushed.push_back((now, time));
         }
         let pushed = self.pushed.front().map(|(_, time)| time);
-        let piled_up = self.piled_up.keys().next().map(|(time, _)| time);
-        let all = self.unanswered.iter().chain(pushed).chain(piled_up);
+        let backlog_requests = self.backlog_requests.keys().next().map(|(time, _)| time);
+        let all = self.unanswered.iter().chain(pushed).chain(backlog_requests);
         self.time = all.fold(time, |all, one| all.min(*one));
     }
 
@@ -70,7 +70,7 @@ impl Watermark {
         while self.pushed.front().is_some_and(|(at, _)| now.since(*at) > SHARD_PUSH_PERIOD_MAX) {
             self.pushed.pop_front();
         }
-        while let Some(first) = self.piled_up.first_entry()
+        while let Some(first) = self.backlog_requests.first_entry()
             && (now.since(*first.get()) > SHARD_PUSH_PERIOD_MAX
                 || is_over(first.key().0, first.key().1))
         {
@@ -112,7 +112,7 @@ mod tests {
             front.on_push(time, Some((SeriesIndex::NONE, time)), now);
         };
         (0..2 * BACKLOG_REQUESTS_MAX as i64).for_each(|time| push(&mut front, time, Millis(0)));
-        assert_eq!((front.time(), front.piled_up.len()), (0, BACKLOG_REQUESTS_MAX));
+        assert_eq!((front.time(), front.backlog_requests.len()), (0, BACKLOG_REQUESTS_MAX));
         for (now, time) in [
             (SHARD_PUSH_PERIOD_MAX, BACKLOG_REQUESTS_MAX as i64),
             (Millis(SHARD_PUSH_PERIOD_MAX.0 + 1), 1_000_000),

@@ -9,7 +9,7 @@ use crate::base::limits::{ANSWER_DEADLINE, BUFFER_BYTES, LINGER_DEADLINE};
 use crate::base::time::Millis;
 use crate::election::source_state::SenderReaction;
 use crate::proxy::conn::{InboundRequest, NextStep, RequestError, SourceConn};
-use crate::runtime::clock::WaitKind;
+use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange;
@@ -96,7 +96,7 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         let counts = match write.protocol() {
             Protocol::V1 => None,
-            Protocol::V2 if counts.is_none() => self.core.counts_of(write).await,
+            Protocol::V2 if counts.is_none() => self.core.count_request_items(write).await,
             Protocol::V2 => counts,
         };
         self.answer_accepted(request, counts, outcome).await
@@ -128,10 +128,13 @@ impl SourceConn {
         &mut self,
         text: impl IoBuf + AsRef<[u8]>,
     ) -> Result<(), RequestError> {
-        let due = self.core.just_now().after(ANSWER_DEADLINE);
+        let due = self.core.cached_now().after(ANSWER_DEADLINE);
         let work = self.stream.write_all(text);
-        let written =
-            self.slot.within(due, WaitKind::Busy, work).await.map_err(|_| RequestError::Gone)?;
+        let written = self
+            .slot
+            .within(due, BusyOrIdleWait::Busy, work)
+            .await
+            .map_err(|_| RequestError::Gone)?;
         written.map_err(|_| RequestError::Gone)
     }
 
@@ -143,7 +146,7 @@ impl SourceConn {
     ) -> Result<(), RequestError> {
         let surplus = match answer.framing {
             AnswerFraming::Length(length) => {
-                self.copy_length(&mut upstream, answer.bytes, length).await?
+                self.copy_fixed_length_body(&mut upstream, answer.bytes, length).await?
             }
             AnswerFraming::Chunked => {
                 self.copy_chunks(&mut upstream, answer.bytes, version).await?
@@ -159,7 +162,7 @@ impl SourceConn {
         Ok(())
     }
 
-    async fn copy_length(
+    async fn copy_fixed_length_body(
         &mut self,
         upstream: &mut UpstreamConn,
         head_bytes: usize,
@@ -169,7 +172,7 @@ impl SourceConn {
         loop {
             let bytes = &mut upstream.reader.bytes;
             let piece = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
-            self.write_front(bytes, piece).await?;
+            self.write_prefix(bytes, piece).await?;
             left -= piece as u64;
             if left == 0 {
                 return Ok(upstream.reader.bytes.len());
@@ -198,7 +201,7 @@ impl SourceConn {
                 upstream.reader.bytes.splice(body_start..piece, data.iter().copied());
                 piece = body_start + data.len();
             }
-            self.write_front(&mut upstream.reader.bytes, piece).await?;
+            self.write_prefix(&mut upstream.reader.bytes, piece).await?;
             if chunks.is_done() {
                 return Ok(upstream.reader.bytes.len());
             }
@@ -220,13 +223,13 @@ impl SourceConn {
                 make_chunk(&mut upstream.reader.bytes, data_start);
             }
             let piece = upstream.reader.bytes.len();
-            self.write_front(&mut upstream.reader.bytes, piece).await?;
+            self.write_prefix(&mut upstream.reader.bytes, piece).await?;
             data_start = 0;
             match exchange::read_more(upstream, &self.slot, self.answer_due(upstream)).await {
                 Ok(0) if in_chunks => {
                     let mut last = b"0\r\n\r\n".to_vec();
                     let piece = last.len();
-                    return self.write_front(&mut last, piece).await;
+                    return self.write_prefix(&mut last, piece).await;
                 }
                 Ok(0) => return Ok(()),
                 Ok(_) => {}
@@ -254,10 +257,14 @@ impl SourceConn {
     }
 
     /// Writes the first `piece` bytes of `bytes` to the source; the rest moves to the front.
-    async fn write_front(&mut self, bytes: &mut Vec<u8>, piece: usize) -> Result<(), RequestError> {
-        let work = self.stream.write_front(std::mem::take(bytes), piece);
+    async fn write_prefix(
+        &mut self,
+        bytes: &mut Vec<u8>,
+        piece: usize,
+    ) -> Result<(), RequestError> {
+        let work = self.stream.write_prefix(std::mem::take(bytes), piece);
         let due = self.core.now().after(ANSWER_DEADLINE);
-        let written = self.slot.within(due, WaitKind::Busy, work).await;
+        let written = self.slot.within(due, BusyOrIdleWait::Busy, work).await;
         let (written, back) = written.map_err(|_| RequestError::Gone)?;
         *bytes = back;
         bytes.drain(..piece);
@@ -350,7 +357,7 @@ impl SourceConn {
     pub(super) async fn linger(&mut self) {
         let due = self.core.now().after(LINGER_DEADLINE);
         // With TLS this writes an alert, which blocks if the source is not reading.
-        let ending = self.slot.within(due, WaitKind::Idle, self.stream.shutdown()).await;
+        let ending = self.slot.within(due, BusyOrIdleWait::Idle, self.stream.shutdown()).await;
         if !matches!(ending, Ok(Ok(()))) {
             return;
         }
@@ -359,7 +366,7 @@ impl SourceConn {
         while self.core.now() < due && !self.core.draining.get() {
             let room = buffer.capacity();
             let work = self.stream.read(buffer.slice_mut(..room));
-            match self.slot.within(due, WaitKind::Idle, work).await {
+            match self.slot.within(due, BusyOrIdleWait::Idle, work).await {
                 Ok((Ok(bytes), back)) if bytes > 0 => {
                     buffer = back.into_inner();
                     buffer.clear();

@@ -8,11 +8,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::base::limits::SAMPLE_EVERY;
+use crate::base::limits::TIMESTAMP_PROBE_EVERY;
 use crate::base::time::UnixMillis;
 use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::{self, EndpointResult, RetryOwner, refusal_of};
+use crate::proxy::fan_out::{self, EndpointResult, RetryOwner, refusal_for_send_error};
 use crate::runtime::buffers::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
@@ -25,7 +25,7 @@ use crate::upstream::redirect;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, finish_head};
-use crate::wire::remote_write::announcement::Announcement;
+use crate::wire::remote_write::announcement::BodyKind;
 use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::points::first_timestamp;
 use crate::wire::remote_write::protocol::Protocol;
@@ -43,13 +43,13 @@ struct LentBuffer {
     spare: Vec<u8>,
     /// Whether this is the connection's read buffer, which is given back. A body's separate buffer
     /// is freed.
-    is_connections: bool,
+    is_read_buffer: bool,
     _share: Option<BudgetShare>,
 }
 
 impl SourceConn {
     /// Forwards a promoted source's request that is not remote write to the first endpoint.
-    pub(super) async fn forward_other(
+    pub(super) async fn forward_non_remote_write(
         &mut self,
         request: &InboundRequest,
         body: ReceivedBody,
@@ -60,7 +60,7 @@ impl SourceConn {
             return Err(Refusal::RemoteWriteOnly.into());
         };
         // Only the first endpoint would get this request, so the others would miss its samples.
-        if request.announcement == Announcement::UnknownWrite
+        if request.announcement == BodyKind::UnknownWrite
             && request.config.only_endpoint().is_none()
         {
             return Err(Refusal::UnknownWrite.into());
@@ -73,12 +73,12 @@ impl SourceConn {
         };
         let (sent, lent) = self.send(request, framing, body, first).await;
         self.take_back(lent);
-        let (upstream, answer) = sent.map_err(refusal_of)?;
+        let (upstream, answer) = sent.map_err(refusal_for_send_error)?;
         self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
     }
 
     /// Sends remote write to all endpoints without decoding it.
-    pub(super) async fn forward_unread(
+    pub(super) async fn forward_undecoded(
         &mut self,
         request: &InboundRequest,
         mut body: ReceivedBody,
@@ -101,11 +101,11 @@ impl SourceConn {
     /// Reads the first timestamp of a request now and then, so that the status and the ledger know
     /// how far its source has come.
     fn sample_progress(&mut self, protocol: Protocol, body: &ReceivedBody) {
-        let now = self.core.just_now();
-        if now < self.next_sampling {
+        let now = self.core.cached_now();
+        if now < self.next_progress_sample_at {
             return;
         }
-        self.next_sampling = now.after(SAMPLE_EVERY);
+        self.next_progress_sample_at = now.after(TIMESTAMP_PROBE_EVERY);
         let (core, limit) = (&self.core, self.core.config().decoded_bytes_max);
         if let Some(first) = first_timestamp(protocol, self.content(body), limit, &mut Vec::new()) {
             let source = self.resolver.source();
@@ -129,8 +129,8 @@ impl SourceConn {
             && body.replica_labels.is_none()
             && Encoding::of(self.content(body)) == Encoding::Snappy
             && (protocol == Protocol::V1
-                || !history.version_2_unsupported.is_on(self.core.just_now()))
-            && !self.core.ledgers.context.searches.is_any();
+                || !history.version_2_unsupported.is_on(self.core.cached_now()))
+            && !self.core.ledgers.context.searches.has_active_search();
         goes_unchanged.then_some(id)
     }
 
@@ -181,7 +181,8 @@ impl SourceConn {
             let _in_flight = resolver.in_flight();
             Delivery::resume(write, to, sent).await
         };
-        let result = EndpointResult::of(delivery, to, write, RetryOwner::Source).alone(core);
+        let result =
+            EndpointResult::of(delivery, to, write, RetryOwner::Source).into_fan_out_result(core);
         self.answer_forwarded((request, write), result.answer?, None).await
     }
 
@@ -196,7 +197,7 @@ impl SourceConn {
         if request.framing == Framing::Chunked {
             finish_head(body_bytes, &mut self.endpoint_head);
         }
-        let own = request.config.endpoints.of(to).route.own_head(&self.endpoint_head);
+        let own = request.config.endpoints.of(to).route.head_for_endpoint(&self.endpoint_head);
         self.endpoint_head = own.map_err(Refusal::Head)?;
         Ok(Framing::Length(body_bytes as u64))
     }
@@ -214,8 +215,8 @@ impl SourceConn {
         let context = self.core.send_context(&request.config);
         let sent = match request.announcement {
             // Not remote write: the client follows redirects itself, as a browser does.
-            Announcement::Other => hop::send(&context, &self.slot, to, may_send, &outgoing).await,
-            Announcement::Write(_) | Announcement::UnknownWrite => {
+            BodyKind::Other => hop::send(&context, &self.slot, to, may_send, &outgoing).await,
+            BodyKind::Write(_) | BodyKind::UnknownWrite => {
                 redirect::send_write(&context, &self.slot, to, may_send, outgoing).await
             }
         };
@@ -229,17 +230,17 @@ impl SourceConn {
         framing: Framing,
         mut body: ReceivedBody,
     ) -> (OutgoingRequest, LentBuffer) {
-        let (share, is_connections) = (body.share.take(), body.gathered.is_none());
+        let (share, is_read_buffer) = (body.share.take(), body.separate_buffer.is_none());
         let (outgoing, rest) = self.head_before_body(request, framing, body);
         let (bytes, range) = (outgoing.bytes.clone(), outgoing.range.clone());
         let spare = bytes[range.end..].to_vec();
         let head = outgoing.head.clone().unwrap_or_default();
-        (outgoing, LentBuffer { head, bytes, range, rest, spare, is_connections, _share: share })
+        (outgoing, LentBuffer { head, bytes, range, rest, spare, is_read_buffer, _share: share })
     }
 
     /// Gives the connection its buffer back, or a new one if a timeout has lost it.
     fn take_back(&mut self, lent: LentBuffer) {
-        match (Arc::try_unwrap(lent.bytes), lent.is_connections) {
+        match (Arc::try_unwrap(lent.bytes), lent.is_read_buffer) {
             (Ok(buffer), true) => self.buffer.restore(buffer, lent.rest),
             (Err(_), true) => self.buffer.replace(&lent.spare),
             (_, false) => {}
@@ -254,10 +255,10 @@ impl SourceConn {
         framing: Framing,
         body: ReceivedBody,
     ) -> (OutgoingRequest, usize) {
-        let (mut buffer, start) = match body.gathered {
-            Some(gathered) => {
-                let start = gathered.len() - body.bytes;
-                (gathered, start)
+        let (mut buffer, start) = match body.separate_buffer {
+            Some(separate_buffer) => {
+                let start = separate_buffer.len() - body.bytes;
+                (separate_buffer, start)
             }
             None => {
                 let (buffer, end) = self.buffer.lend();

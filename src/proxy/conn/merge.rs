@@ -13,9 +13,9 @@ use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::has_single_source;
 use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::body_reader::{BodyReader, Content, Message, Opened};
+use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message, OutgoingContent};
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::driver::{Intake, LedgerDriver, Outgoing, Path};
+use crate::ledger::io::driver::{IntakeOutcome, LedgerDriver, Outgoing, Path};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::CoreHandle;
@@ -38,7 +38,7 @@ struct Arrival {
     request: WriteRequest,
     path: Path,
     /// The decoded body. `None` if decoding has failed or has not been tried yet.
-    opened: Option<Opened>,
+    opened: Option<DecodedBody>,
     /// The whole outgoing request, if it was encoded in advance while the ledger was locked.
     written: Option<WriteRequest>,
     /// The replica labels. Cleared once they are restored on the
@@ -54,16 +54,16 @@ struct Arrival {
 
 /// The ledger's reply to an [`Arrival`].
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
-enum Reply {
-    Intake(Intake, Option<Counts>),
+enum LedgerReply {
+    IntakeOutcome(IntakeOutcome, Option<Counts>),
     /// The series of the samples at these indices must first get the replica label with this value.
     NeedsLabel(Vec<u32>, String),
 }
 
 /// A request that the ledger has accepted.
-struct Taken {
+struct LedgerAdmission {
     /// The samples to send now, and the request that contains them.
-    goes: Option<(Outgoing, WriteRequest)>,
+    to_send: Option<(Outgoing, WriteRequest)>,
     is_held: bool,
     counts: Option<Counts>,
     /// The whole request as the ledger stores it. Some series may have had a label restored.
@@ -99,14 +99,15 @@ impl SourceConn {
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
         };
-        let Taken { goes, is_held, counts, request } = self.ask_ledger(arrival).await?;
+        let LedgerAdmission { to_send, is_held, counts, request } =
+            self.ask_ledger(arrival).await?;
         let (seat, source) = (self.resolver.group(), self.resolver.source());
         // A slow or failing disk must not block the promoted source's data.
         let is_promoted = self.resolver.is_promoted();
         let wait = if is_promoted { WriteWait::WhileFast } else { WriteWait::UntilWritten };
-        let recorded = (is_held && core.journal.is_on())
+        let recorded = (is_held && core.journal.is_enabled())
             .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
-        let answer = match goes {
+        let answer = match to_send {
             Some((outgoing, request)) => Some(self.send_batch(outgoing, &request, is_held).await?),
             None => None,
         };
@@ -131,7 +132,7 @@ impl SourceConn {
     }
 
     /// Decodes the request, lets the ledger decide, and encodes the samples to send.
-    async fn ask_ledger(&self, arrival: Arrival) -> Result<Taken, Refusal> {
+    async fn ask_ledger(&self, arrival: Arrival) -> Result<LedgerAdmission, Refusal> {
         let SourceConn { core, resolver, .. } = self;
         let (place, shared) = (ReaderPlace::of(arrival.request.body()), resolver.ledger());
         let mut arrival = core.with_reader(place, |reader| arrival.read(reader)).await;
@@ -142,16 +143,16 @@ impl SourceConn {
                 && resolver.is_promoted()
                 && shared.ledger.try_lock().is_none()
             {
-                arrival.write_ahead(&mut core.body_scratch.borrow_mut());
+                arrival.encode_ahead(&mut core.body_scratch.borrow_mut());
             }
             let (mut asked, reply) = core.with_ledger((place, shared), |it| arrival.ask(it)).await;
             match reply {
-                Reply::Intake(intake, counts) => {
+                LedgerReply::IntakeOutcome(intake, counts) => {
                     return core
                         .with_reader(place, move |it| asked.on_intake(intake, counts, it))
                         .await;
                 }
-                Reply::NeedsLabel(places, value) => {
+                LedgerReply::NeedsLabel(places, value) => {
                     let labelled = move |reader: &mut BodyReader| {
                         asked.add_shard_label(&places, &value, reader);
                         asked.read(reader)
@@ -170,18 +171,18 @@ impl SourceConn {
         is_held: bool,
     ) -> SourceAnswer {
         let SourceConn { core, resolver, slot, .. } = self;
-        let (seat, is_part) = (resolver.group(), outgoing.content != Content::Whole);
+        let (seat, is_part) = (resolver.group(), outgoing.content != OutgoingContent::Whole);
         core.handle.counters.add(Counter::Filtered, u64::from(is_part));
         // A group's only source needs no journal record: it retries unanswered requests itself, and
         // no held samples depend on them.
-        let is_recorded = core.journal.is_on()
+        let is_recorded = core.journal.is_enabled()
             && (is_held
                 || core.journal.copies == Some(ClusterMode::Mirror)
                 || !has_single_source(seat));
         let recorded_for = is_recorded.then(|| resolver.source());
         let FanOutResult { answer, outcome } =
             fan_out::send(core, slot, seat, recorded_for, (request, RetryOwner::Ledger)).await;
-        self.give_way_if_behind().await;
+        self.yield_if_catching_up().await;
         core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
         match answer {
             // The endpoint's 2xx covers only a part of the request, so we respond ourselves.
@@ -197,17 +198,18 @@ impl SourceConn {
 impl Arrival {
     fn read(mut self, reader: &mut BodyReader) -> Arrival {
         let (request, opened, aliases) = (&self.request, self.opened.take(), self.ledger.aliases());
-        self.opened =
-            reader.limited(self.decoded_bytes_max, |it| it.read(request, opened, &aliases)).ok();
+        self.opened = reader
+            .with_size_limit(self.decoded_bytes_max, |it| it.read(request, opened, &aliases))
+            .ok();
         self
     }
 
-    fn write_ahead(&mut self, reader: &mut BodyReader) {
+    fn encode_ahead(&mut self, reader: &mut BodyReader) {
         let message = self.opened.as_ref().map(|it| &it.message);
-        self.written = reader.write(&self.request, message, &Content::Whole).ok();
+        self.written = reader.write(&self.request, message, &OutgoingContent::Whole).ok();
     }
 
-    fn ask(mut self, ledger: &mut LedgerDriver) -> (Arrival, Reply) {
+    fn ask(mut self, ledger: &mut LedgerDriver) -> (Arrival, LedgerReply) {
         let Arrival { request, seat, source, core, opened, shard_label, path, clock, .. } =
             &mut self;
         let at = Moment { now: clock.now(), unix_now: clock.unix_now() };
@@ -215,7 +217,7 @@ impl Arrival {
         if let Some(reading) = reading.filter(|_| shard_label.is_some())
             && let Some((places, value)) = ledger.shard_label(source, (request, reading), at.now)
         {
-            return (self, Reply::NeedsLabel(places, value));
+            return (self, LedgerReply::NeedsLabel(places, value));
         }
         let reading = opened.as_mut().and_then(|it| it.reading.take());
         let counts = reading.as_ref().map(|reading| reading.counts);
@@ -227,37 +229,37 @@ impl Arrival {
             None => core.counters.add(Counter::Unreadable, 1),
         }
         let intake = ledger.on_request((seat, source), request, reading, *path, at);
-        (self, Reply::Intake(intake, counts))
+        (self, LedgerReply::IntakeOutcome(intake, counts))
     }
 
     fn on_intake(
         self,
-        intake: Intake,
+        intake: IntakeOutcome,
         counts: Option<Counts>,
         reader: &mut BodyReader,
-    ) -> Result<Taken, Refusal> {
+    ) -> Result<LedgerAdmission, Refusal> {
         let Arrival { request, opened, written, core, .. } = self;
         let (outgoing, is_held) = match intake {
-            Intake::Taken { outgoing, is_held } => (outgoing, is_held),
-            Intake::Behind => return Err(Refusal::Behind),
-            Intake::Moving => return Err(Refusal::NoLeader),
-            refused @ (Intake::Ahead | Intake::Full) => {
+            IntakeOutcome::Taken { outgoing, is_held } => (outgoing, is_held),
+            IntakeOutcome::Behind => return Err(Refusal::Behind),
+            IntakeOutcome::TransferInProgress => return Err(Refusal::NoLeader),
+            refused @ (IntakeOutcome::Ahead | IntakeOutcome::Full) => {
                 core.counters.add(Counter::HoldRefused, 1);
-                return Err(if matches!(refused, Intake::Full) {
+                return Err(if matches!(refused, IntakeOutcome::Full) {
                     Refusal::HoldFull
                 } else {
                     Refusal::Ahead
                 });
             }
         };
-        let goes = outgoing.map(|outgoing| {
+        let to_send = outgoing.map(|outgoing| {
             let (content, message) = (&outgoing.content, opened.as_ref().map(|it| &it.message));
-            let written = written.filter(|_| *content == Content::Whole);
+            let written = written.filter(|_| *content == OutgoingContent::Whole);
             let written = written.or_else(|| reader.write(&request, message, content).ok());
             // A decoded message can always be encoded. An undecodable request is sent unchanged.
             (outgoing, written.unwrap_or_else(|| request.clone()))
         });
-        Ok(Taken { goes, is_held, counts, request })
+        Ok(LedgerAdmission { to_send, is_held, counts, request })
     }
 
     /// Restores the replica label on the series at these indices. Returns `None` if the label can't
@@ -276,7 +278,7 @@ impl Arrival {
         let message = message.ok().filter(|it| it.len() <= self.decoded_bytes_max)?;
         let labelled = request.with_body(&encoder.encode(&message).ok()?);
         self.request = labelled.with_received_digest(request.received_digest());
-        self.opened = Some(Opened { message: Message::Whole(message), reading: None });
+        self.opened = Some(DecodedBody { message: Message::Whole(message), reading: None });
         self.written = None;
         Some(())
     }
@@ -286,14 +288,14 @@ impl SourceConn {
     /// Yields to the event loop first if the core has been busy for a while. A sender's shards all
     /// push at the same moment.
     pub(super) async fn wait_to_decode(&self) {
-        self.give_way_if_behind().await;
-        while self.core.turns.is_full() {
+        self.yield_if_catching_up().await;
+        while self.core.turns.is_turn_budget_spent() {
             self.slot.yield_to_others().await;
         }
     }
 
     /// Yields to other requests if this source is catching up, since it always has another ready.
-    async fn give_way_if_behind(&self) {
+    async fn yield_if_catching_up(&self) {
         let in_time = self.core.clock.unix_now().before(SENDER_LAG_MAX);
         if self.resolver.newest_sample().is_some_and(|newest| newest < in_time) {
             self.core.deadlines.take_turn().await;

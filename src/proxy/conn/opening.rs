@@ -3,7 +3,7 @@
 use crate::base::limits::HEAD_DEADLINE;
 use crate::proxy::conn::{NextStep, RequestError, SourceConn};
 use crate::proxy::source_stream::ReadError;
-use crate::runtime::clock::{Elapsed, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, Elapsed};
 use crate::runtime::metrics::Counter;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::TlsSession;
@@ -42,13 +42,13 @@ impl SourceConn {
             }
             let wait = match self.buffer.bytes() {
                 [] if self.core.draining.get() => return Err(RequestError::Gone),
-                [] => WaitKind::Idle,
-                _ => WaitKind::Busy,
+                [] => BusyOrIdleWait::Idle,
+                _ => BusyOrIdleWait::Busy,
             };
             self.buffer.grow_for_head().map_err(|_| Refusal::NoBodyMemory)?;
             match self.buffer.read(&mut self.stream, &self.slot, due, wait).await {
                 Ok(()) => {}
-                Err(ReadError::TimedOut) if wait == WaitKind::Busy => {
+                Err(ReadError::TimedOut) if wait == BusyOrIdleWait::Busy => {
                     self.buffer.replace(b"");
                     return Err(Refusal::HeadTimedOut.into());
                 }
@@ -67,7 +67,7 @@ impl SourceConn {
         let due = self.core.now().after(HEAD_DEADLINE);
         // Boxed: this future is rarely needed, and would enlarge every connection's task.
         let handshake = Box::pin(self.stream.handshake());
-        let fault = match self.slot.within(due, WaitKind::Idle, handshake).await {
+        let fault = match self.slot.within(due, BusyOrIdleWait::Idle, handshake).await {
             Ok(Ok(())) => {
                 authenticator.on_handshake(&self.stream);
                 self.resolver.on_login(authenticator.login());

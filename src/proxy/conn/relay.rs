@@ -46,7 +46,7 @@ impl SourceConn {
         // The body stays in memory until the leader responds, so it keeps its share of the budget.
         let _share = body.share.take();
         loop {
-            let (mut bytes, content, encoding) = self.for_other_node(request, body, to).await?;
+            let (mut bytes, content, encoding) = self.prepare_for_relay(request, body, to).await?;
             add_relay_token(request.persistence, &token, &mut bytes);
             if encoding == Encoding::Zstd {
                 expect_zstd(&mut bytes);
@@ -56,7 +56,7 @@ impl SourceConn {
             );
             let range = 0..bytes.len();
             let outgoing = OutgoingRequest::whole(Arc::new(bytes), range, request.method);
-            match self.ask_leader(to, outgoing, encoding).await {
+            match self.send_to_leader(to, outgoing, encoding).await {
                 LeaderAnswer::Answered(upstream, answer) => {
                     let answered =
                         self.forward_answer(request, body.bytes, RELAYED, upstream, answer);
@@ -70,7 +70,7 @@ impl SourceConn {
 
     /// Returns a head without any endpoint's own headers, which the leader adds itself. For remote
     /// write it also returns the request, in an encoding that the node at `to` can read.
-    async fn for_other_node(
+    async fn prepare_for_relay(
         &mut self,
         request: &InboundRequest,
         body: &mut ReceivedBody,
@@ -91,7 +91,7 @@ impl SourceConn {
         let config = self.core.config();
         let mut write = config.with_common_head(&write).map_err(Refusal::Head)?;
         let mut encoding = write.encoding();
-        if encoding == Encoding::Zstd && !self.core.takes_zstd(to) {
+        if encoding == Encoding::Zstd && !self.core.accepts_zstd(to) {
             // A body that can't be decoded is relayed unchanged.
             encoding = Encoding::Snappy;
             if let Ok(in_snappy) = write.in_snappy(config.decoded_bytes_max) {
@@ -104,7 +104,7 @@ impl SourceConn {
 
     /// Sends a request with its relay token, and waits for the head of the answer. `encoding` is
     /// the one that the node is expected to read.
-    async fn ask_leader(
+    async fn send_to_leader(
         &self,
         to: SocketAddr,
         outgoing: OutgoingRequest,
@@ -115,7 +115,7 @@ impl SourceConn {
         let context = core.send_context(&config);
         let destination = (to, self.resolver.connection());
         let relayed = exchange::relay(&context, &self.slot, destination, outgoing);
-        let relayed = self.while_led_by(to, relayed).await;
+        let relayed = self.run_while_led_by(to, relayed).await;
         if let Some(Err(SendError::Tls(fault))) = relayed {
             core.log_tls_fault(fault, &format!("node at {to}"));
         }
@@ -135,7 +135,11 @@ impl SourceConn {
     }
 
     /// Runs `work`, and cancels it as soon as the node at `to` no longer leads the group.
-    async fn while_led_by<T>(&self, to: SocketAddr, work: impl Future<Output = T>) -> Option<T> {
+    async fn run_while_led_by<T>(
+        &self,
+        to: SocketAddr,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut work = pin!(work);
         poll_fn(|context| {
             if let Poll::Ready(done) = work.as_mut().poll(context) {

@@ -7,9 +7,9 @@
 //! A split request is acknowledged once every part is sent, queued or held. The only exception is a
 //! standby's part for which there is no room.
 
-use crate::base::limits::ANSWERS_CAPTURED_BYTES_MAX;
+use crate::base::limits::SPLIT_ANSWER_BYTES_MAX;
 use crate::election::replica_values::Sender;
-use crate::ledger::io::body_reader::{BodyReader, Message, Opened};
+use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::RequestOutcome;
@@ -22,12 +22,12 @@ use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue, Tal
 use crate::wire::remote_write::write_request::{digest_of, head_for_block};
 
 /// A request after its senders have been identified.
-enum Parted {
+enum SplitRequest {
     /// All replica labels are the sender's. A request without series has no sender.
-    Whole { sender: Option<Sender>, opened: Opened, has_labels: bool },
+    Whole { sender: Option<Sender>, opened: DecodedBody, has_labels: bool },
     /// The request was re-encoded, because a label must stay or there are several senders. The
     /// counts are those of the whole request.
-    Anew(Vec<ReplicaBody>, Counts),
+    Rewritten(Vec<ReplicaBody>, Counts),
 }
 
 type MessageAndBlock = [Vec<u8>; 2];
@@ -50,13 +50,13 @@ impl SourceConn {
         mut body: ReceivedBody,
         protocol: Protocol,
     ) -> Result<Persistence, RequestError> {
-        if self.resolver.is_stripped() {
+        if self.resolver.has_labels_removed() {
             return self.follow_route(request, body).await;
         }
         self.wait_to_decode().await;
-        let (mut parts, counts) = match self.part_by_sender(request, &body, protocol).await {
-            Ok(Parted::Anew(parts, counts)) => (parts, counts),
-            Ok(Parted::Whole { sender, opened, has_labels }) => {
+        let (mut parts, counts) = match self.split_by_sender(request, &body, protocol).await {
+            Ok(SplitRequest::Rewritten(parts, counts)) => (parts, counts),
+            Ok(SplitRequest::Whole { sender, opened, has_labels }) => {
                 if !self.resolver.on_replica(sender) {
                     // Metadata from a replica that is not known yet can be discarded: it is resent
                     // every minute, by then most likely after samples.
@@ -75,14 +75,14 @@ impl SourceConn {
         let head = std::mem::take(&mut self.endpoint_head);
         if parts.len() == 1 {
             let part = parts.swap_remove(0);
-            return self.follow_part(request, &head, part).await;
+            return self.route_replica_body(request, &head, part).await;
         }
         let mut persistence = request.persistence;
         let mut worst: Option<(u16, Vec<u8>)> = None;
         let (mut stored, mut without_room) = (Vec::new(), Vec::new());
         for part in parts {
-            self.stream.capture_answers(ANSWERS_CAPTURED_BYTES_MAX);
-            let followed = self.follow_part(request, &head, part).await;
+            self.stream.capture_next_answer(SPLIT_ANSWER_BYTES_MAX);
+            let followed = self.route_replica_body(request, &head, part).await;
             let answer = self.stream.captured_answer();
             if let Err(RequestError::Refused(
                 Refusal::HoldFull | Refusal::Ahead | Refusal::HoldDirFailed,
@@ -96,7 +96,7 @@ impl SourceConn {
             if followed? == Persistence::Close {
                 persistence = Persistence::Close;
             }
-            let status = status_of(&answer);
+            let status = parse_status_code(&answer);
             if status < 300 && self.resolver.is_promoted() {
                 stored.push(self.resolver.group().id);
             }
@@ -128,12 +128,12 @@ impl SourceConn {
         Ok(persistence)
     }
 
-    async fn part_by_sender(
+    async fn split_by_sender(
         &mut self,
         request: &InboundRequest,
         body: &ReceivedBody,
         protocol: Protocol,
-    ) -> Result<Parted, BodyError> {
+    ) -> Result<SplitRequest, BodyError> {
         let (core, labels) = (self.core.clone(), &request.config.identity_config.replica_labels);
         let (place, limit) =
             (ReaderPlace::of(self.content(body)), request.config.decoded_bytes_max);
@@ -155,7 +155,7 @@ impl SourceConn {
             senders.iter().map(|sender| sender.value().cloned().unwrap_or_default()).collect();
         let main = values.first().cloned().unwrap_or_default();
         if tallies.iter().all(|tally| tally.value.is_within(&main)) {
-            return Ok(Parted::Whole { sender: senders.pop(), opened, has_labels });
+            return Ok(SplitRequest::Whole { sender: senders.pop(), opened, has_labels });
         }
         let (labels, block) = (labels.clone(), self.content(body).to_vec());
         let cut = core.with_reader(place, move |reader| {
@@ -166,10 +166,10 @@ impl SourceConn {
         let parts = senders.into_iter().zip(parts);
         let parts =
             parts.map(|(sender, [message, block])| ReplicaBody { sender, digest, message, block });
-        Ok(Parted::Anew(parts.collect(), counts))
+        Ok(SplitRequest::Rewritten(parts.collect(), counts))
     }
 
-    async fn follow_part(
+    async fn route_replica_body(
         &mut self,
         request: &InboundRequest,
         head: &[u8],
@@ -181,9 +181,9 @@ impl SourceConn {
         self.endpoint_head = head_for_block(head, length);
         let body = ReceivedBody {
             bytes: block.len(),
-            gathered: Some(block),
+            separate_buffer: Some(block),
             digest: Some(digest),
-            opened: Some(Opened { message: Message::Whole(message), reading: None }),
+            opened: Some(DecodedBody { message: Message::Whole(message), reading: None }),
             ..ReceivedBody::default()
         };
         self.follow_route(request, body).await
@@ -197,8 +197,9 @@ fn open(
     body: (Protocol, &[u8]),
     labels: &ReplicaLabels,
     decoded_bytes_max: usize,
-) -> Result<(Opened, Vec<Tally>, bool), BodyError> {
-    let (opened, tallies) = reader.limited(decoded_bytes_max, |it| it.open(body, labels, &[]))?;
+) -> Result<(DecodedBody, Vec<Tally>, bool), BodyError> {
+    let (opened, tallies) =
+        reader.with_size_limit(decoded_bytes_max, |it| it.open(body, labels, &[]))?;
     let has_labels = match &opened.message {
         Message::InDecoder(_, edits) => !edits.is_empty(),
         Message::Whole(message) => message.len() != reader.decoder.last_message().len(),
@@ -229,7 +230,7 @@ fn cut(
 }
 
 /// Parses the status of a captured response. A response too long to be captured counts as 500.
-fn status_of(answer: &[u8]) -> u16 {
+fn parse_status_code(answer: &[u8]) -> u16 {
     let text = answer.get(9..12).and_then(|digits| str::from_utf8(digits).ok());
     text.and_then(|digits| digits.parse().ok()).unwrap_or(500)
 }

@@ -3,10 +3,10 @@
 //! A source gets a 2xx only when its samples are safe: at the endpoint, in a queue, or held by the
 //! ledger.
 
-use crate::base::limits::{PARK_MAX, TICK_100MS};
+use crate::base::limits::{LEADER_WAIT_TIMEOUT, TICK_100MS};
 use crate::base::time::Millis;
 use crate::election::group_view::RouteDecision;
-use crate::ledger::io::body_reader::Content;
+use crate::ledger::io::body_reader::OutgoingContent;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::side_reader::ReaderPlace;
 use crate::proxy::source_keys;
@@ -15,7 +15,7 @@ use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::finish_head;
-use crate::wire::remote_write::announcement::Announcement;
+use crate::wire::remote_write::announcement::BodyKind;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::{WriteRequest, buffer_capacity};
 
@@ -29,7 +29,7 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         use RouteDecision::{AnswerOnly, Elect, Forward, Hold, Park, Relay};
         let mut route = self.resolver.on_request(request.payload())?;
-        let (due, mut has_parked) = (self.core.just_now().after(PARK_MAX), false);
+        let (due, mut has_parked) = (self.core.cached_now().after(LEADER_WAIT_TIMEOUT), false);
         loop {
             // Each arm either returns, or falls through because the group has no leader right now.
             match (route, request.protocol()) {
@@ -39,9 +39,9 @@ impl SourceConn {
                 _ if request.body_use == BodyUse::Skip => {
                     return Err(Refusal::PromotionChanged.into());
                 }
-                (Forward, None) => return self.forward_other(request, body).await,
+                (Forward, None) => return self.forward_non_remote_write(request, body).await,
                 (Forward, Some(protocol)) if self.is_unread(request) => {
-                    return self.forward_unread(request, body, protocol).await;
+                    return self.forward_undecoded(request, body, protocol).await;
                 }
                 (Forward | Hold, Some(protocol)) => {
                     match self.merge(request, &mut body, protocol).await {
@@ -80,14 +80,14 @@ impl SourceConn {
         mut body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
         // A 204 would lose the samples. After a 415 the source may resend them in another format.
-        if request.announcement == Announcement::UnknownWrite {
+        if request.announcement == BodyKind::UnknownWrite {
             return Err(Refusal::UnknownWrite.into());
         }
         self.count(Counter::Standby, Counter::StandbyBytes, body.bytes);
         let counts = match request.protocol() {
             Some(Protocol::V2) => {
                 let write = self.write_request(request, &mut body, Protocol::V2);
-                self.core.counts_of(&write).await
+                self.core.count_request_items(&write).await
             }
             Some(Protocol::V1) | None => None,
         };
@@ -126,11 +126,11 @@ impl SourceConn {
         if request.framing == Framing::Chunked {
             finish_head(body.bytes, &mut self.endpoint_head);
         }
-        let (start, bytes) = match body.gathered.take_if(|_| body.may_be_kept) {
+        let (start, bytes) = match body.separate_buffer.take_if(|_| body.starts_with_head) {
             Some(bytes) => (0, bytes),
             None => self.body_with_head(body),
         };
-        (body.gathered, body.share) = (None, None);
+        (body.separate_buffer, body.share) = (None, None);
         let mut write = WriteRequest::with_offset(start, bytes, self.endpoint_head.len(), protocol);
         if let Some(labels) = body.replica_labels.take() {
             write = write.with_replica_labels(labels);
@@ -155,7 +155,7 @@ impl SourceConn {
         }
         let (labelled, opened) = (write.clone(), body.opened.take());
         let written = self.core.with_reader(ReaderPlace::of(write.body()), move |reader| {
-            reader.write(&labelled, opened.as_ref().map(|it| &it.message), &Content::Whole)
+            reader.write(&labelled, opened.as_ref().map(|it| &it.message), &OutgoingContent::Whole)
         });
         // The body was decoded when its labels were found, so encoding it does not fail.
         body.owned.insert(written.await.unwrap_or(write)).clone()
@@ -166,9 +166,9 @@ impl SourceConn {
         let (core, seat, source) = (&self.core, self.resolver.group(), self.resolver.source());
         let write = source_keys::on_request(core, seat, &source.name, write);
         let searches = &core.ledgers.context.searches;
-        if searches.is_any() {
+        if searches.has_active_search() {
             let bytes_max = core.config().decoded_bytes_max;
-            searches.on_request((seat, source), &write, bytes_max, core.just_now());
+            searches.on_request((seat, source), &write, bytes_max, core.cached_now());
         }
         write
     }
@@ -177,10 +177,10 @@ impl SourceConn {
     /// away, else in a new one. Returns the offset of the head, and the buffer.
     fn body_with_head(&mut self, body: &ReceivedBody) -> (usize, Vec<u8>) {
         let head = &self.endpoint_head;
-        if let (Some(_), None) = (self.expected_bytes, &body.gathered)
+        if let (Some(_), None) = (self.expected_bytes, &body.separate_buffer)
             // See `head_before_body`.
             && self.buffer.used_bytes() >= head.len() + body.bytes
-            && let Some((mut bytes, body_start)) = self.buffer.give_away(body.bytes)
+            && let Some((mut bytes, body_start)) = self.buffer.take_buffer_with_body(body.bytes)
         {
             let start = body_start - head.len();
             bytes[start..body_start].copy_from_slice(head);

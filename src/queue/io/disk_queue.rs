@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use crate::base::limits::{
-    QUEUE_FRESH_AGE_MAX, QUEUE_FRESH_BYTES_MAX, QUEUE_PASSING_BYTES_MAX, QUEUE_RETRY,
+    QUEUE_FRESH_AGE_MAX, QUEUE_FRESH_BYTES_MAX, QUEUE_PASS_THROUGH_BYTES_MAX, QUEUE_RETRY,
 };
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::source_key::SourceKey;
@@ -283,7 +283,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.fresh.forget(sequence.next());
         let mut progress = self.progress.lock();
         progress.is_drained = false;
-        let state = progress.out_of_turn.on_turn(sequence);
+        let state = progress.out_of_turn.on_reader_reached(sequence);
         let bytes = if state == SendState::Unsent { queued.request.bytes_allocated() } else { 0 };
         progress.cursor.on_handed_out(sequence, segment, bytes);
         match state {
@@ -341,7 +341,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
     /// called after each batch, and now and then.
     pub fn do_due_work(&mut self, now: Millis) {
         let notice = self.mark_syncer.sync_if_due(&mut self.disk, now);
-        self.note_of_mark(notice);
+        self.on_mark_sync_notice(notice);
         self.sync_records(now);
         self.delete_sent_segments(now);
     }
@@ -352,7 +352,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.writer.on_mark_synced(self.mark_syncer.synced_through());
         if let Some(through) = self.writer.due_through(now) {
             let notice = self.mark_syncer.sync_through(&mut self.disk, through, now);
-            self.note_of_mark(notice);
+            self.on_mark_sync_notice(notice);
             self.writer.on_mark_synced(self.mark_syncer.synced_through());
         }
         let synced = self.writer.sync(&mut self.disk, &mut self.segments, now);
@@ -365,7 +365,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         let closed = self.writer.close(&mut self.disk, &mut self.segments, now);
         self.note_result(closed, now);
         let notice = self.mark_syncer.close(&mut self.disk, now);
-        self.note_of_mark(notice);
+        self.on_mark_sync_notice(notice);
         self.writer.end(&mut self.disk);
         self.progress.lock().end();
     }
@@ -383,7 +383,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         fault
     }
 
-    fn note_of_mark(&mut self, notice: Option<QueueNotice>) {
+    fn on_mark_sync_notice(&mut self, notice: Option<QueueNotice>) {
         match notice {
             Some(QueueNotice::DiskRecovered) => self.on_recovered(),
             other => self.notices.extend(other),
@@ -472,7 +472,7 @@ pub struct PassThroughRecords {
 
 impl PassThroughRecords {
     pub fn has_room(&self) -> bool {
-        self.bytes < QUEUE_PASSING_BYTES_MAX
+        self.bytes < QUEUE_PASS_THROUGH_BYTES_MAX
     }
 
     /// Adds a record. Everything before it must have been handed out, or be in here.

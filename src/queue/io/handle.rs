@@ -19,8 +19,8 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use crate::base::limits::{
-    QUEUE_FRESH_OUT_MAX, QUEUE_GROUP_BYTES_MAX, QUEUE_GROUP_MAX, QUEUE_INBOX_BYTES_MAX,
-    QUEUE_INBOX_MAX, QUEUE_READS_PER_TURN,
+    QUEUE_BATCH_BYTES_MAX, QUEUE_BATCH_RECORDS_MAX, QUEUE_FRESH_IN_FLIGHT_MAX,
+    QUEUE_INBOX_BYTES_MAX, QUEUE_INBOX_MAX, QUEUE_READS_PER_TURN,
 };
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
@@ -33,12 +33,12 @@ use crate::queue::io::inbox::{
     send_outcomes,
 };
 use crate::queue::io::notice::QueueNotice;
-use crate::queue::io::progress::{Depth, SharedProgress};
+use crate::queue::io::progress::{QueueDepth, SharedProgress};
 use crate::queue::io::reader::{QueuedRequest, ReadResult};
 use crate::queue::io::recovery::OpenError;
 use crate::queue::set_aside::AsideRecord;
 use crate::queue::settings::StoreSettings;
-use crate::runtime::clock::{DeadlineSlot, Elapsed, WaitKind};
+use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::metrics::{Counter, Counters};
 use crate::runtime::pending_replies::PendingReplies;
 use crate::wire::http::reply::Refusal;
@@ -54,8 +54,8 @@ pub struct QueueHandle {
     progress: SharedProgress<LockedDir>,
     /// Held by a core while it stores a request or writes the mark. The thread locks `progress`
     /// only under the engine's lock, so a core that holds both never waits for `progress`.
-    one_core: Arc<Mutex<()>>,
-    depth: Arc<Depth>,
+    core_access_lock: Arc<Mutex<()>>,
+    depth: Arc<QueueDepth>,
     speed: Arc<DiskSpeed>,
     wake_sender: WakeCallback,
     skips: Sender<SkipRequest>,
@@ -81,7 +81,7 @@ pub enum SkipScope {
 }
 
 /// Timeout of a skip request. The sender polls for them every 100 ms.
-const SKIP_DEADLINE: Millis = Millis(2_000);
+const SKIP_TIMEOUT: Millis = Millis(2_000);
 
 /// Wakes the queue's sender.
 #[derive(Clone)]
@@ -111,7 +111,7 @@ impl QueueHandle {
         sends: impl FnOnce() -> bool,
     ) -> Option<AppendOutcome> {
         let QuickAppend { outcome, wakes_sender, wakes_thread } = {
-            let _one_core = self.one_core.try_lock().ok()?;
+            let _one_core = self.core_access_lock.try_lock().ok()?;
             let mut engine = self.try_lock_engine()?;
             let engine = engine.as_mut()?;
             if !self.apply_stored_everywhere(engine) {
@@ -161,7 +161,7 @@ impl QueueHandle {
         }
         self.depth.on_incoming(bytes);
         self.inbox.put(QueueMessage::Append(append, ticket)).map_err(|error| {
-            self.depth.on_arrived(bytes);
+            self.depth.release_incoming(bytes);
             match error {
                 PutError::Full => EnqueueError::Busy,
                 PutError::Ended => EnqueueError::Gone,
@@ -184,8 +184,9 @@ impl QueueHandle {
     /// writes the mark and then wakes the sender.
     pub fn sent(&self, sequence: Sequence) -> Sequence {
         let now = self.speed.now();
-        let one_core = self.one_core.try_lock().ok().filter(|_| !self.speed.is_slow(now));
-        let progress = one_core.as_ref().and_then(|_| self.progress.try_lock());
+        let core_access_lock =
+            self.core_access_lock.try_lock().ok().filter(|_| !self.speed.is_slow(now));
+        let progress = core_access_lock.as_ref().and_then(|_| self.progress.try_lock());
         // The records in flight bound these messages.
         if progress.is_none() && self.inbox.put_beyond_bound(QueueMessage::Sent(sequence)).is_ok() {
             return self.depth.sent();
@@ -194,7 +195,7 @@ impl QueueHandle {
         let mut progress = progress.unwrap_or_else(|| self.progress.lock());
         let is_room_wanted = self.speed.measure(now, || progress.on_sent(sequence));
         let sent = self.depth.publish(&progress);
-        drop((progress, one_core));
+        drop((progress, core_access_lock));
         if is_room_wanted {
             self.inbox.nudge();
         }
@@ -210,9 +211,9 @@ impl QueueHandle {
         now: Millis,
     ) -> Result<String, String> {
         let (reply, replied) = bounded(1);
-        let request = SkipRequest { source, scope, due: now.after(SKIP_DEADLINE), reply };
+        let request = SkipRequest { source, scope, due: now.after(SKIP_TIMEOUT), reply };
         self.skips.try_send(request).map_err(|_| "another skip is under way".to_owned())?;
-        let replied = replied.recv_timeout(SKIP_DEADLINE.times(2).into());
+        let replied = replied.recv_timeout(SKIP_TIMEOUT.times(2).into());
         replied.unwrap_or_else(|_| {
             Err("the queue's sender does not answer: see the status".to_owned())
         })
@@ -222,7 +223,7 @@ impl QueueHandle {
         &self.speed
     }
 
-    pub fn depth(&self) -> &Depth {
+    pub fn depth(&self) -> &QueueDepth {
         &self.depth
     }
 }
@@ -265,7 +266,7 @@ impl RunningQueue {
             inbox,
             engine,
             progress,
-            one_core: Arc::default(),
+            core_access_lock: Arc::default(),
             depth,
             speed,
             wake_sender,
@@ -300,7 +301,7 @@ impl QueueThread {
             if done.wakes_sender() {
                 (self.0.wake_sender.0)();
             }
-            if done.is_over {
+            if done.is_inbox_finished {
                 return self.close();
             }
             has_more = done.read >= QUEUE_READS_PER_TURN;
@@ -361,7 +362,7 @@ impl PendingAppends {
         let ticket = AppendTicket { id: reply.number, outcomes: self.outcome_sender.clone() };
         let outcome = match queue.append(append, ticket) {
             Ok(()) => {
-                let outcome = slot.within(due, WaitKind::Busy, reply.received()).await;
+                let outcome = slot.within(due, BusyOrIdleWait::Busy, reply.received()).await;
                 outcome.map_err(|Elapsed| Refusal::QueueBusy)
             }
             Err(EnqueueError::Busy) => Err(Refusal::QueueBusy),
@@ -427,7 +428,7 @@ pub struct QueueEngine<D: Disk> {
     notices: Sender<QueueNotice>,
     /// The source of the last record that this process has stored.
     newest_source: Option<SourceKey>,
-    depth: Arc<Depth>,
+    depth: Arc<QueueDepth>,
     speed: Arc<DiskSpeed>,
 }
 
@@ -445,7 +446,7 @@ pub struct EngineOutputs {
 #[derive(Debug)]
 pub struct WorkDone {
     /// The inbox has ended and is empty.
-    pub is_over: bool,
+    pub is_inbox_finished: bool,
     /// Records that were looked at.
     pub read: usize,
     /// The mark was written for the sender, so it may go on.
@@ -472,9 +473,9 @@ impl<D: Disk + Clone> QueueEngine<D> {
     pub fn new(queue: DiskQueue<D>, settings: StoreSettings) -> (QueueEngine<D>, EngineOutputs) {
         // The queue hands out no more than fits, so sending never blocks.
         let (requests_out, requests) = bounded(settings.in_flight_max.max(1));
-        let (fresh_out, fresh) = bounded(QUEUE_FRESH_OUT_MAX);
+        let (fresh_out, fresh) = bounded(QUEUE_FRESH_IN_FLIGHT_MAX);
         let (notices_out, notices) = bounded(QUEUE_INBOX_MAX);
-        let depth = Arc::new(Depth::default());
+        let depth = Arc::new(QueueDepth::default());
         let speed = Arc::new(DiskSpeed::start());
         let engine = QueueEngine {
             queue,
@@ -490,7 +491,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         (engine, EngineOutputs { requests, fresh, notices })
     }
 
-    pub fn depth(&self) -> Arc<Depth> {
+    pub fn depth(&self) -> Arc<QueueDepth> {
         self.depth.clone()
     }
 
@@ -510,13 +511,13 @@ impl<D: Disk + Clone> QueueEngine<D> {
     /// Stores a batch from the inbox, does what is due, and hands records to the sender.
     pub fn do_due_work(&mut self, inbox: &Inbox<QueueMessage>) -> WorkDone {
         self.queue.set_aside_bytes(self.depth.aside_bytes());
-        let (is_over, is_mark_written) = self.store_batch(inbox);
+        let (is_inbox_finished, is_mark_written) = self.store_batch(inbox);
         let now = self.now();
         self.queue.do_due_work(now);
-        let count = if is_over { 0 } else { self.hand_out(now) };
+        let count = if is_inbox_finished { 0 } else { self.hand_out(now) };
         self.send_notices();
         self.publish_depth();
-        WorkDone { is_over, read: count, is_mark_written }
+        WorkDone { is_inbox_finished, read: count, is_mark_written }
     }
 
     /// Stores one request at once if that needs only a write to the page cache and the disk has not
@@ -538,14 +539,14 @@ impl<D: Disk + Clone> QueueEngine<D> {
         }
         self.send_notices();
         self.publish_depth();
-        let is_due_before =
+        let is_due_earlier =
             self.queue.due().is_some_and(|now| due.is_none_or(|before| now < before));
         // Records that did not fit in memory have to be read from disk.
         let is_left = is_all_read && !self.queue.is_all_read();
         Some(QuickAppend {
             outcome,
             wakes_sender: count > 0,
-            wakes_thread: is_due_before || is_left,
+            wakes_thread: is_due_earlier || is_left,
         })
     }
 
@@ -565,7 +566,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         let (mut batch, mut tickets) = (Vec::new(), Vec::new());
         let (mut bytes, mut sent) = (0, Vec::new());
         let queue = &mut self.queue;
-        let is_over = inbox.take_while(|message| {
+        let is_inbox_finished = inbox.take_while(|message| {
             match message {
                 QueueMessage::Append(append, ticket) => {
                     bytes += append.request.bytes_allocated();
@@ -578,7 +579,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
                 }
                 QueueMessage::Sent(sequence) => sent.push(sequence),
             }
-            batch.len() < QUEUE_GROUP_MAX && bytes < QUEUE_GROUP_BYTES_MAX
+            batch.len() < QUEUE_BATCH_RECORDS_MAX && bytes < QUEUE_BATCH_BYTES_MAX
         });
         let is_mark_written = !sent.is_empty();
         for sequence in sent {
@@ -588,7 +589,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         if !batch.is_empty() {
             let outcomes = self.queue.append(&batch, self.now());
             self.note_sources(&batch, &outcomes);
-            self.depth.on_arrived(bytes as u64);
+            self.depth.release_incoming(bytes as u64);
             // Publish before replying, so that a core with an outcome sees a depth that includes
             // its record.
             self.publish_depth();
@@ -596,7 +597,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
             drop(batch);
             send_outcomes(&tickets, outcomes);
         }
-        (is_over, is_mark_written)
+        (is_inbox_finished, is_mark_written)
     }
 
     fn note_sources(&mut self, appends: &[Append], outcomes: &[AppendOutcome]) {

@@ -21,7 +21,7 @@ pub enum QueueNotice {
     Dropped(u64),
 }
 
-const EVERY: Millis = Millis(60_000);
+const LOG_INTERVAL: Millis = Millis(60_000);
 
 /// Logs the events of one endpoint's queue.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct QueueLogger {
     refused: LineLimiter,
     set_aside: LineLimiter,
     dropped_aside: LineLimiter,
-    behind_at: Option<Millis>,
+    backlog_logged_at: Option<Millis>,
 }
 
 /// Limits log lines of one kind, and counts the suppressed ones.
@@ -46,7 +46,7 @@ struct LineLimiter {
 impl LineLimiter {
     /// Returns `None` if no line may be logged now, else how many were suppressed before it.
     fn poll(&mut self, now: Millis) -> Option<u64> {
-        if self.last_at.is_some_and(|at| now.since(at) < EVERY) {
+        if self.last_at.is_some_and(|at| now.since(at) < LOG_INTERVAL) {
             self.suppressed += 1;
             return None;
         }
@@ -58,7 +58,7 @@ impl LineLimiter {
 impl QueueLogger {
     pub fn new(name: &str, log: Log) -> QueueLogger {
         let (rejected, unsendable, refused, set_aside, dropped_aside) = Default::default();
-        let (name, behind_at) = (name.to_owned(), None);
+        let (name, backlog_logged_at) = (name.to_owned(), None);
         QueueLogger {
             name,
             log,
@@ -67,7 +67,7 @@ impl QueueLogger {
             refused,
             set_aside,
             dropped_aside,
-            behind_at,
+            backlog_logged_at,
         }
     }
 
@@ -133,12 +133,12 @@ impl QueueLogger {
         let age = oldest.map(|oldest| at.0.saturating_sub(oldest.0));
         let age = Millis(age.and_then(|age| u64::try_from(age).ok()).unwrap_or_default());
         let name = &self.name;
-        if age < EVERY {
-            if self.behind_at.take().is_some() {
+        if age < LOG_INTERVAL {
+            if self.backlog_logged_at.take().is_some() {
                 self.log.info(&format!("queue of endpoint '{name}' has caught up"));
             }
-        } else if self.behind_at.is_none_or(|at| now.since(at) >= EVERY) {
-            self.behind_at = Some(now);
+        } else if self.backlog_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
+            self.backlog_logged_at = Some(now);
             self.log.warn(&format!(
                 "queue of endpoint '{name}' is behind: {records} records, {bytes} bytes on disk, \
                  the oldest is {} old",

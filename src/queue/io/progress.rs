@@ -289,7 +289,7 @@ fn mark_sync_interval(sync: Sync) -> Sync {
 
 /// Size and backlog of a queue, readable from any thread.
 #[derive(Debug)]
-pub struct Depth {
+pub struct QueueDepth {
     bytes: AtomicU64,
     /// Bytes of bodies on their way into the queue.
     incoming: AtomicU64,
@@ -310,12 +310,12 @@ pub struct Depth {
 /// No record is known to wait.
 const NONE: i64 = i64::MAX;
 
-impl Default for Depth {
-    fn default() -> Depth {
+impl Default for QueueDepth {
+    fn default() -> QueueDepth {
         let (bytes, incoming, records, sent) = Default::default();
         let (aside_records, aside_bytes, refused_sources, waiting) = Default::default();
         let (oldest, one_source_from) = (AtomicI64::new(NONE), AtomicU64::new(u64::MAX));
-        Depth {
+        QueueDepth {
             bytes,
             incoming,
             records,
@@ -330,7 +330,7 @@ impl Default for Depth {
     }
 }
 
-impl Depth {
+impl QueueDepth {
     pub fn bytes(&self) -> u64 {
         // Relaxed, as all of these: lone numbers that guard no other data.
         self.bytes.load(Ordering::Relaxed) + self.aside_bytes()
@@ -338,7 +338,7 @@ impl Depth {
 
     /// Returns whether a record of another source may follow this one. Always true for records of
     /// an earlier process, where this is unknown.
-    pub fn has_others_behind(&self, sequence: Sequence) -> bool {
+    pub fn has_other_sources_after(&self, sequence: Sequence) -> bool {
         sequence.0 < self.one_source_from.load(Ordering::Relaxed)
     }
 
@@ -407,7 +407,7 @@ impl Depth {
         self.incoming.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub fn on_arrived(&self, bytes: u64) {
+    pub fn release_incoming(&self, bytes: u64) {
         self.incoming.fetch_sub(bytes, Ordering::Relaxed);
     }
 

@@ -35,7 +35,7 @@ pub enum ReadResult {
 
 /// Returns whether an error is about the data, and not about a lack of memory, descriptors or
 /// permissions.
-fn is_of_data(error: &io::Error) -> bool {
+fn is_data_error(error: &io::Error) -> bool {
     let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::INTR, Errno::AGAIN];
     let rights = [Errno::ACCESS, Errno::PERM];
     let mut others = shortages.iter().chain(&rights);
@@ -62,7 +62,7 @@ pub struct QueueReader<F> {
     salt: Salt,
     segment: Option<SegmentWalk<F>>,
     /// The last finished segment. Reading continues with the next one.
-    last_left: Sequence,
+    last_finished_segment: Sequence,
     /// Segment, and the place in it, where reading goes on.
     resume_at: Option<(Sequence, u64)>,
     /// Last record that was returned, or need not be.
@@ -80,11 +80,12 @@ pub struct QueueReader<F> {
 impl<F> QueueReader<F> {
     /// Starts behind the record `passed`. `start` is the segment of the next record.
     pub fn new(salt: Salt, passed: Sequence, start: Option<Sequence>) -> QueueReader<F> {
-        let last_left = start.map_or(Sequence(0), |start| Sequence(start.0.saturating_sub(1)));
+        let last_finished_segment =
+            start.map_or(Sequence(0), |start| Sequence(start.0.saturating_sub(1)));
         QueueReader {
             salt,
             segment: None,
-            last_left,
+            last_finished_segment,
             resume_at: None,
             passed,
             tries: 0,
@@ -164,7 +165,7 @@ impl<F> QueueReader<F> {
         disk: &mut D,
         segments: &SegmentList,
     ) -> io::Result<bool> {
-        let Some(segment) = segments.after(self.last_left) else { return Ok(false) };
+        let Some(segment) = segments.after(self.last_finished_segment) else { return Ok(false) };
         match disk.open(&segment_name(segment.number)) {
             Ok(file) => {
                 let mut walk = SegmentWalk::new(file, segment.number, self.salt);
@@ -177,7 +178,7 @@ impl<F> QueueReader<F> {
             // Somebody has deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.damaged += 1;
-                self.last_left = segment.number;
+                self.last_finished_segment = segment.number;
             }
             Err(error) => return Err(error),
         }
@@ -186,7 +187,7 @@ impl<F> QueueReader<F> {
 
     fn leave_segment(&mut self) {
         if let Some(walk) = self.segment.take() {
-            self.last_left = walk.number;
+            self.last_finished_segment = walk.number;
         }
     }
 
@@ -201,7 +202,7 @@ impl<F> QueueReader<F> {
         segments: &SegmentList,
         is_disk_well: impl FnOnce() -> bool,
     ) {
-        if !is_of_data(error) || !is_disk_well() {
+        if !is_data_error(error) || !is_disk_well() {
             self.tries = 0;
             return;
         }
@@ -221,8 +222,9 @@ impl<F> QueueReader<F> {
                 self.skips += 1;
             }
             (None, _) => {
-                self.last_left =
-                    segments.after(self.last_left).map_or(self.last_left, |segment| segment.number);
+                self.last_finished_segment = segments
+                    .after(self.last_finished_segment)
+                    .map_or(self.last_finished_segment, |segment| segment.number);
                 self.tries = 0;
             }
         }
@@ -231,13 +233,13 @@ impl<F> QueueReader<F> {
 
     /// Returns whether nothing more of this segment will be read.
     pub fn has_left(&self, number: Sequence) -> bool {
-        self.segment.is_none() && self.last_left >= number
+        self.segment.is_none() && self.last_finished_segment >= number
     }
 
     /// The segment `number` was deleted; `sequence` is its last record.
     pub fn on_dropped(&mut self, number: Sequence, sequence: Sequence) {
         self.passed = self.passed.max(sequence);
-        self.last_left = self.last_left.max(number);
+        self.last_finished_segment = self.last_finished_segment.max(number);
         self.segment.take_if(|walk| walk.number <= number);
         self.resume_at.take_if(|it| it.0 <= number);
     }
@@ -248,7 +250,7 @@ impl<F> QueueReader<F> {
         match (&self.segment, self.resume_at) {
             (Some(walk), _) => walk.number == last.number && walk.offset() == last.bytes,
             (None, Some(place)) => place == (last.number, last.bytes),
-            (None, None) => self.last_left == last.number,
+            (None, None) => self.last_finished_segment == last.number,
         }
     }
 
@@ -260,7 +262,7 @@ impl<F> QueueReader<F> {
             Some(walk) => walk.go_to(offset),
             None => {
                 self.segment = None;
-                self.last_left = Sequence(number.0.saturating_sub(1));
+                self.last_finished_segment = Sequence(number.0.saturating_sub(1));
                 self.resume_at = Some((number, offset));
             }
         }
@@ -268,7 +270,7 @@ impl<F> QueueReader<F> {
 
     /// Returns the segment that is read now or next: earlier ones are not needed.
     pub fn segment(&self) -> Sequence {
-        self.segment.as_ref().map_or(self.last_left.next(), |walk| walk.number)
+        self.segment.as_ref().map_or(self.last_finished_segment.next(), |walk| walk.number)
     }
 
     /// Returns the damaged places since the last call. Each held one record or more.
@@ -298,9 +300,9 @@ pub struct SegmentWalk<F> {
     /// Place of the next byte to read.
     offset: u64,
     /// The damage before this place was reported already.
-    is_damage_logged: bool,
+    is_damage_reported: bool,
     /// Only records with higher numbers belong to this segment.
-    above: Sequence,
+    starts_after_sequence: Sequence,
     /// Number of the last record, unless the walk went back.
     last: Sequence,
     /// The writer was interrupted, so only an empty frame marks the end.
@@ -309,15 +311,15 @@ pub struct SegmentWalk<F> {
 
 impl<F> SegmentWalk<F> {
     pub fn new(file: F, number: Sequence, salt: Salt) -> SegmentWalk<F> {
-        let above = Sequence(number.0.saturating_sub(1));
+        let starts_after_sequence = Sequence(number.0.saturating_sub(1));
         SegmentWalk {
             file,
             number,
             salt,
             offset: HEAD_BYTES as u64,
-            is_damage_logged: false,
-            above,
-            last: above,
+            is_damage_reported: false,
+            starts_after_sequence,
+            last: starts_after_sequence,
             is_unfinished: false,
         }
     }
@@ -334,7 +336,7 @@ impl<F> SegmentWalk<F> {
     /// Goes to a place where a record begins, or the search for the next one.
     pub fn go_to(&mut self, offset: u64) {
         self.offset = offset;
-        self.last = self.above;
+        self.last = self.starts_after_sequence;
     }
 
     /// Skips `count` unreadable sectors, but not beyond `end`.
@@ -345,8 +347,8 @@ impl<F> SegmentWalk<F> {
 
     /// Goes to the next record; nothing from `end` on is read. An error leaves the place as it was.
     pub fn step<D: Disk<File = F>>(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
-        let is_reported = std::mem::take(&mut self.is_damage_logged);
-        self.above = self.last;
+        let is_reported = std::mem::take(&mut self.is_damage_reported);
+        self.starts_after_sequence = self.last;
         if self.offset >= end {
             return Ok(SegmentStep::End);
         }
@@ -381,14 +383,15 @@ impl<F> SegmentWalk<F> {
         disk.read(&self.file, behind_frame, &mut payload)?;
         let request = frame.request(payload, self.salt);
         if request.is_none() {
-            (self.offset, self.is_damage_logged) = (behind_frame, true);
+            (self.offset, self.is_damage_reported) = (behind_frame, true);
         }
         Ok(request)
     }
 
     /// Decodes a frame, if it belongs to this segment.
     fn own_frame(&self, bytes: &[u8]) -> Option<Frame> {
-        Frame::decode(bytes, self.salt).filter(|frame| frame.meta.sequence > self.above)
+        Frame::decode(bytes, self.salt)
+            .filter(|frame| frame.meta.sequence > self.starts_after_sequence)
     }
 
     /// Searches for the next record behind a damaged place.

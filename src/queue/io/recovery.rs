@@ -74,7 +74,7 @@ pub fn recover<D: Disk>(
     };
     let mut tail = read_last(disk, &plan, salt)?;
     // Old records of a reused file are no damage.
-    tail.is_damaged &= !heads.is_last_unbegun || tail.last.is_some();
+    tail.is_damaged &= !heads.is_last_unwritten || tail.last.is_some();
     // A set-aside record may have survived a power cut that destroyed its segment.
     let aside = files.iter().filter_map(|(name, _)| Some(parse_aside_name(name)?.sequence));
     let next = plan.next_sequence(aside.chain(tail.last).max());
@@ -96,7 +96,7 @@ pub fn recover<D: Disk>(
 struct SegmentHeads {
     salt: Option<Salt>,
     /// The last segment is a reused file that still has its old head, because it was never written.
-    is_last_unbegun: bool,
+    is_last_unwritten: bool,
 }
 
 /// Checks the first and last segments, where another version would show.
@@ -107,11 +107,11 @@ fn check_heads<D: Disk>(disk: &mut D, plan: &StartPlan) -> Result<SegmentHeads, 
         match read_head(disk, segment)? {
             Ok(head) => {
                 heads.salt = heads.salt.or(Some(head.salt));
-                heads.is_last_unbegun = head.number != segment.number;
+                heads.is_last_unwritten = head.number != segment.number;
             }
             Err(SegmentHeadError::Version(version)) => return Err(OpenError::Version(version)),
             // The file's name holds the number, and other files the salt.
-            Err(SegmentHeadError::Damaged) => heads.is_last_unbegun = false,
+            Err(SegmentHeadError::Damaged) => heads.is_last_unwritten = false,
         }
     }
     Ok(heads)

@@ -21,7 +21,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded}
 use monoio::io::AsyncReadRent as _;
 use monoio::net::UnixStream;
 
-use crate::base::limits::{QUEUE_TAKEN_PER_TURN, TICK_100MS};
+use crate::base::limits::{QUEUE_RECORDS_PER_TURN, TICK_100MS};
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::dispatch::{Dispatch, SendSettings};
 use crate::queue::format::{RecordMeta, Sequence};
@@ -115,7 +115,7 @@ impl StopTime {
 }
 
 /// Extra time for a sender to stop after its deadline. A healthy core ticks every 100 ms.
-const LATE: Millis = Millis(2_000);
+const STOP_GRACE: Millis = Millis(2_000);
 
 impl QueueSender {
     /// Makes the sender of a queue. `wake_receiver` belongs to the waker that the queue was started
@@ -172,7 +172,7 @@ impl QueueSender {
     pub fn stop(self, deadline: Millis) -> io::Result<()> {
         self.stop_time.set(deadline);
         self.waker.wake();
-        let late = deadline.max(self.clock.now()).after(LATE);
+        let late = deadline.max(self.clock.now()).after(STOP_GRACE);
         loop {
             match self.ended.recv_timeout(Duration::from(TICK_100MS)) {
                 Ok(ended) => return ended,
@@ -397,7 +397,7 @@ impl SenderHandle {
             }
             return;
         }
-        state.dispatch.borrow_mut().on_covered(state.queue.depth().sent());
+        state.dispatch.borrow_mut().advance_sent_mark(state.queue.depth().sent());
         loop {
             self.start_requests();
             // One at a time: reading the series of a record takes longer than starting another.
@@ -405,7 +405,7 @@ impl SenderHandle {
             while state.take_next() {
                 self.start_requests();
                 taken += 1;
-                if taken == QUEUE_TAKEN_PER_TURN {
+                if taken == QUEUE_RECORDS_PER_TURN {
                     // Other tasks on this loop go first.
                     state.waker.wake();
                     return;
@@ -418,7 +418,7 @@ impl SenderHandle {
             state.waker.set_wanted(can_start || waits_for_mark);
             // Check again: records that arrived before `set_wanted` caused no wake-up.
             let sent = state.queue.depth().sent();
-            let is_marked = waits_for_mark && state.dispatch.borrow_mut().on_covered(sent);
+            let is_marked = waits_for_mark && state.dispatch.borrow_mut().advance_sent_mark(sent);
             let is_empty = state.outputs.requests.is_empty() && state.outputs.fresh.is_empty();
             if !is_marked && (!can_start || is_empty) {
                 break;
@@ -485,7 +485,7 @@ impl QueueSenderState {
             self.connections.close_unused(|to| endpoints.is_current(to));
             self.endpoints.replace(endpoints);
             if has_moved {
-                self.dispatch.borrow_mut().on_moved();
+                self.dispatch.borrow_mut().on_address_changed();
                 self.aside.borrow_mut().end_pause();
             }
         }
@@ -526,7 +526,7 @@ impl QueueSenderState {
         let notices = self.outputs.notices.try_iter();
         for notice in notices {
             logger.on_notice(&notice, &self.setup.counters);
-            self.list_loss_in(&notice);
+            self.record_loss_from_notice(&notice);
         }
     }
 
@@ -565,6 +565,6 @@ impl QueueSenderState {
         let covered = self.queue.sent(sequence);
         let mut dispatch = self.dispatch.borrow_mut();
         dispatch.on_ended(sequence);
-        dispatch.on_covered(covered);
+        dispatch.advance_sent_mark(covered);
     }
 }

@@ -43,7 +43,7 @@ pub struct SegmentWriter<F> {
     /// A file was created or deleted since the last sync of the directory.
     is_directory_dirty: bool,
     /// An empty segment whose write has failed, and that could not be deleted.
-    stray: Option<Sequence>,
+    undeleted_segment: Option<Sequence>,
 }
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl<F> SegmentWriter<F> {
             unsynced: UnsyncedRecords::new(sync),
             directory_sync: SyncTimer::new(sync),
             is_directory_dirty: false,
-            stray: None,
+            undeleted_segment: None,
         }
     }
 
@@ -103,7 +103,7 @@ impl<F> SegmentWriter<F> {
         let written = disk.write_all(&file, start, &[&[head], parts, &[empty]].concat());
         if let Err(error) = written.and_then(|()| self.commit_batch(disk, &file)) {
             match is_new {
-                true => drop(self.remove_begun(disk, first)),
+                true => drop(self.remove_failed_segment(disk, first)),
                 false => self.abandon_segment(disk, segments, file, end, now),
             }
             return Err(error);
@@ -134,12 +134,12 @@ impl<F> SegmentWriter<F> {
         bytes: u64,
     ) -> io::Result<(F, u64)> {
         // At most one stray file: a disk that can't delete gets nothing new.
-        if let Some(stray) = self.stray {
-            self.remove_begun(disk, stray)?;
+        if let Some(undeleted_segment) = self.undeleted_segment {
+            self.remove_failed_segment(disk, undeleted_segment)?;
         }
         self.is_directory_dirty = true;
         let begun = self.try_begin(disk, number, bytes).or_else(|error| {
-            self.remove_begun(disk, number)?;
+            self.remove_failed_segment(disk, number)?;
             if self.spares.bytes() == 0 {
                 return Err(error);
             }
@@ -147,7 +147,7 @@ impl<F> SegmentWriter<F> {
             self.spares.clear(disk);
             self.try_begin(disk, number, bytes)
         });
-        let file = begun.inspect_err(|_| drop(self.remove_begun(disk, number)))?;
+        let file = begun.inspect_err(|_| drop(self.remove_failed_segment(disk, number)))?;
         Ok((file, bytes))
     }
 
@@ -172,14 +172,14 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Deletes a segment whose first write has failed, now or before the next is begun.
-    fn remove_begun<D: Disk<File = F>>(
+    fn remove_failed_segment<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
         number: Sequence,
     ) -> io::Result<()> {
-        self.stray = Some(number);
+        self.undeleted_segment = Some(number);
         disk.remove_if_there(&segment_name(number))?;
-        self.stray = None;
+        self.undeleted_segment = None;
         Ok(())
     }
 

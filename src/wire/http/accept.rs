@@ -11,7 +11,7 @@ const RANGES_MAX: usize = 64;
 /// Weight of a media range, in thousandths.
 type Quality = u16;
 
-const WANTED: Quality = 1000;
+const QUALITY_MAX: Quality = 1000;
 
 /// Returns whether these headers prefer `text/html` to `application/json`.
 pub fn wants_html(headers: &[Header<'_>]) -> bool {
@@ -29,20 +29,20 @@ pub fn wants_html(headers: &[Header<'_>]) -> bool {
 #[derive(Default)]
 struct Preference {
     /// Precision of the range that gave the weight. The type itself overrides `*/*`.
-    rank: u8,
+    specificity: u8,
     quality: Quality,
 }
 
 impl Preference {
     fn take(&mut self, range: &[u8], quality: Quality, family: &[u8], exact: &[u8]) {
-        let rank = match range {
+        let specificity = match range {
             _ if range.eq_ignore_ascii_case(exact) => 3,
             _ if range.eq_ignore_ascii_case(family) => 2,
             b"*/*" => 1,
             _ => return,
         };
-        if (rank, quality) > (self.rank, self.quality) {
-            *self = Preference { rank, quality };
+        if (specificity, quality) > (self.specificity, self.quality) {
+            *self = Preference { specificity, quality };
         }
     }
 }
@@ -52,7 +52,7 @@ impl Preference {
 fn range(text: &[u8]) -> Option<(&[u8], Quality)> {
     let mut parts = text.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
     let range = parts.next()?;
-    let mut quality = WANTED;
+    let mut quality = QUALITY_MAX;
     for part in parts {
         if let [b'q' | b'Q', b'=', digits @ ..] = part {
             quality = thousandths(digits)?;
@@ -75,7 +75,7 @@ fn thousandths(text: &[u8]) -> Option<Quality> {
     for place in 0..3 {
         quality = quality * 10 + part.get(place).map_or(0, |digit| Quality::from(digit - b'0'));
     }
-    Some(quality).filter(|quality| *quality <= WANTED)
+    Some(quality).filter(|quality| *quality <= QUALITY_MAX)
 }
 
 #[cfg(test)]

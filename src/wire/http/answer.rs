@@ -127,7 +127,7 @@ pub fn parse(bytes: &[u8], method: RequestMethod) -> Result<ParsedAnswer, Answer
             let version = if version == 0 { Version::Http10 } else { Version::Http11 };
             let found = AnswerFields::scan(response.headers)?;
             // RFC 9112, section 6.1, forbids the header here, and some clients refuse the answer.
-            let has_false_encoding = status == 204 && found.encodings > 0;
+            let has_false_encoding = status == 204 && found.transfer_encoding_count > 0;
             Ok(ParsedAnswer::Final(AnswerHead {
                 status,
                 framing: found.framing(status, version, method)?,
@@ -199,7 +199,7 @@ fn connection_tokens(head: &[u8]) -> Vec<&[u8]> {
 #[derive(Default)]
 struct AnswerFields {
     length: Option<u64>,
-    encodings: usize,
+    transfer_encoding_count: usize,
     chunked: bool,
     close: bool,
     keep_alive: bool,
@@ -220,7 +220,7 @@ impl AnswerFields {
                     return Err(AnswerError::BadFraming);
                 }
             } else if header.name.len() == 17 && is("transfer-encoding") {
-                found.encodings += 1;
+                found.transfer_encoding_count += 1;
                 found.chunked = header.value.eq_ignore_ascii_case(b"chunked");
             } else if is_hop_by_hop(header.name) {
                 found.hop_by_hop += 1;
@@ -246,7 +246,7 @@ impl AnswerFields {
         method: RequestMethod,
     ) -> Result<AnswerFraming, AnswerError> {
         let bodiless = method == RequestMethod::Head || status == 204 || status == 304;
-        match (self.encodings, self.length) {
+        match (self.transfer_encoding_count, self.length) {
             (1.., Some(_)) | (2.., None) => Err(AnswerError::BadFraming),
             (1, None) if !self.chunked || version == Version::Http10 => {
                 Err(AnswerError::BadFraming)

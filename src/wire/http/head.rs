@@ -10,7 +10,7 @@ use std::ops::Range;
 use httparse::Header;
 
 use crate::base::limits::{
-    CONNECTION_TOKENS_MAX, HEAD_BYTES_MAX, HEAD_PARSED_EVERY_BYTES, HEADERS_MAX, METHOD_BYTES_MAX,
+    CONNECTION_TOKENS_MAX, HEAD_BYTES_MAX, HEAD_REPARSE_STEP_BYTES, HEADERS_MAX, METHOD_BYTES_MAX,
     RELAYED_HEAD_EXTRA_BYTES, RELAYED_HEADERS_EXTRA, TARGET_BYTES_MAX,
 };
 
@@ -100,7 +100,7 @@ pub struct Head<'b> {
     /// `X-Scope-OrgID`, if it comes exactly once.
     pub tenant: Option<&'b [u8]>,
     /// Another header of [`TENANT_HEADERS`] is there.
-    pub has_other_tenant: bool,
+    pub has_other_tenant_header: bool,
     /// `Content-Type`, if it comes exactly once.
     pub content_type: Option<&'b [u8]>,
     /// `Content-Encoding`, if it comes exactly once.
@@ -204,9 +204,9 @@ impl<'b> Head<'b> {
             expects_continue: found.expects_continue(version),
             names_hop_by_hop: found.names_hop_by_hop,
             tenant: found.tenant,
-            has_other_tenant: found.has_other_tenant,
-            content_type: found.content_type.filter(|_| found.types == 1),
-            content_encoding: found.content_encoding.filter(|_| found.encodings_of_content == 1),
+            has_other_tenant_header: found.has_other_tenant_header,
+            content_type: found.content_type.filter(|_| found.content_type_count == 1),
+            content_encoding: found.content_encoding.filter(|_| found.content_encoding_count == 1),
             relay_token: found.relay_token.filter(|_| found.relay_tokens == 1),
             raw: bytes,
             bytes: bytes.len(),
@@ -220,19 +220,19 @@ struct HeadFields<'b> {
     hosts: usize,
     host: &'b [u8],
     length: Option<u64>,
-    encodings: usize,
+    transfer_encoding_count: usize,
     chunked: bool,
-    tokens: usize,
+    connection_token_count: usize,
     close: bool,
     keep_alive: bool,
     names_hop_by_hop: bool,
     expects_continue: bool,
     tenants: usize,
     tenant: Option<&'b [u8]>,
-    has_other_tenant: bool,
-    types: usize,
+    has_other_tenant_header: bool,
+    content_type_count: usize,
     content_type: Option<&'b [u8]>,
-    encodings_of_content: usize,
+    content_encoding_count: usize,
     content_encoding: Option<&'b [u8]>,
     relay_tokens: usize,
     relay_token: Option<&'b [u8]>,
@@ -272,7 +272,7 @@ impl<'b> HeadFields<'b> {
                 }
             }
             17 if name.eq_ignore_ascii_case("transfer-encoding") => {
-                self.encodings += 1;
+                self.transfer_encoding_count += 1;
                 self.chunked = value.eq_ignore_ascii_case(b"chunked");
             }
             17 if name.eq_ignore_ascii_case("x-highlander-pass") => {
@@ -280,11 +280,11 @@ impl<'b> HeadFields<'b> {
                 self.relay_token = Some(value);
             }
             12 if name.eq_ignore_ascii_case("content-type") => {
-                self.types += 1;
+                self.content_type_count += 1;
                 self.content_type = Some(value);
             }
             16 if name.eq_ignore_ascii_case("content-encoding") => {
-                self.encodings_of_content += 1;
+                self.content_encoding_count += 1;
                 self.content_encoding = Some(value);
             }
             13 if name.eq_ignore_ascii_case("x-scope-orgid") => {
@@ -292,7 +292,7 @@ impl<'b> HeadFields<'b> {
                 self.tenant = Some(value);
             }
             9 | 13 if TENANT_HEADERS.iter().any(|tenant| name.eq_ignore_ascii_case(tenant)) => {
-                self.has_other_tenant = true;
+                self.has_other_tenant_header = true;
             }
             _ => {}
         }
@@ -301,8 +301,8 @@ impl<'b> HeadFields<'b> {
 
     fn take_connection(&mut self, value: &[u8]) -> Result<(), HeadError> {
         for token in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
-            self.tokens += 1;
-            if self.tokens > CONNECTION_TOKENS_MAX {
+            self.connection_token_count += 1;
+            if self.connection_token_count > CONNECTION_TOKENS_MAX {
                 return Err(HeadError::BadHeader);
             }
             match token {
@@ -329,7 +329,7 @@ impl<'b> HeadFields<'b> {
     }
 
     fn framing(&self, version: Version) -> Result<Framing, HeadError> {
-        match (self.encodings, self.length) {
+        match (self.transfer_encoding_count, self.length) {
             (0, length) => Ok(Framing::Length(length.unwrap_or(0))),
             (_, Some(_)) => Err(HeadError::LengthAndChunked),
             (1, None) if self.chunked && version == Version::Http11 => Ok(Framing::Chunked),
@@ -355,8 +355,8 @@ impl<'b> HeadFields<'b> {
 /// long head that arrives byte by byte would be parsed tens of thousands of times.
 pub fn is_worth_parsing(bytes: &[u8], parsed_before: usize) -> bool {
     let new_bytes = bytes.len().saturating_sub(parsed_before);
-    parsed_before < HEAD_PARSED_EVERY_BYTES
-        || new_bytes >= HEAD_PARSED_EVERY_BYTES
+    parsed_before < HEAD_REPARSE_STEP_BYTES
+        || new_bytes >= HEAD_REPARSE_STEP_BYTES
         || head_end(&bytes[parsed_before.saturating_sub(3)..]).is_some()
 }
 

@@ -70,7 +70,7 @@ pub fn next_url(status: u16, location: Option<&str>, from: &Url) -> Result<Url, 
 
 /// Returns whether credentials for the first host may be sent to the second: the same host, or one
 /// of its subdomains. Ports are ignored.
-pub fn may_know_credentials(first: &str, second: &str) -> bool {
+pub fn may_send_credentials(first: &str, second: &str) -> bool {
     let (first, second) = (first.to_ascii_lowercase(), second.to_ascii_lowercase());
     let is_name = second.contains(|c: char| c.is_ascii_alphabetic()) && !second.starts_with('[');
     let is_below = || second.strip_suffix(&first).is_some_and(|rest| rest.ends_with('.'));
@@ -165,13 +165,13 @@ mod tests {
     #[test]
     fn credentials_stay_with_their_host_and_its_subdomains() {
         for second in ["a.org", "A.ORG", "sub.a.org"] {
-            assert!(may_know_credentials("a.org", second), "{second}");
+            assert!(may_send_credentials("a.org", second), "{second}");
         }
         for second in ["b.org", "ba.org", "org", "a.org.evil"] {
-            assert!(!may_know_credentials("a.org", second), "{second}");
+            assert!(!may_send_credentials("a.org", second), "{second}");
         }
-        assert!(may_know_credentials("10.0.0.1", "10.0.0.1"));
-        assert!(!may_know_credentials("0.0.1", "10.0.0.1"), "an address has no subdomains");
+        assert!(may_send_credentials("10.0.0.1", "10.0.0.1"));
+        assert!(!may_send_credentials("0.0.1", "10.0.0.1"), "an address has no subdomains");
     }
 
     #[test]

@@ -47,14 +47,14 @@ pub const RELAY_TOKEN_HEADER: &str = "X-Highlander-Pass";
 
 impl Route {
     /// Returns the endpoint-neutral route. A request for several endpoints is stored once with this
-    /// route's head, and [`Route::own_head`] derives each endpoint's head from it.
+    /// route's head, and [`Route::head_for_endpoint`] derives each endpoint's head from it.
     pub fn common() -> Route {
         Route { host: b"highlander".to_vec(), ..Route::default() }
     }
 
     /// Makes this endpoint's head from a complete one that [`Route::common`] has written. It fails
     /// for any other head.
-    pub fn own_head(&self, common: &[u8]) -> Result<Vec<u8>, HeadError> {
+    pub fn head_for_endpoint(&self, common: &[u8]) -> Result<Vec<u8>, HeadError> {
         let mut room = header_room();
         let head = Head::parse_whole(common, &mut room)?;
         let mut out = Vec::with_capacity(common.len() + self.added_bytes_max());
@@ -65,13 +65,13 @@ impl Route {
     /// Returns the most bytes by which a head can grow.
     pub fn added_bytes_max(&self) -> usize {
         // Names of the added lines, separators, and a Content-Length in place of chunks.
-        const NAMES: usize = 256;
+        const HEADER_NAMES_BYTES: usize = 256;
         self.target.added_bytes_max()
             + self.host.len()
             + self.instance.len()
             + self.authorization.as_ref().map_or(0, Vec::len)
             + self.added.lines().len()
-            + NAMES
+            + HEADER_NAMES_BYTES
     }
 
     /// Appends the rewritten head to `out`. With a chunked body it lacks its end, which
@@ -214,7 +214,7 @@ pub struct AddedHeaders {
     lines: Vec<u8>,
     names: Vec<String>,
     /// One bit for each length of a name.
-    lengths: u64,
+    name_length_bits: u64,
 }
 
 impl AddedHeaders {
@@ -225,7 +225,7 @@ impl AddedHeaders {
             for part in [name, ": ", value, "\r\n"] {
                 added.lines.extend_from_slice(part.as_bytes());
             }
-            added.lengths |= length_bit(name);
+            added.name_length_bits |= length_bit(name);
             added.names.push(name.to_owned());
         }
         added
@@ -238,7 +238,7 @@ impl AddedHeaders {
 
     /// Returns whether a header of this name is added.
     pub fn replaces(&self, name: &str) -> bool {
-        self.lengths & length_bit(name) != 0
+        self.name_length_bits & length_bit(name) != 0
             && self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 }
@@ -434,7 +434,7 @@ pub(super) mod tests {
                 let head = format!("POST {target} HTTP/1.1\r\nHost: a\r\n{lines}\r\n");
                 let common = rewritten(&Route::common(), &head);
                 for route in &routes {
-                    let own = route.own_head(common.as_bytes()).expect("it is ours");
+                    let own = route.head_for_endpoint(common.as_bytes()).expect("it is ours");
                     let own = String::from_utf8(own).expect("text stays text");
                     // The Content-Length that replaces chunks stands further up.
                     let sorted = |head: String| {
@@ -446,7 +446,7 @@ pub(super) mod tests {
                 }
             }
         }
-        assert!(route().own_head(b"POST /w HTTP/1.1\r\n").is_err());
+        assert!(route().head_for_endpoint(b"POST /w HTTP/1.1\r\n").is_err());
     }
 
     #[test]
@@ -462,7 +462,7 @@ pub(super) mod tests {
                 let Ok(Some(head)) = Head::parse(&bytes, &mut room) else { continue };
                 let mut common = Vec::new();
                 Route::common().append_head(&head, &mut common);
-                let own = route().own_head(&common);
+                let own = route().head_for_endpoint(&common);
                 assert!(own.is_ok(), "{own:?} of {:?}", String::from_utf8_lossy(&bytes));
                 count += 1;
             }
@@ -612,7 +612,7 @@ pub(super) mod tests {
                 let (own, true) = written(&old, &head) else { continue };
                 let common = old.common_head(&own).expect("it has written it");
                 for new in routes() {
-                    let sent = new.own_head(&common).expect("it is a common one");
+                    let sent = new.head_for_endpoint(&common).expect("it is a common one");
                     // The Content-Length that replaces chunks stands further up.
                     let of = |head: &[u8]| {
                         let mut lines: Vec<Vec<u8>> = head

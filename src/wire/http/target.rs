@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode;
 
 /// Prefix of our own parameters.
-const OURS: &[u8] = b"highlander_";
+const OWN_PARAMETER_PREFIX: &[u8] = b"highlander_";
 
 /// Our own parameters in a query. The first one of a name counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl<'t> Parameters<'t> {
         let mut read = Parameters::default();
         for pair in query(target).split(|byte| *byte == b'&').filter(|pair| is_ours(pair)) {
             let (name, value) = split_once(pair, b'=').unwrap_or((pair, b""));
-            let place = match &name[OURS.len()..] {
+            let place = match &name[OWN_PARAMETER_PREFIX.len()..] {
                 b"weight" => &mut read.weight,
                 b"group" => &mut read.group,
                 b"source" => &mut read.source,
@@ -119,7 +119,7 @@ impl TargetMapping {
             return;
         }
         let query = &target[path.len() + 1..];
-        if !is_ours(query) && memchr::memmem::find(query, OURS).is_none() {
+        if !is_ours(query) && memchr::memmem::find(query, OWN_PARAMETER_PREFIX).is_none() {
             // The query has no parameter of ours, so even an empty one stays as it is.
             return join(query, out);
         }
@@ -152,7 +152,7 @@ fn query(target: &[u8]) -> &[u8] {
 }
 
 fn is_ours(pair: &[u8]) -> bool {
-    pair.starts_with(OURS)
+    pair.starts_with(OWN_PARAMETER_PREFIX)
 }
 
 fn split_once(bytes: &[u8], at: u8) -> Option<(&[u8], &[u8])> {

@@ -81,7 +81,7 @@ impl TenantHeaders {
 
     /// Returns the name that an earlier release gives the tenant: it reads no `extra_label`, and no
     /// path behind a prefix.
-    pub fn earlier_tenant<'h>(&self, head: &Head<'h>) -> Cow<'h, [u8]> {
+    pub fn legacy_tenant_name<'h>(&self, head: &Head<'h>) -> Cow<'h, [u8]> {
         let has_no_prefix = |path: &&[u8]| memchr::memrchr(b'/', path) == Some(PATH.len() - 1);
         self.name(head, of_path(head.target).filter(has_no_prefix), &[])
     }
@@ -92,12 +92,12 @@ impl TenantHeaders {
         of_path: Option<&[u8]>,
         extra_labels: &[Cow<'_, [u8]>],
     ) -> Cow<'h, [u8]> {
-        let has_others = of_path.is_some()
+        let has_other_tenant_headers = of_path.is_some()
             || !extra_labels.is_empty()
-            || head.has_other_tenant
-            || self.names.len() > TENANT_HEADERS.len() && self.has_others(head);
+            || head.has_other_tenant_header
+            || self.names.len() > TENANT_HEADERS.len() && self.has_other_tenant_headers(head);
         let alone = head.tenant.unwrap_or_default();
-        if !has_others && !self.looks_joined(alone) {
+        if !has_other_tenant_headers && !self.looks_like_composite_name(alone) {
             return alone.into();
         }
         let mut joined = Vec::new();
@@ -138,7 +138,7 @@ impl TenantHeaders {
         labels
     }
 
-    fn has_others(&self, head: &Head<'_>) -> bool {
+    fn has_other_tenant_headers(&self, head: &Head<'_>) -> bool {
         let is_other = |name: &str| {
             !name.eq_ignore_ascii_case("x-scope-orgid") && self.contain(name.as_bytes())
         };
@@ -146,7 +146,7 @@ impl TenantHeaders {
     }
 
     /// Returns whether a plain `X-Scope-OrgID` value could be mistaken for a composite tenant name.
-    fn looks_joined(&self, value: &[u8]) -> bool {
+    fn looks_like_composite_name(&self, value: &[u8]) -> bool {
         let name = memchr::memchr(b'=', value).map(|at| &value[..at]);
         value.starts_with(HASH)
             || value.starts_with(b"/") && memchr::memmem::find(value, PATH).is_some()
@@ -270,7 +270,7 @@ mod tests {
             let text = format!("POST {target} HTTP/1.1\r\nHost: a\r\nX-Scope-OrgID: t\r\n\r\n");
             let mut room = header_room();
             let head = Head::parse(text.as_bytes(), &mut room).expect("good").expect("whole");
-            assert_eq!(TenantHeaders::default().earlier_tenant(&head), expected.as_bytes());
+            assert_eq!(TenantHeaders::default().legacy_tenant_name(&head), expected.as_bytes());
         }
     }
 

@@ -10,7 +10,7 @@ use super::write_request::VICTORIA_METRICS_VERSION_HEADER;
 use crate::wire::http::head::{Framing, Head};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Announcement {
+pub enum BodyKind {
     Write(Protocol),
     /// Remote write with a message or an encoding that is unknown here.
     UnknownWrite,
@@ -29,17 +29,17 @@ const READ_VERSION_HEADER: &[u8] = b"x-prometheus-remote-read-version";
 
 /// Ends of paths at which receivers expect other messages. Remote write may have any path, so these
 /// count only where no header names its version.
-const OTHER_PATHS: [&[u8]; 6] =
+const NON_WRITE_PATH_SUFFIXES: [&[u8]; 6] =
     [b"/read", b"/v1/metrics", b"/v1/logs", b"/v1/traces", b"/loki/api/v1/push", b"/api/v1/import"];
 
 /// Ends of paths at which receivers take nothing but remote write: Prometheus and VictoriaMetrics,
 /// Mimir and Cortex, Thanos.
 const WRITE_PATHS: [&[u8]; 3] = [b"/api/v1/write", b"/api/v1/push", b"/api/v1/receive"];
 
-impl Announcement {
-    pub fn of(head: &Head<'_>) -> Announcement {
+impl BodyKind {
+    pub fn of(head: &Head<'_>) -> BodyKind {
         if head.method != "POST" {
-            return Announcement::Other;
+            return BodyKind::Other;
         }
         let has = |name: &[u8]| {
             head.headers
@@ -48,8 +48,10 @@ impl Announcement {
                 .any(|it| it == name || it.eq_ignore_ascii_case(name))
         };
         let has_version = has(WRITE_VERSION_HEADER) || has(VICTORIA_METRICS_VERSION_HEADER);
-        if !has_version && (has(READ_VERSION_HEADER) || has_path(head.target, &OTHER_PATHS)) {
-            return Announcement::Other;
+        if !has_version
+            && (has(READ_VERSION_HEADER) || has_path(head.target, &NON_WRITE_PATH_SUFFIXES))
+        {
+            return BodyKind::Other;
         }
         let content_type = head.content_type.or_else(|| first(head, b"content-type"));
         let encoding = head.content_encoding.or_else(|| first(head, b"content-encoding"));
@@ -57,16 +59,17 @@ impl Announcement {
         // A health probe may POST to a write path without a body.
         let is_expected =
             || head.framing != Framing::Length(0) && has_path(head.target, &WRITE_PATHS);
-        let is_write =
-            has_version || message.is_named || message.protocol.is_some() && is_expected();
+        let is_write = has_version
+            || message.has_proto_parameter
+            || message.protocol.is_some() && is_expected();
         let is_encoding_known = match encoding.unwrap_or_default().trim_ascii() {
             [] => is_write,
             encoding => ENCODINGS.iter().any(|known| encoding.eq_ignore_ascii_case(known)),
         };
         match message.protocol.filter(|_| is_encoding_known) {
-            Some(protocol) => Announcement::Write(protocol),
-            None if is_write => Announcement::UnknownWrite,
-            None => Announcement::Other,
+            Some(protocol) => BodyKind::Write(protocol),
+            None if is_write => BodyKind::UnknownWrite,
+            None => BodyKind::Other,
         }
     }
 }
@@ -88,19 +91,19 @@ struct MessageType {
     /// `None`: the message is not one of remote write, or an unknown one.
     protocol: Option<Protocol>,
     /// The parameter `proto` names a message. Remote write alone has it.
-    is_named: bool,
+    has_proto_parameter: bool,
 }
 
 impl MessageType {
     /// A type without the parameter is version 1, which did not define one.
     fn of(content_type: &[u8]) -> MessageType {
         if content_type == MEDIA_TYPE {
-            return MessageType { protocol: Some(Protocol::V1), is_named: false };
+            return MessageType { protocol: Some(Protocol::V1), has_proto_parameter: false };
         }
         let mut parts = content_type.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
         let media_type = parts.next().unwrap_or_default();
         if !media_type.is_empty() && !media_type.eq_ignore_ascii_case(MEDIA_TYPE) {
-            return MessageType { protocol: None, is_named: false };
+            return MessageType { protocol: None, has_proto_parameter: false };
         }
         let message = parts.find_map(message);
         let protocol = match message {
@@ -108,7 +111,7 @@ impl MessageType {
             Some(MESSAGE_V2) => Some(Protocol::V2),
             Some(_) => None,
         };
-        MessageType { protocol, is_named: message.is_some() }
+        MessageType { protocol, has_proto_parameter: message.is_some() }
     }
 }
 
@@ -125,20 +128,20 @@ mod tests {
     use super::*;
     use crate::wire::http::head::header_room;
 
-    const V1: Announcement = Announcement::Write(Protocol::V1);
-    const V2: Announcement = Announcement::Write(Protocol::V2);
+    const V1: BodyKind = BodyKind::Write(Protocol::V1);
+    const V2: BodyKind = BodyKind::Write(Protocol::V2);
 
-    fn announced(target: &str, lines: &[&str]) -> Announcement {
+    fn announced(target: &str, lines: &[&str]) -> BodyKind {
         announced_before(3, target, lines)
     }
 
-    fn announced_before(body_bytes: usize, target: &str, lines: &[&str]) -> Announcement {
+    fn announced_before(body_bytes: usize, target: &str, lines: &[&str]) -> BodyKind {
         let mut lines: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
         lines += &format!("Content-Length: {body_bytes}\r\n");
         let text = format!("POST {target} HTTP/1.1\r\nHost: a\r\n{lines}\r\n");
         let mut room = header_room();
         let head = Head::parse(text.as_bytes(), &mut room).expect("well-formed").expect("whole");
-        Announcement::of(&head)
+        BodyKind::of(&head)
     }
 
     const PROTOBUF: &str = "Content-Type: application/x-protobuf";
@@ -149,7 +152,7 @@ mod tests {
     #[test]
     fn remote_write_is_known_by_all_that_its_senders_say() {
         let v2 = "Content-Type: application/x-protobuf;proto=io.prometheus.write.v2.Request";
-        let cases: [(&[&str], Announcement); 13] = [
+        let cases: [(&[&str], BodyKind); 13] = [
             (&[PROTOBUF, SNAPPY, VERSION], V1),
             (&[PROTOBUF, SNAPPY], V1),
             (&["Content-Type: application/x-protobuf;proto=prometheus.WriteRequest", SNAPPY], V1),
@@ -189,33 +192,33 @@ mod tests {
         ] {
             for lines in [&[][..], &[PROTOBUF]] {
                 assert_eq!(announced(path, lines), V1, "{path} {lines:?}");
-                assert_eq!(announced_before(0, path, lines), Announcement::Other, "a probe");
+                assert_eq!(announced_before(0, path, lines), BodyKind::Other, "a probe");
             }
-            assert_eq!(announced(path, &[PROTOBUF, gzip]), Announcement::UnknownWrite, "{path}");
+            assert_eq!(announced(path, &[PROTOBUF, gzip]), BodyKind::UnknownWrite, "{path}");
             let text = announced(path, &["Content-Type: text/plain"]);
-            assert_eq!(text, Announcement::Other, "{path}");
+            assert_eq!(text, BodyKind::Other, "{path}");
         }
         for path in ["/", "/write", "/api/v2/write", "/api/v1/write/x", "/loki/api/v1/push"] {
-            assert_eq!(announced(path, &[]), Announcement::Other, "{path}");
+            assert_eq!(announced(path, &[]), BodyKind::Other, "{path}");
         }
     }
 
     #[test]
     fn an_unknown_message_or_encoding_of_remote_write_is_told_from_anything_else() {
         let v3 = "Content-Type: application/x-protobuf;proto=io.prometheus.write.v3.Request";
-        let cases: [(&[&str], Announcement); 12] = [
-            (&[v3, SNAPPY], Announcement::UnknownWrite),
-            (&["Content-Type: application/x-protobuf;proto=", SNAPPY], Announcement::UnknownWrite),
-            (&[PROTOBUF, "Content-Encoding: gzip", VERSION], Announcement::UnknownWrite),
-            (&["Content-Type: application/json", SNAPPY, VERSION], Announcement::UnknownWrite),
-            (&[], Announcement::Other),
-            (&[PROTOBUF], Announcement::Other),
-            (&[PROTOBUF, "Content-Encoding: gzip"], Announcement::Other),
-            (&["Content-Type: application/json", SNAPPY], Announcement::Other),
-            (&["Content-Type: text/plain;application/x-protobuf", ZSTD], Announcement::Other),
-            (&["Content-Encoding: gzip"], Announcement::Other),
-            (&["Content-Type: text/plain"], Announcement::Other),
-            (&["Content-Type: text/plain", PROTOBUF, SNAPPY], Announcement::Other),
+        let cases: [(&[&str], BodyKind); 12] = [
+            (&[v3, SNAPPY], BodyKind::UnknownWrite),
+            (&["Content-Type: application/x-protobuf;proto=", SNAPPY], BodyKind::UnknownWrite),
+            (&[PROTOBUF, "Content-Encoding: gzip", VERSION], BodyKind::UnknownWrite),
+            (&["Content-Type: application/json", SNAPPY, VERSION], BodyKind::UnknownWrite),
+            (&[], BodyKind::Other),
+            (&[PROTOBUF], BodyKind::Other),
+            (&[PROTOBUF, "Content-Encoding: gzip"], BodyKind::Other),
+            (&["Content-Type: application/json", SNAPPY], BodyKind::Other),
+            (&["Content-Type: text/plain;application/x-protobuf", ZSTD], BodyKind::Other),
+            (&["Content-Encoding: gzip"], BodyKind::Other),
+            (&["Content-Type: text/plain"], BodyKind::Other),
+            (&["Content-Type: text/plain", PROTOBUF, SNAPPY], BodyKind::Other),
         ];
         for (lines, expected) in cases {
             assert_eq!(announced("/any", lines), expected, "{lines:?}");
@@ -234,11 +237,11 @@ mod tests {
             "/loki/api/v1/push",
             "/api/v1/import",
         ] {
-            assert_eq!(announced(path, &both), Announcement::Other, "{path}");
+            assert_eq!(announced(path, &both), BodyKind::Other, "{path}");
             assert_eq!(announced(path, &[PROTOBUF, SNAPPY, VERSION]), V1, "{path}");
         }
         let read = [PROTOBUF, SNAPPY, "X-Prometheus-Remote-Read-Version: 0.1.0"];
-        assert_eq!(announced("/any", &read), Announcement::Other);
+        assert_eq!(announced("/any", &read), BodyKind::Other);
         for path in ["/", "/api/v1/write?a=/read", "/api/v1/push", "/api/v1/receive", "/thread"] {
             assert_eq!(announced(path, &both), V1, "{path}");
         }
@@ -250,6 +253,6 @@ mod tests {
             format!("PUT /api/v1/write HTTP/1.1\r\nHost: a\r\n{PROTOBUF}\r\n{SNAPPY}\r\n\r\n");
         let mut room = header_room();
         let head = Head::parse(text.as_bytes(), &mut room).expect("well-formed").expect("whole");
-        assert_eq!(Announcement::of(&head), Announcement::Other);
+        assert_eq!(BodyKind::of(&head), BodyKind::Other);
     }
 }

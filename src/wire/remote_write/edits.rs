@@ -12,16 +12,16 @@ use super::protobuf::put_varint;
 pub struct Edit {
     from: u32,
     to: u32,
-    /// The varint length that replaces the bytes, or [`NOTHING`].
+    /// The varint length that replaces the bytes, or [`NO_LENGTH`].
     length: u32,
 }
 
-const NOTHING: u32 = u32::MAX;
+const NO_LENGTH: u32 = u32::MAX;
 
 impl Edit {
     #[inline(always)]
     pub(super) fn cut(bytes: Range<usize>) -> Edit {
-        Edit { from: bytes.start as u32, to: bytes.end as u32, length: NOTHING }
+        Edit { from: bytes.start as u32, to: bytes.end as u32, length: NO_LENGTH }
     }
 
     /// Replaces the varint at `bytes` with a smaller `length`.
@@ -37,7 +37,7 @@ impl Edit {
     #[inline(always)]
     pub(super) fn bytes_saved(&self) -> usize {
         let written = match self.length {
-            NOTHING => 0,
+            NO_LENGTH => 0,
             length => (length | 1).ilog2() / 7 + 1,
         };
         (self.to - self.from - written) as usize
@@ -51,7 +51,7 @@ pub fn apply(message: &[u8], edits: &[Edit], edited: &mut Vec<u8>) {
     let mut copied = 0;
     for Edit { from, to, length } in edits {
         edited.extend_from_slice(&message[copied..*from as usize]);
-        if *length != NOTHING {
+        if *length != NO_LENGTH {
             put_varint(edited, u64::from(*length));
         }
         copied = *to as usize;

@@ -10,7 +10,9 @@ use super::canonical::{TAG_LABEL, TAG_NAME, TAG_VALUE};
 use super::edits::Edit;
 use super::error::BodyError;
 use super::known_pairs::KnownPairs;
-use super::label_cache::{LabelCache, LabelKey, LabelKeys, PREFETCHED_MAX, REPLICA_LABELS_MAX};
+use super::label_cache::{
+    LabelCache, LabelSetKey, LabelSetKeys, PREFETCHED_MAX, REPLICA_LABELS_MAX,
+};
 use super::label_sum::{Identity, LabelSum, Role};
 use super::labels::{Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols};
 use super::labels::{label_pairs, pair, take_reference};
@@ -42,11 +44,11 @@ pub struct Alias {
 }
 
 /// A label in the usual encoding, which the fast path reads.
-struct UsualLabel {
+struct FastPathLabel {
     /// The hashes of its name and its value.
     hashes: [TextHash; 2],
     value: Range<usize>,
-    behind: usize,
+    end_offset: usize,
 }
 
 /// The result of reading a series' labels.
@@ -82,7 +84,7 @@ pub(super) struct Identifier<'r, 'b> {
     /// The name and the value of each alias, with its replacement.
     aliases: Vec<([TextHash; 2], &'r [u8], TextHash)>,
     cache: Option<&'r mut dyn LabelCache>,
-    keys: LabelKeys<'r, 'b>,
+    keys: LabelSetKeys<'r, 'b>,
     /// Sum of the hashes of the replica labels that the cache keys leave out.
     expected_replica: u64,
     /// End offsets of the last series that the cache failed to guess, and of the last prefetched
@@ -108,7 +110,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
             symbols.read(body, bytes_max / SYMBOL_BYTES * 8)?;
             hashes.clear();
             hashes.shrink_to(SYMBOLS_KEPT_MAX);
-            hashes.extend(symbols.iter(body).map(|it| hasher.front(it.text, it.length)));
+            hashes.extend(symbols.iter(body).map(|it| hasher.text_prefix(it.text, it.length)));
             scratch.pairs.clear();
         }
         let replica_names: Vec<_> = replica_labels.names().map(|it| hasher.text(it)).collect();
@@ -133,11 +135,11 @@ impl<'r, 'b> Identifier<'r, 'b> {
             metric,
             instance: instance.short(),
             job: job.short(),
-            marked: marked.fold(0, |bits, name| bits | bit_of(*name)),
+            marked: marked.fold(0, |bits, name| bits | name_filter_bit(*name)),
             replica_names,
             aliases,
             cache: cache.filter(|_| protocol == Protocol::V1),
-            keys: LabelKeys::new(body, hasher, settings),
+            keys: LabelSetKeys::new(body, hasher, settings),
             expected_replica: 0,
             missed_end: 0,
             prefetched_end: 0,
@@ -171,7 +173,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         &mut self,
         series: Range<usize>,
         labels_end: usize,
-        key: Option<LabelKey>,
+        key: Option<LabelSetKey>,
     ) -> (Identified, usize) {
         let found = key.and_then(|key| self.cache.as_mut()?.find(key));
         let identified = match found {
@@ -193,13 +195,13 @@ impl<'r, 'b> Identifier<'r, 'b> {
         &mut self,
         series: Range<usize>,
         labels_end: usize,
-        missed: Option<LabelKey>,
+        missed: Option<LabelSetKey>,
     ) -> (Identified, usize) {
         let first_edit = self.edit_count();
-        let (identified, behind) = self.parse(series.clone());
+        let (identified, end_offset) = self.parse(series.clone());
         let cuts = self.edits.as_ref().map_or(&[][..], |it| &it[first_edit..]);
         if cuts.len() > REPLICA_LABELS_MAX {
-            return (identified, behind);
+            return (identified, end_offset);
         }
         let was_expected = self.keys.expect(cuts);
         self.expected_replica = identified.replica;
@@ -207,19 +209,19 @@ impl<'r, 'b> Identifier<'r, 'b> {
         // Cache the key only if it covers exactly these labels: the bytes of a replica label may
         // also occur inside a value.
         if let Some((key, cache)) = key.zip(self.cache.as_mut())
-            && behind == labels_end
+            && end_offset == labels_end
             && self.keys.left_out().eq(cuts.iter().copied())
             && (was_expected || cache.find(key).is_none())
         {
             cache.add(key, identified.identity);
         }
-        (identified, behind)
+        (identified, end_offset)
     }
 
     /// Lets the cache prepare for the series from this place on.
     fn prefetch(&mut self, from: usize) {
         let (mut keys, mut fields) =
-            ([LabelKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]));
+            ([LabelSetKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]));
         for key in &mut keys {
             let Some(Ok((_, FieldValue::Bytes(series)))) = fields.next() else { break };
             let start = self.body.len() - fields.rest().len() - series.len();
@@ -232,11 +234,11 @@ impl<'r, 'b> Identifier<'r, 'b> {
     #[inline(always)]
     fn parse(&mut self, Range { start, end }: Range<usize>) -> (Identified, usize) {
         let mut sum = LabelSum::EMPTY;
-        let behind = match self.protocol {
-            Protocol::V1 => self.add_run(&mut sum, start..end),
+        let end_offset = match self.protocol {
+            Protocol::V1 => self.add_fast_path_labels(&mut sum, start..end),
             Protocol::V2 => self.add_references(&mut sum, start, end),
         };
-        (Identified::of(&sum), behind)
+        (Identified::of(&sum), end_offset)
     }
 
     #[inline(always)]
@@ -247,17 +249,17 @@ impl<'r, 'b> Identifier<'r, 'b> {
         else {
             return at;
         };
-        let (behind, first_edit) = (end - fields.rest().len(), self.edit_count());
-        let from = behind - references.len();
-        if self.add_pairs(sum, from..behind) < behind {
+        let (end_offset, first_edit) = (end - fields.rest().len(), self.edit_count());
+        let from = end_offset - references.len();
+        if self.add_pairs(sum, from..end_offset) < end_offset {
             // The general parser reads all references again, and reports the error.
             return at;
         }
         self.shorten(first_edit, at + 1..from, references.len());
-        behind
+        end_offset
     }
 
-    /// Like [`Identifier::add_run`] for version 2. Each pair of references is read once a request.
+    /// Like [`Identifier::add_fast_path_labels`] for version 2. Each pair of references is read once a request.
     #[inline(always)]
     fn add_pairs(
         &mut self,
@@ -267,35 +269,40 @@ impl<'r, 'b> Identifier<'r, 'b> {
         loop {
             let missed;
             (at, missed) = self.scratch.pairs.add_known(sum, self.body, at..end, &mut self.edits);
-            let Some(UsualLabel { hashes, value, behind }) = self.usual_references(at, end) else {
+            let Some(FastPathLabel { hashes, value, end_offset }) = self.usual_references(at, end)
+            else {
                 return at;
             };
             let mut one = LabelSum::EMPTY;
             let is_replica = !self.add(&mut one, hashes, !value.is_empty(), || &self.body[value]);
             if is_replica {
-                self.cut(at, behind);
+                self.cut(at, end_offset);
             }
             sum.add(&one);
             missed.into_iter().for_each(|pair| self.scratch.pairs.insert(pair, one, is_replica));
-            at = behind;
+            at = end_offset;
         }
     }
 
     /// Adds version 1 labels to `sum` while they have the usual encoding, and returns the offset
     /// after them.
     #[inline(always)]
-    fn add_run(&mut self, sum: &mut LabelSum, Range { start: mut at, end }: Range<usize>) -> usize {
-        while let Some(UsualLabel { hashes, value, behind }) = self.usual_pair(at, end) {
+    fn add_fast_path_labels(
+        &mut self,
+        sum: &mut LabelSum,
+        Range { start: mut at, end }: Range<usize>,
+    ) -> usize {
+        while let Some(FastPathLabel { hashes, value, end_offset }) = self.usual_pair(at, end) {
             if !self.add(sum, hashes, !value.is_empty(), || &self.body[value]) {
-                self.cut(at, behind);
+                self.cut(at, end_offset);
             }
-            at = behind;
+            at = end_offset;
         }
         at
     }
 
     #[inline(always)]
-    fn usual_pair(&self, at: usize, end: usize) -> Option<UsualLabel> {
+    fn usual_pair(&self, at: usize, end: usize) -> Option<FastPathLabel> {
         // The slices extend past each string, possibly into the next series, so that hashing can
         // use fixed-size loads.
         let [TAG_LABEL, both @ ..0x80, TAG_NAME, name_bytes, name @ ..] = self.body.get(at..)?
@@ -304,46 +311,50 @@ impl<'r, 'b> Identifier<'r, 'b> {
         };
         let (both, name_bytes) = (usize::from(*both), usize::from(*name_bytes));
         let [TAG_VALUE, value_bytes, value @ ..] = name.get(name_bytes..)? else { return None };
-        let (value_bytes, behind) = (usize::from(*value_bytes), at + 2 + both);
+        let (value_bytes, end_offset) = (usize::from(*value_bytes), at + 2 + both);
         // If the sum is below 128, so is each length, and each took one byte.
-        if both != name_bytes + value_bytes + 4 || behind > end {
+        if both != name_bytes + value_bytes + 4 || end_offset > end {
             return None;
         }
         let is_metric = name_bytes == METRIC.len() && name.starts_with(METRIC.as_bytes());
-        let name = if is_metric { self.metric } else { self.hasher.front(name, name_bytes) };
-        let hashes = [name, self.hasher.front(value, value_bytes)];
-        Some(UsualLabel { hashes, value: behind - value_bytes..behind, behind })
+        let name = if is_metric { self.metric } else { self.hasher.text_prefix(name, name_bytes) };
+        let hashes = [name, self.hasher.text_prefix(value, value_bytes)];
+        Some(FastPathLabel { hashes, value: end_offset - value_bytes..end_offset, end_offset })
     }
 
     /// Reads a label of 128 bytes or more, as cAdvisor has them.
     #[cold]
-    fn long_pair(&self, at: usize, end: usize) -> Option<UsualLabel> {
+    fn long_pair(&self, at: usize, end: usize) -> Option<FastPathLabel> {
         let mut fields = Fields::of(self.body.get(at..end)?);
         let label = fields.next()?.ok()?.1.bytes().ok()?;
-        let ((name, value), behind) = (pair(label).ok()?, end - fields.rest().len());
+        let ((name, value), end_offset) = (pair(label).ok()?, end - fields.rest().len());
         let hashes = [name, value].map(|text| self.hasher.text(text));
-        label.ends_with(value).then_some(UsualLabel {
+        label.ends_with(value).then_some(FastPathLabel {
             hashes,
-            value: behind - value.len()..behind,
-            behind,
+            value: end_offset - value.len()..end_offset,
+            end_offset,
         })
     }
 
     #[inline(always)]
-    fn usual_references(&self, at: usize, end: usize) -> Option<UsualLabel> {
+    fn usual_references(&self, at: usize, end: usize) -> Option<FastPathLabel> {
         let (mut references, Scratch { symbols, hashes, .. }) =
             (&self.body[at..end], &*self.scratch);
         references.first()?;
         let name = take_reference(&mut references).ok()? as usize;
         let value = take_reference(&mut references).ok()? as usize;
         let hashes = [*hashes.get(name)?, *hashes.get(value)?];
-        Some(UsualLabel { hashes, value: symbols.place(value)?, behind: end - references.len() })
+        Some(FastPathLabel {
+            hashes,
+            value: symbols.place(value)?,
+            end_offset: end - references.len(),
+        })
     }
 
     /// Slow path: reads all labels of a series again, wherever they are. Discards the edits from
     /// `first_edit` on, which belong to this series.
     #[cold]
-    pub fn identify_any(
+    pub fn identify_slow_path(
         &mut self,
         series: Range<usize>,
         first_edit: usize,
@@ -359,9 +370,9 @@ impl<'r, 'b> Identifier<'r, 'b> {
     fn sum_of_pairs(&mut self, series: Range<usize>) -> Result<LabelSum, BodyError> {
         let (mut sum, mut fields) = (LabelSum::EMPTY, Fields::of(&self.body[series.clone()]));
         while let Some(field) = fields.next_with_bytes() {
-            let ((number, value, whole), behind) = (field?, series.end - fields.rest().len());
+            let ((number, value, whole), end_offset) = (field?, series.end - fields.rest().len());
             if number == SERIES_LABELS && !self.add_pair(&mut sum, pair(value.bytes()?)?) {
-                self.cut(behind - whole.len(), behind);
+                self.cut(end_offset - whole.len(), end_offset);
             }
         }
         Ok(sum)
@@ -409,7 +420,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         text: impl FnOnce() -> &'t [u8],
     ) -> bool {
         let mut replaced = None;
-        if self.marked & bit_of(name) != 0 {
+        if self.marked & name_filter_bit(name) != 0 {
             if self.replica_names.contains(&name) {
                 sum.replica = sum.replica.wrapping_add(short(name.with(value)));
                 return false;
@@ -474,7 +485,7 @@ impl Identified {
 }
 
 #[inline(always)]
-fn bit_of(name: TextHash) -> u64 {
+fn name_filter_bit(name: TextHash) -> u64 {
     1 << (name.short() % 64)
 }
 

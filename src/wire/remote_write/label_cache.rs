@@ -28,23 +28,23 @@ const SEARCHED_BYTES_MAX: usize = 32;
 
 /// Keyed hash of the bytes of a series' labels, and of the settings that they are read with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LabelKey(pub u128);
+pub struct LabelSetKey(pub u128);
 
 /// Remembers identities. It may forget any, but must never return that of another key.
 pub trait LabelCache {
     /// Checks only the entry that the order of an earlier scrape predicts.
-    fn guess(&mut self, key: LabelKey) -> Option<Identity>;
+    fn guess(&mut self, key: LabelSetKey) -> Option<Identity>;
 
-    fn find(&mut self, key: LabelKey) -> Option<Identity>;
+    fn find(&mut self, key: LabelSetKey) -> Option<Identity>;
 
     /// Prepares for [`LabelCache::find`] of these keys.
-    fn prefetch(&self, keys: &[LabelKey]);
+    fn prefetch(&self, keys: &[LabelSetKey]);
 
-    fn add(&mut self, key: LabelKey, identity: Identity);
+    fn add(&mut self, key: LabelSetKey, identity: Identity);
 }
 
 /// Computes the keys of the series in one message.
-pub(super) struct LabelKeys<'r, 'b> {
+pub(super) struct LabelSetKeys<'r, 'b> {
     message: &'b [u8],
     hasher: &'r SeriesHasher,
     settings: TextHash,
@@ -61,15 +61,15 @@ struct ReplicaLabel<'b> {
     from_end: usize,
 }
 
-impl<'r, 'b> LabelKeys<'r, 'b> {
+impl<'r, 'b> LabelSetKeys<'r, 'b> {
     pub fn new(message: &'b [u8], hasher: &'r SeriesHasher, settings: TextHash) -> Self {
-        LabelKeys { message, hasher, settings, replica_labels: Vec::new() }
+        LabelSetKeys { message, hasher, settings, replica_labels: Vec::new() }
     }
 
     /// Returns the key of the labels in this range, or `None` if they lack an expected replica
     /// label or are very long.
     #[inline(always)]
-    pub fn key(&mut self, Range { start, end }: Range<usize>) -> Option<LabelKey> {
+    pub fn key(&mut self, Range { start, end }: Range<usize>) -> Option<LabelSetKey> {
         let (mut from, mut hash) = (start, self.settings);
         for label in &mut self.replica_labels {
             let (rest, field) = (&self.message[from..end], label.field);
@@ -80,10 +80,10 @@ impl<'r, 'b> LabelKeys<'r, 'b> {
             (label.at, label.from_end) = (from + offset, rest.len() - offset);
             from += offset + field.len();
         }
-        Some(LabelKey(self.hasher.chain(hash, &self.message[from..], end - from)?.bits()))
+        Some(LabelSetKey(self.hasher.chain(hash, &self.message[from..], end - from)?.bits()))
     }
 
-    /// Returns the places of the replica labels that the last [`LabelKeys::key`] has left out.
+    /// Returns the places of the replica labels that the last [`LabelSetKeys::key`] has left out.
     #[inline(always)]
     pub fn left_out(&self) -> impl Iterator<Item = Edit> {
         self.replica_labels.iter().map(|it| Edit::cut(it.at..it.at + it.field.len()))

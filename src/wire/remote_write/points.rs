@@ -230,7 +230,7 @@ fn first_in_frame(
     decoded_bytes_max: usize,
     decoded: &mut Vec<u8>,
 ) -> Option<i64> {
-    zstd::decode_front(frame, decoded_bytes_max, decoded).ok()?;
+    zstd::decode_prefix(frame, decoded_bytes_max, decoded).ok()?;
     first_in_request(protocol, decoded).or_else(|| {
         // More symbols than fit into the first block, or a request without any point.
         first_in_request(protocol, &zstd::decode(frame, decoded_bytes_max).ok()?)

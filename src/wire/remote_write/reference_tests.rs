@@ -10,11 +10,11 @@ use super::samples::{Alias, SampleReader};
 use super::series::{SeriesHasher, SeriesId};
 use super::snappy;
 use super::v1::{Sample, WriteRequestBuilder};
-use highlander::support::v2::RequestBuilder;
 use highlander::support::bodies::{MadeSeries, Random, Style, in_zstd, make_series, write};
 use highlander::support::reference::{
     Labels, PlainCache, check, check_cached, check_without, decode, identity,
 };
+use highlander::support::v2::RequestBuilder;
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
 
@@ -293,17 +293,17 @@ fn a_series_has_one_identity_in_both_versions_and_in_any_order_and_no_other_has_
     assert!(owners.len() > 500, "only {} series", owners.len());
 }
 
-    #[test]
-    fn the_bytes_of_the_builder_for_version_2_are_those_of_a_prometheus() {
-        let mut builder = RequestBuilder::new();
-        let sample = |timestamp_ms| Sample { value: 1.0, timestamp_ms };
-        builder.push(&[("job", "a"), ("__name__", "up")], &[sample(1000)]);
-        builder.push(&[("__name__", "up"), ("job", "up")], &[sample(0), sample(1)]);
-        let expected = b"\x22\x00\x22\x08__name__\x22\x02up\x22\x03job\x22\x01a\
+#[test]
+fn the_bytes_of_the_builder_for_version_2_are_those_of_a_prometheus() {
+    let mut builder = RequestBuilder::new();
+    let sample = |timestamp_ms| Sample { value: 1.0, timestamp_ms };
+    builder.push(&[("job", "a"), ("__name__", "up")], &[sample(1000)]);
+    builder.push(&[("__name__", "up"), ("job", "up")], &[sample(0), sample(1)]);
+    let expected = b"\x22\x00\x22\x08__name__\x22\x02up\x22\x03job\x22\x01a\
             \x2a\x14\x0a\x04\x01\x02\x03\x04\
             \x12\x0c\x09\0\0\0\0\0\0\xf0\x3f\x10\xe8\x07\
             \x2a\x1e\x0a\x04\x01\x02\x03\x02\
             \x12\x09\x09\0\0\0\0\0\0\xf0\x3f\
             \x12\x0b\x09\0\0\0\0\0\0\xf0\x3f\x10\x01";
-        assert_eq!(builder.finish(), expected);
-    }
+    assert_eq!(builder.finish(), expected);
+}

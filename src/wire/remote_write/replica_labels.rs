@@ -77,7 +77,7 @@ impl ReplicaLabels {
 
     /// Takes all replica labels out of a decoded request, and counts their values.
     pub fn strip(&self, protocol: Protocol, message: &[u8]) -> Result<Stripped, BodyError> {
-        self.strip_each(protocol, message, Taken::All)
+        self.strip_each(protocol, message, LabelsToStrip::All)
     }
 
     /// Takes all replica labels out of a decoded request.
@@ -96,16 +96,18 @@ impl ReplicaLabels {
     ) -> Result<Vec<Vec<u8>>, BodyError> {
         match senders {
             [] => Ok(Vec::new()),
-            [only] => Ok(vec![self.strip_each(protocol, message, Taken::Of(only))?.message]),
+            [only] => {
+                Ok(vec![self.strip_each(protocol, message, LabelsToStrip::Of(only))?.message])
+            }
             _ if senders.len() > REPLICAS_MAX => Err(BodyError::TooManyReplicas),
-            _ => self.part_each(protocol, message, senders),
+            _ => self.split_each_series(protocol, message, senders),
         }
     }
 
     /// Returns the name of the first replica label that a series with `value` keeps in a request of
     /// `sender`.
     pub fn kept_name(&self, value: &ReplicaValue, sender: &ReplicaValue) -> Option<&[u8]> {
-        let is_kept = |place: &usize| !Taken::Of(sender).has(*place, value.at(*place));
+        let is_kept = |place: &usize| !LabelsToStrip::Of(sender).has(*place, value.at(*place));
         (0..self.names.len()).find(is_kept).map(|place| &*self.names[place])
     }
 
@@ -113,7 +115,7 @@ impl ReplicaLabels {
         &self,
         protocol: Protocol,
         message: &[u8],
-        taken: Taken<'_>,
+        taken: LabelsToStrip<'_>,
     ) -> Result<Stripped, BodyError> {
         let mut copier = SeriesCopier::new(self, protocol, message)?;
         let (mut out, mut tallies) = (Vec::with_capacity(message.len()), Tallies::default());
@@ -125,14 +127,14 @@ impl ReplicaLabels {
                 continue;
             }
             copier.copy(bytes, taken)?;
-            tallies.turn_to(&copier.values);
+            tallies.select_values(&copier.values);
             tallies.add(copier.is_up);
             put_bytes(&mut out, number, &copier.series);
         }
         Ok(Stripped { message: out, tallies: tallies.all })
     }
 
-    fn part_each(
+    fn split_each_series(
         &self,
         protocol: Protocol,
         message: &[u8],
@@ -149,10 +151,10 @@ impl ReplicaLabels {
                 parts[..takers].iter_mut().for_each(|part| part.extend_from_slice(bytes));
                 continue;
             }
-            copier.copy(bytes, Taken::All)?;
+            copier.copy(bytes, LabelsToStrip::All)?;
             let place = senders.iter().position(|sender| sender.is(&copier.values));
             if place.is_none() {
-                copier.copy(bytes, Taken::Of(&senders[0]))?;
+                copier.copy(bytes, LabelsToStrip::Of(&senders[0]))?;
             }
             put_bytes(&mut parts[place.unwrap_or(0)], number, &copier.series);
         }
@@ -210,18 +212,18 @@ impl ReplicaValue {
 
 /// The replica labels that are taken out of a series.
 #[derive(Clone, Copy)]
-enum Taken<'v> {
+enum LabelsToStrip<'v> {
     All,
     /// Labels with this sender's value, and empty ones, which mean nothing to a storage.
     Of(&'v ReplicaValue),
 }
 
-impl Taken<'_> {
+impl LabelsToStrip<'_> {
     #[inline]
     fn has(self, place: usize, value: &[u8]) -> bool {
         match self {
-            Taken::All => true,
-            Taken::Of(sender) => value.is_empty() || sender.at(place) == value,
+            LabelsToStrip::All => true,
+            LabelsToStrip::Of(sender) => value.is_empty() || sender.at(place) == value,
         }
     }
 }
@@ -237,7 +239,7 @@ pub(super) struct Tallies<'m> {
 
 impl<'m> Tallies<'m> {
     #[inline]
-    pub fn turn_to(&mut self, values: &[&'m [u8]]) {
+    pub fn select_values(&mut self, values: &[&'m [u8]]) {
         if self.all.get(self.current).is_some_and(|tally| tally.value.is(values)) {
             return;
         }
@@ -296,7 +298,7 @@ impl<'m> SeriesCopier<'m> {
     }
 
     /// `field` is a series with its tag and length.
-    fn copy(&mut self, field: &'m [u8], taken: Taken<'_>) -> Result<(), BodyError> {
+    fn copy(&mut self, field: &'m [u8], taken: LabelsToStrip<'_>) -> Result<(), BodyError> {
         let series = Fields::of(field).next().ok_or(BodyError::NoSuchSymbol)??.1.bytes()?;
         self.series.clear();
         self.values.fill(b"");
@@ -307,7 +309,7 @@ impl<'m> SeriesCopier<'m> {
         }
     }
 
-    fn copy_v1(&mut self, series: &'m [u8], taken: Taken<'_>) -> Result<(), BodyError> {
+    fn copy_v1(&mut self, series: &'m [u8], taken: LabelsToStrip<'_>) -> Result<(), BodyError> {
         let mut fields = Fields::of(series);
         while let Some(field) = fields.next_whole() {
             let (number, bytes) = field?;
@@ -323,7 +325,7 @@ impl<'m> SeriesCopier<'m> {
         Ok(())
     }
 
-    fn copy_v2(&mut self, series: &[u8], taken: Taken<'_>) -> Result<(), BodyError> {
+    fn copy_v2(&mut self, series: &[u8], taken: LabelsToStrip<'_>) -> Result<(), BodyError> {
         self.references.clear();
         self.rest.clear();
         let mut name = None;
@@ -359,7 +361,7 @@ impl<'m> SeriesCopier<'m> {
         &mut self,
         pending: &mut Option<u64>,
         reference: u64,
-        taken: Taken<'_>,
+        taken: LabelsToStrip<'_>,
     ) -> Result<(), BodyError> {
         let Some(first) = pending.take() else {
             *pending = Some(reference);
@@ -376,7 +378,7 @@ impl<'m> SeriesCopier<'m> {
 
     /// Notes a label of the series. True if it is taken out.
     #[inline]
-    fn on_label(&mut self, name: &[u8], value: &'m [u8], taken: Taken<'_>) -> bool {
+    fn on_label(&mut self, name: &[u8], value: &'m [u8], taken: LabelsToStrip<'_>) -> bool {
         self.is_up |= value == b"up" && name == b"__name__";
         let Some(place) = self.labels.place(name) else { return false };
         self.values[place] = self.values[place].max(value);
@@ -388,8 +390,8 @@ impl<'m> SeriesCopier<'m> {
 mod tests {
     use super::*;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-    use highlander::support::v2::RequestBuilder;
     use highlander::support::reference::{self, Labels};
+    use highlander::support::v2::RequestBuilder;
 
     type Series<'s> = &'s [(&'s str, &'s str)];
 

@@ -94,7 +94,7 @@ pub struct Reading {
 
 /// The replica labels that were left out while reading a request.
 #[derive(Debug, PartialEq, Eq)]
-pub struct LeftOut {
+pub struct OmittedReplicaLabels {
     /// As in [`Stripped`](super::replica_labels::Stripped).
     pub tallies: Vec<Tally>,
     /// Edits that remove the labels from the message. `None` if the message has an unusual
@@ -132,18 +132,26 @@ impl SampleReader {
         decoded_bytes_max: usize,
     ) -> Result<Reading, BodyError> {
         let none = &ReplicaLabels::default();
-        Ok(self.read_without(none, (protocol, message), aliases, None, decoded_bytes_max)?.0)
+        Ok(self
+            .read_without_replica_labels(
+                none,
+                (protocol, message),
+                aliases,
+                None,
+                decoded_bytes_max,
+            )?
+            .0)
     }
 
     /// Reads a decoded request as if its series had no replica labels. A cache must be used with one hasher only.
-    pub fn read_without(
+    pub fn read_without_replica_labels(
         &mut self,
         replica_labels: &ReplicaLabels,
         (protocol, message): (Protocol, &[u8]),
         aliases: &[Alias],
         cache: Option<&mut dyn LabelCache>,
         decoded_bytes_max: usize,
-    ) -> Result<(Reading, LeftOut), BodyError> {
+    ) -> Result<(Reading, OmittedReplicaLabels), BodyError> {
         // Places and counts have 32 bits, and a point takes at least two bytes.
         if u32::try_from(message.len()).is_err() {
             return Err(BodyError::TooManySamples);
@@ -155,7 +163,7 @@ impl SampleReader {
         let (body, names, scratch) =
             ((protocol, message), (aliases, replica_labels), &mut self.scratch);
         let hashes = (&self.hasher, cache.map(|it| it as _));
-        let mut walk = Walk {
+        let mut walk = RequestParser {
             protocol,
             message,
             identifier: Identifier::open(
@@ -172,19 +180,19 @@ impl SampleReader {
             last_replica: None,
         };
         walk.read(self.example_phase)?;
-        let Walk { mut reading, tallies, identifier: Identifier { edits, .. }, .. } = walk;
+        let RequestParser { mut reading, tallies, identifier: Identifier { edits, .. }, .. } = walk;
         let count = reading.samples.len();
         if let Some(bytes_per_sample) = message.len().checked_div(count) {
             self.bytes_per_sample = bytes_per_sample;
         }
         // A reading may be held for minutes, so a bad estimate must not stay allocated.
         reading.samples.shrink_to(count + count / 4 + 1);
-        Ok((reading, LeftOut { tallies: tallies.all, edits }))
+        Ok((reading, OmittedReplicaLabels { tallies: tallies.all, edits }))
     }
 }
 
 /// The walk over one request.
-struct Walk<'r, 'b> {
+struct RequestParser<'r, 'b> {
     protocol: Protocol,
     message: &'b [u8],
     identifier: Identifier<'r, 'b>,
@@ -197,7 +205,7 @@ struct Walk<'r, 'b> {
     last_replica: Option<u64>,
 }
 
-impl<'b> Walk<'_, 'b> {
+impl<'b> RequestParser<'_, 'b> {
     fn read(&mut self, example_phase: u32) -> Result<(), BodyError> {
         let (mut fields, mut examples) = (Fields::of(self.message), None);
         while let Some(field) = fields.next_with_bytes() {
@@ -273,7 +281,9 @@ impl<'b> Walk<'_, 'b> {
             }
         }
         let identified = match has_more_labels {
-            true => self.identifier.identify_any(rest.end - series.len()..rest.end, first_edit),
+            true => {
+                self.identifier.identify_slow_path(rest.end - series.len()..rest.end, first_edit)
+            }
             false => Ok(identified),
         };
         let has_samples = self.reading.samples.len() > place;
@@ -330,7 +340,8 @@ impl<'b> Walk<'_, 'b> {
             return Ok(());
         }
         if self.last_replica.replace(found.replica) != Some(found.replica) {
-            self.tallies.turn_to(&self.replica_labels.values_of(&self.identifier.labels(series)?));
+            self.tallies
+                .select_values(&self.replica_labels.values_of(&self.identifier.labels(series)?));
         }
         self.tallies.add(found.identity.role == Role::Up);
         Ok(())
@@ -408,9 +419,9 @@ mod tests {
 
     use super::super::protobuf::{put_bytes, put_varint};
     use super::super::v1::{self, WriteRequestBuilder};
-    use highlander::support::v2::RequestBuilder;
     use super::*;
     use highlander::support::reference::check;
+    use highlander::support::v2::RequestBuilder;
 
     const LIMIT: usize = 1 << 20;
 

@@ -43,7 +43,7 @@ pub(super) struct TextHash(u128);
 pub struct SeriesHasher {
     keys: BlockKeys,
     /// A key for each length, since the padding is zeros.
-    lengths: Box<[u128; TEXT_BYTES_MAX + 1]>,
+    keys_by_length: Box<[u128; TEXT_BYTES_MAX + 1]>,
     secret: [u8; SECRET_WORDS * 8],
     piece_keys: Box<[BlockKeys; PIECE_BYTES_MAX / TEXT_BYTES_MAX]>,
 }
@@ -63,7 +63,9 @@ impl SeriesHasher {
         secret.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&key().to_le_bytes()));
         SeriesHasher {
             keys: std::array::from_fn(|_| std::array::from_fn(|_| key())),
-            lengths: Box::new(std::array::from_fn(|_| u128::from(key()) << 64 | u128::from(key()))),
+            keys_by_length: Box::new(std::array::from_fn(|_| {
+                u128::from(key()) << 64 | u128::from(key())
+            })),
             secret,
             piece_keys: Box::new(std::array::from_fn(|_| std::array::from_fn(|_| [key(), key()]))),
         }
@@ -77,17 +79,17 @@ impl SeriesHasher {
 
     pub(super) fn text(&self, text: &[u8]) -> TextHash {
         let mut padded = [0; TEXT_BYTES_MAX];
-        let Some(front) = padded.get_mut(..text.len()) else {
+        let Some(text_prefix) = padded.get_mut(..text.len()) else {
             let hash = twox_hash::XxHash3_128::oneshot_with_secret(&self.secret, text);
             return TextHash(hash.expect("the secret is longer than the 136 bytes it must have"));
         };
-        front.copy_from_slice(text);
+        text_prefix.copy_from_slice(text);
         self.padded(&padded, text.len())
     }
 
     /// Returns [`SeriesHasher::text`] of the first `length` of these bytes, without a copy if more follow.
     #[inline(always)]
-    pub(super) fn front(&self, bytes: &[u8], length: usize) -> TextHash {
+    pub(super) fn text_prefix(&self, bytes: &[u8], length: usize) -> TextHash {
         match bytes.first_chunk() {
             Some(padded) if length <= TEXT_BYTES_MAX => self.padded(padded, length),
             _ => self.text(&bytes[..length]),
@@ -100,7 +102,7 @@ impl SeriesHasher {
     pub(super) fn chain(&self, before: TextHash, bytes: &[u8], length: usize) -> Option<TextHash> {
         let blocks = bytes[..length].as_chunks::<TEXT_BYTES_MAX>().0;
         let (keys, rest) = (self.piece_keys.get(..blocks.len())?, length % TEXT_BYTES_MAX);
-        let TextHash(mut sum) = self.front(&bytes[length - rest..], rest);
+        let TextHash(mut sum) = self.text_prefix(&bytes[length - rest..], rest);
         for (block, keys) in blocks.iter().zip(keys) {
             for (pair, keys) in block.as_chunks().0.iter().zip(keys) {
                 sum = sum.wrapping_add(product(pair, &[0xff; PAIR_BYTES], *keys));
@@ -113,7 +115,8 @@ impl SeriesHasher {
     fn padded(&self, bytes: &[u8; TEXT_BYTES_MAX], length: usize) -> TextHash {
         let mask = &MASKS[TEXT_BYTES_MAX - length..][..TEXT_BYTES_MAX];
         let (words, masks) = (bytes.as_chunks().0, mask.as_chunks().0);
-        let first = self.lengths[length].wrapping_add(product(&words[0], &masks[0], self.keys[0]));
+        let first =
+            self.keys_by_length[length].wrapping_add(product(&words[0], &masks[0], self.keys[0]));
         if length <= PAIR_BYTES {
             return TextHash(first);
         }
@@ -184,7 +187,9 @@ mod tests {
         let mut all = Vec::new();
         for length in 0..200 {
             let hash = hasher.text(&bytes[..length]);
-            assert!((length..length + 100).all(|end| hasher.front(&bytes[..end], length) == hash));
+            assert!(
+                (length..length + 100).all(|end| hasher.text_prefix(&bytes[..end], length) == hash)
+            );
             all.extend([hash.0, hasher.text(&vec![0; length + 1]).0]);
             for at in 0..length {
                 let mut changed = bytes[..length].to_vec();

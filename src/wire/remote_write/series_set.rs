@@ -4,7 +4,7 @@
 //! this, because the shards of a Prometheus share one connection pool, and their number changes. So
 //! the body is read, but only when several requests may be in flight and order matters.
 
-use crate::base::limits::QUEUE_CLAIM_SERIES_MAX;
+use crate::base::limits::QUEUE_TRACKED_SERIES_MAX;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::samples::SampleReader;
 use crate::wire::remote_write::series::SeriesHasher;
@@ -67,7 +67,7 @@ impl SeriesSetReader {
         let all = reading.samples.iter().map(|sample| sample.series).chain(reading.exemplar_series);
         let mut series: Vec<u64> = all.map(|series| series.0 as u64).collect();
         series.dedup();
-        (1..=QUEUE_CLAIM_SERIES_MAX).contains(&series.len()).then_some(series)
+        (1..=QUEUE_TRACKED_SERIES_MAX).contains(&series.len()).then_some(series)
     }
 }
 

@@ -165,7 +165,7 @@ impl WriteRequest {
     }
 
     /// Returns the digest of the original body, or `None` if the body is unchanged.
-    pub fn declared_digest(&self) -> Option<u64> {
+    pub fn original_digest_if_changed(&self) -> Option<u64> {
         self.received
     }
 

@@ -65,7 +65,7 @@ pub(super) fn decode_into(frame: &[u8], room: &mut [u8]) -> Result<usize, ZstdEr
 }
 
 /// Decodes the first block of a frame into the caller's memory: up to 128 KiB of the message.
-pub(super) fn decode_front(
+pub(super) fn decode_prefix(
     frame: &[u8],
     decoded_bytes_max: usize,
     decoded: &mut Vec<u8>,
@@ -200,7 +200,7 @@ mod tests {
                 assert!(frame.starts_with(&MAGIC));
                 assert_eq!(decode(&frame, LIMIT).as_ref(), Ok(&message));
                 let mut front = vec![7];
-                assert_eq!(decode_front(&frame, LIMIT, &mut front), Ok(()));
+                assert_eq!(decode_prefix(&frame, LIMIT, &mut front), Ok(()));
                 assert!(message.starts_with(&front) && front.is_empty() == message.is_empty());
             }
         }
@@ -211,7 +211,7 @@ mod tests {
         for frame in frames(&message(3000)) {
             for end in 0..frame.len() {
                 assert_eq!(decode(&frame[..end], LIMIT), Err(ZstdError::Malformed), "cut at {end}");
-                let front = decode_front(&frame[..end], LIMIT, &mut Vec::new());
+                let front = decode_prefix(&frame[..end], LIMIT, &mut Vec::new());
                 assert_eq!(front, Err(ZstdError::Malformed), "cut at {end}");
             }
             for more in [&[0][..], &frame] {
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(frame[4] & 0b0010_0000, 0, "it has a window");
         frame[5] = 0xff;
         assert_eq!(room_for(&frame, usize::MAX), Ok(BLOCK_BYTES_MAX));
-        assert!(decode_front(&frame, LIMIT, &mut Vec::new()).is_ok());
+        assert!(decode_prefix(&frame, LIMIT, &mut Vec::new()).is_ok());
     }
 
     #[test]
@@ -265,7 +265,7 @@ mod tests {
                     frame[at] ^= change;
                     let decoded = decode(&frame, 5000);
                     assert!(decoded.is_err() || decoded.is_ok_and(|it| it.len() <= 5000));
-                    let _ = decode_front(&frame, 5000, &mut Vec::new());
+                    let _ = decode_prefix(&frame, 5000, &mut Vec::new());
                 }
             }
         }

@@ -18,7 +18,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use highlander::base::limits::{LEAVE_MAX, TRANSFER_MAX};
+use highlander::base::limits::{LEAVE_MAX, LEDGER_TRANSFER_TIMEOUT};
 
 /// The default of `--shutdown-timeout`.
 const SHUTDOWN_SECONDS: u64 = 30;
@@ -52,7 +52,7 @@ fn printed(output: &Output) -> String {
 
 /// The longest time until the program ends, with the default `--shutdown-timeout`.
 fn end_seconds() -> u64 {
-    SHUTDOWN_SECONDS + (TRANSFER_MAX.0 + LEAVE_MAX.0) / 1000
+    SHUTDOWN_SECONDS + (LEDGER_TRANSFER_TIMEOUT.0 + LEAVE_MAX.0) / 1000
 }
 
 fn promtool(args: &[&str]) {

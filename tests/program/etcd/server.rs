@@ -133,7 +133,8 @@ impl Server {
     pub fn hold(&self, keys: &[GroupKey], holder: &str) {
         let no_lease = LeaseId(0);
         for some in keys.chunks(LEASE_KEYS_PER_REQUEST) {
-            let take = KeyNames::of("cluster").take_request(some, holder.as_bytes(), no_lease);
+            let take =
+                KeyNames::of("cluster").acquire_keys_request(some, holder.as_bytes(), no_lease);
             self.post(TRANSACTION_PATH, &serde_json::from_slice(&take).expect("it is JSON"));
         }
     }

@@ -106,11 +106,11 @@ fn sources_that_are_told_503_are_named_with_the_limit_that_they_met() {
     };
     push();
     assert_eq!(wrong(&proxy), Vec::<String>::new(), "one refusal is no fault");
-    await_fault(&proxy, "refusals", "some senders are told 503: more groups", &mut push);
-    let place = "sources are told 503: more sources in the group";
+    await_fault(&proxy, "refusals", "some senders are answered 503: more groups", &mut push);
+    let place = "sources are answered 503: more sources in the group";
     await_fault(&proxy, "refusals", place, &mut push);
-    await_fault(&proxy, "refusals", "told 503: no room to hold", &mut push);
-    assert!(wrong(&proxy).iter().any(|text| text.contains("source 'b' is told 503")));
+    await_fault(&proxy, "refusals", "answered 503: no room to hold", &mut push);
+    assert!(wrong(&proxy).iter().any(|text| text.contains("source 'b' is answered 503")));
     assert_eq!(get(&mut admin(&proxy), "/-/ready").status, 200, "others are served");
     proxy.running.stop();
 }

@@ -4,10 +4,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use crate::v2::RequestBuilder;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
-use crate::v2::RequestBuilder;
 use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::support::*;

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use crate::v2::RequestBuilder;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use highlander::config::Config;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
-use crate::v2::RequestBuilder;
 use highlander::wire::remote_write::write_request::digest_of;
 use highlander::wire::remote_write::{encoding, snappy};
 

@@ -11,14 +11,14 @@ use highlander::election::group_state::GroupState;
 use highlander::election::source_state::SourceState;
 use highlander::journal::io::hold_dir::HoldDir;
 use highlander::journal::io::recovery::{self, HoldDirSettings};
-use highlander::journal::io::summaries::record_of;
+use highlander::journal::io::summaries::build_record;
 use highlander::journal::io::transfer;
 use highlander::journal::outbox::{CopyBatch, Outbox};
 use highlander::journal::record::{COPY_SALT, Record, RecordContent, RecordKind, Records};
 use highlander::ledger::io::context::Moment;
 use highlander::ledger::io::driver::inherited::Inherited;
 use highlander::ledger::io::registry::LedgerHandle;
-use highlander::proxy::inheriting::{InheritedBatch, inherit};
+use highlander::proxy::inheriting::{InheritedBatch, inherit_at_startup};
 use highlander::wire::http::reply::Refusal;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
@@ -110,7 +110,7 @@ impl Node {
         content: RecordContent<'_>,
         waiter: Option<Waiter>,
     ) -> bool {
-        let mut record = record_of(seat, source, content, self.unix_now());
+        let mut record = build_record(seat, source, content, self.unix_now());
         self.append(core, &mut record, seat);
         // In mirror mode each node gets a held request from its source.
         let is_relayed =
@@ -127,7 +127,7 @@ impl Node {
         if !outbox.push(&record, number, now) {
             return false;
         }
-        let waiter = waiter.filter(|_| outbox.is_awaited());
+        let waiter = waiter.filter(|_| outbox.should_wait_for_copy());
         if outbox.begin_sending() {
             self.send_copies(core, to);
         }
@@ -248,18 +248,18 @@ impl Node {
         (self.journal.folder, self.journal.dirs) = (Some(folder), opened.dirs);
         if self.mutation != Mutation::IgnoreJournal {
             for (seat, source, inherited, time) in opened.records {
-                self.inherit((&seat, &source), inherited, time);
+                self.inherit_at_startup((&seat, &source), inherited, time);
             }
         }
     }
 
-    fn inherit(&mut self, seated: Seated<'_>, inherited: Inherited, time: UnixMillis) {
+    fn inherit_at_startup(&mut self, seated: Seated<'_>, inherited: Inherited, time: UnixMillis) {
         match (self.mutation, &inherited) {
             (Mutation::DropHeld, Inherited::Held(_))
             | (Mutation::DropAnswered, Inherited::Answered(_)) => {}
             _ => {
                 let at = Moment { unix_now: time, ..self.moment() };
-                inherit(&self.ledgers, &mut self.body_reader, seated, inherited, at);
+                inherit_at_startup(&self.ledgers, &mut self.body_reader, seated, inherited, at);
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use highlander::base::limits::{COPIES_DEADLINE, PARK_MAX, TRANSFER_STEP_MAX};
-use highlander::ledger::group_ledger::{Answer, Quota};
+use highlander::base::limits::{COPIES_DEADLINE, LEADER_WAIT_TIMEOUT, TRANSFER_BATCH_TIMEOUT};
+use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::wire::seal::Stamp;
 
 use crate::cluster::disturbances::Cause;
@@ -19,7 +19,7 @@ use crate::cluster::world::{At, Happens, ToNode, World, is_traced};
 pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
 const REMOTE_TIMEOUT: u64 = 3_000;
 /// The timeout for a node that has taken the connection, and for one that has not.
-const RELAY_TIMEOUT: u64 = 3 * REMOTE_TIMEOUT + PARK_MAX.0;
+const RELAY_TIMEOUT: u64 = 3 * REMOTE_TIMEOUT + LEADER_WAIT_TIMEOUT.0;
 const CONNECT_TIMEOUT: u64 = 2_000;
 
 impl World {
@@ -75,7 +75,7 @@ impl World {
     pub fn copy(&mut self, at: At, id: CopyId, bytes: Vec<u8>) {
         let (to, delay) = (place_of(id.to), self.delay());
         let it = &self.places[to];
-        let timeout = if id.is_transfer { TRANSFER_STEP_MAX } else { COPIES_DEADLINE };
+        let timeout = if id.is_transfer { TRANSFER_BATCH_TIMEOUT } else { COPIES_DEADLINE };
         let failed = Happens::ToNode(at, ToNode::Copied(id, Err(())));
         if !self.is_joined(at.0, to) || it.has_vanished {
             self.after(timeout.0, failed);
@@ -155,7 +155,7 @@ impl World {
             Mood::Failing => (UNANSWERED, self.delay()),
             Mood::Rejecting => (Answer::Rejected, self.delay()),
             Mood::Throttling | Mood::ThrottlingPart => {
-                (Answer::Throttled { retry_after: None, quota: Quota::Rate }, self.delay())
+                (Answer::Throttled { retry_after: None, quota: LimitKind::Rate }, self.delay())
             }
             Mood::Mute | Mood::Gone => return,
         };

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use highlander::base::limits::{
-    GOSSIP_SLEEP_MAX, MARKS_EVERY, SETTLE_MAX, SOURCES_MAX, STANDSTILL,
+    GOSSIP_SLEEP_MAX, LOW_MARKS_ANNOUNCED_EVERY, SETTLE_MAX, SOURCES_MAX, STALL_THRESHOLD,
 };
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::cluster::group_status::GroupLeader as Led;
@@ -270,7 +270,7 @@ impl Node {
     /// Returns the first seat of a group.
     pub fn group(&self, group: Group) -> Option<Arc<GroupState>> {
         let all = self.groups.all();
-        all.values().find(|it| it.seat_of.is_none() && Group::of(&it.name) == group).cloned()
+        all.values().find(|it| it.parent_group.is_none() && Group::of(&it.name) == group).cloned()
     }
 
     /// The view says that the node leads, and the node acts on it.
@@ -342,9 +342,9 @@ impl Node {
         }
         self.cluster_sync.update_lease_ends(&self.member);
         if now >= self.next_release {
-            self.next_release = now.after(MARKS_EVERY);
+            self.next_release = now.after(LOW_MARKS_ANNOUNCED_EVERY);
             if self.mutation != Mutation::IgnoreFloor {
-                self.cluster_sync.release_covered(&self.member);
+                self.cluster_sync.release_delivered_samples(&self.member);
             }
             if self.mutation != Mutation::TrustMirrors {
                 self.cluster_sync.watch_mirrors(&mut self.member, now);
@@ -352,7 +352,7 @@ impl Node {
             self.release_alone();
         }
         if self.journal.copies.is_some() && now >= self.next_copies {
-            self.next_copies = now.after(MARKS_EVERY);
+            self.next_copies = now.after(LOW_MARKS_ANNOUNCED_EVERY);
             self.member.announce_accepts_copies();
             self.cluster_sync.update_next_leaders(&self.member);
         }
@@ -460,7 +460,7 @@ impl Node {
     /// Runs the ticker once, and the cores that it wakes.
     pub fn on_tick_100ms(&mut self) {
         let now = self.now();
-        if now.since(self.last_core_tick) > STANDSTILL {
+        if now.since(self.last_core_tick) > STALL_THRESHOLD {
             self.distrust_until = now.after(Millis(2 * TICK));
         }
         self.last_core_tick = now;
@@ -470,7 +470,7 @@ impl Node {
         }
         let epochs = is_traced()
             .then(|| Group::ALL.map(|it| (it, self.group(it).map(|it| it.view().epoch))));
-        self.ticker.beat(&mut self.monitors, now, now >= self.distrust_until, is_tick);
+        self.ticker.tick_100ms(&mut self.monitors, now, now >= self.distrust_until, is_tick);
         for (group, before) in epochs.into_iter().flatten() {
             if let Some(seat) = self.group(group).filter(|it| before != Some(it.view().epoch)) {
                 println!("{}: node {} {group:?} {:?}", self.world, self.place, seat.view());

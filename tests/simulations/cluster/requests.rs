@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use highlander::base::limits::PARK_MAX;
+use highlander::base::limits::LEADER_WAIT_TIMEOUT;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::group_state::GroupState;
 use highlander::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
 use highlander::election::io::publish::publish;
 use highlander::election::source::{Payload, SourceName, Weight};
 use highlander::election::source_state::{SenderReaction, SourceState};
-use highlander::ledger::io::driver::{Intake, Path};
+use highlander::ledger::io::driver::{IntakeOutcome, Path};
 use highlander::wire::http::reply::MISDIRECTED;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
@@ -138,7 +138,7 @@ impl Node {
             status: None,
             awaits_copy: false,
             group: group.clone(),
-            due: now.after(PARK_MAX),
+            due: now.after(LEADER_WAIT_TIMEOUT),
         };
         self.requests.received.insert(id, received);
         self.route(id);
@@ -146,7 +146,7 @@ impl Node {
 
     /// Returns the seat in which a source is now.
     pub fn seat_of(&self, group: &Arc<GroupState>, source: &SourceState) -> Arc<GroupState> {
-        let own = self.groups.seats_of(group).into_iter().find(|seat| source.is_in(seat.id));
+        let own = self.groups.seats_of(group).into_iter().find(|seat| source.is_in_seat(seat.id));
         own.unwrap_or_else(|| group.clone())
     }
 
@@ -176,7 +176,7 @@ impl Node {
         match self.judge(&seat, &received) {
             _ if follows && !may_relay => self.answer(id, MISDIRECTED),
             RouteDecision::Forward if self.ledgers.of(&seat).is_unread() => {
-                self.forward_unread(id, &seat, received)
+                self.forward_undecoded(id, &seat, received)
             }
             RouteDecision::Forward | RouteDecision::Hold => self.merge(id, &seat, received),
             RouteDecision::Park => self.park(id),
@@ -185,7 +185,7 @@ impl Node {
         }
     }
 
-    fn forward_unread(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
+    fn forward_undecoded(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
         let Received { sender, push, source, core, .. } = received;
         let points = read(push.protocol(), push.body());
         source.on_sample(core, UnixMillis(points[0].at), self.unix_now());
@@ -214,7 +214,7 @@ impl Node {
             path,
             at,
         );
-        let Intake::Taken { outgoing, is_held } = intake else {
+        let IntakeOutcome::Taken { outgoing, is_held } = intake else {
             self.outs.push(Out::Learned(sender.group, News::Refused(points)));
             return self.answer(id, 503);
         };

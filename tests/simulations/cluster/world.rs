@@ -355,7 +355,7 @@ impl World {
             self.disturbances.end(Cause::Failed(place), self.now);
             self.disturbances.end(Cause::Absent(place), self.now);
         }
-        match node.ledgers.context.memory.is_short() {
+        match node.ledgers.context.memory.is_nearly_full() {
             true => self.disturbances.begin(Cause::ShortOfMemory(place), self.now),
             false => self.disturbances.end(Cause::ShortOfMemory(place), self.now),
         }

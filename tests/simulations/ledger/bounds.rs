@@ -19,7 +19,7 @@ pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
         return Err(format!("{lead} ms of a series are acknowledged in the outage from {time}"));
     }
     let (calm, [proxied, direct]) = (plan.faults_end(), record.behind_until);
-    // A sender that was told 503 has kept what its twin has dropped after a 429, and has to send that too.
+    // A sender that was answered 503 has kept what its twin has dropped after a 429, and has to send that too.
     let own_time = direct.saturating_sub(calm) + record.twin_dropped.values().max().unwrap_or(&0);
     let allowed = calm + CATCH_UP_TIMES_MAX * own_time + 2 * plan.hold_window;
     if proxied > allowed {

@@ -1,7 +1,7 @@
 //! Planted faults: each tells the ledger something wrong, and the judge must find what follows.
 
 use highlander::base::out_of_order::OutOfOrder;
-use highlander::ledger::group_ledger::{Answer, Quota};
+use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 
@@ -75,10 +75,10 @@ impl Mutation {
             | (Mutation::TakeThrottledAsStored, Answer::Throttled { .. })
             | (Mutation::TakeDeniedAsStored, Answer::Denied) => Answer::Stored,
             (Mutation::DropThrottled, Answer::Throttled { retry_after, .. }) => {
-                Answer::Throttled { retry_after, quota: Quota::Series }
+                Answer::Throttled { retry_after, quota: LimitKind::Series }
             }
             (Mutation::RetryAtSeriesLimit, Answer::Throttled { retry_after, .. }) => {
-                Answer::Throttled { retry_after, quota: Quota::Rate }
+                Answer::Throttled { retry_after, quota: LimitKind::Rate }
             }
             (Mutation::ForgetDoubts, Answer::Failed { .. }) => Answer::Denied,
             (Mutation::RetryRejected, Answer::Rejected) => Answer::Failed { retry_after: None },

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use highlander::ledger::group_ledger::{Answer, Quota};
+use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::ledger::reports::counts::SampleCounts;
 use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::Kind;
@@ -28,7 +28,7 @@ pub struct Way {
     /// The time of the storage's last answer, unless that was a 5xx.
     pub decided: Option<u64>,
     /// The storage's last answer was a 429 about this limit.
-    pub throttled: Option<Quota>,
+    pub throttled: Option<LimitKind>,
     /// The last time at which its sender was told 429.
     pub told_throttled: Option<u64>,
     /// The storage has it.

@@ -1,7 +1,7 @@
 //! The storage's reply to a request, under the faults of the moment.
 
 use highlander::base::time::Millis;
-use highlander::ledger::group_ledger::{Answer, Quota};
+use highlander::ledger::group_ledger::{Answer, LimitKind};
 
 use crate::dice::Dice;
 use crate::ledger::plan::{Fault, Plan};
@@ -26,9 +26,9 @@ impl Reply {
             None => Answer::Stored,
             Some(Fault::Denied(_)) => Answer::Denied,
             Some(Fault::Throttling(_) | Fault::ThrottlingPart(_)) => {
-                Answer::Throttled { retry_after, quota: Quota::Rate }
+                Answer::Throttled { retry_after, quota: LimitKind::Rate }
             }
-            Some(Fault::SeriesLimit) => Answer::Throttled { retry_after, quota: Quota::Series },
+            Some(Fault::SeriesLimit) => Answer::Throttled { retry_after, quota: LimitKind::Series },
             Some(Fault::Rejecting) => Answer::Rejected,
             Some(_) => Answer::Failed { retry_after: None },
         };

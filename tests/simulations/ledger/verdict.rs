@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use highlander::base::out_of_order::OutOfOrder;
-use highlander::ledger::group_ledger::Quota;
+use highlander::ledger::group_ledger::LimitKind;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Interval, Sample};
@@ -131,8 +131,8 @@ pub fn verdict(plan: &Plan, record: &Record) -> Result<Vec<Limit>, String> {
 /// Returns the reason why a sample may stay unstored after a 429. There is none for an acknowledged one at a rate limit.
 fn given_up(way: &Way) -> Option<Limit> {
     match way.throttled? {
-        Quota::Series => Some(Limit::OneSeriesTooMany),
-        Quota::Rate => {
+        LimitKind::Series => Some(Limit::OneSeriesTooMany),
+        LimitKind::Rate => {
             (way.told_throttled >= Some(way.last_taken)).then_some(Limit::DroppedBySender)
         }
     }

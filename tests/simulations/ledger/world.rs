@@ -244,8 +244,9 @@ impl<'p> World<'p> {
         if !keeps_ended {
             self.record.tables_half_full.get_or_insert(self.now);
         }
-        self.ledger
-            .set_closing(self.mutation == Mutation::HurryWithoutRoom && self.memory.is_short());
+        self.ledger.set_closing(
+            self.mutation == Mutation::HurryWithoutRoom && self.memory.is_nearly_full(),
+        );
     }
 
     /// Stands in for the election: a lost source goes to the end, and one that an operator wants to the front.

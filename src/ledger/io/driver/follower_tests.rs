@@ -47,7 +47,7 @@ fn mirror() -> LedgerDriver {
     let mut ledger = LedgerDriver::new(group.clone(), Arc::new(context), Arc::default());
     let (request, reading) = request_of(0..SERIES);
     let intake = ledger.on_request((&group, &source), &request, reading, Path::Usual, at(10));
-    assert!(matches!(intake, Intake::Taken { outgoing: None, is_held: true }));
+    assert!(matches!(intake, IntakeOutcome::Taken { outgoing: None, is_held: true }));
     source.detach();
     ledger
 }
@@ -71,7 +71,7 @@ fn a_group_without_sources_keeps_its_held_requests_while_nobody_leads() {
         ledger.group.on_event(Event::LeadLost(role), Millis(0));
         ledger.group.forget(|_| true);
         for second in [20, 21] {
-            ledger.on_tick(&Counters::of_endpoints(1), at(second));
+            ledger.on_tick(&Counters::with_endpoint_count(1), at(second));
             ledger.context.groups.forget_unused();
         }
         assert_eq!(ledger.group.is_forgotten(), is_forgotten, "{role:?}");
@@ -80,7 +80,7 @@ fn a_group_without_sources_keeps_its_held_requests_while_nobody_leads() {
 
 #[test]
 fn a_smaller_body_counts_only_if_no_sample_has_ended_while_it_was_written() {
-    let (mut ledger, counters) = (mirror(), Counters::of_endpoints(1));
+    let (mut ledger, counters) = (mirror(), Counters::with_endpoint_count(1));
     let source = ledger.ranking.sources[0].1.clone();
     let store_elsewhere = |ledger: &mut LedgerDriver, series| {
         let (request, reading) = request_of(series);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{AlsoAt, HeldBody, LedgerDriver, Pusher};
+use super::{HeldBody, LedgerDriver, OtherHolder, SenderKind};
 use crate::base::limits::COPIES_DEADLINE;
 use crate::election::source_state::SourceState;
 use crate::ledger::io::context::Moment;
@@ -44,7 +44,9 @@ impl LedgerDriver {
             self.follow_lead(at);
         }
         let leads = self.ledger.role() != LedgerRole::Follows;
-        if leads && self.reads_since.is_none_or(|since| at.now.since(since) > COPIES_DEADLINE) {
+        if leads
+            && self.parses_bodies_since.is_none_or(|since| at.now.since(since) > COPIES_DEADLINE)
+        {
             return;
         }
         self.take_inherited(source, inherited, reading, at);
@@ -60,7 +62,7 @@ impl LedgerDriver {
         self.add_to_ranking(source, at);
         let leads = self.ledger.role() != LedgerRole::Follows;
         // No leader is known at startup, so no other node counts as having `--hold-dir`'s requests.
-        let also_at = self.group.other_leader().map_or(AlsoAt::Nobody, AlsoAt::Node);
+        let also_at = self.group.other_leader().map_or(OtherHolder::Nobody, OtherHolder::Node);
         let body = |request| HeldBody::of(source, request, also_at, at);
         match (inherited, reading) {
             (Inherited::Held(request), Some(mut reading)) if leads => {
@@ -72,7 +74,7 @@ impl LedgerDriver {
             (Inherited::Held(_) | Inherited::Answered(_), _) if leads => {}
             (Inherited::Held(request), reading) => {
                 // A follower sends nothing.
-                let _ = self.take_in(body(request), reading, Pusher::OtherProcess, at);
+                let _ = self.take_in(body(request), reading, SenderKind::OtherProcess, at);
             }
             (Inherited::Sent(request), Some(reading)) => self.on_sent(body(request), reading, at),
             (Inherited::Sent(_), None) => {}
@@ -96,8 +98,8 @@ impl LedgerDriver {
         let HeldBody { source, request, .. } = &body.clone();
         self.correct_clock(source, &mut reading.samples);
         let id = self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now);
-        let only_samples = Some(reading.samples.len());
-        self.keep(id, HeldBody { only_samples, ..body });
+        let sample_count_if_plain = Some(reading.samples.len());
+        self.keep(id, HeldBody { sample_count_if_plain, ..body });
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, reading.alerts, true, at.now);
         self.body_bytes += size_of_val::<[Sample]>(&reading.samples);

@@ -7,7 +7,7 @@ use super::{LedgerDriver, NotedLoss, Reports};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::inspection::SeriesFacts;
-use crate::ledger::io::body_reader::Content;
+use crate::ledger::io::body_reader::OutgoingContent;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::Named;
 use crate::ledger::reports::missed::{ListedMisses, Missed};
@@ -24,7 +24,8 @@ const THROTTLED_MESSAGE: &str = "an endpoint answered 429, and their sender does
 impl LedgerDriver {
     /// Updates the reports. Call this once a second.
     pub(super) fn report(&mut self, at: Moment) {
-        let is_read = self.reads_since.is_some() && self.ledger.role() != LedgerRole::Follows;
+        let is_read =
+            self.parses_bodies_since.is_some() && self.ledger.role() != LedgerRole::Follows;
         let none = BTreeMap::new();
         let survey = if is_read { self.ledger.survey() } else { &none };
         if *self.reports.survey != *survey {
@@ -67,7 +68,7 @@ impl LedgerDriver {
     fn report_activity(&mut self, now: UnixMillis) {
         let Reports { timeline, last, totals, .. } = &mut self.reports;
         let (leads, is_unread) =
-            (self.ledger.role() != LedgerRole::Follows, self.reads_since.is_none());
+            (self.ledger.role() != LedgerRole::Follows, self.parses_bodies_since.is_none());
         last.retain(|source, _| self.ranking.find(*source).is_some());
         for (seat, source) in &self.ranking.sources {
             let (requests, counts) =
@@ -145,7 +146,7 @@ impl LedgerDriver {
         unnamed.dedup_by_key(|(_, target)| *target);
         if !unnamed.is_empty() {
             let (places, targets) = unnamed.into_iter().unzip();
-            self.jobs.name(Named::Targets(targets), request, Content::samples(places));
+            self.jobs.name(Named::Targets(targets), request, OutgoingContent::samples(places));
         }
     }
 
@@ -157,11 +158,13 @@ impl LedgerDriver {
         now: Millis,
     ) {
         let Some(place) = self.ledger.take_own_counter() else { return };
-        match self.placement.own_counters.get_mut(&source) {
+        match self.placement.replica_local_counters.get_mut(&source) {
             Some((_, seen)) => *seen = now,
-            None => {
-                self.jobs.name(Named::OwnCounter(source), request, Content::samples(vec![place]))
-            }
+            None => self.jobs.name(
+                Named::OwnCounter(source),
+                request,
+                OutgoingContent::samples(vec![place]),
+            ),
         }
     }
 
@@ -180,7 +183,9 @@ impl LedgerDriver {
                 }
             }
             Named::OwnCounter(source) => {
-                self.placement.own_counters.insert(source, (example().unwrap_or_default(), now));
+                self.placement
+                    .replica_local_counters
+                    .insert(source, (example().unwrap_or_default(), now));
             }
             Named::ShardSeries(seat) => {
                 self.shard_series.set_example(seat, example().unwrap_or_default());
@@ -205,7 +210,7 @@ mod tests {
     use crate::ledger::group_ledger::Answer;
     use crate::ledger::io::body_reader::BodyReader;
     use crate::ledger::io::context::LedgerContext;
-    use crate::ledger::io::driver::Intake;
+    use crate::ledger::io::driver::IntakeOutcome;
     use crate::ledger::io::driver::Path;
     use crate::runtime::metrics::Counters;
     use crate::wire::remote_write::protocol::Protocol;
@@ -228,7 +233,7 @@ mod tests {
         });
         let mut ledger = LedgerDriver::new(a.0.clone(), context.clone(), Arc::default());
         let (mut reader, counters) =
-            (BodyReader::new(context.hasher.clone(), 1_000), Counters::of_endpoints(1));
+            (BodyReader::new(context.hasher.clone(), 1_000), Counters::with_endpoint_count(1));
         for second in 0..2_000 {
             let at =
                 Moment { now: Millis(1_000 * second), unix_now: UnixMillis(1_000 * second as i64) };
@@ -242,7 +247,7 @@ mod tests {
                 let body = snappy::encode(&message.finish()).expect("it is small");
                 let request = WriteRequest::new([b"\r\n\r\n", &body[..]].concat(), 4, Protocol::V1);
                 let reading = reader.read(&request, None, &[]).expect("it is whole").reading;
-                if let Intake::Taken { outgoing: Some(outgoing), .. } =
+                if let IntakeOutcome::Taken { outgoing: Some(outgoing), .. } =
                     ledger.on_request((group, source), &request, reading, Path::Usual, at)
                 {
                     ledger.on_answer(outgoing, Answer::Stored, at);

@@ -18,16 +18,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::inherited::Inherited;
-use super::{AlsoAt, HeldBody, LedgerDriver, Transfer, Transfers};
-use crate::base::limits::{COPIES_BATCH_BYTES, COPIES_PAUSE, TRANSFER_MAX, TRANSFER_STEP_MAX};
+use super::{HeldBody, LedgerDriver, OtherHolder, Transfer, Transfers};
+use crate::base::limits::{
+    COPIES_BATCH_BYTES, COPIES_FAILURE_BACKOFF, LEDGER_TRANSFER_TIMEOUT, TRANSFER_BATCH_TIMEOUT,
+};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::LeadTransfer;
 use crate::election::group_view::Peer;
-use crate::election::mirror_state::Reach;
+use crate::election::mirror_state::MirrorReach;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::transfer::Unsettled;
-use crate::ledger::io::body_reader::{BodyReader, Content};
+use crate::ledger::io::body_reader::{BodyReader, OutgoingContent};
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::sources::Slot;
@@ -54,14 +56,14 @@ pub struct TransferredRequest {
     pub recorded: UnixMillis,
     request: WriteRequest,
     /// `None`: the request is sent unchanged.
-    content: Option<Content>,
+    content: Option<OutgoingContent>,
     /// The endpoints may have stored its samples.
     is_in_doubt: bool,
 }
 
 /// Error: this node is itself handing the group over, and would lose anything it received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moving;
+pub struct TransferInProgress;
 
 impl TransferredRequest {
     /// Returns `None` only if a body that has been read can't be read again.
@@ -78,7 +80,10 @@ impl Transfers {
     /// Takes the transferred `tracked_since`, unless it has expired: a leader that has not stepped
     /// down by then has kept running, and its table is out of date.
     pub(super) fn take_tracked_since(&mut self, now: Millis) -> Option<TrackedSince> {
-        self.tracked_since.take().filter(|(_, came)| now.since(*came) < TRANSFER_MAX).map(|it| it.0)
+        self.tracked_since
+            .take()
+            .filter(|(_, came)| now.since(*came) < LEDGER_TRANSFER_TIMEOUT)
+            .map(|it| it.0)
     }
 }
 
@@ -98,13 +103,13 @@ impl LedgerDriver {
 
     fn needs_transfer_to(&self, leader: Peer, body: &HeldBody) -> bool {
         match body.also_at {
-            AlsoAt::Nobody => true,
-            AlsoAt::Mirror => {
+            OtherHolder::Nobody => true,
+            OtherHolder::Mirror => {
                 self.transfers.is_draining
                     || body.arrived < leader.known_since
-                    || body.source.mirror.reach() >= Reach::OnlyHere
+                    || body.source.mirror.reach() >= MirrorReach::OnlyHere
             }
-            AlsoAt::Node(node) => node != leader,
+            OtherHolder::Node(node) => node != leader,
         }
     }
 
@@ -135,24 +140,26 @@ impl LedgerDriver {
     fn begin_lead_transfer(&mut self, lead: Arc<LeadTransfer>, now: Millis) -> Option<Transfer> {
         lead.result.get().is_none().then_some(())?;
         // Wait for responses first, or the next leader would resend the unanswered requests.
-        let waited = now.since(*self.transfers.waits_since.get_or_insert(now));
-        (self.unanswered == 0 || waited >= TRANSFER_STEP_MAX).then_some(())?;
-        self.transfers.waits_since = None;
+        let waited = now.since(*self.transfers.awaits_responses_since.get_or_insert(now));
+        (self.unanswered == 0 || waited >= TRANSFER_BATCH_TIMEOUT).then_some(())?;
+        self.transfers.awaits_responses_since = None;
         let known = self.ranking.sources.iter().map(|(_, source)| source.clone()).collect();
-        let mut transfer = self.transfer_of(lead.to, self.ledger.unsettled(|_| true), known);
+        let mut transfer = self.build_transfer(lead.to, self.ledger.unsettled(|_| true), known);
         transfer.unsent.extend(self.unread.iter().map(|body| (body.clone(), None)));
         let table = (!transfer.sources.is_empty()).then(|| self.ledger.begin_export());
         Some(Transfer { lead: Some(lead), table, ..transfer })
     }
 
     fn begin_transfer_to(&mut self, leader: Peer, now: Millis) -> Option<Transfer> {
-        let is_paused = |(node, at): (Peer, Millis)| node == leader && now.since(at) < COPIES_PAUSE;
+        let is_paused =
+            |(node, at): (Peer, Millis)| node == leader && now.since(at) < COPIES_FAILURE_BACKOFF;
         (self.ledger.role() == LedgerRole::Follows
             && !self.transfers.failed.is_some_and(is_paused))
         .then_some(())?;
         // Read this before the bodies: the cluster thread may flag another source meanwhile.
         let sources = self.ranking.sources.iter().map(|(_, source)| source);
-        let unheard: Vec<_> = sources.filter(|it| it.mirror.reach() == Reach::OnlyHere).collect();
+        let unheard: Vec<_> =
+            sources.filter(|it| it.mirror.reach() == MirrorReach::OnlyHere).collect();
         if !self.bodies.values().any(|body| self.needs_transfer_to(leader, body)) {
             unheard.into_iter().for_each(|source| source.mirror.on_transferred());
             return None;
@@ -164,10 +171,10 @@ impl LedgerDriver {
         // transfer them as held samples.
         let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };
         let due = self.ledger.unsettled(is_due).into_iter().map(as_held).collect();
-        Some(self.transfer_of(leader, due, Vec::new()))
+        Some(self.build_transfer(leader, due, Vec::new()))
     }
 
-    fn transfer_of(
+    fn build_transfer(
         &self,
         to: Peer,
         all: Vec<Unsettled>,
@@ -200,7 +207,8 @@ impl LedgerDriver {
             && let Some((body, in_doubt)) = transfer.unsent.pop_front()
         {
             let recorded = body.recorded_for_leader().unwrap_or(at.unix_now);
-            let markers = || body.markers.as_deref().cloned().map(Content::StaleMarkers);
+            let markers =
+                || body.markers.as_deref().cloned().map(OutgoingContent::GeneratedStaleMarkers);
             let content = in_doubt.as_ref().map(|places| body.content(places)).or_else(markers);
             let (HeldBody { source, request, .. }, is_in_doubt) = (body, in_doubt.is_some());
             bytes += request.bytes_allocated();
@@ -211,7 +219,7 @@ impl LedgerDriver {
 
     fn end_transfer(&mut self, transfer: Transfer) {
         for request in transfer.requests {
-            self.bodies.entry(request).and_modify(|it| it.also_at = AlsoAt::Node(transfer.to));
+            self.bodies.entry(request).and_modify(|it| it.also_at = OtherHolder::Node(transfer.to));
         }
         transfer.lead.iter().for_each(|lead| _ = lead.result.set(Ok(())));
         self.transfers.failed = None;
@@ -233,15 +241,15 @@ impl LedgerDriver {
         chunk: &[u8],
         sources: &[(Slot, SourceId)],
         at: Moment,
-    ) -> Result<(), Moving> {
+    ) -> Result<(), TransferInProgress> {
         if self.context.groups.is_leaving() || self.group.lead_transfer().is_some() {
-            return Err(Moving);
+            return Err(TransferInProgress);
         }
         self.follow_election(None, at);
         self.ledger.set_present(at.unix_now);
         let tracked_since = self.ledger.import(chunk, sources, self.hash_probe(), at.now);
         self.transfers.tracked_since = tracked_since.map(|tracked_since| (tracked_since, at.now));
-        self.transfers.table_came = Some(at.now);
+        self.transfers.last_table_chunk_at = Some(at.now);
         self.release();
         Ok(())
     }
@@ -253,9 +261,9 @@ impl LedgerDriver {
         (inherited, recorded): (&Inherited, UnixMillis),
         reading: Option<Reading>,
         at: Moment,
-    ) -> Result<(), Moving> {
+    ) -> Result<(), TransferInProgress> {
         if self.group.lead_transfer().is_some() {
-            return Err(Moving);
+            return Err(TransferInProgress);
         }
         self.follow_lead(at);
         let is_copied =
@@ -268,7 +276,7 @@ impl LedgerDriver {
         }
         match inherited {
             // A lone source has been forwarded unread for a whole window, so these are too late.
-            _ if leads && self.reads_since.is_none() => {}
+            _ if leads && self.parses_bodies_since.is_none() => {}
             Inherited::Sent(request) if leads => {
                 self.take_inherited(source, &Inherited::Held(request.clone()), reading, at);
             }

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{AlsoAt, HeldBody, LedgerDriver, LedgerStatus};
-use crate::base::limits::{LOW_MARK_SPAN, SAMPLE_EVERY, SENDER_BATCH_WAIT_MAX, SENDER_RETURN_MAX};
+use super::{HeldBody, LedgerDriver, LedgerStatus, OtherHolder};
+use crate::base::limits::{
+    LOW_MARK_SPAN, SENDER_BATCH_WAIT_MAX, SENDER_RETRIES_WITHIN, TIMESTAMP_PROBE_EVERY,
+};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_view::NodeRole;
@@ -14,7 +16,7 @@ use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::MergeMode;
 use crate::ledger::group_ledger::{LedgerSettings, Orphan};
-use crate::ledger::io::body_reader::StaleMarkers;
+use crate::ledger::io::body_reader::GeneratedStaleMarkers;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::{BodyJob, DoneJob};
 use crate::ledger::rule::{LedgerRole, TrackedSince};
@@ -38,7 +40,8 @@ impl LedgerDriver {
             self.once_a_second(at);
         }
         self.release();
-        let unsent = self.in_flight.iter().copied().chain(self.ledger.first_ready()).min();
+        let unsent =
+            self.in_flight.iter().copied().chain(self.ledger.oldest_ready_or_deferred()).min();
         let has_unread = self.first_unread().is_some();
         let is_done = |last| !has_unread && unsent.is_none_or(|first| first > last);
         let bytes = self.bytes();
@@ -124,16 +127,16 @@ impl LedgerDriver {
                 time: newest.0,
                 gapless_until: newest.after(interval_max).0.max(newest.0),
             },
-            None => TrackedSince { time: at.unix_now.0, ..TrackedSince::NONE },
+            None => TrackedSince { time: at.unix_now.0, ..TrackedSince::ALWAYS },
         };
         self.ledger
             .set_tracked_since(self.transfers.take_tracked_since(at.now).unwrap_or(tracked_since));
-        (self.reads_since, self.alone_since) = (Some(at.now), None);
+        (self.parses_bodies_since, self.single_source_since) = (Some(at.now), None);
     }
 
     fn once_a_second(&mut self, at: Moment) {
         let seats = self.context.groups.seats_of(&self.group);
-        self.shard_series.on_time(at.now);
+        self.shard_series.forget_ended_series(at.now);
         self.placement.publish_notes(
             &seats,
             &self.ranking,
@@ -157,11 +160,11 @@ impl LedgerDriver {
         }
         // A reload has turned merging off, and the promoted sources' samples have been sent.
         if self.context.settings.load().merge == MergeMode::Off
-            && self.ledger.first_ready().is_none()
+            && self.ledger.oldest_ready_or_deferred().is_none()
         {
             return self.ledger.on_settled_elsewhere(UnixMillis::MAX, |_| true);
         }
-        if self.reads_since.is_some() {
+        if self.parses_bodies_since.is_some() {
             self.mark_abandoned_alerts(at);
         }
         self.stop_reading_if_alone(at.now);
@@ -176,9 +179,9 @@ impl LedgerDriver {
             let old = self.unread.iter().take_while(|it| now.since(it.arrived) > window).count();
             self.body_bytes -= self.unread.drain(..old).map(|body| body.bytes()).sum::<usize>();
         }
-        self.rejected.retain(|(_, since)| now.since(*since) < SENDER_RETURN_MAX.times(2));
+        self.rejected.retain(|(_, since)| now.since(*since) < SENDER_RETRIES_WITHIN.times(2));
         self.sent_elsewhere.retain(|_, (_, samples, since)| {
-            let stays = now.since(*since) < SENDER_RETURN_MAX.times(2);
+            let stays = now.since(*since) < SENDER_RETRIES_WITHIN.times(2);
             self.body_bytes -= if stays { 0 } else { size_of_val::<[Sample]>(samples) };
             stays
         });
@@ -186,11 +189,11 @@ impl LedgerDriver {
 
     fn mark_abandoned_alerts(&mut self, at: Moment) -> Option<()> {
         let template = self.alerts.template.clone()?;
-        let (source, owed) = self.alerts.poll_owed(&self.ledger, at.now)?;
+        let (source, owed) = self.alerts.poll_owed_markers(&self.ledger, at.now)?;
         let (_, source) = self.ranking.find(source)?.clone();
         let ahead = Millis(self.clocks.ahead_ms(source.id).unsigned_abs());
         let markers = owed.iter().map(|it| (it.labels.clone(), it.time.after(ahead)));
-        let markers = Some(Arc::new(StaleMarkers::OfLabels(markers.collect())));
+        let markers = Some(Arc::new(GeneratedStaleMarkers::OfLabels(markers.collect())));
         let (target, kind, role) = (TargetId::NONE, Kind::StaleMarker, Role::Alert);
         let value = RoughValue::default();
         let samples = owed.iter().map(|it| Sample {
@@ -202,9 +205,9 @@ impl LedgerDriver {
             value,
         });
         let samples: Vec<Sample> = samples.collect();
-        let body = HeldBody::of(&source, &template, AlsoAt::Nobody, at);
+        let body = HeldBody::of(&source, &template, OtherHolder::Nobody, at);
         let id = self.ledger.on_own_markers(source.id, &samples, at.now);
-        self.keep(id, HeldBody { markers, only_samples: Some(samples.len()), ..body });
+        self.keep(id, HeldBody { markers, sample_count_if_plain: Some(samples.len()), ..body });
         Some(())
     }
 
@@ -213,16 +216,16 @@ impl LedgerDriver {
         // stored.
         let is_alone = self.ranking.ranked.len() == 1
             && !self.context.settings.load().is_mirror
-            && !self.ledger.awaits_return();
-        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
+            && !self.ledger.expects_source_backlog();
+        self.single_source_since = is_alone.then(|| self.single_source_since.unwrap_or(now));
         let is_due = |since: Millis| now.since(since) >= self.ledger.settings.hold_window;
-        if self.alone_since.is_some_and(is_due) && self.reads_since.is_some() {
+        if self.single_source_since.is_some_and(is_due) && self.parses_bodies_since.is_some() {
             let is_idle = self.ledger.holds_nothing() && self.unread.is_empty();
             self.published.is_unread.store(is_idle, Ordering::Relaxed);
         }
         // Under load a request is always in flight, so the table is freed a little later.
         if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
-            (self.alerts, self.reads_since) = Default::default();
+            (self.alerts, self.parses_bodies_since) = Default::default();
             if self.ledger.series() > 0 {
                 self.ledger.forget_series();
             }
@@ -248,7 +251,7 @@ impl LedgerDriver {
                 {
                     self.body_bytes -= body.bytes();
                     (body.request, body.markers) = (request, None);
-                    body.only_samples = Some(places.len());
+                    body.sample_count_if_plain = Some(places.len());
                     self.body_bytes += body.bytes();
                     self.ledger.on_shrunk(id, &places);
                     counters.add(Counter::DeliveredFolded, 1);
@@ -263,20 +266,25 @@ impl LedgerDriver {
     /// available.
     pub(super) fn mark_orphans(&mut self) {
         for orphans in self.ledger.take_orphans() {
-            if let Some(body) = self.markers_of(&orphans) {
+            if let Some(body) = self.build_orphan_markers(&orphans) {
                 let id = self.ledger.on_orphans(&orphans, body.arrived);
                 self.keep(id, body);
             }
         }
     }
 
-    fn markers_of(&self, orphans: &[Orphan]) -> Option<HeldBody> {
+    fn build_orphan_markers(&self, orphans: &[Orphan]) -> Option<HeldBody> {
         let body = self.bodies.get(&orphans[0].request)?;
         let ahead = Millis(self.clocks.ahead_ms(body.source.id).unsigned_abs());
         let markers = orphans.iter().map(|it| (it.place, it.time().after(ahead)));
-        let markers = Some(Arc::new(StaleMarkers::OfSamples(markers.collect())));
-        let only_samples = Some(orphans.len());
-        Some(HeldBody { markers, only_samples, also_at: AlsoAt::Nobody, ..body.clone() })
+        let markers = Some(Arc::new(GeneratedStaleMarkers::OfSamples(markers.collect())));
+        let sample_count_if_plain = Some(orphans.len());
+        Some(HeldBody {
+            markers,
+            sample_count_if_plain,
+            also_at: OtherHolder::Nobody,
+            ..body.clone()
+        })
     }
 
     fn publish(&mut self, at: Moment) {
@@ -297,14 +305,18 @@ impl LedgerDriver {
             || leads && !under_way.is_empty();
         // The previous leader would have kept its table for silent sources, unknown to this node.
         let remembered = self.context.settings.load().expiry.expiry_max;
-        let has_table = self.transfers.table_came.is_some_and(|it| at.now.since(it) < remembered);
+        let has_table =
+            self.transfers.last_table_chunk_at.is_some_and(|it| at.now.since(it) < remembered);
         self.group.set_holds_requests(holds || has_losses || leads && has_table);
-        let (low, newest) = match self.reads_since {
+        let (low, newest) = match self.parses_bodies_since {
             _ if !leads => (None, None),
             Some(_) => (self.ledger.low_mark(), self.ledger.newest_stored()),
             None => {
                 let newest = self.ranking.sources.first().and_then(|(_, it)| it.newest_sample());
-                (newest.map(|it| it.before(LOW_MARK_SPAN)), newest.map(|it| it.after(SAMPLE_EVERY)))
+                (
+                    newest.map(|it| it.before(LOW_MARK_SPAN)),
+                    newest.map(|it| it.after(TIMESTAMP_PROBE_EVERY)),
+                )
             }
         };
         marks.low_mark.set(low.map_or(UnixMillis::MIN, |low| low.min(since)));
@@ -316,7 +328,7 @@ impl LedgerDriver {
             table_bytes: self.reported.table,
             held_bytes: self.reported.held,
             held_since,
-            reads_since: self.reads_since,
+            parses_bodies_since: self.parses_bodies_since,
             counts: counts.collect(),
             survey: self.reports.survey.clone(),
             totals: self.reports.totals,
@@ -337,11 +349,12 @@ impl LedgerDriver {
         let interval_max =
             interval_max.or(before.map(|it| it.interval_max)).unwrap_or(Millis(u64::MAX));
         // Sources that fall silent together expire one by one, but all are expected back.
-        let sources =
-            match before.filter(|_| !self.is_ranking_confirmed && self.reads_since.is_some()) {
-                Some(before) => before.sources.max(self.ranking.live()),
-                None => self.ranking.live(),
-            };
+        let sources = match before
+            .filter(|_| !self.is_ranking_confirmed && self.parses_bodies_since.is_some())
+        {
+            Some(before) => before.sources.max(self.ranking.live()),
+            None => self.ranking.live(),
+        };
         self.group.set_progress(Some(GroupProgress { newest, interval_max, sources }));
     }
 }

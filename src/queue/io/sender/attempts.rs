@@ -14,13 +14,13 @@ use crate::queue::format::RecordMeta;
 use crate::queue::io::aside_files::AsideFiles;
 use crate::queue::io::notice::QueueNotice;
 use crate::queue::io::sender::{FailedRecord, QueueSenderState};
-use crate::queue::set_aside::{AsideRecord, Turn};
+use crate::queue::set_aside::{AsideRecord, RecordAction};
 use crate::queue::settings::OnFull;
-use crate::runtime::clock::WaitKind;
+use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
-use crate::upstream::redelivery::{FailedTry, Losses, Redelivery, Rejection};
+use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, Rejection};
 use crate::upstream::waiting::{self, Waiting, WaitingPlace};
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -30,11 +30,11 @@ impl QueueSenderState {
     /// Sends a record of the queue, or sets it aside if earlier records of its source are set
     /// aside.
     pub(super) async fn send_record(&self, meta: RecordMeta, request: WriteRequest) {
-        let turn = self.aside.borrow_mut().on_turn(meta.source);
+        let turn = self.aside.borrow_mut().on_reader_reached(meta.source);
         let failed = match turn {
-            Turn::Send => self.try_in_queue(meta, &request).await.err(),
-            Turn::SetAside => self.set_aside(meta, &request, None).await.err(),
-            Turn::AfterRound => {
+            RecordAction::Send => self.try_in_queue(meta, &request).await.err(),
+            RecordAction::SetAside => self.set_aside(meta, &request, None).await.err(),
+            RecordAction::AfterRetryRound => {
                 return self.dispatch.borrow_mut().on_failed(meta.sequence, None, self.now());
             }
         };
@@ -44,7 +44,7 @@ impl QueueSenderState {
         }
         match failed.filter(|_| !is_skipped) {
             None => self.on_ended(meta.sequence),
-            Some(FailedTry { retry_after, .. }) => {
+            Some(FailedAttempt { retry_after, .. }) => {
                 self.setup.counters.add(Counter::QueueRetried, 1);
                 self.dispatch.borrow_mut().on_failed(meta.sequence, retry_after, self.now());
             }
@@ -55,14 +55,14 @@ impl QueueSenderState {
         &self,
         meta: RecordMeta,
         request: &WriteRequest,
-    ) -> Result<(), FailedTry> {
+    ) -> Result<(), FailedAttempt> {
         let Err(failed) = self.try_once(meta, request, WaitingPlace::Queue).await else {
             return Ok(());
         };
         let denied_since = self.failed.borrow().get(&meta.sequence).and_then(|it| it.denied_since);
         let blocks_others = |since| {
             self.now().since(since) >= QUEUE_DENIED_MAX
-                && self.queue.depth().has_others_behind(meta.sequence)
+                && self.queue.depth().has_other_sources_after(meta.sequence)
         };
         // Only the first denied source gets a grace period. A hundred such periods would stall the
         // queue for minutes.
@@ -76,17 +76,17 @@ impl QueueSenderState {
     /// Tries a record that is set aside.
     pub(super) async fn send_aside(&self, record: AsideRecord) {
         let meta = record.meta;
-        let tried = match self.on_disk(move |files| files.load(record)).await {
+        let tried = match self.run_on_aside_thread(move |files| files.load(record)).await {
             Ok(Some(request)) => self.try_once(meta, &request, WaitingPlace::SetAside).await,
             Ok(None) => {
                 self.logger.borrow().on_notice(&QueueNotice::Damaged(1), &self.setup.counters);
-                self.list_loss_in(&QueueNotice::Damaged(1));
+                self.record_loss_from_notice(&QueueNotice::Damaged(1));
                 Ok(())
             }
             Err(error) => {
                 let message =
                     format!("gets nothing, as a request that is set aside can't be read: {error}");
-                Err(self.on_own_failure(
+                Err(self.on_local_failure(
                     meta,
                     Redelivery::default(),
                     WaitingPlace::SetAside,
@@ -106,7 +106,7 @@ impl QueueSenderState {
                 self.failed.borrow_mut().remove(&meta.sequence);
                 aside.on_denied(meta.source, failed.message, now);
             }
-            Err(FailedTry { retry_after, .. }) => {
+            Err(FailedAttempt { retry_after, .. }) => {
                 self.setup.counters.add(Counter::QueueRetried, 1);
                 let tries = self.failed.borrow().get(&meta.sequence).map_or(1, |it| it.tries);
                 let pause = self.dispatch.borrow_mut().pause_after(tries);
@@ -124,7 +124,7 @@ impl QueueSenderState {
         meta: RecordMeta,
         request: &WriteRequest,
         place: WaitingPlace,
-    ) -> Result<(), FailedTry> {
+    ) -> Result<(), FailedAttempt> {
         let left = self.failed.borrow().get(&meta.sequence).map(|it| it.redelivery.clone());
         let left = left.filter(|left| left.unsent().next().is_some());
         let mut redelivery = left.unwrap_or_else(|| Redelivery::of(request.clone()));
@@ -174,7 +174,7 @@ impl QueueSenderState {
         meta: RecordMeta,
         redelivery: Redelivery,
         place: WaitingPlace,
-        failed: &FailedTry,
+        failed: &FailedAttempt,
     ) {
         let mut all = self.failed.borrow_mut();
         let before = all.remove(&meta.sequence);
@@ -192,15 +192,15 @@ impl QueueSenderState {
     }
 
     /// Records a local failure, such as a disk error, as a failed attempt.
-    fn on_own_failure(
+    fn on_local_failure(
         &self,
         meta: RecordMeta,
         redelivery: Redelivery,
         place: WaitingPlace,
         message: String,
-    ) -> FailedTry {
+    ) -> FailedAttempt {
         self.logger.borrow_mut().on_refused(&message, self.now());
-        let failed = FailedTry { status: None, message, retry_after: None };
+        let failed = FailedAttempt { status: None, message, retry_after: None };
         self.note_failure(meta, redelivery, place, &failed);
         failed
     }
@@ -211,13 +211,18 @@ impl QueueSenderState {
         meta: RecordMeta,
         request: &WriteRequest,
         denial: Option<String>,
-    ) -> Result<(), FailedTry> {
+    ) -> Result<(), FailedAttempt> {
         let copy = request.clone();
-        let stored = self.on_disk(move |files| files.store(meta, &copy)).await;
+        let stored = self.run_on_aside_thread(move |files| files.store(meta, &copy)).await;
         let record = stored.map_err(|error| {
             let message = denial.as_deref().unwrap_or("denies a source");
             let message = format!("{message}, and its requests can't be set aside: {error}");
-            self.on_own_failure(meta, Redelivery::of(request.clone()), WaitingPlace::Queue, message)
+            self.on_local_failure(
+                meta,
+                Redelivery::of(request.clone()),
+                WaitingPlace::Queue,
+                message,
+            )
         })?;
         if let Some(message) = &denial {
             let source = self.setup.sources.source_name(meta.source);
@@ -238,7 +243,7 @@ impl QueueSenderState {
             && depth.aside_bytes() > bytes_max / 2
             && depth.bytes() + self.store.segment_bytes() > bytes_max
         {
-            let Some(record) = self.aside.borrow().most_dispensable() else { return };
+            let Some(record) = self.aside.borrow().next_to_drop() else { return };
             self.drop_aside(record.meta);
             self.publish_aside();
             self.logger.borrow_mut().on_dropped_aside(self.now());
@@ -248,7 +253,7 @@ impl QueueSenderState {
     }
 
     /// Adds dropped or damaged records to the loss list. Their groups and times are unknown.
-    pub(super) fn list_loss_in(&self, notice: &QueueNotice) {
+    pub(super) fn record_loss_from_notice(&self, notice: &QueueNotice) {
         let (requests, message) = match notice {
             QueueNotice::Dropped(records) => (*records, QUEUE_FULL),
             QueueNotice::Damaged(places) => (*places, "has a queue with damaged places"),
@@ -315,7 +320,7 @@ impl QueueSenderState {
     }
 
     /// Runs `work` on the thread for set-aside files, and awaits its result.
-    pub(super) async fn on_disk<T: Send + 'static>(
+    pub(super) async fn run_on_aside_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut AsideFiles) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -329,7 +334,7 @@ impl QueueSenderState {
             waker.wake();
         });
         let due = self.now().after(self.setup.endpoint.remote_timeout);
-        let _ = slot.within(due, WaitKind::Busy, reply.received()).await;
+        let _ = slot.within(due, BusyOrIdleWait::Busy, reply.received()).await;
         result.try_recv().unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }

@@ -8,7 +8,7 @@ use crate::base::time::Millis;
 use crate::queue::format::RecordMeta;
 use crate::queue::io::handle::{SkipRequest, SkipScope};
 use crate::queue::io::sender::QueueSenderState;
-use crate::queue::set_aside::SourceLine;
+use crate::queue::set_aside::SourceBacklog;
 use crate::runtime::log::local_time;
 use crate::runtime::metrics::Counter;
 use crate::upstream::loss_list::Loss;
@@ -81,14 +81,15 @@ impl QueueSenderState {
         scope: SkipScope,
         due: Millis,
     ) -> Result<String, String> {
-        let line = |it: &SourceLine| (it.records.clone(), it.message.clone());
+        let line = |it: &SourceBacklog| (it.records.clone(), it.message.clone());
         let (records, message) =
             self.aside.borrow().lines().get(&source).map(line).unwrap_or_default();
         let (Some(&first), Some(last)) = (records.front(), records.back()) else {
             return Err("the requests have just been sent".to_owned());
         };
         if scope == SkipScope::First {
-            let request = self.on_disk(move |files| files.load(first)).await.ok().flatten();
+            let request =
+                self.run_on_aside_thread(move |files| files.load(first)).await.ok().flatten();
             if self.now() >= due {
                 return Err("the disk is too slow to say what the request holds".to_owned());
             }
