@@ -42,12 +42,21 @@ pub struct Response {
 impl Connection {
     /// Connects to `host:port`. The name lookup and all addresses share the timeout.
     pub fn open(address: &str, timeout: Duration) -> io::Result<Connection> {
+        Connection::open_within(address, timeout, timeout)
+    }
+
+    /// Like [`Connection::open`], and also gives each address up after `address_timeout`.
+    pub fn open_within(
+        address: &str,
+        timeout: Duration,
+        address_timeout: Duration,
+    ) -> io::Result<Connection> {
         let deadline = Instant::now() + timeout;
         let addresses = resolve(address, timeout)?;
         let mut error = ErrorKind::NotFound.into();
         for (tried, address) in addresses.iter().enumerate() {
             let share = time_left(deadline)? / (addresses.len() - tried) as u32;
-            match TcpStream::connect_timeout(address, share) {
+            match TcpStream::connect_timeout(address, share.min(address_timeout)) {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;
                     return Ok(Connection::Plain(TimedSocket { stream, deadline }));

@@ -30,7 +30,7 @@ fn command_names(program: &CommandInfoWithArgs) -> String {
     Vec::from_iter(program.commands.iter().map(|it| it.name)).join(" ")
 }
 
-/// Returns a flag's description without the signs that a shell would obey.
+/// Returns a flag's description without the characters that are special to a shell.
 fn hint(flag: &FlagInfo) -> String {
     first_sentence(flag.description).replace(['\'', '[', ']', '\\', ':'], "")
 }

@@ -19,7 +19,7 @@ use crate::proxy::core::{ConfigChange, CoreSettings};
 use crate::queue::dispatch::SendSettings;
 use crate::queue::format::Salt;
 use crate::queue::io::handle::{QueueHandle, RunningQueue};
-use crate::queue::io::sender::{QueueSender, SenderSetup};
+use crate::queue::io::sender::{QueueSenderHandle, SenderSetup};
 use crate::queue::io::waker::{SenderWaker, WakeReceiver};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
@@ -44,7 +44,7 @@ pub struct ActiveQueue {
     pub setting: QueueSetting,
     out_of_order: OutOfOrder,
     running: RunningQueue,
-    sender: QueueSender,
+    sender: QueueSenderHandle,
 }
 
 /// Parts that all senders share.
@@ -162,7 +162,7 @@ impl OpenedQueue {
             log: resources.log.clone(),
             counters: counters.unwrap_or_default(),
         };
-        match QueueSender::new(&running, wake_receiver, setup) {
+        match QueueSenderHandle::new(&running, wake_receiver, setup) {
             Ok((sender, unstarted)) => {
                 // One core sends from each queue; the queues are spread over the cores.
                 let cores = &resources.admin_state.cores;

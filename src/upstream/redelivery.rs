@@ -35,22 +35,22 @@ pub struct Redelivery {
 pub struct Losses {
     pub invalid_samples: u64,
     /// The reason for the last rejection.
-    pub rejection: Option<Rejection>,
+    pub rejection: Option<UndeliverableReason>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rejection {
+pub enum UndeliverableReason {
     /// Holds the endpoint's error message.
     ByEndpoint(String),
     Unsendable(SendError),
 }
 
 /// Completes a sentence that begins with the endpoint's name.
-impl fmt::Display for Rejection {
+impl fmt::Display for UndeliverableReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Rejection::ByEndpoint(message) => f.write_str(message),
-            Rejection::Unsendable(error) => error.fmt(f),
+            UndeliverableReason::ByEndpoint(message) => f.write_str(message),
+            UndeliverableReason::Unsendable(error) => error.fmt(f),
         }
     }
 }
@@ -87,7 +87,7 @@ impl Redelivery {
             };
             self.losses.invalid_samples += delivery.invalid_samples;
             let (mut failed, status) = (None, delivery.status());
-            let rejection = || Rejection::ByEndpoint(delivery.message());
+            let rejection = || UndeliverableReason::ByEndpoint(delivery.message());
             match (status, &delivery.result) {
                 (Some(WriteStatus::Taken), _) => self.unsplittable_count = 0,
                 (Some(WriteStatus::TooLarge), _) => match self.halves(&piece, bytes_max) {
@@ -101,7 +101,7 @@ impl Redelivery {
                     self.on_rejected(&piece, LossCause::Rejected, rejection(), to)
                 }
                 (None, Err(error)) if error.is_final() => {
-                    let rejection = Rejection::Unsendable(*error);
+                    let rejection = UndeliverableReason::Unsendable(*error);
                     self.on_rejected(&piece, LossCause::Rejected, rejection, to);
                 }
                 (
@@ -145,7 +145,7 @@ impl Redelivery {
                     self.on_rejected(
                         &piece,
                         LossCause::Throttled,
-                        Rejection::ByEndpoint(message),
+                        UndeliverableReason::ByEndpoint(message),
                         to,
                     );
                 }
@@ -160,7 +160,7 @@ impl Redelivery {
             self.on_rejected(
                 &piece,
                 LossCause::Denied,
-                Rejection::ByEndpoint(message.to_owned()),
+                UndeliverableReason::ByEndpoint(message.to_owned()),
                 to,
             );
         }
@@ -185,7 +185,7 @@ impl Redelivery {
         &mut self,
         piece: &WriteRequest,
         cause: LossCause,
-        rejection: Rejection,
+        rejection: UndeliverableReason,
         to: Recipient<'_>,
     ) {
         to.on_lost(piece, cause, rejection.to_string());

@@ -16,6 +16,9 @@ use crate::runtime::clock::Clock;
 use crate::tls::ClientTls;
 use crate::wire::http::head::Persistence;
 
+/// A firewall may have dropped a connection that was idle for longer, without telling either end.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdConfig {
     /// `host:port` of each etcd, at least one, in the order in which they are tried.
@@ -83,7 +86,8 @@ enum EtcdSession {
 struct EtcdHost {
     address: String,
     tls: Option<ClientTls>,
-    idle: Option<Connection>,
+    /// The last connection, and when it was used.
+    idle: Option<(Connection, Instant)>,
 }
 
 pub struct EtcdClient {
@@ -195,13 +199,16 @@ impl EtcdHost {
             headers.push(("Authorization", token));
         }
         let head = request_head(("POST", path), &self.address, &headers, body.len())?;
-        let mut connection = match self.idle.take().filter(Connection::is_reusable) {
-            Some(connection) => connection,
+        let idle =
+            self.idle.take().filter(|(it, used)| used.elapsed() < IDLE_MAX && it.is_reusable());
+        let mut connection = match idle {
+            Some((connection, _)) => connection,
             None => Connection::open(&self.address, timeout)?.with_tls(self.tls.as_ref())?,
         };
         let response =
             connection.send(&[&head, body].concat(), deadline, LEASE_ANSWER_BYTES_MAX)?;
-        self.idle = Some(connection).filter(|_| response.persistence == Persistence::KeepAlive);
+        self.idle = Some((connection, Instant::now()))
+            .filter(|_| response.persistence == Persistence::KeepAlive);
         Ok(EtcdResponse::read(response.status, &response.body)?)
     }
 }

@@ -53,10 +53,10 @@ impl MirrorWatch {
                     there
                         .is_none_or(|(there, _)| there.after(SENDER_BATCH_WAIT_MAX) < heard)
                         .then_some(())?;
-                    // A leader that has just started can't confirm earlier requests.
-                    let is_new = now.since(heard) <= SENDER_BATCH_WAIT_MAX;
+                    // An older request may predate the leader, which could never confirm it.
+                    let is_recent = now.since(heard) <= SENDER_BATCH_WAIT_MAX;
                     let since =
-                        before.get(&(leader, source.id)).copied().or(is_new.then_some(heard))?;
+                        before.get(&(leader, source.id)).copied().or(is_recent.then_some(heard))?;
                     Some(*self.unconfirmed.entry((leader, source.id)).or_insert(since))
                 });
                 match since {

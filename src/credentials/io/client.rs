@@ -20,6 +20,8 @@ use crate::wire::http::url::{Scheme, Url, redacted};
 /// Timeout of one request, from the established connection to the end of the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the name lookup and all addresses. A resolver tries its next name server after 5 s.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(40);
 /// As in Go's client for OAuth 2.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Enough for the longest explanations of Azure.
@@ -112,7 +114,8 @@ impl IssuerClient {
     fn exchange(&self, question: &IssuerRequest<'_>, url: &Url) -> io::Result<Response> {
         let proxy = self.proxies.of(url.scheme, &url.host, url.port).filter(|_| !question.is_local);
         let (host, port) = proxy.map_or((&url.host, url.port), |it| (&it.host, it.port));
-        let mut connection = Connection::open(&format!("{host}:{port}"), CONNECT_TIMEOUT)?;
+        let mut connection =
+            Connection::open_within(&format!("{host}:{port}"), OPEN_TIMEOUT, CONNECT_TIMEOUT)?;
         let (body, deadline) =
             (form::encode(question.form).into_bytes(), Instant::now() + RESPONSE_TIMEOUT);
         let head = head_of(question, url, &body)?;

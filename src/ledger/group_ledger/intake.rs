@@ -23,10 +23,10 @@ use crate::wire::remote_write::samples::{Kind, Role, Sample};
 /// series could cost a walk along all the others.
 const UNSORTED_SAMPLES_MAX: usize = 8192;
 
-/// From this request size on, the overlap count samples one in [`OVERLAP_COUNT_EVERY`], which is a
+/// From this request size on, the overlap count samples one in [`OVERLAP_SAMPLE_STRIDE`], which is a
 /// power of two.
 const OVERLAP_WHOLE_MAX: usize = 500;
-const OVERLAP_COUNT_EVERY: u32 = 16;
+const OVERLAP_SAMPLE_STRIDE: u32 = 16;
 
 /// How a request reached the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -514,7 +514,7 @@ impl GroupLedger {
 }
 
 fn overlap_count_every(samples: &[Sample]) -> u32 {
-    if samples.len() < OVERLAP_WHOLE_MAX { 1 } else { OVERLAP_COUNT_EVERY }
+    if samples.len() < OVERLAP_WHOLE_MAX { 1 } else { OVERLAP_SAMPLE_STRIDE }
 }
 
 /// Returns the indices of a request's samples, in the order in which they are added.

@@ -78,7 +78,7 @@ impl SourceConn {
     }
 
     /// Sends remote write to all endpoints without decoding it.
-    pub(super) async fn forward_undecoded(
+    pub(super) async fn forward_unread(
         &mut self,
         request: &InboundRequest,
         mut body: ReceivedBody,

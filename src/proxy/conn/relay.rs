@@ -5,6 +5,7 @@
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -19,10 +20,12 @@ use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::{Refusal, is_misdirected};
 use crate::wire::http::rewrite::{HeadForm, add_relay_token, expect_zstd, finish_head};
 use crate::wire::remote_write::encoding::Encoding;
-use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The status with which a node refuses zstd.
 const EXPECTATION_FAILED: u16 = 417;
+
+/// A buffer, and the position of a body in it.
+type SharedBytes = (Arc<Vec<u8>>, Range<usize>);
 
 /// The result of relaying a request.
 enum LeaderAnswer {
@@ -46,20 +49,22 @@ impl SourceConn {
         // The body stays in memory until the leader responds, so it keeps its share of the budget.
         let _share = body.share.take();
         loop {
-            let (mut bytes, content, encoding) = self.prepare_for_relay(request, body, to).await?;
-            add_relay_token(request.persistence, &token, &mut bytes);
+            let (mut head, content, encoding) = self.prepare_for_relay(request, body, to).await?;
+            add_relay_token(request.persistence, &token, &mut head);
             if encoding == Encoding::Zstd {
-                expect_zstd(&mut bytes);
+                expect_zstd(&mut head);
             }
-            bytes.extend_from_slice(
-                content.as_ref().map_or_else(|| self.content(body), WriteRequest::body),
-            );
-            let range = 0..bytes.len();
-            let outgoing = OutgoingRequest::whole(Arc::new(bytes), range, request.method);
+            let (head, (bytes, range)) = (Some(Arc::new(head)), content);
+            let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
             match self.send_to_leader(to, outgoing, encoding).await {
                 LeaderAnswer::Answered(upstream, answer) => {
-                    let answered =
-                        self.forward_answer(request, body.bytes, RELAYED, upstream, answer);
+                    let answered = self.forward_answer(
+                        request,
+                        self.content(body).len(),
+                        RELAYED,
+                        upstream,
+                        answer,
+                    );
                     return answered.await.map(Some);
                 }
                 LeaderAnswer::Elsewhere => return Ok(None),
@@ -68,14 +73,14 @@ impl SourceConn {
         }
     }
 
-    /// Returns a head without any endpoint's own headers, which the leader adds itself. For remote
-    /// write it also returns the request, in an encoding that the node at `to` can read.
+    /// Returns a head without any endpoint's own headers, which the leader adds itself, and the
+    /// body in an encoding that the node at `to` can read.
     async fn prepare_for_relay(
         &mut self,
         request: &InboundRequest,
         body: &mut ReceivedBody,
         to: SocketAddr,
-    ) -> Result<(Vec<u8>, Option<WriteRequest>, Encoding), Refusal> {
+    ) -> Result<(Vec<u8>, SharedBytes, Encoding), Refusal> {
         let Some(protocol) = request.protocol() else {
             // This node was the leader when the head was read, and rewrote it for its own endpoint.
             if request.form != HeadForm::Common {
@@ -85,7 +90,8 @@ impl SourceConn {
             if request.framing == Framing::Chunked {
                 finish_head(body.bytes, &mut head);
             }
-            return Ok((head, None, Encoding::Snappy));
+            let content = (Arc::new(self.content(body).to_vec()), 0..body.bytes);
+            return Ok((head, content, Encoding::Snappy));
         };
         let write = self.without_replica_labels(request, body, protocol).await;
         let config = self.core.config();
@@ -99,7 +105,9 @@ impl SourceConn {
                 write = in_snappy;
             }
         }
-        Ok((write.head().to_vec(), Some(write), encoding))
+        let (bytes, whole) = write.bytes();
+        let content = (bytes, whole.end - write.body().len()..whole.end);
+        Ok((write.head().to_vec(), content, encoding))
     }
 
     /// Sends a request with its relay token, and waits for the head of the answer. `encoding` is

@@ -29,7 +29,7 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         use RouteDecision::{AnswerOnly, Elect, Forward, Hold, Park, Relay};
         let mut route = self.resolver.on_request(request.payload())?;
-        let (due, mut has_parked) = (self.core.cached_now().after(LEADER_WAIT_TIMEOUT), false);
+        let mut parked_until = None;
         loop {
             // Each arm either returns, or falls through because the group has no leader right now.
             match (route, request.protocol()) {
@@ -41,7 +41,7 @@ impl SourceConn {
                 }
                 (Forward, None) => return self.forward_non_remote_write(request, body).await,
                 (Forward, Some(protocol)) if self.is_unread(request) => {
-                    return self.forward_undecoded(request, body, protocol).await;
+                    return self.forward_unread(request, body, protocol).await;
                 }
                 (Forward | Hold, Some(protocol)) => {
                     match self.merge(request, &mut body, protocol).await {
@@ -64,8 +64,10 @@ impl SourceConn {
             if request.protocol().is_none() {
                 return Err(Refusal::NoLeader.into());
             }
-            self.core.handle.counters.add(Counter::Parked, u64::from(!has_parked));
-            has_parked = true;
+            let due = *parked_until.get_or_insert_with(|| {
+                self.core.handle.counters.add(Counter::Parked, 1);
+                self.core.now().after(LEADER_WAIT_TIMEOUT)
+            });
             self.park(due).await?;
             // The source may have moved to another seat meanwhile.
             self.resolver.attach()?;
@@ -83,7 +85,8 @@ impl SourceConn {
         if request.announcement == BodyKind::UnknownWrite {
             return Err(Refusal::UnknownWrite.into());
         }
-        self.count(Counter::Standby, Counter::StandbyBytes, body.bytes);
+        let bytes = body.owned.as_ref().map_or(body.bytes, |it| it.body().len());
+        self.count(Counter::Standby, Counter::StandbyBytes, bytes);
         let counts = match request.protocol() {
             Some(Protocol::V2) => {
                 let write = self.write_request(request, &mut body, Protocol::V2);

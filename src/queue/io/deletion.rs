@@ -71,7 +71,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.writer.forget(segment.number);
         let behind = self.segments.after(segment.number).map_or(first, |segment| segment.number);
         let through = Sequence(behind.0.saturating_sub(1));
-        // Requests in flight may still arrive, if this process lives long enough.
+        // Requests in flight count as dropped too, although they may still reach the endpoint.
         let mut progress = self.progress.lock();
         let dropped = progress.unsent_among(segment.number, segment.last.unwrap_or(through));
         self.notices.extend((dropped > 0).then_some(QueueNotice::Dropped(dropped)));

@@ -25,7 +25,7 @@ pub struct Inbox<T> {
     line: SegQueue<T>,
     /// The first message, if [`Inbox::take_leading`] has looked at it and left it.
     put_back: SegQueue<T>,
-    /// The number of messages and the [`ENDED`] bit, in one atomic so that no message is added
+    /// The number of messages and the [`THREAD_ENDED_BIT`] bit, in one atomic so that no message is added
     /// after the end.
     state: AtomicUsize,
     length_max: usize,
@@ -34,7 +34,7 @@ pub struct Inbox<T> {
     sleeper: OnceLock<Thread>,
 }
 
-const ENDED: usize = 1 << (usize::BITS - 1);
+const THREAD_ENDED_BIT: usize = 1 << (usize::BITS - 1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutError {
@@ -62,14 +62,14 @@ impl<T> Inbox<T> {
 
     /// Adds a message even to a full inbox, and wakes the thread. The caller bounds the number of these.
     pub fn put_beyond_bound(&self, message: T) -> Result<(), PutError> {
-        self.put_below(ENDED, message).map(|()| self.wake())
+        self.put_below(THREAD_ENDED_BIT, message).map(|()| self.wake())
     }
 
     fn put_below(&self, length_max: usize, message: T) -> Result<(), PutError> {
         let count = |state| (state < length_max).then_some(state + 1);
         match self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count) {
             Ok(_) => self.line.push(message),
-            Err(ENDED..) => return Err(PutError::Ended),
+            Err(THREAD_ENDED_BIT..) => return Err(PutError::Ended),
             Err(_) => return Err(PutError::Full),
         }
         Ok(())
@@ -89,7 +89,7 @@ impl<T> Inbox<T> {
                 break;
             }
         }
-        self.state.load(Ordering::SeqCst) == ENDED
+        self.state.load(Ordering::SeqCst) == THREAD_ENDED_BIT
     }
 
     /// Takes messages as long as `takes` accepts them. Returns whether none is left.
@@ -101,7 +101,7 @@ impl<T> Inbox<T> {
             }
             self.state.fetch_sub(1, Ordering::SeqCst);
         }
-        self.state.load(Ordering::SeqCst) & !ENDED == 0
+        self.state.load(Ordering::SeqCst) & !THREAD_ENDED_BIT == 0
     }
 
     fn pop(&self) -> Option<T> {
@@ -123,7 +123,7 @@ impl<T> Inbox<T> {
 
     /// Refuses all further messages.
     pub fn end(&self) {
-        self.state.fetch_or(ENDED, Ordering::SeqCst);
+        self.state.fetch_or(THREAD_ENDED_BIT, Ordering::SeqCst);
         self.wake();
     }
 

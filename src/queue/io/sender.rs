@@ -48,7 +48,7 @@ use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
 
 /// Controls a sender from another thread.
 #[derive(Debug)]
-pub struct QueueSender {
+pub struct QueueSenderHandle {
     stop_time: StopTime,
     endpoint_changes: Sender<Arc<Endpoint>>,
     waker: SenderWaker,
@@ -117,7 +117,7 @@ impl StopTime {
 /// Extra time for a sender to stop after its deadline. A healthy core ticks every 100 ms.
 const STOP_GRACE: Millis = Millis(2_000);
 
-impl QueueSender {
+impl QueueSenderHandle {
     /// Makes the sender of a queue. `wake_receiver` belongs to the waker that the queue was started
     /// with:
     ///
@@ -136,7 +136,7 @@ impl QueueSender {
         running: &RunningQueue,
         wake_receiver: WakeReceiver,
         setup: SenderSetup,
-    ) -> io::Result<(QueueSender, UnstartedSender)> {
+    ) -> io::Result<(QueueSenderHandle, UnstartedSender)> {
         let stop_time = StopTime::never();
         // Bounded by the number of reloads between two polls of the sender.
         let (endpoint_changes, changes) = unbounded();
@@ -157,7 +157,7 @@ impl QueueSender {
             timer,
             ended: end,
         };
-        Ok((QueueSender { stop_time, endpoint_changes, waker, clock, ended }, unstarted))
+        Ok((QueueSenderHandle { stop_time, endpoint_changes, waker, clock, ended }, unstarted))
     }
 
     /// Changes the endpoint. Requests in flight end as they began, and are retried at the new one.

@@ -12,16 +12,16 @@ use super::protobuf::put_varint;
 pub struct Edit {
     from: u32,
     to: u32,
-    /// The varint length that replaces the bytes, or [`NO_LENGTH`].
+    /// The varint length that replaces the bytes, or [`CUT_ONLY`].
     length: u32,
 }
 
-const NO_LENGTH: u32 = u32::MAX;
+const CUT_ONLY: u32 = u32::MAX;
 
 impl Edit {
     #[inline(always)]
     pub(super) fn cut(bytes: Range<usize>) -> Edit {
-        Edit { from: bytes.start as u32, to: bytes.end as u32, length: NO_LENGTH }
+        Edit { from: bytes.start as u32, to: bytes.end as u32, length: CUT_ONLY }
     }
 
     /// Replaces the varint at `bytes` with a smaller `length`.
@@ -37,7 +37,7 @@ impl Edit {
     #[inline(always)]
     pub(super) fn bytes_saved(&self) -> usize {
         let written = match self.length {
-            NO_LENGTH => 0,
+            CUT_ONLY => 0,
             length => (length | 1).ilog2() / 7 + 1,
         };
         (self.to - self.from - written) as usize
@@ -51,7 +51,7 @@ pub fn apply(message: &[u8], edits: &[Edit], edited: &mut Vec<u8>) {
     let mut copied = 0;
     for Edit { from, to, length } in edits {
         edited.extend_from_slice(&message[copied..*from as usize]);
-        if *length != NO_LENGTH {
+        if *length != CUT_ONLY {
             put_varint(edited, u64::from(*length));
         }
         copied = *to as usize;

@@ -16,7 +16,9 @@ use highlander::config::queue::Delivery;
 use highlander::queue::format::Salt;
 use highlander::queue::io::handle::RunningQueue;
 use highlander::queue::io::inbox::{Append, AppendOutcome, AppendTicket, OutcomeSender};
-use highlander::queue::io::sender::{QueueSender, SenderHandle, SenderSetup, UnstartedSender};
+use highlander::queue::io::sender::{
+    QueueSenderHandle, SenderHandle, SenderSetup, UnstartedSender,
+};
 use highlander::queue::io::waker::SenderWaker;
 use highlander::runtime::clock::Clock;
 use highlander::runtime::driver::{self, DriverChoice, DriverKind};
@@ -95,7 +97,7 @@ impl Plan {
 
 pub struct Rig {
     pub queue: RunningQueue,
-    sender: QueueSender,
+    sender: QueueSenderHandle,
     counters: Arc<Counters>,
     pub clock: Clock,
     waiting: Arc<OutcomeSender>,
@@ -148,7 +150,7 @@ impl Rig {
             log,
             counters: counters.clone(),
         };
-        let (sender, work) = QueueSender::new(&running, heard, start).expect("a thread");
+        let (sender, work) = QueueSenderHandle::new(&running, heard, start).expect("a thread");
         let (looping, end) = UnixStream::pair().expect("a pair of sockets");
         let (waiting, heard) = OutcomeSender::new(Box::new(|| {}));
         let rig = Rig { queue: running, sender, counters, clock, waiting, heard, looping };

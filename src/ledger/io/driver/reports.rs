@@ -35,7 +35,7 @@ impl LedgerDriver {
             self.reports.filled = Arc::new(self.ledger.filled_scrapes().clone());
         }
         self.report_activity(at.unix_now);
-        self.report_silence(at);
+        self.record_silence_as_loss(at);
         self.report_losses(at.unix_now);
     }
 
@@ -97,7 +97,7 @@ impl LedgerDriver {
     }
 
     /// Reports when all sources fall silent or return. Only the leader sees all sources of a group.
-    fn report_silence(&mut self, at: Moment) {
+    fn record_silence_as_loss(&mut self, at: Moment) {
         let sources = || self.ranking.sources.iter().map(|(_, source)| source);
         let Some(heard) =
             sources().map(|it| it.presence().last_heard).max().filter(|it| *it > Millis(0))

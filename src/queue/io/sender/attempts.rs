@@ -20,7 +20,7 @@ use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
-use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, Rejection};
+use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
 use crate::upstream::waiting::{self, Waiting, WaitingPlace};
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -158,11 +158,11 @@ impl QueueSenderState {
                 counters.add(Counter::QueueSent, 1);
                 counters.add(Counter::QueueSentBytes, request.body().len() as u64);
             }
-            Some(Rejection::ByEndpoint(message)) => {
+            Some(UndeliverableReason::ByEndpoint(message)) => {
                 counters.add(Counter::QueueRejected, 1);
                 self.logger.borrow_mut().on_rejected(&message, now);
             }
-            Some(Rejection::Unsendable(error)) => {
+            Some(UndeliverableReason::Unsendable(error)) => {
                 counters.add(Counter::QueueUnsendable, 1);
                 self.logger.borrow_mut().on_unsendable(&format!("the endpoint {error}"), now);
             }
