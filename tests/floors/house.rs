@@ -48,6 +48,7 @@ const PURE: [&str; 2] = ["base", "wire"];
 const SHARED: &[&str] = &[
     "cluster/cluster_handle.rs",
     "election/delivery_marks.rs",
+    "election/destination_log.rs",
     "election/group_state.rs",
     "election/mirror_state.rs",
     "election/source_state.rs",
@@ -226,6 +227,10 @@ fn judge_place(file: &File, files: &[File], violations: &mut Vec<Violation>) {
         return;
     };
     for import in file.imports.iter().filter(|it| it.path[0] == "crate" && it.path.len() > 1) {
+        // `tests/support` is included by its path, for unit tests only.
+        if import.test && import.path[1] == "support" {
+            continue;
+        }
         let path = import.path.join("::");
         // Items of the crate's root itself are only for the highest modules.
         if self::place(&import.path[1]).map_or(reach < Reach::Roof, |it| it > place) {

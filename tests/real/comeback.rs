@@ -8,13 +8,13 @@ use std::thread;
 use std::time::Duration;
 
 use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, HELD_MAX, LIGHT, LOST, Pair, VACANT};
-use crate::prometheus::ConfigVersion;
+use crate::prometheus::Edition;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 
 fn start(name: &'static str, flags: &[&str]) -> Pair {
     let stage = Stage::set(name, SERIES, Kind::OldVictoria, flags);
-    Pair::start(stage, Pair::setups([ConfigVersion::Old, ConfigVersion::Old]))
+    Pair::start(stage, Pair::setups([Edition::Old, Edition::Old]))
 }
 
 #[test]

@@ -10,9 +10,10 @@ use std::thread;
 use std::time::Duration;
 
 use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, LIGHT, LOST, Pair, VACANT};
-use crate::prometheus::{Batches, ConfigVersion, Setup};
+use crate::prometheus::{Batches, Edition, Setup};
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
+use crate::target::now_ms;
 
 /// Kills the promoted replica of a pair on this stage; the other one takes over. Returns what still
 /// runs.
@@ -33,14 +34,14 @@ pub fn fail_over(mut pair: Pair, silence_max: Duration) -> Pair {
 
 #[test]
 fn after_kill_9_of_the_promoted_one_nothing_is_missing_and_no_series_overlaps() {
-    let setups = Pair::setups([ConfigVersion::Old, ConfigVersion::Old]);
+    let setups = Pair::setups([Edition::Old, Edition::Old]);
     kill_promoted("kill-9", Kind::OldVictoria, setups, &[]);
 }
 
 #[test]
 fn on_epoll_and_with_batches_as_they_come_nothing_is_missing_either() {
     // The dead replica had not sent its last seconds yet, and the other one has them.
-    let setups = Pair::setups([ConfigVersion::Old, ConfigVersion::Old])
+    let setups = Pair::setups([Edition::Old, Edition::Old])
         .map(|setup| Setup { batches: Batches::Default, ..setup });
     kill_promoted("kill-9-epoll", Kind::OldVictoria, setups, &["--driver", "epoll"]);
 }
@@ -65,7 +66,9 @@ fn after_ten_failovers_in_a_row_under_eight_shards_nothing_is_missing_and_no_ser
         // Both have been heard for a while before the next one dies.
         pair.await_scrapes(promoted, 6);
     }
+    let to_ms = now_ms();
     pair.assert_whole(&replicas);
+    pair.assert_verified(to_ms);
     pair.assert_told(&lines);
     pair.stage.proxy.assert_handed_over(FAILOVERS);
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::failover::fail_over;
 use crate::pair::{BIGGER, Pair};
 use crate::program::{Program, free_port};
-use crate::prometheus::{ConfigVersion, Setup};
+use crate::prometheus::{Edition, Setup};
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 
@@ -78,7 +78,7 @@ impl Ingress {
 fn stay_and_fail_over(name: &'static str, ingress: fn(&Path, SocketAddr) -> Ingress) -> Pair {
     let flags = ["--health-expiry", "2s", "--health-expiry-max", "8s"];
     let stage = Stage::set(name, SERIES, Kind::OldVictoria, &flags).behind(ingress);
-    let [heavy, light] = Pair::setups([ConfigVersion::Old, ConfigVersion::Old]);
+    let [heavy, light] = Pair::setups([Edition::Old, Edition::Old]);
     let heavy = Setup { parameters: "highlander_weight=50&highlander_source=a", ..heavy };
     let light = Setup { parameters: "highlander_source=b", ..light };
     let pair = Pair::start(stage, [heavy, light].map(|setup| Setup { scrape_seconds: 4, ..setup }));

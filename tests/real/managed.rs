@@ -16,7 +16,7 @@ use crate::http;
 use crate::namespaces::Network;
 use crate::pair::{HEAVY, LIGHT, Pair};
 use crate::program::{Program, START_MAX, free_port, fresh_dir};
-use crate::prometheus::{Batches, ConfigVersion, Prometheus, Setup, peer};
+use crate::prometheus::{Batches, Edition, Prometheus, Setup, peer};
 use crate::proxy::Proxy;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
@@ -506,7 +506,7 @@ fn outlives_outages(name: &'static str, delivery: &str) {
     });
     let (cloud, node) = around.expect("they were started");
     let setups =
-        Pair::setups([ConfigVersion::New; 2]).map(|it| Setup { batches: Batches::Default, ..it });
+        Pair::setups([Edition::New; 2]).map(|it| Setup { batches: Batches::Default, ..it });
     let mut pair = Pair::start(stage, setups);
     let status = || http::get(node.admin, "/status").expect("a page");
     cloud.set("issuer-down", true);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::prometheus::{Batches, ConfigVersion, Prometheus, Setup};
+use crate::prometheus::{Batches, Edition, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, arrived};
 use crate::storage::Storage;
 use crate::target::now_ms;
@@ -54,7 +54,7 @@ pub struct Pair {
 
 impl Pair {
     /// Settings of a pair in which both send at every scrape, and one is heavier.
-    pub fn setups(editions: [ConfigVersion; 2]) -> [Setup; 2] {
+    pub fn setups(editions: [Edition; 2]) -> [Setup; 2] {
         let setup = |replica, parameters, edition| Setup {
             edition,
             shards: 4,
@@ -182,7 +182,8 @@ impl Pair {
         let output = command.output().expect("it was built");
         (
             output.status.code(),
-            serde_json::from_slice(&output.stdout).expect(&String::from_utf8_lossy(&output.stderr)),
+            serde_json::from_slice(&output.stdout)
+                .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr))),
         )
     }
 

@@ -16,7 +16,7 @@ use crate::series::{Sample, Series};
 use crate::target::Target;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum ConfigVersion {
+pub enum Edition {
     /// The machine's own release: 2.x on Debian 12.
     Old,
     /// 3.x, installed by `tests/peers`.
@@ -28,18 +28,18 @@ pub enum ConfigVersion {
     NewAgent,
 }
 
-impl ConfigVersion {
+impl Edition {
     fn binary(self) -> PathBuf {
         match self {
-            ConfigVersion::Old => PathBuf::from("/usr/bin/prometheus"),
-            ConfigVersion::New => peer("prometheus"),
-            ConfigVersion::Agent => PathBuf::from("/usr/bin/vmagent"),
-            ConfigVersion::NewAgent => peer("vmagent"),
+            Edition::Old => PathBuf::from("/usr/bin/prometheus"),
+            Edition::New => peer("prometheus"),
+            Edition::Agent => PathBuf::from("/usr/bin/vmagent"),
+            Edition::NewAgent => peer("vmagent"),
         }
     }
 
     pub fn is_agent(self) -> bool {
-        matches!(self, ConfigVersion::Agent | ConfigVersion::NewAgent)
+        matches!(self, Edition::Agent | Edition::NewAgent)
     }
 }
 
@@ -78,7 +78,7 @@ const APART_MS: i64 = 250;
 pub struct Setup {
     /// The number above 0 that its values contain.
     pub replica: u64,
-    pub edition: ConfigVersion,
+    pub edition: Edition,
     /// The parameters of its remote-write URL, e.g. `highlander_weight=50`.
     pub parameters: &'static str,
     /// The number of shards is fixed, so that a test knows what it tests.
@@ -99,7 +99,7 @@ impl Setup {
     pub fn new(replica: u64, parameters: &'static str) -> Setup {
         Setup {
             replica,
-            edition: ConfigVersion::Old,
+            edition: Edition::Old,
             parameters,
             shards: 1,
             scrape_seconds: 1,
@@ -158,7 +158,7 @@ impl Setup {
 /// A running Prometheus, or a vmagent in its place.
 pub struct Prometheus {
     program: Program,
-    edition: ConfigVersion,
+    edition: Edition,
     port: u16,
     config_file: PathBuf,
 }
@@ -217,7 +217,7 @@ impl Prometheus {
     /// Starts a Prometheus 3.x with this configuration. A second start under the same name finds the
     /// data of the first.
     pub fn start_with(dir: &Path, name: &str, config: &str) -> Prometheus {
-        run(dir, name, ConfigVersion::New, free_port(), config, &[])
+        run(dir, name, Edition::New, free_port(), config, &[])
     }
 
     pub fn reload(&self, config: &str) {
@@ -232,7 +232,7 @@ impl Prometheus {
     pub fn start_storage(dir: &Path, port: u16) -> Prometheus {
         let config = "global: {scrape_interval: 15s}\n";
         let flags = ["--web.enable-remote-write-receiver"];
-        run(dir, "prometheus-storage", ConfigVersion::New, port, config, &flags)
+        run(dir, "prometheus-storage", Edition::New, port, config, &flags)
     }
 
     /// All samples of the scraped job in its own storage, not older than `seconds`.
@@ -271,10 +271,8 @@ impl Prometheus {
     /// A request of the replica was accepted.
     pub fn has_sent(&self) -> bool {
         self.metric(match self.edition {
-            ConfigVersion::Old | ConfigVersion::New => "prometheus_remote_storage_samples_total",
-            ConfigVersion::Agent | ConfigVersion::NewAgent => {
-                "vmagent_remotewrite_blocks_sent_total"
-            }
+            Edition::Old | Edition::New => "prometheus_remote_storage_samples_total",
+            Edition::Agent | Edition::NewAgent => "vmagent_remotewrite_blocks_sent_total",
         }) > 0.0
     }
 
@@ -321,7 +319,7 @@ impl Prometheus {
 fn run(
     dir: &Path,
     name: &str,
-    edition: ConfigVersion,
+    edition: Edition,
     port: u16,
     config: &str,
     flags: &[&str],
@@ -343,7 +341,7 @@ fn run(
 fn run_agent(
     dir: &Path,
     name: &str,
-    edition: ConfigVersion,
+    edition: Edition,
     scrapes: &str,
     write_urls: &[String],
 ) -> Prometheus {

@@ -7,7 +7,7 @@ use crate::pair::{
     BIGGER, FIRST_PUSH_MAX, HEARD, HEAVY, HELD_MAX, LIGHT, Pair, ROUND_OF_KILLS, SETTLED,
     SHORT_PATIENCE,
 };
-use crate::prometheus::{Batches, ConfigVersion, Setup};
+use crate::prometheus::{Batches, Edition, Setup};
 use crate::stage::{SERIES, Stage, watch, watch_or};
 use crate::storage::Kind;
 
@@ -34,7 +34,7 @@ fn after_kill_9_of_the_proxy_the_promoted_one_is_promoted_again_and_nothing_is_m
     // Prometheus stores such a repeat once.
     let flags = ["--state", "promoted.state"];
     let stage = Stage::set("proxy-kill-9", SERIES, Kind::Prometheus, &flags);
-    let mut pair = Pair::start(stage, Pair::setups([ConfigVersion::Old, ConfigVersion::Old]));
+    let mut pair = Pair::start(stage, Pair::setups([Edition::Old, Edition::Old]));
     for down in [0, 5] {
         pair.stage.proxy.kill();
         thread::sleep(Duration::from_secs(down));
@@ -50,7 +50,7 @@ fn after_kill_9_of_the_proxy_the_promoted_one_is_promoted_again_and_nothing_is_m
 fn kill_9_of_the_proxy_and_the_promoted_source_at_once_costs_nothing_with_a_hold_dir() {
     let flags = [["--hold-dir", "hold"], SHORT_PATIENCE].concat();
     let stage = Stage::set("proxy-kill-both", SERIES, Kind::Prometheus, &flags);
-    let mut setups = Pair::setups([ConfigVersion::Old, ConfigVersion::Old]);
+    let mut setups = Pair::setups([Edition::Old, Edition::Old]);
     // It dies with seconds of samples that only the proxy has besides.
     setups[0].batches = Batches::Default;
     let mut pair = Pair::start(stage, setups);

@@ -4,7 +4,7 @@ use std::thread;
 
 use crate::failover::kill_promoted;
 use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, LIGHT, LOST, Pair, VACANT};
-use crate::prometheus::{ConfigVersion, Setup};
+use crate::prometheus::{Edition, Setup};
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 
@@ -27,12 +27,12 @@ fn there_and_back(name: &'static str, kind: Kind, setups: [Setup; 2]) {
 }
 
 fn version_2(setup: Setup) -> Setup {
-    Setup { edition: ConfigVersion::New, version_2: true, ..setup }
+    Setup { edition: Edition::New, version_2: true, ..setup }
 }
 
 #[test]
 fn an_old_and_a_new_prometheus_are_a_pair_before_the_newer_storage_on_epoll_too() {
-    let setups = Pair::setups([ConfigVersion::New, ConfigVersion::Old]);
+    let setups = Pair::setups([Edition::New, Edition::Old]);
     kill_promoted("old-and-new", Kind::NewVictoria, setups, &["--driver", "epoll"]);
 }
 
@@ -40,25 +40,25 @@ fn an_old_and_a_new_prometheus_are_a_pair_before_the_newer_storage_on_epoll_too(
 fn a_pair_that_speaks_version_2_fails_over_and_no_sender_counts_a_failed_sample() {
     // A 2.0 sender counts samples as failed unless the answer to a held request says that they were
     // written.
-    let setups = Pair::setups([ConfigVersion::New, ConfigVersion::New]).map(version_2);
+    let setups = Pair::setups([Edition::New, Edition::New]).map(version_2);
     kill_promoted("version-2", Kind::Prometheus, setups, &[]);
 }
 
 #[test]
 fn version_1_and_version_2_in_one_group_take_over_from_each_other() {
-    let [heavy, light] = Pair::setups([ConfigVersion::Old, ConfigVersion::New]);
+    let [heavy, light] = Pair::setups([Edition::Old, Edition::New]);
     there_and_back("versions-1-and-2", Kind::Prometheus, [heavy, version_2(light)]);
 }
 
 #[test]
 fn a_vmagent_and_a_prometheus_take_over_from_each_other() {
-    let setups = Pair::setups([ConfigVersion::Agent, ConfigVersion::Old]);
+    let setups = Pair::setups([Edition::Agent, Edition::Old]);
     there_and_back("vmagent", Kind::OldVictoria, setups);
 }
 
 /// Kills the promoted one of two vmagents that speak zstd, and returns what the proxy has logged.
 fn kill_promoted_agent(name: &'static str, kind: Kind) -> String {
-    let setups = Pair::setups([ConfigVersion::NewAgent, ConfigVersion::NewAgent]);
+    let setups = Pair::setups([Edition::NewAgent, Edition::NewAgent]);
     kill_promoted(name, kind, setups, &[]).stage.proxy.log()
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::pair::FIRST_PUSH_MAX;
 use crate::program::fresh_dir;
-use crate::prometheus::{Batches, ConfigVersion, Prometheus, Setup};
+use crate::prometheus::{Batches, Edition, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, watch};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
@@ -72,7 +72,7 @@ fn a_healthy_pair_at_slow_scrapes_loses_no_source() {
 fn remote_write_2_0_goes_through_to_a_prometheus_as_storage_and_is_stored_exactly_once() {
     let stage = Stage::set("steady-version-2", SERIES, Kind::Prometheus, &[]);
     let promoted = stage.replica(&Setup {
-        edition: ConfigVersion::New,
+        edition: Edition::New,
         shards: 4,
         version_2: true,
         ..Setup::new(1, "highlander_weight=50")

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, HELD_MAX, LIGHT, LOST, Pair, VACANT};
-use crate::prometheus::ConfigVersion;
+use crate::prometheus::Edition;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 
@@ -15,7 +15,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A pair before a storage whose acknowledged samples survive a `kill -9`.
 fn start(name: &'static str) -> Pair {
     let stage = Stage::set(name, SERIES, Kind::Prometheus, &[]);
-    Pair::start(stage, Pair::setups([ConfigVersion::Old, ConfigVersion::Old]))
+    Pair::start(stage, Pair::setups([Edition::Old, Edition::Old]))
 }
 
 #[test]

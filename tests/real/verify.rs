@@ -7,23 +7,14 @@ use serde_json::{Value, json};
 use crate::http;
 use crate::pair::{EXPIRY, HEARD, HEAVY, LIGHT, Pair};
 use crate::program::fresh_dir;
-use crate::prometheus::{ConfigVersion, Prometheus, Setup};
+use crate::prometheus::{Edition, Prometheus};
 use crate::stage::{SERIES, Stage, arrived};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
 
-/// The promoted replica is killed, and comes back with its data as a standby. Returns the time until which all is stored.
-fn after_a_failover(name: &'static str, kind: Kind, editions: [ConfigVersion; 2]) -> (Pair, i64) {
-    let [heavy, light] = Pair::setups(editions);
-    let setups = [(heavy, "a"), (light, "b")].map(|(setup, replica_label)| Setup {
-        parameters: "",
-        replica_label,
-        ..setup
-    });
-    let mut pair = Pair::start(
-        Stage::set(name, SERIES, kind, &["--replica-labels", "prometheus_replica"]),
-        setups,
-    );
+/// The promoted replica is killed, and comes back with its data. Returns the time until which all is stored.
+fn after_a_failover(name: &'static str, kind: Kind, editions: [Edition; 2]) -> (Pair, i64) {
+    let mut pair = Pair::start(Stage::set(name, SERIES, kind, &[]), Pair::setups(editions));
     pair.kill(HEAVY);
     pair.await_failover(1, EXPIRY);
     pair.start_again(HEAVY);
@@ -47,21 +38,14 @@ fn up_of(replica: &Prometheus) -> (Value, Vec<i64>) {
 
 #[test]
 fn it_finds_nothing_in_a_prometheus_after_a_failover() {
-    after_a_failover(
-        "verify-prometheus",
-        Kind::Prometheus,
-        [ConfigVersion::New, ConfigVersion::Old],
-    );
+    after_a_failover("verify-prometheus", Kind::Prometheus, [Edition::New, Edition::Old]);
 }
 
 #[test]
 fn it_finds_nothing_in_victoria_metrics_after_a_failover_but_a_hole_a_doubled_round_and_a_foreign_sample()
  {
-    let (pair, to_ms) = after_a_failover(
-        "verify-victoria",
-        Kind::NewVictoria,
-        [ConfigVersion::Old, ConfigVersion::New],
-    );
+    let (pair, to_ms) =
+        after_a_failover("verify-victoria", Kind::NewVictoria, [Edition::Old, Edition::New]);
     let ((metric, heavy), (_, light)) = (up_of(pair.replica(HEAVY)), up_of(pair.replica(LIGHT)));
     // The standby's times, and the other's before it began. The faults lie where both ran.
     let mut times: Vec<i64> = heavy

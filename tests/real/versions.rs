@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::pair::FIRST_PUSH_MAX;
 use crate::program::free_port;
-use crate::prometheus::{Batches, ConfigVersion, Setup};
+use crate::prometheus::{Batches, Edition, Setup};
 use crate::proxy::{Place, Proxy};
 use crate::stage::{SERIES, Stage, arrived, watch_or};
 use crate::storage::{Kind, Storage};
@@ -33,7 +33,7 @@ fn start_proxy(dir: &Path, endpoints: &[(u16, &str)]) -> Proxy {
 /// Asserts that the stage's storage and the `others` have every sample of one sender once.
 fn assert_all_is_stored(stage: &Stage, others: &[Storage]) {
     let setup = Setup {
-        edition: ConfigVersion::New,
+        edition: Edition::New,
         version_2: true,
         batches: Batches::EachScrape,
         ..Setup::new(1, "highlander_weight=50")

@@ -1,7 +1,7 @@
 //! Writes a decoded request anew: in version 1.0, without some series, or only a part of it.
 //!
 //! Both versions encode samples and histograms alike, but 1.0 has neither start timestamps nor
-//! [custom buckets](super::custom_buckets). In version 2.0 the new message gets a table of its own symbols. The old table can be most of a
+//! custom buckets. In version 2.0 the new message gets a table of its own symbols. The old table can be most of a
 //! request, so a half that kept it would hardly be smaller.
 //!
 //! A part is a range of *items*: samples, histograms, metadata of 1.0, and series without a sample or
@@ -169,6 +169,9 @@ impl<'m> Transcoder<'m> {
             let (number, value, whole) = field?;
             match (from.point(number), number, from) {
                 (Some(Point::Exemplar), ..) if !has_exemplars => {}
+                (Some(Point::Exemplar), ..) if from == to => {
+                    self.put_exemplar(value.bytes()?, &mut out)?
+                }
                 (Some(Point::Exemplar), ..) if exemplars.len() == EXEMPLARS_MAX => {
                     return Err(BodyError::TooManySamples);
                 }

@@ -112,7 +112,7 @@ fn shown() -> String {
 fn the_list_of_metrics_has_each_one_of_the_program_and_no_other() {
     let (page, shown) = (read("docs/metrics.md"), shown());
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-    let in_code = shown.split('"').filter(|it| words(it, "").len() == 1);
+    let in_code = shown.split('"').filter(|it| words(it, "").len() == 1 && !it.ends_with('_'));
     let in_code = in_code.filter(|it| it.starts_with("highlander_") || it.starts_with("process_"));
     assert_eq!(rows.collect::<BTreeSet<_>>(), in_code.collect());
 }

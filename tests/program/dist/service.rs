@@ -37,7 +37,8 @@ fn the_unit_gives_the_program_time_to_end_and_io_uring() {
     // Exit code 2 is a fault of the configuration, which a restart would not mend.
     assert_eq!(setting_of(&unit, "RestartPreventExitStatus"), "2");
     assert_eq!(highlander(&["--health-tick", "soon"]).0, Some(2));
-    assert!(highlander(&["--help"]).1.contains("end (default 30s)"));
+    let help = highlander(&["--help"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(help.contains("end (default 30s)"));
 }
 
 #[test]

@@ -297,8 +297,8 @@ fn tls_needs_the_right_authority_and_the_right_certificate() {
     a.wait("the key", |node| node.until(KEY).is_some());
     for (name, ca, certificate, reason) in [
         // The server closes at once: its reason comes through only by chance.
-        ("stranger", Some("ca"), None, "io: "),
-        ("forger", Some("ca"), Some("forged"), "io: "),
+        ("stranger", Some("ca"), None, "127.0.0.1:"),
+        ("forger", Some("ca"), Some("forged"), "127.0.0.1:"),
         ("doubter", Some("other"), Some("client"), "UnknownIssuer"),
         ("system", None, Some("client"), "UnknownIssuer"),
     ] {

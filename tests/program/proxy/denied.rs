@@ -61,7 +61,7 @@ fn a_queue_keeps_what_is_answered_401_403_or_404_and_the_status_says_so() {
         rig.await_wrong(&[
             &format!("{status}: not you"),
             "of source 'a'",
-            "of tenant 'a'",
+            "in tenant 'a'",
             "queue",
         ]);
         is_well.store(true, Ordering::SeqCst);

@@ -176,7 +176,7 @@ impl Node {
         match self.judge(&seat, &received) {
             _ if follows && !may_relay => self.answer(id, MISDIRECTED),
             RouteDecision::Forward if self.ledgers.of(&seat).is_unread() => {
-                self.forward_undecoded(id, &seat, received)
+                self.forward_unread(id, &seat, received)
             }
             RouteDecision::Forward | RouteDecision::Hold => self.merge(id, &seat, received),
             RouteDecision::Park => self.park(id),
@@ -185,7 +185,7 @@ impl Node {
         }
     }
 
-    fn forward_undecoded(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
+    fn forward_unread(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
         let Received { sender, push, source, core, .. } = received;
         let points = read(push.protocol(), push.body());
         source.on_sample(core, UnixMillis(points[0].at), self.unix_now());
