@@ -161,7 +161,8 @@ fn check_by_common(head: &Head<'_>, route: &Route) {
     if head.framing == Framing::Chunked {
         finish_head(BODY_BYTES_MAX, &mut common);
     }
-    let own = route.head_for_endpoint(&common).expect("ours is good, and may be longer than a source's");
+    let own =
+        route.head_for_endpoint(&common).expect("ours is good, and may be longer than a source's");
     let lines = Lines::of(&own);
     let mut target = Vec::new();
     route.target.append(head.target, &mut target);

@@ -6,13 +6,13 @@
 
 #![no_main]
 
+use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{
     Admission, Answer, Batch, GroupLedger, LedgerSettings, LimitKind, Room,
 };
 use highlander::ledger::state::sources::RankedSource;
-use highlander::base::out_of_order::{OutOfOrder};
 use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 use highlander_fuzz::choices::Choices;

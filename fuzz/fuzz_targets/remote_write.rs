@@ -13,12 +13,10 @@
 
 #![no_main]
 
-use highlander_fuzz::support::bodies::Random;
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander_fuzz::support::reference::{self, Labels};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
 use highlander::wire::remote_write::samples::{Reading, SYMBOL_BYTES, Sample, SampleReader};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
@@ -28,6 +26,8 @@ use highlander_fuzz::cuts;
 use highlander_fuzz::made::{Body, World, spoil, written};
 use highlander_fuzz::memory::MEMORY;
 use highlander_fuzz::schema::{self, Request};
+use highlander_fuzz::support::bodies::Random;
+use highlander_fuzz::support::reference::{self, Labels};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

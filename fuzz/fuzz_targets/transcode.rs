@@ -11,12 +11,12 @@
 
 use highlander::wire::remote_write::invalid_series::repair;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander_fuzz::support::reference::{self, Labels};
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::made::{Body, World, spoil};
+use highlander_fuzz::support::reference::{self, Labels};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

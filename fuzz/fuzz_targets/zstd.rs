@@ -13,9 +13,9 @@ use highlander::wire::remote_write::encoding::{Decoder, Encoding};
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander_fuzz::support::bodies::in_zstd;
 use highlander::wire::remote_write::{snappy, zstd};
 use highlander_fuzz::memory::MEMORY;
+use highlander_fuzz::support::bodies::in_zstd;
 use libfuzzer_sys::fuzz_target;
 use zstd_safe::CParameter::{ChecksumFlag, ContentSizeFlag};
 

@@ -5,8 +5,8 @@
 //! its many variants.
 
 use crate::support::bodies::{MadeSeries, Random, Style, write};
-use highlander::wire::remote_write::protocol::{Point, Protocol};
 use crate::support::reference::{self, Labels};
+use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::v1::STALE_MARKER;
 
 use crate::choices::Choices;

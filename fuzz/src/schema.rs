@@ -5,8 +5,8 @@
 //! are bytes here, as the proxy does not check that they are UTF-8. References are wider than in
 //! the schema, or one beyond 32 bits would come back as a small one.
 
-use highlander::wire::remote_write::protocol::{Point, Protocol};
 use crate::support::reference::Labels;
+use highlander::wire::remote_write::protocol::{Point, Protocol};
 use prost::Message;
 
 #[derive(Debug)]

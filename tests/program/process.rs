@@ -407,7 +407,9 @@ fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
     program.line_with("who is promoted can't be written down: ");
     std::thread::sleep(Duration::from_millis(500)); // Ten ticks more.
     std::fs::remove_dir(&beside).expect("it is empty");
-    let line = program.line();
+    // A busy machine's disk may be logged as slow meanwhile.
+    let mut lines = std::iter::repeat_with(|| program.line());
+    let line = lines.find(|it| !it.ends_with("the disk takes its time")).expect("lines go on");
     assert!(line.ends_with("who is promoted is written down again"), "{line}");
     assert!(std::fs::read_to_string(&state).expect("it is written").contains("127.0.0.1"));
     drop(program);

@@ -18,10 +18,10 @@ fn after_a_failover(name: &'static str, kind: Kind, editions: [Edition; 2]) -> (
     pair.kill(HEAVY);
     pair.await_failover(1, EXPIRY);
     pair.start_again(HEAVY);
-    pair.await_scrapes(HEAVY, 6);
+    pair.await_take_over(3);
     thread::sleep(HEARD);
     let to_ms = now_ms();
-    pair.assert_whole(&[HEAVY, LIGHT]);
+    pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     pair.assert_verified(to_ms);
     (pair, to_ms)
 }
