@@ -29,8 +29,8 @@ const SMALL_EVERY: Duration = Duration::from_millis(1);
 #[derive(FromArgs)]
 #[argh(subcommand, name = "large")]
 pub struct Options {
-    /// samples of the large request (default 90000: 29 MiB decoded, nearly the most that vmagent takes)
-    #[argh(option, default = "90_000")]
+    /// samples of the large request (default 70000: 29 MiB decoded, nearly the most that vmagent takes)
+    #[argh(option, default = "70_000")]
     samples: usize,
     /// large requests, of which the median counts (default 9)
     #[argh(option, default = "9")]
