@@ -238,7 +238,7 @@ impl Config {
             faults.add("--web-config", what);
         }
         if config.cluster.is_some() && config.groups_max > GROUPS_MAX {
-            let what = format_args!("is more than the {GROUPS_MAX} that a cluster can have");
+            let what = format!("is more than the {GROUPS_MAX} that a cluster can have");
             faults.add("--max-groups", what);
         }
         let is_of_file = flags.remote.is_none() && faults.is_in_file("remote_write");
@@ -291,7 +291,7 @@ fn listen(texts: &[String], faults: &mut Faults) -> Vec<SocketAddr> {
                         faults.add_item("--listen", index, format_args!("'{text}' is given twice"));
                     }
                     Some(other) => {
-                        let what = format_args!("'{text}' and '{other}' have an address in common");
+                        let what = format!("'{text}' and '{other}' have an address in common");
                         faults.add_item("--listen", index, what);
                     }
                     None => {}
@@ -310,7 +310,7 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
     if let Some(Admin { address, .. }) = config.admin
         && let Some(other) = listen.find(|other| address_clash::overlap(**other, address))
     {
-        let what = format_args!("'{address}' and '{other}' of --listen have an address in common");
+        let what = format!("'{address}' and '{other}' of --listen have an address in common");
         faults.add("--admin", what);
     }
     for (index, endpoint) in config.endpoints.iter().enumerate() {
@@ -320,7 +320,7 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
             config.listen.iter().find(|at| points_to_listener(at) && !endpoint.is_trial)
         {
             let url = &endpoint.url;
-            let what = format_args!("'{url}' is this program itself, which listens on {own}");
+            let what = format!("'{url}' is this program itself, which listens on {own}");
             faults.add(&url_of(index), what);
         }
     }

@@ -165,7 +165,7 @@ impl Faults {
     pub fn size(&mut self, flag: &str, text: &Option<String>, default_bytes: usize) -> usize {
         let Some(text) = text.as_deref() else { return default_bytes };
         if text.trim().parse().is_ok_and(|bytes: usize| (1..UNITLESS_SIZE_MIN).contains(&bytes)) {
-            let what = format_args!("'{text}' has no unit: it can be {text}B or {text}MiB");
+            let what = format!("'{text}' has no unit: it can be {text}B or {text}MiB");
             self.add(flag, what);
             return default_bytes;
         }
@@ -188,7 +188,7 @@ impl Faults {
         match whole.or_else(|| Some(decimal()?.0)) {
             Some(part) if whole.is_none() && !has_sign && part > 0.0 && part <= 1.0 => {
                 let percent = (part * 10_000.0).round() / 100.0;
-                let what = format_args!("'{text}' can be {percent}% or {part}%: write its sign");
+                let what = format!("'{text}' can be {percent}% or {part}%: write its sign");
                 self.add(flag, what);
             }
             Some(percent) if percent <= 100.0 => return percent.ceil() as usize,

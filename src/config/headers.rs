@@ -58,8 +58,7 @@ pub fn headers(
         }
     }
     if bytes > ADDED_HEADER_BYTES_MAX {
-        let what =
-            format_args!("take more than {ADDED_HEADER_BYTES_MAX} bytes, with the credentials");
+        let what = format!("take more than {ADDED_HEADER_BYTES_MAX} bytes, with the credentials");
         section.fault("headers", what, faults);
     }
     found

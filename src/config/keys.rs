@@ -198,7 +198,7 @@ fn texts(node: &YamlNode, flag: &str, faults: &mut Faults) -> Vec<String> {
                 match text_of(item) {
                     Ok(text) => texts.push(text.to_owned()),
                     Err(why) => {
-                        let what = format_args!("{}[{index}]: {why}", key_of(flag));
+                        let what = format!("{}[{index}]: {why}", key_of(flag));
                         faults.add_of_file(Some(item.line), what);
                     }
                 }

@@ -51,7 +51,7 @@ impl NamedFiles {
                 let path = self.path(&section.text(key_file, faults)?);
                 let text = self.read(&path, &section.path(key_file), faults)?;
                 if text.trim().is_empty() {
-                    let what = format_args!("'{}' is empty", path.display());
+                    let what = format!("'{}' is empty", path.display());
                     section.fault(key_file, what, faults);
                     return None;
                 }

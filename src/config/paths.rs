@@ -19,7 +19,7 @@ pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
         let real = real(dir);
         // An identical spelling has already been reported.
         if before.iter().any(|(other, written)| *other == real && *written != dir) {
-            let what = format_args!("'{}' is the folder of another queue too", dir.display());
+            let what = format!("'{}' is the folder of another queue too", dir.display());
             faults.add(&path, what);
         }
         before.push((real, dir));

@@ -136,8 +136,7 @@ pub fn reject_small_queues<'d>(
         if let Delivery::Queued(queue) = delivery
             && queue.bytes_max < 1024 * least as u64
         {
-            let what =
-                format_args!("is less than a request may take: {least}KiB, with this --max-body");
+            let what = format!("is less than a request may take: {least}KiB, with this --max-body");
             faults.add(&format!("remote_write[{index}].queue.max_size"), what);
         }
     }
@@ -190,8 +189,7 @@ fn sync(section: &Section<'_>, faults: &mut Faults) -> Sync {
         Some("always") => Sync::Always,
         Some("never") => Sync::Never,
         Some(word) if !word.starts_with(|c: char| c.is_ascii_digit()) => {
-            let what =
-                format_args!("'{word}' is none of always, never, or a duration such as 200ms");
+            let what = format!("'{word}' is none of always, never, or a duration such as 200ms");
             section.fault("sync", what, faults);
             Sync::Every(QUEUE_SYNC_EVERY)
         }

@@ -234,7 +234,7 @@ fn reject_duplicates(
         (&endpoint.delivery, &before.delivery)
         && queue.dir == other.dir
     {
-        let what = format_args!("'{}' is the folder of another queue too", queue.dir.display());
+        let what = format!("'{}' is the folder of another queue too", queue.dir.display());
         section.fault("queue.dir", what, faults);
     }
 }

@@ -38,7 +38,7 @@ impl<'n> Section<'n> {
                     faults.note_line(&path, name.line);
                 }
                 Some(before) => {
-                    let what = format_args!("{path}: stands on line {before} already");
+                    let what = format!("{path}: stands on line {before} already");
                     faults.add_of_file(Some(name.line), what);
                 }
             }
@@ -141,8 +141,7 @@ impl<'n> Section<'n> {
                 // An identical spelling has already been reported as a duplicate key.
                 let first = self.pair(&plain).map(|(first, _)| first);
                 if let Some(first) = first.filter(|first| first.text != key) {
-                    let what =
-                        format_args!("{}: stands on line {} already", self.path(key), first.line);
+                    let what = format!("{}: stands on line {} already", self.path(key), first.line);
                     faults.add_of_file(Some(name.line), what);
                 }
                 continue;

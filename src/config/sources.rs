@@ -47,7 +47,7 @@ pub fn recognition(cli: &Cli, source_rules: SourceRules, faults: &mut Faults) ->
 
 fn replica_labels(names: &[String], faults: &mut Faults) -> ReplicaLabels {
     if names.len() > REPLICA_LABELS_MAX {
-        let what = format_args!("names more than {REPLICA_LABELS_MAX} labels");
+        let what = format!("names more than {REPLICA_LABELS_MAX} labels");
         faults.add("--replica-labels", what);
     }
     for (index, name) in names.iter().enumerate() {
@@ -65,7 +65,7 @@ fn replica_labels(names: &[String], faults: &mut Faults) -> ReplicaLabels {
 
 fn tenant_headers(names: &[String], faults: &mut Faults) -> TenantHeaders {
     if names.len() > TENANT_HEADERS_MAX {
-        let what = format_args!("names more than {TENANT_HEADERS_MAX} headers");
+        let what = format!("names more than {TENANT_HEADERS_MAX} headers");
         faults.add("--tenant-headers", what);
     }
     for (index, name) in names.iter().enumerate() {
@@ -78,7 +78,7 @@ fn tenant_headers(names: &[String], faults: &mut Faults) -> TenantHeaders {
 
 fn trusted_proxies(texts: &[String], faults: &mut Faults) -> Vec<Net> {
     if texts.len() > TRUSTED_PROXIES_MAX {
-        let what = format_args!("names more than {TRUSTED_PROXIES_MAX} networks");
+        let what = format!("names more than {TRUSTED_PROXIES_MAX} networks");
         faults.add("--trusted-proxies", what);
         return Vec::new();
     }

@@ -207,7 +207,7 @@ impl Builder {
 
     fn begin(&mut self, open: OpenNode) -> Result<(), YamlFault> {
         if self.open.len() == CONFIG_DEPTH_MAX {
-            let what = format_args!("is nested deeper than {CONFIG_DEPTH_MAX} levels");
+            let what = format!("is nested deeper than {CONFIG_DEPTH_MAX} levels");
             return Err(fault(open.line, what));
         }
         self.open.push(open);
