@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     use crate::base::time::Millis;
-    use crate::wire::seal::RELAY_TOKEN_BYTES_MAX;
+    use crate::wire::seal::DATAGRAM_BYTES_MAX;
 
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
@@ -134,7 +134,7 @@ mod tests {
         let seal = Seal::without_key("a").for_relay_tokens();
         for names in [0, 3, 256] {
             let text = token(names).seal(&seal, [1; 24], NOW).expect("it fits");
-            assert!(text.len() <= RELAY_TOKEN_BYTES_MAX, "{}", text.len());
+            assert!(text.len() <= DATAGRAM_BYTES_MAX.div_ceil(3) * 4, "{}", text.len());
             assert_eq!(RelayToken::open(&seal, &text, NOW), Ok((token(names), NOW)));
             for other in [Seal::without_key("b").for_relay_tokens(), Seal::without_key("a")] {
                 assert_eq!(RelayToken::open(&other, &text, NOW), Err(RelayTokenError::Foreign));

@@ -23,8 +23,6 @@ pub const SEAL_BYTES: usize = VERSION_BYTES + size_of::<Nonce>() + STAMP_BYTES +
 /// Longest datagram: it fits into a packet of any network (1280 bytes of IPv6 less its headers).
 pub const DATAGRAM_BYTES_MAX: usize = 1232;
 pub const PAYLOAD_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - SEAL_BYTES;
-/// Longest relay token: a datagram in base64.
-pub const RELAY_TOKEN_BYTES_MAX: usize = DATAGRAM_BYTES_MAX.div_ceil(3) * 4;
 /// More keys than a change from one to the next needs. Each is tried for each foreign datagram.
 const KEYS_MAX: usize = 4;
 

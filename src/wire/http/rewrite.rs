@@ -390,7 +390,7 @@ pub(super) mod tests {
     #[test]
     fn the_leader_is_told_that_a_relayed_source_ends_its_connection() {
         let mut out = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n".to_vec();
-        let token = [b't'; crate::wire::seal::RELAY_TOKEN_BYTES_MAX];
+        let token = *b"token";
         add_relay_token(Persistence::Close, &token, &mut out);
         expect_zstd(&mut out);
         let mut room = header_room();
