@@ -116,12 +116,10 @@ impl FastPath {
     /// the fast path: that sample is a value from the promoted source, and the interval is
     /// confirmed.
     #[inline(always)]
-    pub fn qualifies(self, series: &Series) -> Option<(i64, PackedInterval, Interval)> {
+    pub fn qualifies(self, series: &Series) -> Option<(i64, PackedInterval)> {
         let is_usual = |time: &i64| (self.time_min..=self.time_max).contains(time);
         let stored = series.stored_value_of(self.promoted).filter(is_usual)?;
-        let packed =
-            Some(series.estimator.interval()).filter(|_| series.estimator.is_confirmed())?;
-        Some((stored, packed, packed.unpack()?))
+        series.estimator.is_confirmed().then(|| (stored, series.estimator.interval()))
     }
 }
 
@@ -230,30 +228,54 @@ impl Rule<'_> {
             && self.round_of(sample.time(), self.interval(link)) == Some(RelativeRound::Stored)
     }
 
+    /// Answers [`Rule::is_covered`] for the oldest held sample, if the series qualifies for the fast
+    /// path and that sample cannot be a loss. `None`: the general function must decide.
+    #[inline(always)]
+    pub fn is_covered_on_fast_path(&self, link: Link, fast_path: FastPath) -> Option<bool> {
+        let (stored, packed) = fast_path.qualifies(self.series)?;
+        let HeldSample { time, series, kind, state, interval, .. } = self.held[link];
+        let is_standby = self.held[link.request].source != fast_path.promoted;
+        let interval = packed.min(interval).unpack()?;
+        let may_be_lost = || {
+            Some(time + interval.gap) < self.series.known_since()
+                || self.gaps.gap_containing(series, time, interval).is_some()
+        };
+        let is_usual = kind == Kind::Value
+            && self.owner.is_none()
+            && !self.series.has_sample_after(fast_path.time_max)
+            && (time > stored || is_standby && (time == stored || !may_be_lost()));
+        is_usual
+            .then_some(is_standby && state == State::Waiting && time - stored <= interval.half())
+    }
+
     /// Decides the common case: the series qualifies for the fast path, `link` is its last held
     /// sample, and at most one standby sample precedes it. `None`: [`Rule::next`] must decide.
     #[inline(always)]
     pub fn next_on_fast_path(&self, link: Link, fast_path: FastPath, now: Millis) -> Option<Next> {
-        let (stored, packed, interval) = fast_path.qualifies(self.series)?;
-        let is_of_round = |it: &HeldSample| {
-            (it.state, it.kind) == (State::Waiting, Kind::Value)
-                && (it.interval == packed || it.interval == PackedInterval::default())
-                && RelativeRound::of(it.time, stored, interval) == RelativeRound::Next
-        };
+        let (stored, packed) = fast_path.qualifies(self.series)?;
         let (first, sample) = (self.series.held, &self.held[link]);
+        let oldest = &self.held[first];
+        let packed = packed.min(oldest.interval);
+        let interval = packed.unpack()?;
+        let round = RelativeRound::of(oldest.time, stored, interval);
+        let is_value = |it: &HeldSample| (it.state, it.kind) == (State::Waiting, Kind::Value);
         let qualifies = self.owner.is_none()
             && (self.series.estimator.is_scraped() || !fast_path.has_backlog)
             && sample.next == Link::NONE
-            && is_of_round(sample);
+            && round != RelativeRound::Stored
+            && is_value(sample);
         if !qualifies {
             return None;
         } else if fast_path.source == fast_path.promoted {
-            let is_standby = || {
+            let beats_standby = || {
                 self.held[first.request].source != fast_path.promoted
-                    && self.held[first].next == link
-                    && is_of_round(&self.held[first])
+                    && oldest.next == link
+                    && is_value(oldest)
+                    && sample.time <= self.round_end(oldest.time, Some(interval))
             };
-            return (link == first || is_standby()).then_some(Next::Goes(link, packed));
+            let goes = (link == first || beats_standby())
+                && (round == RelativeRound::Next || !self.leaves_gap(link, interval));
+            return goes.then_some(Next::Goes(link, packed));
         }
         let watermark = self.watermark(
             link,
@@ -262,6 +284,7 @@ impl Rule<'_> {
         );
         let due = self.due(link, Some(interval));
         let waits = link == first
+            && round == RelativeRound::Next
             && self.series.newest_of(fast_path.promoted).is_some_and(|it| it.time() == stored)
             && !self.sources[fast_path.promoted].has_passed(watermark)
             && now < due;

@@ -1,18 +1,58 @@
-//! The fast path for series that [qualify](FastPath::qualifies), which nearly all do.
+//! The fast path for the samples of a healthy pair.
 //!
-//! Such a series holds at most two samples, so no search is needed. Each function here does the
-//! work of a general one in a quarter of the time, or changes nothing and returns false. The
+//! The series of one scrape have the same history, so a sample's effect on its series is computed
+//! once, and then found in the [`ScrapeCache`]. A standby's sample in a round that is already
+//! stored costs that look-up and a comparison with the stored time, and is never held.
+//!
+//! Each function here does the work of a general one, or changes nothing and returns false. The
 //! simulation and a fuzz target check that a ledger
 //! [without the fast path](GroupLedger::without_fast_path) behaves identically.
 
 use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger};
 use crate::base::time::Millis;
-use crate::ledger::rule::{FastPath, LedgerRole, Next, RelativeRound};
+use crate::ledger::rule::{FastPath, LedgerRole, Next};
 use crate::ledger::state::held::{HeldSample, State};
-use crate::ledger::state::intervals::{LastDistanceCache, Timing};
+use crate::ledger::state::intervals::{IntervalEstimator, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex};
 use crate::ledger::state::series::{SendState, Stamp};
+use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
+
+/// A scrape of cAdvisor has one timestamp for each container, and a node has some hundred.
+const CACHED_BITS: u32 = 8;
+
+/// The effects that the samples of one request have had on their series.
+pub(super) struct ScrapeCache {
+    entries: [Option<(History, Effect)>; 1 << CACHED_BITS],
+    /// The number of `up` samples so far. Each changes its target, and so invalidates the entries.
+    pub ups: u32,
+}
+
+/// Everything that a sample's [`Effect`] depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct History {
+    sample: Stamp,
+    /// The same source's previous sample of the series.
+    previous: Stamp,
+    estimator: IntervalEstimator,
+    scope: Scope,
+    ups: u32,
+}
+
+/// A series' estimator after a sample, and the interval that is kept with the sample.
+type Effect = (IntervalEstimator, PackedInterval);
+
+impl ScrapeCache {
+    pub const EMPTY: ScrapeCache = ScrapeCache { entries: [None; 1 << CACHED_BITS], ups: 0 };
+
+    #[inline(always)]
+    fn entry(&mut self, history: &History) -> &mut Option<(History, Effect)> {
+        // Multiplying by the golden ratio in 64 bits moves all differences into the highest bits.
+        let mixed = history.sample.time() ^ history.previous.time() << 24;
+        let hash = (mixed as u64 ^ history.estimator.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        &mut self.entries[(hash >> (u64::BITS - CACHED_BITS)) as usize]
+    }
+}
 
 impl GroupLedger {
     /// Returns `None` unless this node leads, no sample awaits a retry, and the request comes from
@@ -39,61 +79,71 @@ impl GroupLedger {
         })
     }
 
-    /// Fast path of `link_sample`. Adds a sample that may already be covered to `early`.
+    /// Fast path of `link_sample`, for a current value that follows a value of its source, in a
+    /// series with a confirmed interval. Updates the series, but leaves the sample unlinked, and
+    /// returns the held sample after which it belongs.
+    #[inline(always)]
+    pub(super) fn record_on_fast_path(
+        &mut self,
+        link: Link,
+        may_span_gap: bool,
+        cache: &mut ScrapeCache,
+    ) -> Option<Link> {
+        let (HeldSample { series, kind, scope, .. }, sample) =
+            (self.held[link], self.held.stamp(link));
+        let series = &mut self.table[series];
+        let previous = series.value_before(sample).filter(|_| kind == Kind::Value)?;
+        let before = self.held.place_in_short_chain(series.held, sample)?;
+        let history =
+            History { sample, previous, estimator: series.estimator, scope, ups: cache.ups };
+        let entry = cache.entry(&history);
+        let (estimator, interval) = match entry.filter(|(cached, _)| *cached == history) {
+            Some((_, effect)) => {
+                self.targets.on_known_sample(scope, sample, series);
+                effect
+            }
+            None => {
+                let timing = self.targets.on_sample(scope, sample, series);
+                let timing = Timing { spans_gap: timing.spans_gap || may_span_gap, ..timing };
+                let mut estimator = series.estimator;
+                estimator.on_distance(sample.time() - previous.time(), timing);
+                let interval = estimator.interval_since(series.estimator, timing);
+                entry.insert((history, (estimator, interval))).1
+            }
+        };
+        series.on_next_value([previous, sample], estimator);
+        self.held[link].interval = interval;
+        Some(before)
+    }
+
+    /// Links a recorded sample after `before`, or settles it at once if it is covered. Returns
+    /// false if the series needs `drop_covered`. With `has_repeats`, a later sample of the request
+    /// may still reveal a shorter interval.
     #[inline(always)]
     pub(super) fn link_on_fast_path(
         &mut self,
-        fast_path: FastPath,
-        (link, timing): (Link, Timing),
-        minute: u8,
-        (early, last): (&mut Vec<Link>, &mut LastDistanceCache),
+        link: Link,
+        before: Link,
+        fast_path: Option<FastPath>,
+        has_repeats: bool,
     ) -> bool {
-        let HeldSample { time, series: index, kind, .. } = self.held[link];
-        let series = &mut self.table[index];
-        let Some((stored, packed, interval)) = fast_path.qualifies(series) else { return false };
-        let is_next = RelativeRound::of(time, stored, interval) != RelativeRound::Stored;
-        let is_usual = |it: &HeldSample| {
-            it.state == State::Waiting
-                && it.next == Link::NONE
-                && RelativeRound::of(it.time, stored, interval) != RelativeRound::Stored
-                && it.time < time
-        };
-        let waiting = series.held.some();
-        if kind != Kind::Value
-            || time <= stored
-            || time > fast_path.time_max
-            || fast_path.source == fast_path.promoted && !is_next
-            || self.counters.is_per_replica(index)
-            || waiting
-                .is_some_and(|it| !is_usual(&self.held[it]) || self.held[it].kind != Kind::Value)
-            || !series.on_sample_fast_path(Stamp::new(time, fast_path.source, kind), timing, last)
-        {
-            return false;
+        let index = self.held[link].series;
+        let is_alone = self.table[index].held == Link::NONE;
+        if !is_alone {
+            self.held.link_after(before, &mut self.table[index].held, link);
+            self.held.inherit_interval(link);
         }
-        series.minute = minute;
-        self.held[link].interval = packed;
-        match waiting {
-            Some(before) => self.held[before].next = link,
-            None => series.held = link,
-        }
-        if !is_next {
-            early.push(link);
-        }
-        true
-    }
-
-    /// Fast path of `drop_covered` for a sample in `early`, if it is its series' only held sample.
-    #[inline(always)]
-    pub(super) fn drop_on_fast_path(&mut self, fast_path: FastPath, link: Link) -> bool {
-        let HeldSample { series, next, state, .. } = self.held[link];
-        let is_alone =
-            state == State::Waiting && next == Link::NONE && self.table[series].held == link;
-        if is_alone {
-            self.table[series].held = Link::NONE;
-            self.sources[fast_path.source].counts.covered += 1;
+        let series = &self.table[index];
+        let (rule, first) = (self.rule(index, series.stored()), series.held.some().unwrap_or(link));
+        let is_covered = fast_path.and_then(|it| rule.is_covered_on_fast_path(first, it));
+        if is_alone && is_covered == Some(true) && !has_repeats {
+            self.sources[self.held[link.request].source].counts.covered += 1;
             self.held.settle(link);
+            return true;
+        } else if is_alone {
+            self.table[index].held = link;
         }
-        is_alone
+        is_covered == Some(false)
     }
 
     /// Fast path of `advance`, for a sample that
@@ -136,7 +186,7 @@ impl GroupLedger {
         minute: u8,
     ) -> bool {
         let sample = self.held[link];
-        let series = &mut self.table[sample.series];
+        let series = &self.table[sample.series];
         let Some((stored, interval)) = series
             .stored_value_of(fast_path.promoted)
             .zip(series.estimator.interval_or(sample.interval))
@@ -149,13 +199,16 @@ impl GroupLedger {
         };
         if sample.kind != Kind::Value
             || sample.next != Link::NONE
-            || !(stored + 1..=fast_path.time_max.min(stored + interval.gap)).contains(&sample.time)
+            || !(stored + 1..=fast_path.time_max).contains(&sample.time)
             || before.is_some_and(|it| {
                 !is_covered(&self.held[it]) || self.held[it.request].source == fast_path.promoted
             })
+            || sample.time > stored + interval.gap
+                && self.rule(sample.series, series.stored()).may_border_gap(link, interval)
         {
             return false;
         }
+        let series = &mut self.table[sample.series];
         series.on_stored(Stamp::new(sample.time, fast_path.promoted, sample.kind));
         (series.held, series.flight, series.minute) = (Link::NONE, SendState::IDLE, minute);
         if let Some(before) = before {

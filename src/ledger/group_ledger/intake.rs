@@ -1,5 +1,6 @@
 //! Adds the samples of an incoming request to their series.
 
+use super::fast_path::ScrapeCache;
 use super::{
     Admission, Batch, CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, Orphan, Push, Room, minute_of, time_of,
 };
@@ -7,7 +8,7 @@ use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::held::{HeldSample, RequestId, State};
-use crate::ledger::state::intervals::{Interval, LastDistanceCache, PackedInterval, Timing};
+use crate::ledger::state::intervals::{Interval, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::retries::Fingerprint;
@@ -27,6 +28,16 @@ const UNSORTED_SAMPLES_MAX: usize = 8192;
 /// power of two.
 const OVERLAP_WHOLE_MAX: usize = 500;
 const OVERLAP_SAMPLE_STRIDE: u32 = 16;
+
+/// The samples of a request with their series' entries, before they are linked.
+struct FoundSamples {
+    samples: Vec<HeldSample>,
+    /// The indices of the samples whose series did not fit in the table.
+    untracked: Vec<u32>,
+    is_retry: bool,
+    /// Some series has more than one sample in the request.
+    has_repeats: bool,
+}
 
 /// How a request reached the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,10 +185,11 @@ impl GroupLedger {
 
     /// Adds the stale markers for one list from [`GroupLedger::take_orphans`], in the same order.
     pub fn on_orphans(&mut self, orphans: &[Orphan], now: Millis) -> RequestId {
-        let index = self.held.add(orphans[0].source, orphans.len(), now);
+        let markers = orphans.iter().map(|it| it.sample).collect();
+        let index = self.held.add(orphans[0].source, markers, now);
         self.sources[orphans[0].source].held_requests += 1;
-        for Orphan { sample, .. } in orphans {
-            let link = self.held.push(index, *sample);
+        for (place, Orphan { sample, .. }) in (0..).zip(orphans) {
+            let link = Link { request: index, place };
             self.held.link(&mut self.table[sample.series].held, link);
         }
         self.held.set_position(index, self.held[index].oldest);
@@ -202,19 +214,95 @@ impl GroupLedger {
         (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
     ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
-        let request = self.held.add(source, samples.len(), now);
-        self.held.add_work_done(samples.len());
-        self.sources[source].held_requests += 1;
         let may_grow = self.room < Room::Full
             || self.role == LedgerRole::Follows
             || via != ArrivalRoute::Source;
-        let (mut untracked, mut is_retry, minute) = (Vec::new(), false, minute_of(now));
-        let (mut trail, mut missed, mut prefetched) = (EntryPredictor::default(), u32::MAX, 0);
+        let minute = minute_of(now);
+        let FoundSamples { samples: found, untracked, is_retry, has_repeats } =
+            self.find_series(source, samples, may_grow, minute);
+        let request = self.held.add(source, found, now);
+        self.held.add_work_done(samples.len());
+        self.sources[source].held_requests += 1;
         self.unnamed.clear();
         self.own_counter = None;
-        for (place, sample) in (0..).zip(samples) {
-            let found = self.table.guess(&mut trail, sample.series);
-            let series = found.or_else(|| {
+        self.held.set_position(request, push.map_or(self.held[request].oldest, |it| it.position));
+        self.held[request].is_retry = is_retry;
+        let taken_until = &mut self.sources[source].taken_until;
+        *taken_until = samples.last().map_or(*taken_until, |it| time_of(it).max(*taken_until));
+        // The sender has retried these after all, so let the storage decide about them.
+        let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
+        let (fast_path, mut unusual) = (self.fast_path(request), Vec::new());
+        let (mut cache, may_span_gap) = (ScrapeCache::EMPTY, via == ArrivalRoute::Held);
+        let may_be_fast = self.uses_fast_path && !self.held.has_long_chains() && given_up.is_none();
+        let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
+        for link in intake_order(samples).map(|place| Link { request, place }) {
+            let (series, stamp) = (self.held[link].series, self.held.stamp(link));
+            if series == SeriesIndex::NONE {
+                continue;
+            }
+            self.table[series].flight.clear_visited();
+            self.table[series].minute = minute;
+            let Sample { role, kind, value, .. } = samples[link.place as usize];
+            if role == Role::Counter
+                && kind == Kind::Value
+                && self.counters.on_value((series, &self.table[series]), stamp, value)
+            {
+                self.own_counter = Some(link.place);
+            }
+            // A timestamp in the future would hide the current scrapes.
+            let (scope, is_present) =
+                (self.held[link].scope, stamp.time() <= self.present + CLOCK_AHEAD_TOLERANCE_MS);
+            let before = (may_be_fast && is_present && role != Role::Up)
+                .then(|| self.record_on_fast_path(link, may_span_gap, &mut cache));
+            let mut is_older = false;
+            if let Some(before) = before.flatten() {
+                if !self.link_on_fast_path(link, before, fast_path, has_repeats) {
+                    unusual.push(series);
+                }
+            } else {
+                let timing = match role {
+                    Role::Up => Timing::OF_UP,
+                    _ if is_present => self.targets.on_sample(scope, stamp, &self.table[series]),
+                    _ => Timing::default(),
+                };
+                let timing = Timing { spans_gap: timing.spans_gap || may_span_gap, ..timing };
+                is_older = self.link_sample(link, timing, is_retry, now);
+                self.held[link].is_backfill |=
+                    given_up.as_ref().is_some_and(|it| it.has(link.place));
+                unusual.push(series);
+            }
+            if self.table[series].estimator.is_scraped() {
+                scraped = scraped.min(stamp.time());
+            }
+            if role == Role::Up && is_present {
+                self.on_up(link, kind);
+                cache.ups += 1;
+            }
+            if link.place & (overlap_count_every - 1) == 0 {
+                let twice = (is_older && !is_retry, self.targets.is_alternating(scope));
+                self.count_overlap(series, stamp, (twice, overlap_count_every), now);
+            }
+        }
+        if let Some(push) = push {
+            self.note_scraped(request, push, Some(scraped).filter(|it| *it < i64::MAX), now);
+        }
+        self.sources[source].overlap.iter_mut().for_each(|overlap| overlap.has_taken = true);
+        (request, untracked, unusual)
+    }
+
+    /// Looks up the series of a request's samples, and marks each as visited.
+    fn find_series(
+        &mut self,
+        source: Slot,
+        samples: &[Sample],
+        may_grow: bool,
+        minute: u8,
+    ) -> FoundSamples {
+        let (mut untracked, mut is_retry, mut has_repeats) = (Vec::new(), false, false);
+        let (mut trail, mut missed, mut prefetched) = (EntryPredictor::default(), u32::MAX, 0);
+        let found = samples.iter().enumerate().map(|(place, sample)| {
+            let place = place as u32;
+            let series = self.table.guess(&mut trail, sample.series).or_else(|| {
                 // One wrong guess means the next target. Two in a row mean new series, or a sender
                 // that shards differently.
                 if std::mem::replace(&mut missed, place + 1) == place && place >= prefetched {
@@ -229,87 +317,17 @@ impl GroupLedger {
             });
             let held =
                 self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), minute);
-            match series {
-                Some(series) => {
-                    // A shard sends nothing else until it gets a response, so a retry contains the
-                    // source's newest samples.
-                    is_retry |=
-                        self.table[series].is_newest(Stamp::new(held.time, source, held.kind));
-                    self.held.push(request, held);
-                }
-                None => {
-                    untracked.push(place);
-                    self.held.push_settled(request, held);
-                }
-            }
-        }
-        self.held.set_position(request, push.map_or(self.held[request].oldest, |it| it.position));
-        self.held[request].is_retry = is_retry;
-        let taken_until = &mut self.sources[source].taken_until;
-        *taken_until = samples.last().map_or(*taken_until, |it| time_of(it).max(*taken_until));
-        // The sender has retried these after all, so let the storage decide about them.
-        let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
-        let (fast_path, mut early, mut unusual) = (self.fast_path(request), Vec::new(), Vec::new());
-        let mut distance = LastDistanceCache::default();
-        let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
-        for link in intake_order(samples).map(|place| Link { request, place }) {
-            let (series, stamp) = (self.held[link].series, self.held.stamp(link));
-            if series == SeriesIndex::NONE {
-                continue;
-            }
-            let Sample { role, kind, value, .. } = samples[link.place as usize];
-            if role == Role::Counter
-                && kind == Kind::Value
-                && self.counters.on_value((series, &self.table[series]), stamp, value)
-            {
-                self.own_counter = Some(link.place);
-            }
-            // A timestamp in the future would hide the current scrapes.
-            let (scope, is_present) =
-                (self.held[link].scope, stamp.time() <= self.present + CLOCK_AHEAD_TOLERANCE_MS);
-            let timing = match role {
-                Role::Up => Timing::OF_UP,
-                _ if is_present => self.targets.on_sample(scope, stamp, &self.table[series]),
-                _ => Timing::default(),
+            let Some(series) = series.map(|it| &mut self.table[it]) else {
+                untracked.push(place);
+                return HeldSample { state: State::Settled, ..held };
             };
-            let timing =
-                Timing { spans_gap: timing.spans_gap || via == ArrivalRoute::Held, ..timing };
-            let mut is_older = false;
-            if !fast_path.is_some_and(|fast_path| {
-                self.link_on_fast_path(
-                    fast_path,
-                    (link, timing),
-                    minute,
-                    (&mut early, &mut distance),
-                )
-            }) {
-                is_older = self.link_sample(link, timing, is_retry, now);
-                self.held[link].is_backfill |=
-                    given_up.as_ref().is_some_and(|it| it.has(link.place));
-                unusual.push(series);
-            }
-            if self.table[series].estimator.is_scraped() {
-                scraped = scraped.min(stamp.time());
-            }
-            if role == Role::Up && is_present {
-                self.on_up(link, kind);
-            }
-            if link.place & (overlap_count_every - 1) == 0 {
-                let twice = (is_older && !is_retry, self.targets.is_alternating(scope));
-                self.count_overlap(series, stamp, (twice, overlap_count_every), now);
-            }
-        }
-        if let Some(push) = push {
-            self.note_scraped(request, push, Some(scraped).filter(|it| *it < i64::MAX), now);
-        }
-        self.sources[source].overlap.iter_mut().for_each(|overlap| overlap.has_taken = true);
-        // Done last, because a later sample in the request may have revealed a shorter interval.
-        for link in early {
-            if !fast_path.is_some_and(|fast_path| self.drop_on_fast_path(fast_path, link)) {
-                unusual.push(self.held[link].series);
-            }
-        }
-        (request, untracked, unusual)
+            // A shard sends nothing else until it gets a response, so a retry contains the source's
+            // newest samples.
+            is_retry |= series.is_newest(Stamp::new(held.time, source, held.kind));
+            has_repeats |= !series.flight.mark_visited();
+            held
+        });
+        FoundSamples { samples: found.collect(), untracked, is_retry, has_repeats }
     }
 
     #[inline(always)]
@@ -380,27 +398,17 @@ impl GroupLedger {
     fn link_sample(&mut self, link: Link, timing: Timing, is_retry: bool, now: Millis) -> bool {
         let (index, stamp) = (self.held[link].series, self.held.stamp(link));
         let series = &mut self.table[index];
-        series.minute = minute_of(now);
         let last = series.newest_of(stamp.source());
         let is_older = last.is_some_and(|it| it.time() > stamp.time());
         self.held[link].follows_value =
             is_older || last.map_or(series.has_all_senders(), |it| !it.is_marker());
-        // Keep the earlier estimate: the distance across a gap must not make that gap look normal.
-        let (before, was_confirmed) =
-            (series.estimator.interval(), series.estimator.is_confirmed());
-        let was_scraped = series.estimator.is_scraped();
+        let before = series.estimator;
         let own_interval = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
-        // A series that turns out to be scraped switches to its target's interval.
-        let is_reset = series.estimator.is_scraped() && !was_scraped && timing.target_interval > 0;
-        let interval = if is_reset {
-            series.estimator.interval()
-        } else {
-            series.estimator.interval().min(before)
-        };
+        let interval = series.estimator.interval_since(before, timing);
         // The first distance is taken as the interval, so a gap there shows only once a shorter
         // distance is seen.
-        if !was_confirmed
-            && interval != before
+        if !before.is_confirmed()
+            && interval != before.interval()
             && series.estimator.is_exact()
             && (timing.matches_scrape_times == Some(true)
                 || !self.targets.has_up(self.held[link].scope))
@@ -424,11 +432,7 @@ impl GroupLedger {
         match twin.map(|twin| (twin, self.held[twin])) {
             None => {
                 self.held.link(&mut series.held, link);
-                // A backlog sample uses its successor's interval, which predates any later change.
-                if let Some(next) = self.held[link].next.some() {
-                    self.held[link].interval =
-                        self.held[link].interval.min(self.held[next].interval);
-                }
+                self.held.inherit_interval(link);
             }
             // The duplicate in flight stays until it is stored. This attempt is acknowledged, so
             // the duplicate must not be given up.

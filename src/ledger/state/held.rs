@@ -149,21 +149,23 @@ pub struct HeldRequests {
 }
 
 impl HeldRequests {
-    /// Adds an empty, pinned request with capacity for `samples` samples.
-    pub fn add(&mut self, source: Slot, samples: usize, arrived: Millis) -> RequestIndex {
+    /// Adds a pinned request whose samples are not linked yet. Settled ones only keep the indices
+    /// of later samples.
+    pub fn add(&mut self, source: Slot, samples: Vec<HeldSample>, arrived: Millis) -> RequestIndex {
         self.next_id += 1;
-        self.bytes += size_of::<HeldRequest>() + samples * size_of::<HeldSample>();
-        let (id, samples, due) =
-            (RequestId(self.next_id), Vec::with_capacity(samples), Millis(u64::MAX));
+        self.bytes += size_of::<HeldRequest>() + size_of_val(&samples[..]);
+        let unsettled = samples.iter().filter(|it| it.state != State::Settled);
+        let (unsettled, oldest) =
+            unsettled.fold((1, i64::MAX), |(count, oldest), it| (count + 1, it.time.min(oldest)));
         let request = HeldRequest {
-            id,
+            id: RequestId(self.next_id),
             source,
             arrived,
             samples,
-            unsettled: 1,
+            unsettled,
             awaited: Vec::new(),
-            due,
-            oldest: i64::MAX,
+            due: Millis(u64::MAX),
+            oldest,
             oldest_scraped: None,
             reached: i64::MIN,
             position: i64::MAX,
@@ -180,14 +182,6 @@ impl HeldRequests {
         });
         self.all[index.0 as usize] = Some(request);
         index
-    }
-
-    pub fn push(&mut self, request: RequestIndex, sample: HeldSample) -> Link {
-        let held = &mut self[request];
-        held.unsettled += 1;
-        held.oldest = held.oldest.min(sample.time);
-        held.samples.push(sample);
-        Link { request, place: held.samples.len() as u32 - 1 }
     }
 
     /// Keeps a request until [`HeldRequests::unpin`], even if all of its samples are settled.
@@ -221,11 +215,6 @@ impl HeldRequests {
             self.released.push_back((request.id, request.source));
             self.free.push(index);
         }
-    }
-
-    /// Adds a placeholder for a sample that is not held, so that later samples keep their indices.
-    pub fn push_settled(&mut self, request: RequestIndex, sample: HeldSample) {
-        self[request].samples.push(HeldSample { state: State::Settled, ..sample });
     }
 
     pub fn has_long_chains(&self) -> bool {
@@ -285,11 +274,39 @@ impl HeldRequests {
 
     /// Inserts a sample into the chain at `first`, after all samples that are not newer.
     pub fn link(&mut self, first: &mut Link, link: Link) {
-        let place = match self.last_before(*first, self[link].time + 1, self[link.request].source) {
-            Some(before) => &mut self[before].next,
-            None => first,
-        };
+        let before = self.last_before(*first, self[link].time + 1, self[link.request].source);
+        self.link_after(before.unwrap_or(Link::NONE), first, link);
+    }
+
+    /// Returns the sample after which [`HeldRequests::link`] would insert a new one, or
+    /// [`Link::NONE`] for the front. `None`: the chain is long, or may have a duplicate.
+    #[inline(always)]
+    pub fn place_in_short_chain(&self, first: Link, sample: Stamp) -> Option<Link> {
+        let (mut before, mut next) = (Link::NONE, first);
+        for _ in 0..SHORT_CHAIN_MAX {
+            if next == Link::NONE || self[next].time > sample.time() {
+                return Some(before);
+            } else if self.stamp(next) == sample {
+                break;
+            }
+            (before, next) = (next, self[next].next);
+        }
+        None
+    }
+
+    /// Inserts a sample after `before`, or at the front of the chain if that is [`Link::NONE`].
+    #[inline(always)]
+    pub fn link_after(&mut self, before: Link, first: &mut Link, link: Link) {
+        let place = before.some().map_or(first, |before| &mut self[before].next);
         self[link].next = std::mem::replace(place, link);
+    }
+
+    /// Gives a backlog sample its successor's interval, which predates any later change.
+    #[inline(always)]
+    pub fn inherit_interval(&mut self, link: Link) {
+        if let Some(next) = self[link].next.some() {
+            self[link].interval = self[link].interval.min(self[next].interval);
+        }
     }
 
     pub fn unlink(&mut self, first: &mut Link, link: Link) {

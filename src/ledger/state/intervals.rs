@@ -90,35 +90,6 @@ impl Timing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntervalEstimator(pub(in crate::ledger) u64);
 
-/// Caches the last call of [`IntervalEstimator::on_distance`]. The series of a target arrive
-/// consecutively, and have the same history.
-#[derive(Debug, Default)]
-pub struct LastDistanceCache {
-    asked: (IntervalEstimator, i64, Timing),
-    answer: Option<IntervalEstimator>,
-}
-
-impl LastDistanceCache {
-    /// Returns the estimator updated with a distance, or `None` if that would change the interval.
-    #[inline(always)]
-    pub fn same_interval(
-        &mut self,
-        estimator: IntervalEstimator,
-        ms: i64,
-        timing: Timing,
-    ) -> Option<IntervalEstimator> {
-        if self.asked != (estimator, ms, timing) {
-            let mut next = estimator;
-            next.on_distance(ms, timing);
-            (self.asked, self.answer) = (
-                (estimator, ms, timing),
-                Some(next).filter(|it| it.shortest() == estimator.shortest()),
-            );
-        }
-        self.answer
-    }
-}
-
 /// The interval of a series and its gap threshold, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
@@ -306,6 +277,15 @@ impl IntervalEstimator {
     pub fn is_exact(&self) -> bool {
         let shortest = self.shortest().0;
         shortest > 0 && self.distances().iter().all(|it| it.0 % shortest == 0)
+    }
+
+    /// Returns the interval for a sample that has changed the estimator from `before`. The earlier
+    /// estimate counts too: the distance across a gap must not make that gap look normal.
+    #[inline(always)]
+    pub fn interval_since(&self, before: IntervalEstimator, timing: Timing) -> PackedInterval {
+        // A series that turns out to be scraped switches to its target's interval.
+        let is_reset = self.is_scraped() && !before.is_scraped() && timing.target_interval > 0;
+        if is_reset { self.interval() } else { self.interval().min(before.interval()) }
     }
 
     /// Returns the interval to keep with a sample: unknown while it may still turn out shorter.

@@ -5,9 +5,7 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-use crate::ledger::state::intervals::{
-    IntervalEstimator, LastDistanceCache, PackedInterval, Timing,
-};
+use crate::ledger::state::intervals::{IntervalEstimator, PackedInterval, Timing};
 use crate::ledger::state::link::Link;
 use crate::ledger::state::past::{PackedStoredHistory, StoredHistory};
 use crate::ledger::state::sources::Slot;
@@ -109,7 +107,7 @@ pub struct SendState(u8);
 impl SendState {
     pub const IDLE: SendState = SendState(0);
     const IN_FLIGHT: u8 = 0x80;
-    /// Set only while a batch is being built.
+    /// Set only while a request is added, or a batch is being built.
     const VISITED: u8 = 0x40;
     /// The remaining bits count samples awaiting a retry. The count sticks at this value:
     /// "unknown".
@@ -312,26 +310,29 @@ impl Series {
         self.newest().find(|newest| newest.source() == source)
     }
 
-    /// Fast path of [`Series::on_sample`], for a value that is the newest of all, follows a value,
-    /// and leaves the interval unchanged. Returns false, and changes nothing, for any other sample.
+    /// Returns the source's previous sample, if [`Series::on_sample`] would only update a confirmed
+    /// interval: that sample is an older value, and the new one is not backlog.
     #[inline(always)]
-    pub fn on_sample_fast_path(
-        &mut self,
-        sample: Stamp,
-        timing: Timing,
-        last: &mut LastDistanceCache,
-    ) -> bool {
-        let is_own = |it: &Stamp| *it != Stamp::NONE && it.is_value_of(sample.source());
-        let Some(place) = self.newest.iter().position(is_own) else { return false };
-        let distance = sample.time() - self.newest[place].time();
-        let is_newest = distance > 0 && self.newest.iter().all(|it| it.time() <= sample.time());
-        let Some(estimator) =
-            last.same_interval(self.estimator, distance, timing).filter(|_| is_newest)
-        else {
-            return false;
-        };
-        (self.newest[place], self.estimator) = (sample, estimator);
-        true
+    pub fn value_before(&self, sample: Stamp) -> Option<Stamp> {
+        let previous = self.newest().find(|it| it.is_value_of(sample.source()))?;
+        let distance = sample.time() - previous.time();
+        let is_usual = distance > 0
+            && self.stored.time() < sample.time() + distance
+            && self.estimator.is_confirmed();
+        is_usual.then_some(previous)
+    }
+
+    /// Fast path of [`Series::on_sample`], for a sample that has a [`Series::value_before`].
+    #[inline(always)]
+    pub fn on_next_value(&mut self, [previous, sample]: [Stamp; 2], estimator: IntervalEstimator) {
+        self.newest = self.newest.map(|it| if it == previous { sample } else { it });
+        self.estimator = estimator;
+    }
+
+    /// Returns whether any source has sent a sample after this time.
+    #[inline(always)]
+    pub fn has_sample_after(&self, time: i64) -> bool {
+        self.newest.iter().any(|it| it.time() > time)
     }
 
     /// Records a sample from a source. `rank` orders the sources, best first. For backlog that is

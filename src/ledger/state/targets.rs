@@ -227,6 +227,15 @@ impl Targets {
         }
     }
 
+    /// Like [`Targets::on_sample`], for a caller that knows the timing already.
+    #[inline(always)]
+    pub fn on_known_sample(&mut self, scope: Scope, sample: Stamp, series: &Series) {
+        match self.has_up(scope) {
+            true => self.last_timing = None,
+            false => _ = self.on_sample(scope, sample, series),
+        }
+    }
+
     fn on_new_time(&mut self, key: Times, estimator: IntervalEstimator) -> Timing {
         let (scope, sample, before) = key;
         let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
