@@ -10,16 +10,13 @@
 //! * [`clock_offset`]: detects a source's clock skew.
 //! * [`seats`]: separate elections for sources that are not replicas of each other.
 //! * [`replica_notes`]: warnings about replicas that differ.
-//! * [`credential_log`]: sources whose credentials differ, which may be two tenants.
-//! * [`destination_log`]: sources whose URLs differ, which may name two databases.
+//! * [`tenant_hints`]: sources whose credentials or URLs differ, which may be two tenants.
 //! * [`refusals`]: requests that were answered 503.
 //! * [`seat_history`], [`lost_standby`]: detect flapping, and the loss of the last standby.
 
 pub mod clock_offset;
 pub mod codec;
-pub mod credential_log;
 pub mod delivery_marks;
-pub mod destination_log;
 pub mod expiry;
 pub mod group_state;
 pub mod group_view;
@@ -39,4 +36,5 @@ pub mod seats;
 pub mod source;
 pub mod source_rules;
 pub mod source_state;
+pub mod tenant_hints;
 pub mod thread_settings;

@@ -12,14 +12,13 @@ use crossbeam::utils::CachePadded;
 
 use crate::base::limits::RESTART_PROMOTION_GRACE;
 use crate::base::time::{Millis, UnixMillis};
-use crate::election::credential_log::CredentialLog;
-use crate::election::destination_log::DestinationLog;
 use crate::election::expiry::Presence;
 use crate::election::group_view::HeardSource;
 use crate::election::inherited::InheritedSource;
 use crate::election::mirror_state::MirrorState;
 use crate::election::refusals::RefusalLog;
 use crate::election::source::{GroupId, Payload, SourceId, SourceName, Weight};
+use crate::election::tenant_hints::{CredentialLog, DestinationLog};
 use crate::wire::http::head::Persistence;
 
 /// Value of `attached_connections` for a forgotten source: no connection may attach any more.

@@ -48,10 +48,10 @@ const PURE: [&str; 2] = ["base", "wire"];
 const SHARED: &[&str] = &[
     "cluster/cluster_handle.rs",
     "election/delivery_marks.rs",
-    "election/destination_log.rs",
     "election/group_state.rs",
     "election/mirror_state.rs",
     "election/source_state.rs",
+    "election/tenant_hints.rs",
     "election/thread_settings.rs",
     "runtime/metrics.rs",
 ];
