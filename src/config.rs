@@ -40,7 +40,7 @@ use crate::base::word::normalize_keyword;
 use crate::cli::Cli;
 use crate::election::expiry::Expiry;
 use crate::election::identity::IdentityConfig;
-use crate::election::thread_settings::MergeMode;
+use crate::election::source::MergeMode;
 use crate::runtime::driver::DriverChoice;
 use crate::runtime::log::{Format, Level};
 use crate::wire::http::target::EndpointPath;

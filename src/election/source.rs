@@ -1,4 +1,4 @@
-//! Names of groups and sources, and their weights.
+//! Names of groups and sources, their weights, and the kinds of data that they send.
 //!
 //! A source is not identified by its port. A Prometheus has 1 to 50 shards, each on pooled
 //! connections that come and go. Treating each connection as a source would lose all but one
@@ -89,6 +89,18 @@ pub enum Payload {
     Other,
     /// Remote write: it can be held, filtered and replayed.
     RemoteWrite,
+}
+
+/// How much of the standbys' data is stored, `--merge`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MergeMode {
+    /// A standby fills in every sample that the promoted source misses.
+    #[default]
+    Series,
+    /// A standby fills in only while the promoted source is away.
+    Source,
+    /// A standby's requests are acknowledged and discarded.
+    Off,
 }
 
 /// Everything known about the sender of a request.

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use crate::base::limits::{CONNECTIONS_MAX, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX, HOLD_WINDOW};
 use crate::base::time::Millis;
 use crate::election::expiry::Expiry;
+use crate::election::source::MergeMode;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThreadSettings {
@@ -34,18 +35,6 @@ pub struct ThreadSettings {
     pub connections_max: usize,
     /// The longest wait during shutdown, `--shutdown-timeout`.
     pub shutdown_timeout: Millis,
-}
-
-/// How much of the standbys' data is stored, `--merge`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MergeMode {
-    /// A standby fills in every sample that the promoted source misses.
-    #[default]
-    Series,
-    /// A standby fills in only while the promoted source is away.
-    Source,
-    /// A standby's requests are acknowledged and discarded.
-    Off,
 }
 
 impl Default for ThreadSettings {

@@ -25,8 +25,7 @@ use crate::base::limits::{
 };
 use crate::base::time::{Millis, Nanos};
 use crate::election::group_view::RouteDecision;
-use crate::election::source::Payload;
-use crate::election::thread_settings::MergeMode;
+use crate::election::source::{MergeMode, Payload};
 use crate::ledger::io::body_reader::DecodedBody;
 use crate::proxy::authenticator::{AuthDecision, Authenticator};
 use crate::proxy::core::{ConfigSnapshot, Core};
