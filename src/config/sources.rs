@@ -12,9 +12,10 @@ use crate::base::limits::{
 };
 use crate::base::net::Net;
 use crate::cli::Cli;
-use crate::election::identity::{IdentityConfig, WeightPolicy};
-use crate::election::source::{IdentityMode, Weight};
-use crate::election::source_rules::{RuleMatch, RuleResult, SourceRule, SourceRules};
+use crate::election::identity::{
+    IdentityConfig, IdentityMode, RuleMatch, RuleResult, SourceRule, SourceRules, WeightPolicy,
+};
+use crate::election::source::Weight;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 

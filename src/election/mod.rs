@@ -34,7 +34,6 @@ pub mod rhythm;
 pub mod seat_history;
 pub mod seats;
 pub mod source;
-pub mod source_rules;
 pub mod source_state;
 pub mod tenant_hints;
 pub mod thread_settings;

@@ -3,8 +3,7 @@
 use crate::config::endpoint::EndpointSetting;
 use crate::config::queue::{Delivery, OnRemoved, QueueSetting};
 use crate::config::{Admin, Cluster, Config};
-use crate::election::identity::IdentityConfig;
-use crate::election::source_rules::{RuleMatch, SourceRules};
+use crate::election::identity::{IdentityConfig, RuleMatch, SourceRules};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ConfigChanges {
@@ -311,8 +310,8 @@ mod tests {
 
     #[test]
     fn rules_change_but_not_who_is_in_which_group() {
+        use crate::election::identity::{RuleResult, SourceRule};
         use crate::election::source::Weight;
-        use crate::election::source_rules::{RuleResult, SourceRule};
         let rule = |source: &str, weight, group: Option<&str>| SourceRule {
             applies_to: RuleMatch {
                 source: Some(source.as_bytes().into()),

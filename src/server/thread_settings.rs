@@ -5,7 +5,7 @@ use crate::base::out_of_order::OutOfOrder;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::config::Config;
 use crate::config::queue::Delivery;
-use crate::election::source::IdentityMode;
+use crate::election::identity::IdentityMode;
 use crate::election::thread_settings::ThreadSettings;
 use crate::runtime::process;
 
