@@ -4,8 +4,6 @@
 //! [`GroupSnapshot::check_replacement`] every 100 ms. Both return an event for the [`GroupView`]. A
 //! promotion never loses a sample, because the ledger lets the previous source fill in.
 
-use std::fmt;
-
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_view::{Cause, Event, GroupView, HeardSource, NodeRole, PinState};
@@ -166,10 +164,6 @@ impl ViewChange {
         self.cause.filter(|_| !self.log_lines().is_empty())
     }
 
-    pub fn after(&self) -> &GroupView {
-        &self.after
-    }
-
     /// Returns the log lines for this change, without timestamps.
     pub fn log_lines(&self) -> Vec<String> {
         let after = self.after.promoted.map(|after| after.source);
@@ -207,30 +201,14 @@ impl ViewChange {
             Some(before) if self.lost_after.is_none() => before.weight,
             Some(_) | None => Weight(0),
         };
-        let wanted = match self.cause {
-            Some(Cause::Order) => Some("wanted by an operator"),
-            Some(Cause::Coverage) => Some("sends more series"),
-            _ => None,
+        let HeardSource { address, weight, .. } = promoted;
+        let why = match self.cause {
+            Some(Cause::Order) => "wanted by an operator",
+            Some(Cause::Coverage) => "sends more series",
+            _ if weight > old => "bigger Highlander Weight",
+            _ => return Some(format!("new source : '{address}' (no current promoted source) (0)")),
         };
-        if let Some(why) = wanted {
-            let HeardSource { address, weight, .. } = promoted;
-            return Some(format!("new source : '{address}' ({why}) ({old} -> {weight})"));
-        }
-        Some(match promoted.weight > old {
-            true => format!(
-                "new source : '{}' (bigger Highlander Weight) ({old} -> {})",
-                promoted.address, promoted.weight
-            ),
-            false => {
-                format!("new source : '{}' (no current promoted source) (0)", promoted.address)
-            }
-        })
-    }
-}
-
-impl fmt::Display for ViewChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.log_lines().join("\n"))
+        Some(format!("new source : '{address}' ({why}) ({old} -> {weight})"))
     }
 }
 

@@ -43,7 +43,7 @@ fn change(group: GroupSnapshot<'_>) -> Option<ViewChange> {
 /// Returns the number of the new source, 0 for none, and the cause.
 fn outcome(group: GroupSnapshot<'_>) -> Option<(u64, Cause)> {
     let change = change(group)?;
-    Some((change.after().promoted.map_or(0, |it| it.source.0), change.cause()?))
+    Some((change.after.promoted.map_or(0, |it| it.source.0), change.cause()?))
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn a_live_source_that_an_operator_wants_is_promoted_at_once() {
     let wanted = Some(WantedSource { source: SourceId(2), pin: PinState::Pinned });
     let all = [source(1, 9, 0), Candidate { is_placed: false, ..source(2, 1, 0) }];
     let change = change(GroupSnapshot { wanted, ..group(&all) }).expect("it is promoted");
-    assert_eq!(change.to_string(), "new source : '10.0.0.2:1' (wanted by an operator) (9 -> 1)");
+    assert_eq!(change.log_lines(), ["new source : '10.0.0.2:1' (wanted by an operator) (9 -> 1)"]);
     assert_eq!(change.pin_log_line().as_deref(), Some("source pinned : '10.0.0.2:1'"));
     assert_eq!(outcome(GroupSnapshot { wanted, ..group(&[all[0], source(2, 1, 6)]) }), None);
 }
