@@ -337,10 +337,7 @@ impl GroupState {
             .filter(|source| is_gone(source) && source.forget())
             .map(|source| source.id)
             .collect();
-        self.sources.rcu(|sources| {
-            let kept = sources.all.iter().filter(|source| !gone.contains(&source.id));
-            KnownSources { all: kept.cloned().collect(), is_closed: sources.is_closed }
-        });
+        self.remove_sources(&gone);
     }
 
     /// Adds a source that moves here from another seat. Returns false if this seat was just
@@ -358,10 +355,9 @@ impl GroupState {
         !before.is_closed
     }
 
-    /// Removes a source that has moved to another seat.
-    fn remove_source(&self, source: &SourceState) {
+    fn remove_sources(&self, gone: &[SourceId]) {
         self.sources.rcu(|sources| {
-            let kept = sources.all.iter().filter(|other| other.id != source.id);
+            let kept = sources.all.iter().filter(|source| !gone.contains(&source.id));
             KnownSources { all: kept.cloned().collect(), is_closed: sources.is_closed }
         });
     }
@@ -447,24 +443,19 @@ pub struct ReservedGroups {
 impl GroupRegistry {
     /// Creates an empty registry. `cores` is the number of cores that handle requests.
     pub fn new(cores: usize, sources_max: usize) -> GroupRegistry {
-        let groups = ArcSwap::from_pointee(BTreeMap::new());
-        let (next_source, next_group) = (AtomicU64::new(1), AtomicU64::new(1));
-        let reserved = ReservedGroups::default();
-        let (initial_view, groups_max) = (GroupView::EMPTY, AtomicUsize::new(GROUPS_MAX));
-        let sources_max = AtomicUsize::new(sources_max);
         GroupRegistry {
             replica_values: CoreLock::default(),
             refusals: RefusalLog::default(),
-            groups,
-            next_source,
-            next_group,
+            groups: ArcSwap::default(),
+            next_source: AtomicU64::new(1),
+            next_group: AtomicU64::new(1),
             cores,
-            groups_max,
-            sources_max,
-            reserved,
+            groups_max: AtomicUsize::new(GROUPS_MAX),
+            sources_max: AtomicUsize::new(sources_max),
+            reserved: ReservedGroups::default(),
             lost_groups: ArcSwap::default(),
             remembered_progress: ArcSwap::default(),
-            initial_view,
+            initial_view: GroupView::EMPTY,
             promotions: Default::default(),
             has_earlier_node: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
@@ -711,7 +702,7 @@ impl GroupRegistry {
             }
             None => to.seats.retain(|name, _| *name != source.name),
         }
-        from.remove_source(source);
+        from.remove_sources(&[source.id]);
         source.on_moved(to.id);
         true
     }

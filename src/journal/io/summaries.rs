@@ -40,18 +40,18 @@ pub fn build_record<'r>(
 }
 
 fn seat_summary(seat: &GroupState, source: &SourceState) -> Option<SeatSummary> {
-    let (view, sources) = (**seat.view(), seat.sources());
+    let view = **seat.view();
     if view.role != NodeRole::Leader {
         return None;
     }
-    let promoted = view.promoted.and_then(|at| sources.all.iter().find(|it| it.id == at.source));
+    let promoted = view.promoted.and_then(|at| seat.source_name(at.source));
     // A connection does not outlive its process.
     let stays = |name: &SourceName| !matches!(name, SourceName::Connection(..));
     Some(SeatSummary {
         number: seat.parent_group.as_ref().and_then(|_| seat_number(&seat.name)).unwrap_or(1),
         is_placed: source.is_placed(),
         epoch: view.epoch,
-        promoted: promoted.map(|it| it.name.clone()).filter(stays),
+        promoted: promoted.filter(stays),
         progress: seat.progress(),
     })
 }
