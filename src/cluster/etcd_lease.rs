@@ -75,7 +75,7 @@ pub enum LeaseEvent {
     ReachableAgain,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EtcdLease {
     /// This node's identity, stored in the keys that it holds.
     identity: Vec<u8>,
@@ -120,22 +120,7 @@ enum KeyState {
 
 impl EtcdLease {
     pub fn new(identity: &str) -> EtcdLease {
-        EtcdLease {
-            identity: identity.as_bytes().to_vec(),
-            lease: None,
-            wanted: BTreeMap::new(),
-            keys_to_release: BTreeMap::new(),
-            renewal: None,
-            origin: None,
-            read_due: false,
-            must_read_before_renewal: false,
-            keys_to_acquire: Vec::new(),
-            to_delete: Vec::new(),
-            was_transaction_tried: false,
-            backoff_until: Millis(0),
-            reachable: true,
-            events: VecDeque::new(),
-        }
+        EtcdLease { identity: identity.as_bytes().to_vec(), reachable: true, ..Self::default() }
     }
 
     /// Adds wanted keys. Those beyond [`GROUPS_MAX`] are refused at once.

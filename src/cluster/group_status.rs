@@ -117,12 +117,13 @@ impl GroupStatus {
 }
 
 /// A group's leader, from this node's point of view.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupLeader {
     ThisNode,
     /// Another node, which accepts requests at this address.
     OtherNode(SocketAddr),
     /// No leader is known.
+    #[default]
     Nobody,
 }
 

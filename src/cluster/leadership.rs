@@ -659,7 +659,7 @@ impl Leadership {
 }
 
 /// A group of the cluster, as this node knows it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct KnownGroup {
     name: GroupName,
     status: Option<GroupStatus>,
@@ -699,27 +699,7 @@ struct KnownGroup {
 
 impl KnownGroup {
     fn new(name: GroupName, now: Millis) -> KnownGroup {
-        KnownGroup {
-            name,
-            status: None,
-            progress: None,
-            seats: BTreeMap::new(),
-            reported_leader: GroupLeader::Nobody,
-            offered_to: None,
-            transfer: None,
-            may_take_over_until: Millis(0),
-            lease_until: Millis(0),
-            lead_certain_until: Millis(0),
-            vacant_since: None,
-            unleased_since: None,
-            claiming_since: None,
-            yields_until: Millis(0),
-            next_request: now,
-            heard_at: now,
-            announced_at: now,
-            has_changed: false,
-            is_in_use: false,
-        }
+        KnownGroup { name, next_request: now, heard_at: now, announced_at: now, ..Self::default() }
     }
 
     fn is_led_by(&self, node: Node) -> bool {

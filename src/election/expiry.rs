@@ -64,7 +64,7 @@ impl Presence {
 }
 
 /// The pauses between one source's requests, sampled at every tick.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct PauseHistory {
     first_heard: Millis,
     last_heard: Millis,
@@ -145,16 +145,7 @@ impl ConnectionHabit {
 impl PauseHistory {
     /// `now` is when the source was first heard.
     pub fn new(now: Millis) -> PauseHistory {
-        PauseHistory {
-            first_heard: now,
-            last_heard: now,
-            pauses: DurationHistogram::default(),
-            current_window_pauses: DurationHistogram::default(),
-            span_start: now,
-            connections: ConnectionHabit::default(),
-            scrape_interval: Millis(0),
-            shorter_interval_scrapes: 0,
-        }
+        PauseHistory { first_heard: now, last_heard: now, span_start: now, ..Default::default() }
     }
 
     /// Updates the history and returns `presence` as `adjust_for_connection_habit` adjusts it. Call every

@@ -74,7 +74,7 @@ pub struct SourceState {
 }
 
 /// A source's activity on one core. Only that core writes it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct CoreActivity {
     last_heard: AtomicU64,
     requests: AtomicU64,
@@ -90,14 +90,7 @@ struct CoreActivity {
 
 impl CoreActivity {
     fn new() -> CoreActivity {
-        CoreActivity {
-            last_heard: AtomicU64::new(0),
-            requests: AtomicU64::new(0),
-            in_flight: AtomicU32::new(0),
-            last_answer_stamp: AtomicU64::new(0),
-            newest_sample: AtomicI64::new(0),
-            clock_reading: AtomicI64::new(NO_OFFSET),
-        }
+        CoreActivity { clock_reading: AtomicI64::new(NO_OFFSET), ..CoreActivity::default() }
     }
 }
 
