@@ -24,7 +24,7 @@ pub fn put_node(node: &Node, buf: &mut impl BufMut) {
 
 pub fn read_node(buf: &mut impl Buf) -> Result<Node, CodecError> {
     let address = read_address(buf)?;
-    let generation = buf.try_get_u64().map_err(|_| CodecError::Short)?;
+    let generation = buf.try_get_u64()?;
     Ok(Node { address, generation })
 }
 
@@ -85,7 +85,7 @@ impl foca::Codec<Node> for MembershipCodec {
 
     fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Node>, CodecError> {
         let src = read_node(&mut buf)?;
-        let src_incarnation = buf.try_get_u16().map_err(|_| CodecError::Short)?;
+        let src_incarnation = buf.try_get_u16()?;
         let dst = read_node(&mut buf)?;
         Ok(Header { src, src_incarnation, dst, message: read_message(&mut buf)? })
     }
@@ -110,7 +110,7 @@ impl foca::Codec<Node> for MembershipCodec {
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Node>, CodecError> {
         let id = read_node(&mut buf)?;
-        let incarnation = buf.try_get_u16().map_err(|_| CodecError::Short)?;
+        let incarnation = buf.try_get_u16()?;
         let state = match read_u8(&mut buf)? {
             0 => State::Alive,
             1 => State::Suspect,

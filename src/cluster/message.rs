@@ -14,8 +14,8 @@ use crate::cluster::lease::LeaseRequestId;
 use crate::cluster::membership_codec::{put_node, read_node};
 use crate::cluster::node::{Node, NodeAddresses};
 use crate::election::codec::{
-    CodecError, put_address, put_group, put_optional, put_source, read_address, read_counter,
-    read_group, read_optional, read_source, read_u8, read_u64,
+    CodecError, put_address, put_group, put_option, put_optional, put_source, read_address,
+    read_counter, read_flag, read_group, read_optional, read_source, read_u8, read_u64,
 };
 use crate::election::group_view::Epoch;
 use crate::election::progress::GroupProgress;
@@ -88,7 +88,8 @@ impl ClusterMessage {
     /// At most [`PAYLOAD_BYTES_MAX`] bytes, if lists were cut with [`take_fitting`] and
     /// [`KEYS_PER_MESSAGE_MAX`].
     pub fn encode(&self) -> Vec<u8> {
-        let mut buf = Vec::with_capacity(128);
+        let mut bytes = Vec::with_capacity(128);
+        let buf = &mut bytes;
         match self {
             ClusterMessage::Membership(bytes) => {
                 buf.put_u8(0);
@@ -96,201 +97,174 @@ impl ClusterMessage {
             }
             ClusterMessage::GroupStatuses(statuses) => {
                 buf.put_u8(1);
-                put_statuses(statuses, &mut buf);
+                put_list(statuses, buf, put_status);
             }
             ClusterMessage::LowMarks(from, marks) => {
-                buf.put_u8(2);
-                put_node(from, &mut buf);
-                buf.put_u16(list_length(marks.len()));
-                for (key, mark) in marks {
+                put_head(2, from, buf);
+                put_list(marks, buf, |(key, mark), buf| {
                     buf.put_u64(key.0);
                     buf.put_i64(mark.0);
-                }
+                });
             }
             ClusterMessage::LeaderWanted(group) => {
                 buf.put_u8(3);
-                put_group(group, &mut buf);
+                put_group(group, buf);
             }
             ClusterMessage::StatusRequest(from, after) => {
-                buf.put_u8(4);
-                put_node(from, &mut buf);
-                put_optional(after.map(|key| key.0), &mut buf);
+                put_head(4, from, buf);
+                put_optional(after.map(|key| key.0), buf);
             }
             ClusterMessage::StatusReply(from, after, statuses, more) => {
-                buf.put_u8(5);
-                put_node(from, &mut buf);
-                put_optional(after.map(|key| key.0), &mut buf);
+                put_head(5, from, buf);
+                put_optional(after.map(|key| key.0), buf);
                 buf.put_u8(u8::from(*more == MoreFollows::Yes));
-                put_statuses(statuses, &mut buf);
+                put_list(statuses, buf, put_status);
             }
             ClusterMessage::LeaseRequest(from, round, wanted) => {
-                buf.put_u8(6);
-                put_node(from, &mut buf);
+                put_head(6, from, buf);
                 buf.put_u64(round.0);
-                buf.put_u16(list_length(wanted.len()));
-                for (key, term) in wanted {
+                put_list(wanted, buf, |(key, term), buf| {
                     buf.put_u64(key.0);
                     buf.put_u64(term.0);
-                }
+                });
             }
             ClusterMessage::LeaseGrant(from, round, keys) => {
-                put_lease_keys(7, from, *round, keys, &mut buf)
+                put_head(7, from, buf);
+                buf.put_u64(round.0);
+                put_list(keys, buf, |key, buf| buf.put_u64(key.0));
             }
             ClusterMessage::LeaseReturn(from, round, keys) => {
-                put_lease_keys(8, from, *round, keys, &mut buf)
+                put_head(8, from, buf);
+                buf.put_u64(round.0);
+                put_list(keys, buf, |key, buf| buf.put_u64(key.0));
             }
             ClusterMessage::LeadOffer(to, status) => {
                 buf.put_u8(9);
-                put_address(*to, &mut buf);
-                put_status(status, &mut buf);
+                put_address(*to, buf);
+                put_status(status, buf);
             }
-            ClusterMessage::NewerGeneration(life) => {
-                buf.put_u8(10);
-                put_node(life, &mut buf);
-            }
+            ClusterMessage::NewerGeneration(node) => put_head(10, node, buf),
             ClusterMessage::Progress(from, groups) => {
-                buf.put_u8(11);
-                put_node(from, &mut buf);
-                buf.put_u16(list_length(groups.len()));
-                for (key, progress) in groups {
+                put_head(11, from, buf);
+                put_list(groups, buf, |(key, progress), buf| {
                     buf.put_u64(key.0);
                     buf.put_i64(progress.newest.0);
                     buf.put_u64(progress.interval_max.0);
                     buf.put_u16(list_length(progress.sources));
-                }
+                });
             }
             ClusterMessage::Seat(from, key, seat) => {
-                buf.put_u8(12);
-                put_node(from, &mut buf);
+                put_head(12, from, buf);
                 buf.put_u64(key.0);
                 buf.put_u16(seat.number);
                 buf.put_u64(seat.epoch.0);
-                put_optional(seat.low_mark.map(|low| low.0 as u64), &mut buf);
-                put_fitting(&seat.sources, &mut buf);
+                put_optional(seat.low_mark.map(|low| low.0 as u64), buf);
+                put_fitting(&seat.sources, buf);
             }
             ClusterMessage::AcceptsCopies(from, listen) => {
-                buf.put_u8(13);
-                put_node(from, &mut buf);
-                put_address(*listen, &mut buf);
+                put_head(13, from, buf);
+                put_address(*listen, buf);
             }
-            ClusterMessage::ReadsUrlTenants(from) => {
-                buf.put_u8(14);
-                put_node(from, &mut buf);
-            }
+            ClusterMessage::ReadsUrlTenants(from) => put_head(14, from, buf),
             ClusterMessage::Addresses(from, NodeAddresses { listen, admin }) => {
-                buf.put_u8(15);
-                put_node(from, &mut buf);
-                put_address(*listen, &mut buf);
-                put_address(*admin, &mut buf);
+                put_head(15, from, buf);
+                put_address(*listen, buf);
+                put_address(*admin, buf);
             }
             ClusterMessage::AcceptsTransfers(from, listen) => {
-                buf.put_u8(16);
-                put_node(from, &mut buf);
-                put_address(*listen, &mut buf);
+                put_head(16, from, buf);
+                put_address(*listen, buf);
             }
             ClusterMessage::HeardSources(from, sources) => {
-                buf.put_u8(17);
-                put_node(from, &mut buf);
-                buf.put_u16(list_length(sources.len()));
-                for (key, silence) in sources {
+                put_head(17, from, buf);
+                put_list(sources, buf, |(key, silence), buf| {
                     buf.put_u64(key.0);
                     buf.put_u64(silence.0);
-                }
+                });
             }
-            ClusterMessage::Settled(from) => {
-                buf.put_u8(18);
-                put_node(from, &mut buf);
-            }
+            ClusterMessage::Settled(from) => put_head(18, from, buf),
             ClusterMessage::Report(from, bytes) => {
-                buf.put_u8(19);
-                put_node(from, &mut buf);
+                put_head(19, from, buf);
                 buf.put_u16(list_length(bytes.len()));
                 buf.put_slice(bytes);
             }
         }
-        buf
+        bytes
     }
 
     /// Decodes the output of [`ClusterMessage::encode`]. Trailing bytes are an error.
-    pub fn decode(bytes: &[u8]) -> Result<ClusterMessage, CodecError> {
-        let mut buf = bytes;
-        let message = match read_u8(&mut buf)? {
+    pub fn decode(mut bytes: &[u8]) -> Result<ClusterMessage, CodecError> {
+        let buf = &mut bytes;
+        let message = match read_u8(buf)? {
             0 => return Ok(ClusterMessage::Membership(buf.to_vec())),
-            1 => ClusterMessage::GroupStatuses(read_statuses(&mut buf)?),
+            1 => ClusterMessage::GroupStatuses(read_list(buf, read_status)?),
             2 => {
-                let from = read_node(&mut buf)?;
-                let marks = read_list(&mut buf, |buf| {
+                let from = read_node(buf)?;
+                let marks = read_list(buf, |buf| {
                     Ok((GroupKey(read_u64(buf)?), UnixMillis(read_u64(buf)? as i64)))
                 })?;
                 ClusterMessage::LowMarks(from, marks)
             }
-            3 => ClusterMessage::LeaderWanted(read_group(&mut buf)?),
-            4 => ClusterMessage::StatusRequest(
-                read_node(&mut buf)?,
-                read_optional(&mut buf)?.map(GroupKey),
-            ),
+            3 => ClusterMessage::LeaderWanted(read_group(buf)?),
+            4 => ClusterMessage::StatusRequest(read_node(buf)?, read_optional(buf)?.map(GroupKey)),
             5 => {
-                let (from, after) = (read_node(&mut buf)?, read_optional(&mut buf)?.map(GroupKey));
-                let more = match read_u8(&mut buf)? {
-                    0 => MoreFollows::No,
-                    1 => MoreFollows::Yes,
-                    _ => return Err(CodecError::Unknown),
-                };
-                ClusterMessage::StatusReply(from, after, read_statuses(&mut buf)?, more)
+                let (from, after) = (read_node(buf)?, read_optional(buf)?.map(GroupKey));
+                let more = if read_flag(buf)? { MoreFollows::Yes } else { MoreFollows::No };
+                ClusterMessage::StatusReply(from, after, read_list(buf, read_status)?, more)
             }
             6 => {
-                let (from, round) = (read_node(&mut buf)?, LeaseRequestId(read_u64(&mut buf)?));
-                let wanted = read_list(&mut buf, |buf| {
-                    Ok((GroupKey(read_u64(buf)?), Term(read_u64(buf)?)))
-                })?;
+                let (from, round) = (read_node(buf)?, LeaseRequestId(read_u64(buf)?));
+                let wanted =
+                    read_list(buf, |buf| Ok((GroupKey(read_u64(buf)?), Term(read_u64(buf)?))))?;
                 ClusterMessage::LeaseRequest(from, round, wanted)
             }
-            7 => read_lease_keys(&mut buf)
-                .map(|(from, round, keys)| ClusterMessage::LeaseGrant(from, round, keys))?,
-            8 => read_lease_keys(&mut buf)
-                .map(|(from, round, keys)| ClusterMessage::LeaseReturn(from, round, keys))?,
-            9 => ClusterMessage::LeadOffer(read_address(&mut buf)?, read_status(&mut buf)?),
-            10 => ClusterMessage::NewerGeneration(read_node(&mut buf)?),
+            tag @ (7 | 8) => {
+                let (from, round) = (read_node(buf)?, LeaseRequestId(read_u64(buf)?));
+                let keys = read_list(buf, |buf| read_u64(buf).map(GroupKey))?;
+                match tag {
+                    7 => ClusterMessage::LeaseGrant(from, round, keys),
+                    _ => ClusterMessage::LeaseReturn(from, round, keys),
+                }
+            }
+            9 => ClusterMessage::LeadOffer(read_address(buf)?, read_status(buf)?),
+            10 => ClusterMessage::NewerGeneration(read_node(buf)?),
             11 => {
-                let from = read_node(&mut buf)?;
-                let groups = read_list(&mut buf, |buf| {
+                let from = read_node(buf)?;
+                let groups = read_list(buf, |buf| {
                     let key = GroupKey(read_u64(buf)?);
                     let newest = UnixMillis(read_u64(buf)? as i64);
                     let interval_max = Millis(read_u64(buf)?);
-                    let sources = buf.try_get_u16().map_err(|_| CodecError::Short)?.into();
+                    let sources = buf.try_get_u16()?.into();
                     Ok((key, GroupProgress { newest, interval_max, sources }))
                 })?;
                 ClusterMessage::Progress(from, groups)
             }
             12 => {
-                let (from, key) = (read_node(&mut buf)?, GroupKey(read_u64(&mut buf)?));
+                let (from, key) = (read_node(buf)?, GroupKey(read_u64(buf)?));
                 let seat = SeatStatus {
-                    number: buf.try_get_u16().map_err(|_| CodecError::Short)?,
-                    epoch: Epoch(read_counter(&mut buf)?),
-                    low_mark: read_optional(&mut buf)?.map(|low| UnixMillis(low as i64)),
-                    sources: read_list(&mut buf, read_source_status)?,
+                    number: buf.try_get_u16()?,
+                    epoch: Epoch(read_counter(buf)?),
+                    low_mark: read_optional(buf)?.map(|low| UnixMillis(low as i64)),
+                    sources: read_list(buf, read_source_status)?,
                 };
                 ClusterMessage::Seat(from, key, seat)
             }
-            13 => ClusterMessage::AcceptsCopies(read_node(&mut buf)?, read_address(&mut buf)?),
-            14 => ClusterMessage::ReadsUrlTenants(read_node(&mut buf)?),
+            13 => ClusterMessage::AcceptsCopies(read_node(buf)?, read_address(buf)?),
+            14 => ClusterMessage::ReadsUrlTenants(read_node(buf)?),
             15 => {
-                let (from, listen) = (read_node(&mut buf)?, read_address(&mut buf)?);
-                ClusterMessage::Addresses(
-                    from,
-                    NodeAddresses { listen, admin: read_address(&mut buf)? },
-                )
+                let (from, listen) = (read_node(buf)?, read_address(buf)?);
+                ClusterMessage::Addresses(from, NodeAddresses { listen, admin: read_address(buf)? })
             }
-            16 => ClusterMessage::AcceptsTransfers(read_node(&mut buf)?, read_address(&mut buf)?),
+            16 => ClusterMessage::AcceptsTransfers(read_node(buf)?, read_address(buf)?),
             17 => {
                 let source =
                     |buf: &mut &[u8]| Ok((SourceKey(read_u64(buf)?), Millis(read_u64(buf)?)));
-                ClusterMessage::HeardSources(read_node(&mut buf)?, read_list(&mut buf, source)?)
+                ClusterMessage::HeardSources(read_node(buf)?, read_list(buf, source)?)
             }
-            18 => ClusterMessage::Settled(read_node(&mut buf)?),
+            18 => ClusterMessage::Settled(read_node(buf)?),
             19 => {
-                let from = read_node(&mut buf)?;
-                ClusterMessage::Report(from, read_list(&mut buf, |buf| read_u8(buf))?)
+                let from = read_node(buf)?;
+                ClusterMessage::Report(from, read_list(buf, |buf| read_u8(buf))?)
             }
             _ => return Err(CodecError::Unknown),
         };
@@ -334,32 +308,15 @@ fn list_length(length: usize) -> u16 {
     u16::try_from(length).expect("lists are bounded")
 }
 
-fn put_lease_keys(
-    tag: u8,
-    from: &Node,
-    round: LeaseRequestId,
-    keys: &[GroupKey],
-    buf: &mut Vec<u8>,
-) {
+/// Appends a message's tag and the node that follows it, usually the sender.
+fn put_head(tag: u8, node: &Node, buf: &mut Vec<u8>) {
     buf.put_u8(tag);
-    put_node(from, buf);
-    buf.put_u64(round.0);
-    buf.put_u16(list_length(keys.len()));
-    keys.iter().for_each(|key| buf.put_u64(key.0));
+    put_node(node, buf);
 }
 
-fn read_lease_keys(buf: &mut &[u8]) -> Result<(Node, LeaseRequestId, Vec<GroupKey>), CodecError> {
-    let (from, round) = (read_node(buf)?, LeaseRequestId(read_u64(buf)?));
-    Ok((from, round, read_list(buf, |buf| read_u64(buf).map(GroupKey))?))
-}
-
-fn put_statuses(statuses: &[GroupStatus], buf: &mut Vec<u8>) {
-    buf.put_u16(list_length(statuses.len()));
-    statuses.iter().for_each(|status| put_status(status, buf));
-}
-
-fn read_statuses(buf: &mut &[u8]) -> Result<Vec<GroupStatus>, CodecError> {
-    read_list(buf, read_status)
+fn put_list<T>(items: &[T], buf: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
+    buf.put_u16(list_length(items.len()));
+    items.iter().for_each(|item| put(item, buf));
 }
 
 /// Reads a length-prefixed list. The length is untrusted, so no memory is reserved for it.
@@ -367,7 +324,7 @@ fn read_list<T>(
     buf: &mut &[u8],
     item: impl Fn(&mut &[u8]) -> Result<T, CodecError>,
 ) -> Result<Vec<T>, CodecError> {
-    let length = buf.try_get_u16().map_err(|_| CodecError::Short)?;
+    let length = buf.try_get_u16()?;
     let mut items = Vec::new();
     for _ in 0..length {
         items.push(item(buf)?);
@@ -382,13 +339,7 @@ fn put_status(status: &GroupStatus, buf: &mut Vec<u8>) {
     put_address(status.listen, buf);
     buf.put_u64(status.epoch.0);
     put_optional(status.low_mark.map(|low| low.0 as u64), buf);
-    match &status.promoted {
-        None => buf.put_u8(0),
-        Some(promoted) => {
-            buf.put_u8(1);
-            put_source_status(promoted, buf);
-        }
-    }
+    put_option(status.promoted.as_ref(), buf, put_source_status);
 }
 
 fn put_source_status(source: &SourceStatus, buf: &mut Vec<u8>) {
@@ -407,11 +358,7 @@ fn read_status(buf: &mut &[u8]) -> Result<GroupStatus, CodecError> {
         listen: read_address(buf)?,
         epoch: Epoch(read_counter(buf)?),
         low_mark: read_optional(buf)?.map(|low| UnixMillis(low as i64)),
-        promoted: match read_u8(buf)? {
-            0 => None,
-            1 => Some(read_source_status(buf)?),
-            _ => return Err(CodecError::Unknown),
-        },
+        promoted: read_flag(buf)?.then(|| read_source_status(buf)).transpose()?,
     })
 }
 
@@ -420,11 +367,7 @@ fn read_source_status(buf: &mut &[u8]) -> Result<SourceStatus, CodecError> {
         name: read_source(buf)?,
         weight: Weight(read_u64(buf)?),
         address: read_address(buf)?,
-        payload: match read_u8(buf)? {
-            0 => Payload::Other,
-            1 => Payload::RemoteWrite,
-            _ => return Err(CodecError::Unknown),
-        },
+        payload: if read_flag(buf)? { Payload::RemoteWrite } else { Payload::Other },
         silence_max: Millis(read_u64(buf)?),
     })
 }

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, TryGetError};
 
 use crate::base::limits::NAME_BYTES_MAX;
 use crate::base::source_key::SourceKey;
@@ -35,6 +35,12 @@ impl fmt::Display for CodecError {
 
 impl std::error::Error for CodecError {}
 
+impl From<TryGetError> for CodecError {
+    fn from(_: TryGetError) -> CodecError {
+        CodecError::Short
+    }
+}
+
 /// Appends family, IP address and port.
 pub fn put_address(address: SocketAddr, buf: &mut impl BufMut) {
     match address.ip() {
@@ -51,12 +57,12 @@ pub fn put_address(address: SocketAddr, buf: &mut impl BufMut) {
 }
 
 pub fn read_u8(buf: &mut impl Buf) -> Result<u8, CodecError> {
-    buf.try_get_u8().map_err(|_| CodecError::Short)
+    Ok(buf.try_get_u8()?)
 }
 
 fn read_octets<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], CodecError> {
     let mut octets = [0; N];
-    buf.try_copy_to_slice(&mut octets).map_err(|_| CodecError::Short)?;
+    buf.try_copy_to_slice(&mut octets)?;
     Ok(octets)
 }
 
@@ -66,7 +72,7 @@ pub fn read_address(buf: &mut impl Buf) -> Result<SocketAddr, CodecError> {
         6 => IpAddr::V6(Ipv6Addr::from(read_octets::<16>(buf)?)),
         _ => return Err(CodecError::Unknown),
     };
-    let port = buf.try_get_u16().map_err(|_| CodecError::Short)?;
+    let port = buf.try_get_u16()?;
     Ok(SocketAddr::new(ip, port))
 }
 
@@ -126,7 +132,7 @@ fn put_name(name: &[u8], buf: &mut Vec<u8>) {
 }
 
 fn read_name(buf: &mut &[u8]) -> Result<Box<[u8]>, CodecError> {
-    let length = usize::from(buf.try_get_u16().map_err(|_| CodecError::Short)?);
+    let length = usize::from(buf.try_get_u16()?);
     if length > NAME_BYTES_MAX {
         return Err(CodecError::Unknown);
     }
@@ -135,17 +141,29 @@ fn read_name(buf: &mut &[u8]) -> Result<Box<[u8]>, CodecError> {
     Ok(name.into())
 }
 
+/// Appends a flag, and the value if there is one.
+pub fn put_option<T>(value: Option<T>, buf: &mut Vec<u8>, put: impl FnOnce(T, &mut Vec<u8>)) {
+    buf.put_u8(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put(value, buf);
+    }
+}
+
 pub fn put_optional(number: Option<u64>, buf: &mut Vec<u8>) {
-    buf.put_u8(u8::from(number.is_some()));
-    number.into_iter().for_each(|number| buf.put_u64(number));
+    put_option(number, buf, |number, buf| buf.put_u64(number));
+}
+
+/// Reads a byte that must be 0 or 1.
+pub fn read_flag(buf: &mut &[u8]) -> Result<bool, CodecError> {
+    match read_u8(buf)? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(CodecError::Unknown),
+    }
 }
 
 pub fn read_optional(buf: &mut &[u8]) -> Result<Option<u64>, CodecError> {
-    match read_u8(buf)? {
-        0 => Ok(None),
-        1 => read_u64(buf).map(Some),
-        _ => Err(CodecError::Unknown),
-    }
+    read_flag(buf)?.then(|| read_u64(buf)).transpose()
 }
 
 /// Reads a counter, such as an epoch. Rejects huge values, so that incrementing it cannot overflow.
@@ -155,5 +173,5 @@ pub fn read_counter(buf: &mut &[u8]) -> Result<u64, CodecError> {
 }
 
 pub fn read_u64(buf: &mut &[u8]) -> Result<u64, CodecError> {
-    buf.try_get_u64().map_err(|_| CodecError::Short)
+    Ok(buf.try_get_u64()?)
 }

@@ -19,8 +19,8 @@ use bytes::{Buf as _, BufMut as _};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::codec::{
-    CodecError, put_address, put_group, put_optional, put_source, read_address, read_counter,
-    read_group, read_optional, read_source, read_u8, read_u64, source_key,
+    CodecError, put_address, put_group, put_option, put_optional, put_source, read_address,
+    read_counter, read_group, read_optional, read_source, read_u8, read_u64, source_key,
 };
 use crate::election::group_view::Epoch;
 use crate::election::inherited::{SeatSummary, SourceSummary};
@@ -277,7 +277,7 @@ fn read_record<'r>(
 
 fn read_seat(buf: &mut &[u8]) -> Result<SeatSummary, CodecError> {
     Ok(SeatSummary {
-        number: buf.try_get_u16().map_err(|_| CodecError::Short)?,
+        number: buf.try_get_u16()?,
         is_placed: read_u8(buf)? != 0,
         epoch: Epoch(read_counter(buf)?),
         promoted: read_option(buf, read_source)?,
@@ -290,13 +290,6 @@ fn read_seat(buf: &mut &[u8]) -> Result<SeatSummary, CodecError> {
 
 fn read_time(buf: &mut &[u8]) -> Result<UnixMillis, CodecError> {
     read_u64(buf).map(|time| UnixMillis(time.cast_signed()))
-}
-
-fn put_option<T>(value: Option<T>, out: &mut Vec<u8>, put: impl FnOnce(T, &mut Vec<u8>)) {
-    out.put_u8(u8::from(value.is_some()));
-    if let Some(value) = value {
-        put(value, out);
-    }
 }
 
 fn read_option<T>(
