@@ -88,7 +88,7 @@ pub struct PageCursor {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EtcdResponseError {
+pub enum EtcdError {
     /// The response is not in the format of etcd's gateway.
     Malformed(&'static str),
     /// The token is missing or has expired; log in again.
@@ -101,25 +101,28 @@ pub enum EtcdResponseError {
     LeaseGone,
     /// etcd's status and message.
     Refused(u16, String),
+    /// The request failed for another reason, or for a reason on each member.
+    Failed(String),
 }
 
-impl fmt::Display for EtcdResponseError {
+impl fmt::Display for EtcdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EtcdResponseError::Malformed(what) => write!(f, "the answer is not etcd's: {what}"),
-            EtcdResponseError::LoginNeeded => f.write_str("it wants a user and a password"),
-            EtcdResponseError::AuthDisabled => f.write_str("its authentication is off"),
-            EtcdResponseError::CertificateHasCommonName => f.write_str(
+            EtcdError::Malformed(what) => write!(f, "the answer is not etcd's: {what}"),
+            EtcdError::LoginNeeded => f.write_str("it wants a user and a password"),
+            EtcdError::AuthDisabled => f.write_str("its authentication is off"),
+            EtcdError::CertificateHasCommonName => f.write_str(
                 "while its authentication is on, it refuses client certificates with a common \
                  name over HTTP: use one without a common name, and a user",
             ),
-            EtcdResponseError::LeaseGone => f.write_str("the lease is gone"),
-            EtcdResponseError::Refused(status, message) => write!(f, "status {status}: {message}"),
+            EtcdError::LeaseGone => f.write_str("the lease is gone"),
+            EtcdError::Refused(status, message) => write!(f, "status {status}: {message}"),
+            EtcdError::Failed(reasons) => f.write_str(reasons),
         }
     }
 }
 
-impl std::error::Error for EtcdResponseError {}
+impl std::error::Error for EtcdError {}
 
 /// Names of one cluster's keys in etcd: `highlander/<cluster>/<16 hex digits>`.
 #[derive(Clone, Debug)]
@@ -224,7 +227,7 @@ pub struct EtcdResponse(Value);
 
 impl EtcdResponse {
     /// Parses a response. The caller limits the size of the body.
-    pub fn read(status: u16, body: &[u8]) -> Result<EtcdResponse, EtcdResponseError> {
+    pub fn read(status: u16, body: &[u8]) -> Result<EtcdResponse, EtcdError> {
         let value = serde_json::from_slice::<Value>(body);
         let fault = value.as_ref().ok().and_then(|value| value.get("error"));
         if status != 200 || fault.is_some() {
@@ -236,34 +239,30 @@ impl EtcdResponse {
         }
         match value {
             Ok(value) if value.is_object() => Ok(EtcdResponse(value)),
-            Ok(_) | Err(_) => Err(EtcdResponseError::Malformed("no JSON object")),
+            Ok(_) | Err(_) => Err(EtcdError::Malformed("no JSON object")),
         }
     }
 
     /// Reads the answer to [`grant_request`].
-    pub fn granted(&self) -> Result<GrantedLease, EtcdResponseError> {
+    pub fn granted(&self) -> Result<GrantedLease, EtcdError> {
         let lease = LeaseId(read_int(&self.0, "ID")?);
         if lease.0 == 0 {
-            return Err(EtcdResponseError::Malformed("a lease without a name"));
+            return Err(EtcdError::Malformed("a lease without a name"));
         }
         Ok(GrantedLease { lease, ttl_seconds: read_ttl(&self.0)? })
     }
 
     /// Reads the answer to a keep-alive of `asked`.
-    pub fn renewed(&self, asked: LeaseId) -> Result<RenewedLease, EtcdResponseError> {
-        let result = self.0.get("result").ok_or(EtcdResponseError::Malformed("no result"))?;
+    pub fn renewed(&self, asked: LeaseId) -> Result<RenewedLease, EtcdError> {
+        let result = self.0.get("result").ok_or(EtcdError::Malformed("no result"))?;
         if LeaseId(read_int(result, "ID")?) != asked {
-            return Err(EtcdResponseError::Malformed("another lease"));
+            return Err(EtcdError::Malformed("another lease"));
         }
         Ok(RenewedLease { origin: read_origin(result)?, ttl_seconds: read_ttl(result)? })
     }
 
     /// Reads the answer to [`KeyNames::range_request`] with the same cursor.
-    pub fn page(
-        &self,
-        names: &KeyNames,
-        from: Option<&PageCursor>,
-    ) -> Result<KeyPage, EtcdResponseError> {
+    pub fn page(&self, names: &KeyNames, from: Option<&PageCursor>) -> Result<KeyPage, EtcdError> {
         let origin = read_origin(&self.0)?;
         let (mut entries, mut last) = (Vec::new(), None);
         for value in read_list(&self.0, "kvs")? {
@@ -281,26 +280,24 @@ impl EtcdResponse {
             (None | Some(Value::Bool(false)), _) => None,
             (Some(Value::Bool(true)), Some(after)) => {
                 // All pages are read at the revision of the first.
-                let first = || {
-                    Ok(Revision(read_int(
-                        self.0.get("header").unwrap_or(&Value::Null),
-                        "revision",
-                    )?))
+                let header = self.0.get("header").unwrap_or(&Value::Null);
+                let revision = match from {
+                    Some(from) => from.revision,
+                    None => Revision(read_int(header, "revision")?),
                 };
-                let revision = from.map_or_else(first, |from| Ok(from.revision))?;
                 Some(PageCursor { after, revision })
             }
-            (Some(_), _) => return Err(EtcdResponseError::Malformed("a page that does not end")),
+            (Some(_), _) => return Err(EtcdError::Malformed("a page that does not end")),
         };
         Ok(KeyPage { held: HeldKeys { origin, keys: entries }, next })
     }
 
     /// Reads the answer to [`login_request`].
-    pub fn token(&self) -> Result<&str, EtcdResponseError> {
+    pub fn token(&self) -> Result<&str, EtcdError> {
         let token = self.0.get("token").and_then(Value::as_str).unwrap_or_default();
         // The token becomes a header's value.
         let good = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-        good.then_some(token).ok_or(EtcdResponseError::Malformed("no token"))
+        good.then_some(token).ok_or(EtcdError::Malformed("no token"))
     }
 }
 
@@ -311,7 +308,7 @@ fn plain_text(body: &[u8]) -> Value {
     if text.is_empty() || text.starts_with('<') { Value::Null } else { json!({"error": text}) }
 }
 
-fn read_error(status: u16, fault: &Value) -> EtcdResponseError {
+fn read_error(status: u16, fault: &Value) -> EtcdError {
     let code = fault.get("code").or_else(|| fault.get("grpc_code")).and_then(Value::as_i64);
     let text = fault.get("message").or_else(|| fault.get("error")).and_then(Value::as_str);
     let text = text.unwrap_or("without a reason");
@@ -320,64 +317,61 @@ fn read_error(status: u16, fault: &Value) -> EtcdResponseError {
     let says = |words: &str| text.contains(words);
     if status == 401 || code == Some(16) || says("user name is empty") || says("auth store is old")
     {
-        return EtcdResponseError::LoginNeeded;
+        return EtcdError::LoginNeeded;
     }
     if says("authentication is not enabled") {
-        return EtcdResponseError::AuthDisabled;
+        return EtcdError::AuthDisabled;
     }
     if says("CommonName of client") {
-        return EtcdResponseError::CertificateHasCommonName;
+        return EtcdError::CertificateHasCommonName;
     }
     if says("requested lease not found") {
-        return EtcdResponseError::LeaseGone;
+        return EtcdError::LeaseGone;
     }
     let shown = |sign: char| if sign.is_control() { ' ' } else { sign };
-    EtcdResponseError::Refused(status, text.chars().take(MESSAGE_CHARS_MAX).map(shown).collect())
+    EtcdError::Refused(status, text.chars().take(MESSAGE_CHARS_MAX).map(shown).collect())
 }
 
-fn read_origin(value: &Value) -> Result<EtcdMember, EtcdResponseError> {
-    let header = value.get("header").ok_or(EtcdResponseError::Malformed("no header"))?;
+fn read_origin(value: &Value) -> Result<EtcdMember, EtcdError> {
+    let header = value.get("header").ok_or(EtcdError::Malformed("no header"))?;
     let origin =
         EtcdMember { member: read_int(header, "member_id")?, term: read_int(header, "raft_term")? };
     // Two responses without a member id would seem to come from the same member.
     let named = origin.member != 0 && origin.term != 0;
-    named.then_some(origin).ok_or(EtcdResponseError::Malformed("it does not say who answers"))
+    named.then_some(origin).ok_or(EtcdError::Malformed("it does not say who answers"))
 }
 
 /// Reads the TTL. A missing or negative TTL counts as zero.
-fn read_ttl(value: &Value) -> Result<u64, EtcdResponseError> {
+fn read_ttl(value: &Value) -> Result<u64, EtcdError> {
     Ok(u64::try_from(read_int::<i64>(value, "TTL")?).unwrap_or(0))
 }
 
 /// Reads an integer as the gateway writes it; an absent one is zero.
-fn read_int<T: std::str::FromStr + Default>(
-    value: &Value,
-    name: &str,
-) -> Result<T, EtcdResponseError> {
+fn read_int<T: std::str::FromStr + Default>(value: &Value, name: &str) -> Result<T, EtcdError> {
     let read = match value.get(name) {
         None | Some(Value::Null) => Some(T::default()),
         Some(Value::String(text)) => text.parse().ok(),
         Some(Value::Number(number)) => number.to_string().parse().ok(),
         Some(_) => None,
     };
-    read.ok_or(EtcdResponseError::Malformed("a number that is none"))
+    read.ok_or(EtcdError::Malformed("a number that is none"))
 }
 
-fn read_list<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], EtcdResponseError> {
+fn read_list<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], EtcdError> {
     match value.get(name) {
         None | Some(Value::Null) => Ok(&[]),
         Some(Value::Array(list)) => Ok(list),
-        Some(_) => Err(EtcdResponseError::Malformed("a list that is none")),
+        Some(_) => Err(EtcdError::Malformed("a list that is none")),
     }
 }
 
-fn read_base64(value: &Value, name: &str) -> Result<Vec<u8>, EtcdResponseError> {
+fn read_base64(value: &Value, name: &str) -> Result<Vec<u8>, EtcdError> {
     let text = match value.get(name) {
         None | Some(Value::Null) => Some(""),
         Some(text) => text.as_str(),
     };
     let decoded = text.and_then(|text| BASE64_STANDARD.decode(text).ok());
-    decoded.ok_or(EtcdResponseError::Malformed("bytes that are none"))
+    decoded.ok_or(EtcdError::Malformed("bytes that are none"))
 }
 
 #[cfg(test)]

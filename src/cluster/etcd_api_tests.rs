@@ -3,7 +3,7 @@ use super::*;
 const HEADER: &str = r#""header":{"cluster_id":"1","member_id":"16276117041951218574","revision":"7","raft_term":"3"}"#;
 const ORIGIN: EtcdMember = EtcdMember { member: 16_276_117_041_951_218_574, term: 3 };
 
-fn read(body: &str) -> Result<EtcdResponse, EtcdResponseError> {
+fn read(body: &str) -> Result<EtcdResponse, EtcdError> {
     EtcdResponse::read(200, body.as_bytes())
 }
 
@@ -135,10 +135,10 @@ fn what_is_no_answer_of_etcd_is_refused() {
         let body = whole.replacen(right, wrong, 1);
         assert_ne!(body, whole, "{right}");
         let seen = read(&body).and_then(|answer| answer.page(&names, None));
-        assert!(matches!(seen, Err(EtcdResponseError::Malformed(_))), "{wrong}: {seen:?}");
+        assert!(matches!(seen, Err(EtcdError::Malformed(_))), "{wrong}: {seen:?}");
     }
     for body in ["", "null", "[]", "7", "\"x\"", "{} {}", "<html>", "\u{0}", &"[".repeat(100_000)] {
-        assert!(matches!(read(body), Err(EtcdResponseError::Malformed(_))), "{body:.20}");
+        assert!(matches!(read(body), Err(EtcdError::Malformed(_))), "{body:.20}");
     }
     let endless = good(&format!("{{{HEADER},\"more\":true}}"));
     assert!(endless.page(&names, None).is_err());
@@ -161,25 +161,25 @@ fn a_refusal_says_whether_a_login_or_a_new_lease_helps() {
         (400, 3, "user name is empty"),
         (400, 3, "revision of auth store is old"),
     ] {
-        assert_eq!(refused(status, &error(code, text)), EtcdResponseError::LoginNeeded, "{text}");
+        assert_eq!(refused(status, &error(code, text)), EtcdError::LoginNeeded, "{text}");
     }
     let off = refused(400, &error(9, "authentication is not enabled"));
-    assert_eq!(off, EtcdResponseError::AuthDisabled);
+    assert_eq!(off, EtcdError::AuthDisabled);
     let named = "CommonName of client sending a request against gateway will be ignored\n";
-    assert_eq!(refused(400, named), EtcdResponseError::CertificateHasCommonName);
-    let plain = EtcdResponseError::Refused(421, "another host".into());
+    assert_eq!(refused(400, named), EtcdError::CertificateHasCommonName);
+    let plain = EtcdError::Refused(421, "another host".into());
     assert_eq!(refused(421, "another\nhost\n"), plain);
     let gone = refused(404, &error(5, "requested lease not found"));
-    assert_eq!(gone, EtcdResponseError::LeaseGone);
+    assert_eq!(gone, EtcdError::LeaseGone);
     let failed = "authentication failed, invalid user ID or password";
     let words = format!("etcdserver: {failed}");
-    assert_eq!(refused(400, &error(3, failed)), EtcdResponseError::Refused(400, words));
+    assert_eq!(refused(400, &error(3, failed)), EtcdError::Refused(400, words));
     let inner = r#"{"error":{"grpc_code":14,"http_code":503,"message":"no leader"}}"#;
-    assert_eq!(refused(200, inner), EtcdResponseError::Refused(200, "no leader".into()));
-    let nothing = EtcdResponseError::Refused(502, "without a reason".into());
+    assert_eq!(refused(200, inner), EtcdError::Refused(200, "no leader".into()));
+    let nothing = EtcdError::Refused(502, "without a reason".into());
     assert_eq!(refused(502, "<html>\n"), nothing);
     assert_eq!(refused(502, "{\"error\":[7]}"), nothing);
-    let EtcdResponseError::Refused(_, long) = refused(500, &error(2, &"\\n".repeat(999))) else {
+    let EtcdError::Refused(_, long) = refused(500, &error(2, &"\\n".repeat(999))) else {
         panic!("it is refused");
     };
     assert_eq!(long, format!("{:MESSAGE_CHARS_MAX$}", "etcdserver:"));

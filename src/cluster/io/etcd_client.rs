@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_TIMEOUT};
 use crate::base::time::Millis;
-use crate::cluster::etcd_api::{EtcdResponse, EtcdResponseError, LOGIN_PATH, login_request};
+use crate::cluster::etcd_api::{EtcdError, EtcdResponse, LOGIN_PATH, login_request};
 use crate::http_client::{Connection, request_head, tls_to};
 use crate::runtime::clock::Clock;
 use crate::tls::ClientTls;
@@ -47,33 +47,6 @@ pub struct EtcdLogin {
 impl fmt::Debug for EtcdLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EtcdLogin").field("user", &self.user).field("password", &"***").finish()
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EtcdError {
-    LeaseGone,
-    /// No etcd did the request. Holds a reason for each.
-    Failed(String),
-}
-
-impl fmt::Display for EtcdError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EtcdError::LeaseGone => f.write_str("the lease is gone"),
-            EtcdError::Failed(reasons) => f.write_str(reasons),
-        }
-    }
-}
-
-impl std::error::Error for EtcdError {}
-
-impl From<EtcdResponseError> for EtcdError {
-    fn from(error: EtcdResponseError) -> EtcdError {
-        match error {
-            EtcdResponseError::LeaseGone => EtcdError::LeaseGone,
-            other => EtcdError::Failed(other.to_string()),
-        }
     }
 }
 
@@ -139,9 +112,7 @@ impl EtcdClient {
                     self.last_answered = host;
                     return Ok(answered);
                 }
-                Err(HostError::Answer(EtcdResponseError::LeaseGone)) => {
-                    return Err(EtcdError::LeaseGone);
-                }
+                Err(EtcdError::LeaseGone) => return Err(EtcdError::LeaseGone),
                 Err(error) => reasons.push(format!("{}: {error}", self.hosts[host].address)),
             }
         }
@@ -154,15 +125,15 @@ impl EtcdClient {
         host: usize,
         path: &str,
         body: &[u8],
-    ) -> Result<(Millis, EtcdResponse), HostError> {
+    ) -> Result<(Millis, EtcdResponse), EtcdError> {
         let had_session = self.session.is_some();
         self.log_in(host)?;
         let sent = self.clock.now();
         match self.hosts[host].post(path, body, self.session.as_ref()) {
-            Err(HostError::Answer(EtcdResponseError::LoginNeeded)) if had_session => {}
-            Err(HostError::Answer(EtcdResponseError::LoginNeeded)) => {
+            Err(EtcdError::LoginNeeded) if had_session => {}
+            Err(EtcdError::LoginNeeded) => {
                 self.session = None;
-                return Err(HostError::Answer(EtcdResponseError::LoginNeeded));
+                return Err(EtcdError::LoginNeeded);
             }
             done => return Ok((sent, done?)),
         }
@@ -173,12 +144,12 @@ impl EtcdClient {
     }
 
     /// Logs in if there is a user and no session.
-    fn log_in(&mut self, host: usize) -> Result<(), HostError> {
+    fn log_in(&mut self, host: usize) -> Result<(), EtcdError> {
         let (None, Some(login)) = (&self.session, &self.login) else { return Ok(()) };
         let request = login_request(&login.user, &login.password);
         self.session = Some(match self.hosts[host].post(LOGIN_PATH, &request, None) {
             Ok(answer) => EtcdSession::Token(answer.token()?.to_owned()),
-            Err(HostError::Answer(EtcdResponseError::AuthDisabled)) => EtcdSession::Open,
+            Err(EtcdError::AuthDisabled) => EtcdSession::Open,
             Err(error) => return Err(error),
         });
         Ok(())
@@ -191,7 +162,7 @@ impl EtcdHost {
         path: &str,
         body: &[u8],
         session: Option<&EtcdSession>,
-    ) -> Result<EtcdResponse, HostError> {
+    ) -> Result<EtcdResponse, EtcdError> {
         let timeout = Duration::from(LEASE_REQUEST_TIMEOUT);
         let (deadline, mut headers) =
             (Instant::now() + timeout, vec![("Content-Type", "application/json")]);
@@ -209,32 +180,12 @@ impl EtcdHost {
             connection.send(&[&head, body].concat(), deadline, LEASE_ANSWER_BYTES_MAX)?;
         self.idle = Some((connection, Instant::now()))
             .filter(|_| response.persistence == Persistence::KeepAlive);
-        Ok(EtcdResponse::read(response.status, &response.body)?)
+        EtcdResponse::read(response.status, &response.body)
     }
 }
 
-enum HostError {
-    Transport(io::Error),
-    Answer(EtcdResponseError),
-}
-
-impl fmt::Display for HostError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            HostError::Transport(error) => error.fmt(f),
-            HostError::Answer(error) => error.fmt(f),
-        }
-    }
-}
-
-impl From<io::Error> for HostError {
-    fn from(error: io::Error) -> HostError {
-        HostError::Transport(error)
-    }
-}
-
-impl From<EtcdResponseError> for HostError {
-    fn from(error: EtcdResponseError) -> HostError {
-        HostError::Answer(error)
+impl From<io::Error> for EtcdError {
+    fn from(error: io::Error) -> EtcdError {
+        EtcdError::Failed(error.to_string())
     }
 }

@@ -19,10 +19,10 @@ use crate::base::limits::{
     LEASE_TTL,
 };
 use crate::base::time::Millis;
-use crate::cluster::etcd_api::{self, KeyNames};
+use crate::cluster::etcd_api::{self, EtcdError, KeyNames};
 use crate::cluster::etcd_lease::{EtcdLease, LeaseEvent, LeaseStep};
 use crate::cluster::group_status::GroupKey;
-use crate::cluster::io::etcd_client::{EtcdClient, EtcdConfig, EtcdError};
+use crate::cluster::io::etcd_client::{EtcdClient, EtcdConfig};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 
