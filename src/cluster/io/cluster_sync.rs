@@ -13,7 +13,6 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceStatus};
 use crate::cluster::io::lead_transfers::LeadTransfers;
 use crate::cluster::io::mirror_watch::MirrorWatch;
-use crate::cluster::io::seat_statuses::{GroupMap, seat_statuses, source_status};
 use crate::cluster::leadership::LedGroup;
 use crate::cluster::member::{ClusterMember, MemberEffect};
 use crate::election::group_state::{GroupRegistry, GroupState};
@@ -21,7 +20,8 @@ use crate::election::group_view::{Epoch, Event, GroupView, HeardSource, NodeRole
 use crate::election::io::inheritance::Inheritance;
 use crate::election::io::publish::publish;
 use crate::election::progress::GroupProgress;
-use crate::election::source::{GroupName, Payload};
+use crate::election::seats::seat_number;
+use crate::election::source::{GroupName, Payload, SourceName};
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::SharedThreadSettings;
 use crate::ledger::io::registry::LedgerRegistry;
@@ -29,6 +29,8 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::runtime::waker::CoreWaker;
+
+type GroupMap = BTreeMap<GroupName, Arc<GroupState>>;
 
 /// Handling of requests on a node that does not lead, `--cluster-mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,7 +53,7 @@ pub struct ClusterSync {
     pub log: Log,
     pub counters: Arc<Counters>,
     /// Groups as of the last [`ClusterSync::sync_groups`].
-    pub known_groups: Arc<BTreeMap<GroupName, Arc<GroupState>>>,
+    pub known_groups: Arc<GroupMap>,
     /// Groups that the member had no room for.
     pub unregistered: Vec<GroupName>,
     /// Groups that have lost their leader, each with the time until which requests are held for the
@@ -467,6 +469,45 @@ fn report_groups(
         }
     }
     unregistered
+}
+
+/// Returns the status of each seat that has a promoted source. Empty if the group has only one
+/// seat.
+fn seat_statuses(groups: &GroupMap, group: &GroupState) -> Vec<SeatStatus> {
+    if group.seats.is_empty() {
+        return Vec::new();
+    }
+    let status = |(seat, number): (&GroupState, u16)| {
+        let view = **seat.view();
+        let promoted = view.promoted?;
+        let sources = seat.sources();
+        let is_standby = |it: &&Arc<SourceState>| it.id != promoted.source && it.is_placed();
+        let standbys = sources.all.iter().filter(is_standby).map(|source| source.heard());
+        let mut statuses = vec![source_status(seat, &promoted)?];
+        statuses.extend(standbys.filter_map(|heard| source_status(seat, &heard)));
+        let low_mark = seat.marks.low_mark.known();
+        Some(SeatStatus { number, epoch: view.epoch, low_mark, sources: statuses })
+    };
+    let further = group.seats.groups();
+    let further =
+        further.iter().filter_map(|name| Some((&**groups.get(name)?, seat_number(name)?)));
+    [(group, 1)].into_iter().chain(further).filter_map(status).collect()
+}
+
+/// Returns a source's status for other nodes, or `None` if it is gone or identified by its
+/// connection.
+fn source_status(group: &GroupState, heard: &HeardSource) -> Option<SourceStatus> {
+    let sources = group.sources();
+    let source = sources.all.iter().find(|source| source.id == heard.source)?;
+    // A connection does not outlive its node.
+    let name = Some(source.name.clone()).filter(|it| !matches!(it, SourceName::Connection(..)))?;
+    Some(SourceStatus {
+        name,
+        weight: heard.weight,
+        address: heard.address,
+        payload: heard.payload,
+        silence_max: source.failover_timeout(),
+    })
 }
 
 /// Formats the group for the end of a log line. Empty for the unnamed group.

@@ -7,4 +7,3 @@ pub mod gossip;
 pub mod lead_transfers;
 pub mod lease_sync;
 pub mod mirror_watch;
-pub mod seat_statuses;
