@@ -268,9 +268,7 @@ impl Leadership {
 
     /// Seats of the groups that this node leads.
     pub fn led_seats(&self) -> impl Iterator<Item = (GroupKey, &SeatStatus)> {
-        let led =
-            self.groups.iter().filter(|(_, group)| group.reported_leader == GroupLeader::ThisNode);
-        led.flat_map(|(key, group)| group.seats.values().map(|(seat, _)| (*key, seat)))
+        self.led().flat_map(|(key, group)| group.seats.values().map(|(seat, _)| (*key, seat)))
     }
 
     /// Returns the seats last announced for a group, even if its leader has changed since.
@@ -281,9 +279,7 @@ impl Leadership {
 
     /// Progress of the groups that this node leads.
     pub fn led_progress(&self) -> impl Iterator<Item = (GroupKey, GroupProgress)> {
-        let led =
-            self.groups.iter().filter(|(_, group)| group.reported_leader == GroupLeader::ThisNode);
-        led.filter_map(|(key, group)| Some((*key, group.progress?)))
+        self.led().filter_map(|(key, group)| Some((*key, group.progress?)))
     }
 
     /// Handles a leader's offer for this node to take over its group.
@@ -378,9 +374,7 @@ impl Leadership {
 
     /// Groups that this node leads, each with the end of its lease.
     pub fn led_groups(&self) -> impl Iterator<Item = LedGroup<'_>> {
-        let led =
-            self.groups.values().filter(|group| group.reported_leader == GroupLeader::ThisNode);
-        led.map(|group| LedGroup {
+        self.led().map(|(_, group)| LedGroup {
             group: &group.name,
             until: group.lease_until,
             lead_certain_until: group.lead_certain_until,
@@ -443,9 +437,7 @@ impl Leadership {
 
     /// Low marks of the groups that this node leads.
     pub fn low_marks(&self) -> impl Iterator<Item = (GroupKey, UnixMillis)> {
-        let led =
-            self.groups.iter().filter(|(_, group)| group.reported_leader == GroupLeader::ThisNode);
-        led.filter_map(|(key, group)| Some((*key, group.status.as_ref()?.low_mark?)))
+        self.led().filter_map(|(key, group)| Some((*key, group.status.as_ref()?.low_mark?)))
     }
 
     /// Panics if a reported leader contradicts what this node knows. For simulations.
@@ -469,6 +461,10 @@ impl Leadership {
 
     pub fn take_effects(&mut self) -> Vec<LeadershipEffect> {
         std::mem::take(&mut self.effects)
+    }
+
+    fn led(&self) -> impl Iterator<Item = (&GroupKey, &KnownGroup)> {
+        self.groups.iter().filter(|(_, group)| group.reported_leader == GroupLeader::ThisNode)
     }
 
     fn decide_all(&mut self, now: Millis) {

@@ -14,9 +14,7 @@ use crate::base::limits::{
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::earlier_nodes::OlderReleaseNodes;
-use crate::cluster::group_status::{
-    GroupKey, GroupLeader, GroupStatus, SeatStatus, SourceStatus, Term,
-};
+use crate::cluster::group_status::{GroupKey, GroupLeader, GroupStatus, Term};
 use crate::cluster::leadership::{Leadership, LeadershipEffect, LeaseRequirement, LedGroup};
 use crate::cluster::lease::{HeldPromises, LeasePromises, LeaseRequestId};
 use crate::cluster::message::{
@@ -26,8 +24,7 @@ use crate::cluster::node::{Node, NodeAddresses};
 use crate::cluster::replay_protection::ReplayProtection;
 use crate::cluster::settling::Settling;
 use crate::cluster::swim::{MembershipChange, OutgoingDatagram, Swim};
-use crate::election::group_view::{Epoch, Peer};
-use crate::election::progress::GroupProgress;
+use crate::election::group_view::Peer;
 use crate::election::source::GroupName;
 use crate::wire::seal::Stamp;
 
@@ -340,27 +337,6 @@ impl ClusterMember {
         is_known
     }
 
-    /// The view or the low mark of a group that this node leads may have changed.
-    pub fn on_group_state(
-        &mut self,
-        group: &GroupName,
-        epoch: Epoch,
-        promoted: Option<SourceStatus>,
-        low: Option<UnixMillis>,
-    ) {
-        self.leadership.on_group_state(group, epoch, promoted, low);
-    }
-
-    /// The progress of a group that this node leads.
-    pub fn on_progress(&mut self, group: &GroupName, progress: Option<GroupProgress>) {
-        self.leadership.on_progress(self.me, GroupKey::of(group), progress);
-    }
-
-    /// The seats of a group that this node leads, if it has several.
-    pub fn on_seats(&mut self, group: &GroupName, seats: Vec<SeatStatus>, now: Millis) {
-        self.leadership.set_seats(group, seats, now);
-    }
-
     /// The last sources of the group have been forgotten on this node.
     pub fn on_group_removed(&mut self, group: &GroupName, now: Millis) {
         self.leadership.on_group_removed(group, now);
@@ -411,6 +387,12 @@ impl ClusterMember {
     /// Returns the groups' leaders and their announced state.
     pub fn leadership(&self) -> &Leadership {
         &self.leadership
+    }
+
+    /// Gives access for storing the state of the groups that this node leads. Inputs that decide
+    /// about a leader go through the member, which carries out their effects at once.
+    pub fn leadership_mut(&mut self) -> &mut Leadership {
+        &mut self.leadership
     }
 
     /// Announces that this node accepts journal copies. Call periodically.

@@ -10,7 +10,7 @@ use crate::base::limits::{
     LEADER_WAIT_TIMEOUT, LOW_MARK_SLACK, RECONNECT_MAX, RESTART_PROMOTION_GRACE,
 };
 use crate::base::time::{Millis, UnixMillis};
-use crate::cluster::group_status::{GroupLeader, GroupStatus, SeatStatus, SourceStatus};
+use crate::cluster::group_status::{GroupKey, GroupLeader, GroupStatus, SeatStatus, SourceStatus};
 use crate::cluster::io::lead_transfers::LeadTransfers;
 use crate::cluster::io::mirror_watch::MirrorWatch;
 use crate::cluster::leadership::LedGroup;
@@ -91,9 +91,10 @@ impl ClusterSync {
             if view.role == NodeRole::Leader {
                 let promoted = view.promoted.and_then(|promoted| source_status(&group, &promoted));
                 let low = group.marks.low_mark.known();
-                member.on_group_state(&group.name, view.epoch, promoted, low);
-                member.on_progress(&group.name, group.progress());
-                member.on_seats(&group.name, seat_statuses(&groups, &group), now);
+                let (me, leadership) = (member.me(), member.leadership_mut());
+                leadership.on_group_state(&group.name, view.epoch, promoted, low);
+                leadership.on_progress(me, GroupKey::of(&group.name), group.progress());
+                leadership.set_seats(&group.name, seat_statuses(&groups, &group), now);
             }
         }
         for group in groups.values().filter(|group| group.parent_group.is_none()) {
