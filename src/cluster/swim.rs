@@ -88,7 +88,7 @@ impl Runtime<Node> for &mut FocaRuntime {
     }
 
     fn submit_after(&mut self, event: Timer<Node>, after: Duration) {
-        let due = self.now.after(Millis(u64::try_from(after.as_millis()).unwrap_or(u64::MAX)));
+        let due = self.now.after(after.into());
         if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &event
             && !self.timers.values().any(|other| *other == event)
         {

@@ -244,11 +244,7 @@ fn update_peers(member: &mut ClusterMember, peers: &[ResolvedAddresses]) {
 impl GossipSocket {
     /// Waits for a datagram, at most for `timeout`.
     fn wait(&self, timeout: Millis) {
-        let timeout = Duration::from(timeout);
-        let timeout = Timespec {
-            tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(0),
-            tv_nsec: i64::from(timeout.subsec_nanos()),
-        };
+        let timeout = Timespec::try_from(Duration::from(timeout)).unwrap_or_default();
         let mut fds = [PollFd::new(&self.socket, PollFlags::IN)];
         // A signal ends the wait early, which does no harm.
         let _ = poll(&mut fds, Some(&timeout));
