@@ -42,8 +42,8 @@ pub struct DiskQueue<D: Disk> {
     pub(super) write_health: DiskHealth,
     /// Kept apart from writing: a failed read holds up neither appends nor sends.
     read_health: DiskHealth,
-    pub(super) writer: SegmentWriter<D::File>,
-    pub(super) reader: QueueReader<D::File>,
+    pub(super) writer: SegmentWriter<D>,
+    pub(super) reader: QueueReader<D>,
     mark_syncer: MarkSyncer<D>,
     batch: RecordBatch,
     read_not_before: Millis,

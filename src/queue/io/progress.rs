@@ -61,7 +61,7 @@ pub struct SendProgress<D: Disk> {
     pub cursor: Cursor,
     /// Fresh records handed out before their turn.
     pub out_of_turn: OutOfTurn,
-    pub mark: MarkFile<D::File>,
+    pub mark: MarkFile<D>,
     fault: Option<io::Error>,
     /// Number of the next stored record.
     pub next: Sequence,
@@ -72,12 +72,7 @@ pub struct SendProgress<D: Disk> {
 }
 
 impl<D: Disk> SendProgress<D> {
-    pub fn new(
-        disk: D,
-        cursor: Cursor,
-        mark: MarkFile<D::File>,
-        next: Sequence,
-    ) -> SendProgress<D> {
+    pub fn new(disk: D, cursor: Cursor, mark: MarkFile<D>, next: Sequence) -> SendProgress<D> {
         SendProgress {
             disk: Some(disk),
             cursor,
@@ -427,8 +422,8 @@ impl QueueDepth {
 pub const MARK_FILE: &str = "sent";
 
 #[derive(Debug)]
-pub struct MarkFile<F> {
-    file: F,
+pub struct MarkFile<D: Disk> {
+    file: D::File,
     written: SentMark,
     synced: SentMark,
     /// Mark whose sync is under way.
@@ -440,13 +435,10 @@ pub struct MarkFile<F> {
     needs_rewrite: bool,
 }
 
-impl<F> MarkFile<F> {
+impl<D: Disk> MarkFile<D> {
     /// Reads the mark; `files` lists the directory. Returns `None` if the file is missing or no
     /// slot is whole.
-    pub fn read<D: Disk<File = F>>(
-        disk: &mut D,
-        files: &[(String, u64)],
-    ) -> io::Result<Option<SentMark>> {
+    pub fn read(disk: &mut D, files: &[(String, u64)]) -> io::Result<Option<SentMark>> {
         let length = mark_file_bytes(files);
         if length == 0 {
             return Ok(None);
@@ -458,12 +450,12 @@ impl<F> MarkFile<F> {
     }
 
     /// Opens the file for writing, after `read`. If nothing was read, a new mark is written.
-    pub fn open<D: Disk<File = F>>(
+    pub fn open(
         disk: &mut D,
         files: &[(String, u64)],
         mark: Option<SentMark>,
         salt: Salt,
-    ) -> io::Result<MarkFile<F>> {
+    ) -> io::Result<MarkFile<D>> {
         let file = match disk.open(MARK_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(MARK_FILE)?,
             other => other?,
@@ -490,7 +482,7 @@ impl<F> MarkFile<F> {
 
     /// Notes that all records up to `sent` have been sent. After an error, nothing is written until
     /// [`MarkFile::retry`], which only costs records that are sent twice.
-    pub fn write<D: Disk<File = F>>(&mut self, disk: &mut D, sent: Sequence) -> io::Result<()> {
+    pub fn write(&mut self, disk: &mut D, sent: Sequence) -> io::Result<()> {
         if (sent > self.written.sent || self.needs_rewrite) && !self.is_failing {
             let kept = [self.synced, self.syncing.unwrap_or(self.synced)];
             let mark = self.written.following(sent, kept.map(|mark| mark.generation));

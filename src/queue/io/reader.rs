@@ -58,9 +58,9 @@ impl DamagedPlaces {
 }
 
 #[derive(Debug)]
-pub struct QueueReader<F> {
+pub struct QueueReader<D: Disk> {
     salt: Salt,
-    segment: Option<SegmentWalk<F>>,
+    segment: Option<SegmentWalk<D>>,
     /// The last finished segment. Reading continues with the next one.
     last_finished_segment: Sequence,
     /// Segment, and the place in it, where reading goes on.
@@ -77,9 +77,9 @@ pub struct QueueReader<F> {
     damaged: u64,
 }
 
-impl<F> QueueReader<F> {
+impl<D: Disk> QueueReader<D> {
     /// Starts behind the record `passed`. `start` is the segment of the next record.
-    pub fn new(salt: Salt, passed: Sequence, start: Option<Sequence>) -> QueueReader<F> {
+    pub fn new(salt: Salt, passed: Sequence, start: Option<Sequence>) -> QueueReader<D> {
         let last_finished_segment =
             start.map_or(Sequence(0), |start| Sequence(start.0.saturating_sub(1)));
         QueueReader {
@@ -98,7 +98,7 @@ impl<F> QueueReader<F> {
 
     /// Returns the next record and its segment, or `None` at the end. After an error the position
     /// is unchanged, and the caller must call [`QueueReader::on_unreadable`].
-    pub fn next<D: Disk<File = F>>(
+    pub fn next(
         &mut self,
         disk: &mut D,
         segments: &SegmentList,
@@ -111,7 +111,7 @@ impl<F> QueueReader<F> {
         read
     }
 
-    fn read<D: Disk<File = F>>(
+    fn read(
         &mut self,
         disk: &mut D,
         segments: &SegmentList,
@@ -160,11 +160,7 @@ impl<F> QueueReader<F> {
         }
     }
 
-    fn open_next_segment<D: Disk<File = F>>(
-        &mut self,
-        disk: &mut D,
-        segments: &SegmentList,
-    ) -> io::Result<bool> {
+    fn open_next_segment(&mut self, disk: &mut D, segments: &SegmentList) -> io::Result<bool> {
         let Some(segment) = segments.after(self.last_finished_segment) else { return Ok(false) };
         match disk.open(&segment_name(segment.number)) {
             Ok(file) => {
@@ -293,8 +289,8 @@ pub enum SegmentStep {
 
 /// Read position within one segment.
 #[derive(Debug)]
-pub struct SegmentWalk<F> {
-    file: F,
+pub struct SegmentWalk<D: Disk> {
+    file: D::File,
     pub number: Sequence,
     salt: Salt,
     /// Place of the next byte to read.
@@ -309,8 +305,8 @@ pub struct SegmentWalk<F> {
     is_unfinished: bool,
 }
 
-impl<F> SegmentWalk<F> {
-    pub fn new(file: F, number: Sequence, salt: Salt) -> SegmentWalk<F> {
+impl<D: Disk> SegmentWalk<D> {
+    pub fn new(file: D::File, number: Sequence, salt: Salt) -> SegmentWalk<D> {
         let starts_after_sequence = Sequence(number.0.saturating_sub(1));
         SegmentWalk {
             file,
@@ -325,7 +321,7 @@ impl<F> SegmentWalk<F> {
     }
 
     /// Starts a walk over a segment that was still being written when its process ended.
-    pub fn of_unfinished(file: F, number: Sequence, salt: Salt) -> SegmentWalk<F> {
+    pub fn of_unfinished(file: D::File, number: Sequence, salt: Salt) -> SegmentWalk<D> {
         SegmentWalk { is_unfinished: true, ..SegmentWalk::new(file, number, salt) }
     }
 
@@ -346,7 +342,7 @@ impl<F> SegmentWalk<F> {
     }
 
     /// Goes to the next record; nothing from `end` on is read. An error leaves the place as it was.
-    pub fn step<D: Disk<File = F>>(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
+    pub fn step(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
         let is_reported = std::mem::take(&mut self.is_damage_reported);
         self.starts_after_sequence = self.last;
         if self.offset >= end {
@@ -372,7 +368,7 @@ impl<F> SegmentWalk<F> {
 
     /// Loads the request of the record at `at`. Returns `None` if it is damaged; then the search
     /// goes on right behind its frame, because its length may hide other records.
-    pub fn load<D: Disk<File = F>>(
+    pub fn load(
         &mut self,
         disk: &mut D,
         frame: &Frame,
@@ -395,7 +391,7 @@ impl<F> SegmentWalk<F> {
     }
 
     /// Searches for the next record behind a damaged place.
-    fn search<D: Disk<File = F>>(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
+    fn search(&mut self, disk: &mut D, end: u64) -> io::Result<SegmentStep> {
         let mut window = vec![0; QUEUE_SEARCH_BYTES];
         let mut from = self.offset;
         let (mut is_empty, mut all_empty, mut has_old) = (true, true, false);

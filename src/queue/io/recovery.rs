@@ -43,15 +43,15 @@ impl From<io::Error> for OpenError {
 
 /// State of a queue's directory after its repair.
 #[derive(Debug)]
-pub struct Recovered<F> {
+pub struct Recovered<D: Disk> {
     /// The last segment is cut behind its last whole record.
     pub plan: StartPlan,
     /// Number of the next record.
     pub next: Sequence,
     pub salt: Salt,
-    pub mark: MarkFile<F>,
+    pub mark: MarkFile<D>,
     /// Second handle of the mark's file, for syncs.
-    pub mark_sync_file: F,
+    pub mark_sync_file: D::File,
     /// Damaged bytes that were cut off the last segment.
     pub cut_bytes: u64,
     /// There are segments, but no mark that says how far they were sent.
@@ -63,7 +63,7 @@ pub fn recover<D: Disk>(
     disk: &mut D,
     settings: &StoreSettings,
     fresh: Salt,
-) -> Result<Recovered<D::File>, OpenError> {
+) -> Result<Recovered<D>, OpenError> {
     let files = disk.list()?;
     let mark = MarkFile::read(disk, &files)?;
     let mut plan = StartPlan::of(&files, mark);

@@ -27,14 +27,14 @@ use crate::queue::settings::Sync;
 use crate::queue::sync_schedule::{SyncTimer, UnsyncedRecords};
 
 #[derive(Debug)]
-pub struct SegmentWriter<F> {
+pub struct SegmentWriter<D: Disk> {
     sync: Sync,
     salt: Salt,
     /// The segment that is written, and the length of its file.
-    current: Option<(F, u64)>,
+    current: Option<(D::File, u64)>,
     spares: SpareFiles,
     /// Closed segments that may still need a sync.
-    closed: Vec<ClosedSegment<F>>,
+    closed: Vec<ClosedSegment<D::File>>,
     /// Last written record.
     last: Sequence,
     unsynced: UnsyncedRecords,
@@ -53,8 +53,8 @@ struct ClosedSegment<F> {
     last: Sequence,
 }
 
-impl<F> SegmentWriter<F> {
-    pub fn new(salt: Salt, sync: Sync) -> SegmentWriter<F> {
+impl<D: Disk> SegmentWriter<D> {
+    pub fn new(salt: Salt, sync: Sync) -> SegmentWriter<D> {
         SegmentWriter {
             sync,
             salt,
@@ -72,7 +72,7 @@ impl<F> SegmentWriter<F> {
     /// Appends a batch with the records from `first` to `last`, for which there must be room.
     /// Afterwards they may be acknowledged. After an error all of them are refused, and `first`
     /// must not be used again.
-    pub fn append<D: Disk<File = F>>(
+    pub fn append(
         &mut self,
         disk: &mut D,
         segments: &mut SegmentList,
@@ -118,7 +118,7 @@ impl<F> SegmentWriter<F> {
         Ok(())
     }
 
-    fn commit_batch<D: Disk<File = F>>(&mut self, disk: &mut D, file: &F) -> io::Result<()> {
+    fn commit_batch(&mut self, disk: &mut D, file: &D::File) -> io::Result<()> {
         if self.sync == Sync::Always {
             disk.sync(file)?;
             self.sync_directory(disk)?;
@@ -127,12 +127,7 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Creates a segment whose file has `bytes`.
-    fn begin<D: Disk<File = F>>(
-        &mut self,
-        disk: &mut D,
-        number: Sequence,
-        bytes: u64,
-    ) -> io::Result<(F, u64)> {
+    fn begin(&mut self, disk: &mut D, number: Sequence, bytes: u64) -> io::Result<(D::File, u64)> {
         // At most one stray file: a disk that can't delete gets nothing new.
         if let Some(undeleted_segment) = self.undeleted_segment {
             self.remove_failed_segment(disk, undeleted_segment)?;
@@ -151,12 +146,7 @@ impl<F> SegmentWriter<F> {
         Ok((file, bytes))
     }
 
-    fn try_begin<D: Disk<File = F>>(
-        &mut self,
-        disk: &mut D,
-        number: Sequence,
-        bytes: u64,
-    ) -> io::Result<F> {
+    fn try_begin(&mut self, disk: &mut D, number: Sequence, bytes: u64) -> io::Result<D::File> {
         let name = segment_name(number);
         let Some(length) = self.spares.reuse(disk, number) else {
             let file = disk.create(&name)?;
@@ -172,11 +162,7 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Deletes a segment whose first write has failed, now or before the next is begun.
-    fn remove_failed_segment<D: Disk<File = F>>(
-        &mut self,
-        disk: &mut D,
-        number: Sequence,
-    ) -> io::Result<()> {
+    fn remove_failed_segment(&mut self, disk: &mut D, number: Sequence) -> io::Result<()> {
         self.undeleted_segment = Some(number);
         disk.remove_if_there(&segment_name(number))?;
         self.undeleted_segment = None;
@@ -184,11 +170,11 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Closes a segment after a failed write. Its acknowledged records still wait for their sync.
-    fn abandon_segment<D: Disk<File = F>>(
+    fn abandon_segment(
         &mut self,
         disk: &mut D,
         segments: &mut SegmentList,
-        file: F,
+        file: D::File,
         end: u64,
         now: Millis,
     ) {
@@ -205,7 +191,7 @@ impl<F> SegmentWriter<F> {
 
     /// Closes the current segment and frees its preallocated space. The segment is closed even
     /// after an error.
-    pub fn close_segment<D: Disk<File = F>>(
+    pub fn close_segment(
         &mut self,
         disk: &mut D,
         segments: &mut SegmentList,
@@ -222,13 +208,13 @@ impl<F> SegmentWriter<F> {
         if self.sync == Sync::Always { self.sync_all(disk, segments, now) } else { Ok(()) }
     }
 
-    fn push_closed(&mut self, segments: &SegmentList, file: F) {
+    fn push_closed(&mut self, segments: &SegmentList, file: D::File) {
         let number = segments.last().map_or(self.last, |segment| segment.number);
         self.closed.push(ClosedSegment { file, number, last: self.last });
     }
 
     /// Closes the current segment, and syncs everything as the setting wants it.
-    pub fn close<D: Disk<File = F>>(
+    pub fn close(
         &mut self,
         disk: &mut D,
         segments: &mut SegmentList,
@@ -260,7 +246,7 @@ impl<F> SegmentWriter<F> {
 
     /// Syncs what is due. After an error, the next power cut may take what was acknowledged since
     /// the last sync.
-    pub fn sync<D: Disk<File = F>>(
+    pub fn sync(
         &mut self,
         disk: &mut D,
         segments: &mut SegmentList,
@@ -277,7 +263,7 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Syncs everything. After an error, only the directory is tried again.
-    fn sync_all<D: Disk<File = F>>(
+    fn sync_all(
         &mut self,
         disk: &mut D,
         segments: &mut SegmentList,
@@ -305,7 +291,7 @@ impl<F> SegmentWriter<F> {
         synced
     }
 
-    fn sync_directory<D: Disk<File = F>>(&mut self, disk: &mut D) -> io::Result<()> {
+    fn sync_directory(&mut self, disk: &mut D) -> io::Result<()> {
         if self.is_directory_dirty {
             disk.sync_directory()?;
             self.is_directory_dirty = false;
@@ -315,7 +301,7 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Reuses the file of a sent segment if there is room for it under `max_size`, else deletes it.
-    pub fn recycle_or_delete<D: Disk<File = F>>(
+    pub fn recycle_or_delete(
         &mut self,
         disk: &mut D,
         segments: &SegmentList,
@@ -334,7 +320,7 @@ impl<F> SegmentWriter<F> {
     }
 
     /// Deletes the spare files. Nothing is written afterwards.
-    pub fn end<D: Disk<File = F>>(&mut self, disk: &mut D) {
+    pub fn end(&mut self, disk: &mut D) {
         self.spares.clear(disk);
     }
 
