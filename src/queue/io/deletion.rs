@@ -78,9 +78,9 @@ impl<D: Disk + Clone> DiskQueue<D> {
         progress.cursor.on_dropped(through);
         progress.write_mark();
         drop(progress);
-        self.passing.on_dropped(through);
+        self.passing.forget_through(through);
         self.recent.on_dropped(through);
-        self.fresh.forget(through.next());
+        self.fresh.forget_through(through);
         self.reader.on_dropped(segment.number, through);
         self.on_segment_deleted(now);
         true

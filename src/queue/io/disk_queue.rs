@@ -1,8 +1,8 @@
 //! The queue of an endpoint on disk, without its thread: appends, reads, marks and syncs.
 //!
 //! Records are read back from disk only if there is a backlog. While the endpoint keeps up,
-//! [`PassThroughRecords`] hands out new records from memory. [`FreshRecords`] holds the newest
-//! records during a backlog.
+//! new records are handed out from memory. During a backlog, memory holds the newest, *fresh*
+//! records.
 //!
 //! `DiskQueue::add_to_batch` decides whether a full queue refuses new records or deletes the oldest;
 //! [`super::deletion`] deletes those, and all that were sent.
@@ -36,8 +36,11 @@ pub struct DiskQueue<D: Disk> {
     salt: Salt,
     pub(super) segments: SegmentList,
     pub(super) progress: SharedProgress<D>,
-    pub(super) passing: PassThroughRecords,
-    pub(super) fresh: FreshRecords,
+    /// The records that are sent next, in order. All earlier ones have been handed out.
+    pub(super) passing: CachedRecords,
+    /// The newest records behind a backlog, for an endpoint that takes samples out of order.
+    /// [`OutOfTurn`](crate::queue::cursor::OutOfTurn) tracks those that were handed out.
+    pub(super) fresh: CachedRecords,
     pub(super) recent: RecentBodies,
     pub(super) write_health: DiskHealth,
     /// Kept apart from writing: a failed read holds up neither appends nor sends.
@@ -69,10 +72,10 @@ impl<D: Disk + Clone> DiskQueue<D> {
             disk,
             settings,
             salt,
-            passing: PassThroughRecords::default(),
+            passing: CachedRecords::default(),
             reader: QueueReader::new(salt, plan.sent, plan.first_unsent_segment),
             segments: SegmentList::new(plan.segments, &settings),
-            fresh: FreshRecords::default(),
+            fresh: CachedRecords::default(),
             recent: RecentBodies::default(),
             write_health: DiskHealth::default(),
             read_health: DiskHealth::default(),
@@ -233,8 +236,8 @@ impl<D: Disk + Clone> DiskQueue<D> {
         if !self.progress.lock().has_room() {
             return ReadResult::Nothing;
         }
-        if let Some((queued, segment)) = self.passing.take() {
-            return self.hand_out(queued, segment);
+        if let Some(queued) = self.passing.pop() {
+            return self.hand_out(queued);
         }
         if now < self.read_not_before {
             return ReadResult::Nothing;
@@ -252,7 +255,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
             self.on_recovered();
         }
         match read {
-            Ok(Some((queued, segment))) => self.hand_out(queued, segment),
+            Ok(Some(queued)) => self.hand_out(queued),
             Ok(None) => {
                 self.progress.lock().is_drained = true;
                 ReadResult::Nothing
@@ -273,19 +276,17 @@ impl<D: Disk + Clone> DiskQueue<D> {
         if !self.progress.lock().has_room() {
             return ReadResult::Nothing;
         }
-        self.passing
-            .take()
-            .map_or(ReadResult::Nothing, |(queued, segment)| self.hand_out(queued, segment))
+        self.passing.pop().map_or(ReadResult::Nothing, |queued| self.hand_out(queued))
     }
 
-    fn hand_out(&mut self, queued: QueuedRequest, segment: Sequence) -> ReadResult {
+    fn hand_out(&mut self, queued: QueuedRequest) -> ReadResult {
         let sequence = queued.meta.sequence;
-        self.fresh.forget(sequence.next());
+        self.fresh.forget_through(sequence);
         let mut progress = self.progress.lock();
         progress.is_drained = false;
         let state = progress.out_of_turn.on_reader_reached(sequence);
         let bytes = if state == SendState::Unsent { queued.request.bytes_allocated() } else { 0 };
-        progress.cursor.on_handed_out(sequence, segment, bytes);
+        progress.cursor.on_handed_out(sequence, queued.segment, bytes);
         match state {
             SendState::Unsent => return ReadResult::Request(queued),
             SendState::InFlight => {}
@@ -319,10 +320,10 @@ impl<D: Disk + Clone> DiskQueue<D> {
     /// return it again before a restart.
     pub fn next_fresh(&mut self) -> Option<QueuedRequest> {
         let mut progress = self.progress.lock();
-        if self.fresh.is_empty() || !progress.has_room_out_of_turn() {
+        if self.fresh.records.is_empty() || !progress.has_room_out_of_turn() {
             return None;
         }
-        let queued = self.fresh.take()?;
+        let queued = self.fresh.pop()?;
         progress.out_of_turn.on_handed_out(queued.meta.sequence, queued.request.bytes_allocated());
         Some(queued)
     }
@@ -418,31 +419,24 @@ impl<D: Disk + Clone> DiskQueue<D> {
         let mut end = segment.bytes - self.batch.bytes();
         for (append, outcome) in appends.iter().zip(outcomes) {
             let AppendOutcome::Stored(sequence) = *outcome else { continue };
-            if !self.passing.has_room() {
+            if self.passing.bytes >= QUEUE_PASS_THROUGH_BYTES_MAX {
                 return;
             }
             end += (FRAME_BYTES + append.request.whole().len()) as u64;
-            let queued = QueuedRequest {
-                meta: append.record_meta(sequence),
-                request: append.request.clone(),
-            };
-            self.passing.on_stored(queued, segment.number);
+            self.passing.push(queued_request(append, sequence, segment.number));
             self.reader.skip_to(segment.number, end, sequence);
         }
     }
 
     /// Keeps new records that are far behind the ones being sent.
     fn keep_fresh(&mut self, appends: &[Append], outcomes: &[AppendOutcome]) {
+        let Some(segment) = self.segments.last() else { return };
         let last_handed_out = self.progress.lock().cursor.last_handed_out();
-        let read_ahead_max = self.settings.in_flight_max;
         for (append, outcome) in appends.iter().zip(outcomes) {
             let AppendOutcome::Stored(sequence) = *outcome else { continue };
-            if FreshRecords::is_far_behind(sequence, last_handed_out, read_ahead_max) {
-                let queued = QueuedRequest {
-                    meta: append.record_meta(sequence),
-                    request: append.request.clone(),
-                };
-                self.fresh.on_stored(queued);
+            // A record within the read-ahead window will be sent soon anyway.
+            if sequence.0.saturating_sub(last_handed_out.0) > self.settings.in_flight_max as u64 {
+                self.fresh.push_fresh(queued_request(append, sequence, segment.number));
             }
         }
     }
@@ -463,69 +457,29 @@ impl<D: Disk + Clone> DiskQueue<D> {
     }
 }
 
-/// Stored records that are sent next, in order, each with its segment.
+fn queued_request(append: &Append, sequence: Sequence, segment: Sequence) -> QueuedRequest {
+    QueuedRequest { meta: append.record_meta(sequence), request: append.request.clone(), segment }
+}
+
+/// Stored records that are also kept in memory, oldest first.
 #[derive(Debug, Default)]
-pub struct PassThroughRecords {
-    records: VecDeque<(QueuedRequest, Sequence)>,
+pub struct CachedRecords {
+    records: VecDeque<QueuedRequest>,
     bytes: usize,
 }
 
-impl PassThroughRecords {
-    pub fn has_room(&self) -> bool {
-        self.bytes < QUEUE_PASS_THROUGH_BYTES_MAX
-    }
-
-    /// Adds a record. Everything before it must have been handed out, or be in here.
-    pub fn on_stored(&mut self, queued: QueuedRequest, segment: Sequence) {
+impl CachedRecords {
+    fn push(&mut self, queued: QueuedRequest) {
         self.bytes += queued.request.bytes_allocated();
-        self.records.push_back((queued, segment));
+        self.records.push_back(queued);
     }
 
-    pub fn take(&mut self) -> Option<(QueuedRequest, Sequence)> {
-        let (queued, segment) = self.records.pop_front()?;
-        self.bytes -= queued.request.bytes_allocated();
-        Some((queued, segment))
-    }
-
-    /// Drops all records up to `sequence`.
-    pub fn on_dropped(&mut self, sequence: Sequence) {
-        while self.records.front().is_some_and(|(queued, _)| queued.meta.sequence <= sequence) {
-            self.take();
-        }
-    }
-
-    /// Returns the segment of the first record.
-    pub fn segment(&self) -> Option<Sequence> {
-        self.records.front().map(|(_, segment)| *segment)
-    }
-}
-
-/// Newest records behind a backlog, for an endpoint that takes samples out of order.
-/// [`OutOfTurn`](crate::queue::cursor::OutOfTurn) tracks those that were handed out.
-#[derive(Debug, Default)]
-pub struct FreshRecords {
-    /// Oldest first. Records that fall out are sent with the backlog.
-    newest: VecDeque<QueuedRequest>,
-    bytes: usize,
-}
-
-impl FreshRecords {
-    /// Returns whether a record is beyond the read-ahead window after `last_handed_out`. A record
-    /// within the window will be sent soon anyway.
-    pub fn is_far_behind(
-        sequence: Sequence,
-        last_handed_out: Sequence,
-        read_ahead_max: usize,
-    ) -> bool {
-        sequence.0.saturating_sub(last_handed_out.0) > read_ahead_max as u64
-    }
-
-    pub fn on_stored(&mut self, queued: QueuedRequest) {
+    /// Adds a fresh record, and evicts older ones beyond the limits. They are sent with the backlog.
+    fn push_fresh(&mut self, queued: QueuedRequest) {
         let since = queued.meta.time.before(QUEUE_FRESH_AGE_MAX);
-        self.bytes += queued.request.bytes_allocated();
-        self.newest.push_back(queued);
-        while self.newest.len() > 1
-            && let Some(front) = self.newest.front()
+        self.push(queued);
+        while self.records.len() > 1
+            && let Some(front) = self.records.front()
             && (self.bytes > QUEUE_FRESH_BYTES_MAX || front.meta.time < since)
         {
             self.pop();
@@ -533,23 +487,20 @@ impl FreshRecords {
     }
 
     fn pop(&mut self) -> Option<QueuedRequest> {
-        let queued = self.newest.pop_front()?;
+        let queued = self.records.pop_front()?;
         self.bytes -= queued.request.bytes_allocated();
         Some(queued)
     }
 
-    pub fn take(&mut self) -> Option<QueuedRequest> {
-        self.pop()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.newest.is_empty()
-    }
-
-    /// Drops all records before `sequence`: they have had their turn, or were deleted.
-    pub fn forget(&mut self, sequence: Sequence) {
-        while self.newest.front().is_some_and(|queued| queued.meta.sequence < sequence) {
+    /// Drops all records up to `sequence`: they have had their turn, or were deleted.
+    pub fn forget_through(&mut self, sequence: Sequence) {
+        while self.records.front().is_some_and(|queued| queued.meta.sequence <= sequence) {
             self.pop();
         }
+    }
+
+    /// Returns the segment of the first record.
+    pub fn segment(&self) -> Option<Sequence> {
+        self.records.front().map(|queued| queued.segment)
     }
 }

@@ -22,6 +22,8 @@ use crate::wire::remote_write::write_request::WriteRequest;
 pub struct QueuedRequest {
     pub meta: RecordMeta,
     pub request: WriteRequest,
+    /// The segment that holds the record.
+    pub segment: Sequence,
 }
 
 #[derive(Debug)]
@@ -96,13 +98,13 @@ impl<D: Disk> QueueReader<D> {
         }
     }
 
-    /// Returns the next record and its segment, or `None` at the end. After an error the position
+    /// Returns the next record, or `None` at the end. After an error the position
     /// is unchanged, and the caller must call [`QueueReader::on_unreadable`].
     pub fn next(
         &mut self,
         disk: &mut D,
         segments: &SegmentList,
-    ) -> io::Result<Option<(QueuedRequest, Sequence)>> {
+    ) -> io::Result<Option<QueuedRequest>> {
         self.unreadable_end = None;
         let read = self.read(disk, segments);
         if read.is_ok() {
@@ -111,11 +113,7 @@ impl<D: Disk> QueueReader<D> {
         read
     }
 
-    fn read(
-        &mut self,
-        disk: &mut D,
-        segments: &SegmentList,
-    ) -> io::Result<Option<(QueuedRequest, Sequence)>> {
+    fn read(&mut self, disk: &mut D, segments: &SegmentList) -> io::Result<Option<QueuedRequest>> {
         loop {
             let Some(walk) = &mut self.segment else {
                 match self.open_next_segment(disk, segments)? {
@@ -154,7 +152,8 @@ impl<D: Disk> QueueReader<D> {
                         continue;
                     };
                     self.passed = number;
-                    return Ok(Some((QueuedRequest { meta: frame.meta, request }, segment.number)));
+                    let (meta, segment) = (frame.meta, segment.number);
+                    return Ok(Some(QueuedRequest { meta, request, segment }));
                 }
             }
         }

@@ -547,10 +547,10 @@ impl QueueSenderState {
         let fresh = self.outputs.fresh.try_recv().ok();
         let next = self.outputs.requests.try_recv().ok();
         let is_any = fresh.is_some() || next.is_some();
-        if let Some(QueuedRequest { meta, request }) = fresh {
+        if let Some(QueuedRequest { meta, request, .. }) = fresh {
             dispatch.on_fresh(meta, request);
         }
-        if let Some(QueuedRequest { meta, request }) = next {
+        if let Some(QueuedRequest { meta, request, .. }) = next {
             let series = match dispatch.needs_series() {
                 true => self.series_reader.borrow_mut().read(&request),
                 false => SeriesSet::Unknown,
