@@ -91,7 +91,7 @@ impl Salt {
 const SEGMENT_MAGIC: [u8; 8] = *b"HLQUEUE\n";
 pub const VERSION: u32 = 2;
 const VERSION_MIN: u32 = 1;
-pub const HEAD_BYTES: usize = 40;
+pub const HEAD_BYTES: usize = BLOCK_BYTES;
 const SUFFIX: &str = ".segment";
 /// Ends the name of a sent segment's file that waits to be reused.
 const SPARE_SUFFIX: &str = ".spare";
@@ -112,52 +112,45 @@ pub enum SegmentHeadError {
     Damaged,
 }
 
-impl fmt::Display for SegmentHeadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SegmentHeadError::Version(version) => {
-                write!(f, "is of version {version}, not {VERSION}")
-            }
-            SegmentHeadError::Damaged => f.write_str("is damaged"),
-        }
-    }
-}
-
-impl std::error::Error for SegmentHeadError {}
-
 impl SegmentHead {
     pub fn encode(&self) -> [u8; HEAD_BYTES] {
         self.encode_version(VERSION)
     }
 
     fn encode_version(&self, version: u32) -> [u8; HEAD_BYTES] {
-        let mut bytes = [0; HEAD_BYTES];
-        bytes[..8].copy_from_slice(&SEGMENT_MAGIC);
-        bytes[8..12].copy_from_slice(&version.to_le_bytes());
-        bytes[16..24].copy_from_slice(&self.number.0.to_le_bytes());
-        bytes[24..32].copy_from_slice(&self.salt.0.to_le_bytes());
-        let check = Salt(0).checksum(0, &bytes[..32]);
-        bytes[32..].copy_from_slice(&check.to_le_bytes());
-        bytes
+        encode_block(SEGMENT_MAGIC, 0, [version.into(), self.number.0, self.salt.0])
     }
 
     pub fn decode(bytes: &[u8]) -> Result<SegmentHead, SegmentHeadError> {
-        let bytes: &[u8; HEAD_BYTES] = bytes.first_chunk().ok_or(SegmentHeadError::Damaged)?;
-        let number = |at: usize| u64_at(bytes, at);
-        if bytes[..8] != SEGMENT_MAGIC || number(32) != Salt(0).checksum(0, &bytes[..32]) {
-            return Err(SegmentHeadError::Damaged);
-        }
-        match number(8) {
-            version if (VERSION_MIN.into()..=VERSION.into()).contains(&version) => {
-                Ok(SegmentHead { number: Sequence(number(16)), salt: Salt(number(24)) })
-            }
-            other => Err(SegmentHeadError::Version(other as u32)),
+        let [version, number, salt] =
+            decode_block(bytes, SEGMENT_MAGIC, 0).ok_or(SegmentHeadError::Damaged)?;
+        match (VERSION_MIN.into()..=VERSION.into()).contains(&version) {
+            true => Ok(SegmentHead { number: Sequence(number), salt: Salt(salt) }),
+            false => Err(SegmentHeadError::Version(version as u32)),
         }
     }
 }
 
+/// Size of a segment's head and of a slot of the mark: a magic, three numbers and a checksum.
+const BLOCK_BYTES: usize = 40;
+
+fn encode_block(magic: [u8; 8], seed: u64, numbers: [u64; 3]) -> [u8; BLOCK_BYTES] {
+    let mut bytes = [0; BLOCK_BYTES];
+    bytes[..8].copy_from_slice(&magic);
+    bytes[8..32].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+    let check = Salt(0).checksum(seed, &bytes[..32]);
+    bytes[32..].copy_from_slice(&check.to_le_bytes());
+    bytes
+}
+
+fn decode_block(bytes: &[u8], magic: [u8; 8], seed: u64) -> Option<[u64; 3]> {
+    let bytes: &[u8; BLOCK_BYTES] = bytes.first_chunk()?;
+    let is_whole = bytes[..8] == magic && u64_at(bytes, 32) == Salt(0).checksum(seed, &bytes[..32]);
+    is_whole.then(|| [8, 16, 24].map(|at| u64_at(bytes, at)))
+}
+
 /// Reads eight bytes at `at` as a number; 0 if they are not within `bytes`.
-pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
     let part = bytes.get(at..).and_then(|rest| rest.first_chunk());
     u64::from_le_bytes(*part.unwrap_or(&[0; 8]))
 }
@@ -348,7 +341,7 @@ pub fn find_record(bytes: &[u8], salt: Salt) -> Result<usize, usize> {
 }
 
 const MARK_MAGIC: [u8; 8] = *b"HLSENT1\n";
-pub const MARK_BYTES: usize = 40;
+pub const MARK_BYTES: usize = BLOCK_BYTES;
 /// Sectors have 512 or 4096 bytes, so no two slots share one.
 pub const SLOT_BYTES: u64 = 4096;
 const SLOTS: u64 = 3;
@@ -366,24 +359,13 @@ pub struct SentMark {
 
 impl SentMark {
     pub fn encode(&self) -> [u8; MARK_BYTES] {
-        let mut bytes = [0; MARK_BYTES];
-        bytes[..8].copy_from_slice(&MARK_MAGIC);
-        bytes[8..16].copy_from_slice(&self.generation.to_le_bytes());
-        bytes[16..24].copy_from_slice(&self.sent.0.to_le_bytes());
-        bytes[24..32].copy_from_slice(&self.salt.0.to_le_bytes());
-        let check = Salt(0).checksum(1, &bytes[..32]);
-        bytes[32..].copy_from_slice(&check.to_le_bytes());
-        bytes
+        encode_block(MARK_MAGIC, 1, [self.generation, self.sent.0, self.salt.0])
     }
 
     /// Returns `None` if the slot is damaged or was never written.
     pub fn decode(bytes: &[u8]) -> Option<SentMark> {
-        let bytes: &[u8; MARK_BYTES] = bytes.first_chunk()?;
-        let number = |at| u64_at(bytes, at);
-        let whole = bytes[..8] == MARK_MAGIC && number(32) == Salt(0).checksum(1, &bytes[..32]);
-        let mark =
-            SentMark { generation: number(8), sent: Sequence(number(16)), salt: Salt(number(24)) };
-        whole.then_some(mark)
+        let [generation, sent, salt] = decode_block(bytes, MARK_MAGIC, 1)?;
+        Some(SentMark { generation, sent: Sequence(sent), salt: Salt(salt) })
     }
 
     /// Returns the place of this mark's slot in the file.

@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use crate::base::limits::QUEUE_UNSYNCED_SEGMENTS_MAX;
 use crate::queue::format::{
-    HEAD_BYTES, Salt, SegmentHead, SegmentHeadError, SentMark, Sequence, parse_aside_name,
+    HEAD_BYTES, Salt, SegmentHead, SegmentHeadError, SentMark, Sequence, VERSION, parse_aside_name,
     parse_segment_name, segment_name,
 };
 use crate::queue::io::disk::Disk;
@@ -28,7 +28,7 @@ impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             OpenError::Disk(error) => error.fmt(f),
-            OpenError::Version(version) => SegmentHeadError::Version(*version).fmt(f),
+            OpenError::Version(version) => write!(f, "is of version {version}, not {VERSION}"),
         }
     }
 }
