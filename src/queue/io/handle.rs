@@ -12,7 +12,7 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ use crate::queue::io::inbox::{
     send_outcomes,
 };
 use crate::queue::io::notice::QueueNotice;
-use crate::queue::io::progress::{QueueDepth, SharedProgress};
+use crate::queue::io::progress::{QueueDepth, Shared, SharedProgress};
 use crate::queue::io::reader::{QueuedRequest, ReadResult};
 use crate::queue::io::recovery::OpenError;
 use crate::queue::set_aside::AsideRecord;
@@ -50,7 +50,8 @@ const SLEEP_MAX: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub struct QueueHandle {
     inbox: Arc<Inbox<QueueMessage>>,
-    engine: Arc<Mutex<Option<QueueEngine<LockedDir>>>>,
+    /// `None` once the queue is closed.
+    engine: Shared<Option<QueueEngine<LockedDir>>>,
     progress: SharedProgress<LockedDir>,
     /// Held by a core while it stores a request or writes the mark. The thread locks `progress`
     /// only under the engine's lock, so a core that holds both never waits for `progress`.
@@ -112,7 +113,7 @@ impl QueueHandle {
     ) -> Option<AppendOutcome> {
         let QuickAppend { outcome, wakes_sender, wakes_thread } = {
             let _one_core = self.core_access_lock.try_lock().ok()?;
-            let mut engine = self.try_lock_engine()?;
+            let mut engine = self.engine.try_lock()?;
             let engine = engine.as_mut()?;
             if !self.apply_stored_everywhere(engine) {
                 return None;
@@ -126,16 +127,6 @@ impl QueueHandle {
             (self.wake_sender.0)();
         }
         Some(outcome)
-    }
-
-    /// Returns `None` if the queue is in use. The engine is `None` when the queue is closed.
-    fn try_lock_engine(&self) -> Option<MutexGuard<'_, Option<QueueEngine<LockedDir>>>> {
-        match self.engine.try_lock() {
-            Ok(engine) => Some(engine),
-            // A thread that panics ends the process.
-            Err(TryLockError::Poisoned(engine)) => Some(engine.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
     }
 
     /// Applies the `StoredEverywhere` messages at the start of the inbox. Returns whether the inbox
@@ -259,7 +250,7 @@ impl RunningQueue {
         let (inbox, progress) = (Arc::new(Inbox::new(QUEUE_INBOX_MAX)), queue.progress().clone());
         let (engine, outputs) = QueueEngine::new(queue, settings);
         let (depth, speed) = (engine.depth(), engine.speed());
-        let engine = Arc::new(Mutex::new(Some(engine)));
+        let engine = Shared::new(Some(engine));
         depth.set_aside(found_aside.len() as u64, found_aside.iter().map(|it| it.file_bytes).sum());
         let (wake_sender, (skip, skips)) = (WakeCallback(wake), bounded(1));
         let queue = QueueHandle {
@@ -294,7 +285,7 @@ impl QueueThread {
             if !has_more {
                 self.0.inbox.wait(self.until_due());
             }
-            let mut engine = self.lock_engine();
+            let mut engine = self.0.engine.lock();
             let done = engine.as_mut().map(|engine| engine.do_due_work(&self.0.inbox));
             drop(engine);
             let Some(done) = done else { return };
@@ -308,13 +299,9 @@ impl QueueThread {
         }
     }
 
-    fn lock_engine(&self) -> MutexGuard<'_, Option<QueueEngine<LockedDir>>> {
-        self.0.engine.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns how long the thread may sleep. A core that makes work due earlier wakes the thread.
     fn until_due(&self) -> Duration {
-        let engine = self.lock_engine();
+        let engine = self.0.engine.lock();
         let due =
             engine.as_ref().and_then(|engine| engine.due().map(|due| due.since(engine.now())));
         due.map_or(SLEEP_MAX, |span| Duration::from(span).min(SLEEP_MAX))
@@ -322,7 +309,7 @@ impl QueueThread {
 
     /// Unlocks the directory, too: remaining handles find the queue closed.
     fn close(&self) {
-        let engine = self.lock_engine().take();
+        let engine = self.0.engine.lock().take();
         engine.into_iter().for_each(QueueEngine::close);
     }
 }

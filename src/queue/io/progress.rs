@@ -22,33 +22,33 @@ use crate::queue::sync_schedule::SyncTimer;
 use crate::upstream::waiting::Waiting;
 
 /// Progress behind a lock that is never held for longer than a write to the page cache.
-#[derive(Debug)]
-pub struct SharedProgress<D: Disk>(Arc<Mutex<SendProgress<D>>>);
+pub type SharedProgress<D> = Shared<SendProgress<D>>;
 
-impl<D: Disk> Clone for SharedProgress<D> {
-    fn clone(&self) -> SharedProgress<D> {
-        SharedProgress(self.0.clone())
+/// A value behind a lock. Poisoning is ignored, because a thread that panics ends the process.
+#[derive(Debug)]
+pub struct Shared<T>(Arc<Mutex<T>>);
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Shared<T> {
+        Shared(self.0.clone())
     }
 }
 
-impl<D: Disk> SharedProgress<D> {
-    pub fn new(progress: SendProgress<D>) -> SharedProgress<D> {
-        // In a simulation, the disk may belong to a single thread; then so does this.
-        #[allow(clippy::arc_with_non_send_sync)]
-        SharedProgress(Arc::new(Mutex::new(progress)))
+impl<T> Shared<T> {
+    pub fn new(value: T) -> Shared<T> {
+        Shared(Arc::new(Mutex::new(value)))
     }
 
     /// Returns `None` if somebody else holds the lock.
-    pub fn try_lock(&self) -> Option<MutexGuard<'_, SendProgress<D>>> {
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         match self.0.try_lock() {
-            Ok(progress) => Some(progress),
-            Err(TryLockError::Poisoned(progress)) => Some(progress.into_inner()),
+            Ok(value) => Some(value),
+            Err(TryLockError::Poisoned(value)) => Some(value.into_inner()),
             Err(TryLockError::WouldBlock) => None,
         }
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, SendProgress<D>> {
-        // No code that holds the lock can panic.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
