@@ -94,14 +94,6 @@ impl fmt::Debug for WakeCallback {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EnqueueError {
-    /// Too many appends are pending: the source gets a 503.
-    Busy,
-    /// The thread has ended.
-    Gone,
-}
-
 impl QueueHandle {
     /// Stores a request at once if that needs only a write to the page cache and no earlier request
     /// is pending. Returns `None` if the caller must use [`QueueHandle::append`]. If a record is
@@ -143,19 +135,19 @@ impl QueueHandle {
 
     /// Hands a request to the thread, which sends the outcome to `ticket`. After an error, no
     /// outcome comes.
-    pub fn append(&self, append: Append, ticket: AppendTicket) -> Result<(), EnqueueError> {
+    pub fn append(&self, append: Append, ticket: AppendTicket) -> Result<(), Refusal> {
         // Bound the pending bytes: a request that timed out still takes memory, and its source
         // retries it.
         let bytes = append.request.bytes_allocated() as u64;
         if self.depth.incoming() > QUEUE_INBOX_BYTES_MAX {
-            return Err(EnqueueError::Busy);
+            return Err(Refusal::QueueBusy);
         }
         self.depth.on_incoming(bytes);
         self.inbox.put(QueueMessage::Append(append, ticket)).map_err(|error| {
             self.depth.release_incoming(bytes);
             match error {
-                PutError::Full => EnqueueError::Busy,
-                PutError::Ended => EnqueueError::Gone,
+                PutError::Full => Refusal::QueueBusy,
+                PutError::Ended => Refusal::QueueFailed,
             }
         })
     }
@@ -352,8 +344,7 @@ impl PendingAppends {
                 let outcome = slot.within(due, BusyOrIdleWait::Busy, reply.received()).await;
                 outcome.map_err(|Elapsed| Refusal::QueueBusy)
             }
-            Err(EnqueueError::Busy) => Err(Refusal::QueueBusy),
-            Err(EnqueueError::Gone) => Err(Refusal::QueueFailed),
+            Err(refusal) => Err(refusal),
         };
         count_outcome(outcome, bytes, counters)
     }
