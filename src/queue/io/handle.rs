@@ -126,7 +126,7 @@ impl QueueHandle {
     fn apply_stored_everywhere(&self, engine: &mut QueueEngine<LockedDir>) -> bool {
         self.inbox.take_leading(|message| match message {
             QueueMessage::StoredEverywhere(source, hash) => {
-                engine.on_stored_everywhere(*source, *hash);
+                engine.queue.on_stored_everywhere(*source, *hash);
                 true
             }
             QueueMessage::Append(..) | QueueMessage::Sent(_) => false,
@@ -241,7 +241,7 @@ impl RunningQueue {
         let aside_thread = AsideThread::start(aside_files)?;
         let (inbox, progress) = (Arc::new(Inbox::new(QUEUE_INBOX_MAX)), queue.progress().clone());
         let (engine, outputs) = QueueEngine::new(queue, settings);
-        let (depth, speed) = (engine.depth(), engine.speed());
+        let (depth, speed) = (engine.depth.clone(), engine.speed.clone());
         let engine = Shared::new(Some(engine));
         depth.set_aside(found_aside.len() as u64, found_aside.iter().map(|it| it.file_bytes).sum());
         let (wake_sender, (skip, skips)) = (WakeCallback(wake), bounded(1));
@@ -281,7 +281,7 @@ impl QueueThread {
             let done = engine.as_mut().map(|engine| engine.do_due_work(&self.0.inbox));
             drop(engine);
             let Some(done) = done else { return };
-            if done.wakes_sender() {
+            if done.read > 0 || done.is_mark_written {
                 (self.0.wake_sender.0)();
             }
             if done.is_inbox_finished {
@@ -302,7 +302,7 @@ impl QueueThread {
     /// Unlocks the directory, too: remaining handles find the queue closed.
     fn close(&self) {
         let engine = self.0.engine.lock().take();
-        engine.into_iter().for_each(QueueEngine::close);
+        engine.into_iter().for_each(|mut engine| engine.queue.close(engine.speed.now()));
     }
 }
 
@@ -441,12 +441,6 @@ pub struct QuickAppend {
     pub wakes_thread: bool,
 }
 
-impl WorkDone {
-    pub fn wakes_sender(&self) -> bool {
-        self.read > 0 || self.is_mark_written
-    }
-}
-
 impl<D: Disk + Clone> QueueEngine<D> {
     pub fn new(queue: DiskQueue<D>, settings: StoreSettings) -> (QueueEngine<D>, EngineOutputs) {
         // The queue hands out no more than fits, so sending never blocks.
@@ -467,14 +461,6 @@ impl<D: Disk + Clone> QueueEngine<D> {
         // Readers of the depth must not see an empty queue before the thread has run once.
         engine.publish_depth();
         (engine, EngineOutputs { requests, fresh, notices })
-    }
-
-    pub fn depth(&self) -> Arc<QueueDepth> {
-        self.depth.clone()
-    }
-
-    pub fn speed(&self) -> Arc<DiskSpeed> {
-        self.speed.clone()
     }
 
     pub fn now(&self) -> Millis {
@@ -526,16 +512,6 @@ impl<D: Disk + Clone> QueueEngine<D> {
             wakes_sender: count > 0,
             wakes_thread: is_due_earlier || is_left,
         })
-    }
-
-    /// See [`QueueHandle::stored_everywhere`](super::handle::QueueHandle::stored_everywhere).
-    pub fn on_stored_everywhere(&mut self, source: SourceKey, hash: u128) {
-        self.queue.on_stored_everywhere(source, hash);
-    }
-
-    pub fn close(mut self) {
-        let now = self.now();
-        self.queue.close(now);
     }
 
     /// Stores one batch from the inbox. Returns whether the inbox has ended, and whether the mark

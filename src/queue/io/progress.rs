@@ -178,7 +178,7 @@ impl<D: Disk> MarkSyncer<D> {
     pub fn sync_if_due(&mut self, disk: &mut D, now: Millis) -> Option<QueueNotice> {
         let mut progress = self.progress.lock();
         if now >= self.not_before {
-            progress.mark.retry();
+            progress.mark.is_failing = false;
             progress.write_mark();
         }
         let (written, is_unsynced) = (progress.take_fault(), progress.mark.is_unsynced());
@@ -202,7 +202,7 @@ impl<D: Disk> MarkSyncer<D> {
         now: Millis,
     ) -> Option<QueueNotice> {
         let progress = self.progress.lock();
-        let (written, synced) = (progress.mark.written(), progress.mark.synced());
+        let (written, synced) = (progress.mark.written.sent, progress.mark.synced.sent);
         drop(progress);
         if synced >= through || written < through || now < self.not_before {
             return None;
@@ -214,9 +214,9 @@ impl<D: Disk> MarkSyncer<D> {
     /// Tests the disk: writes and syncs the mark once more.
     pub fn probe_disk(&mut self, disk: &mut D) -> bool {
         let mut progress = self.progress.lock();
-        progress.mark.rewrite_next();
+        (progress.mark.needs_rewrite, progress.mark.is_failing) = (true, false);
         progress.write_mark();
-        let is_written = !progress.mark.needs_rewrite();
+        let is_written = !progress.mark.needs_rewrite;
         drop(progress);
         is_written && self.sync_now(disk).is_ok()
     }
@@ -233,7 +233,7 @@ impl<D: Disk> MarkSyncer<D> {
 
     /// Returns the last record that the synced mark covers.
     pub fn synced_through(&self) -> Sequence {
-        self.progress.lock().mark.synced()
+        self.progress.lock().mark.synced.sent
     }
 
     pub fn is_well(&self) -> bool {
@@ -428,7 +428,7 @@ pub struct MarkFile<D: Disk> {
     synced: SentMark,
     /// Mark whose sync is under way.
     syncing: Option<SentMark>,
-    /// Set after a failed write, until [`MarkFile::retry`].
+    /// Set after a failed write, until the [`MarkSyncer`] tries again.
     is_failing: bool,
     /// Set after a failed sync. The kernel may have dropped the data and think it is written, so
     /// another sync would lie: the mark has to be written again.
@@ -481,7 +481,7 @@ impl<D: Disk> MarkFile<D> {
     }
 
     /// Notes that all records up to `sent` have been sent. After an error, nothing is written until
-    /// [`MarkFile::retry`], which only costs records that are sent twice.
+    /// the [`MarkSyncer`] retries, which only costs records that are sent twice.
     pub fn write(&mut self, disk: &mut D, sent: Sequence) -> io::Result<()> {
         if (sent > self.written.sent || self.needs_rewrite) && !self.is_failing {
             let kept = [self.synced, self.syncing.unwrap_or(self.synced)];
@@ -495,32 +495,8 @@ impl<D: Disk> MarkFile<D> {
         Ok(())
     }
 
-    /// Allows writes again after an error.
-    pub fn retry(&mut self) {
-        self.is_failing = false;
-    }
-
-    /// Forces the next write of the mark, even if it has not moved.
-    pub fn rewrite_next(&mut self) {
-        (self.needs_rewrite, self.is_failing) = (true, false);
-    }
-
-    pub fn needs_rewrite(&self) -> bool {
-        self.needs_rewrite
-    }
-
     pub fn is_unsynced(&self) -> bool {
         self.written.generation != self.synced.generation
-    }
-
-    /// Returns the last record that the written mark covers.
-    pub fn written(&self) -> Sequence {
-        self.written.sent
-    }
-
-    /// Returns the last record that the synced mark covers.
-    pub fn synced(&self) -> Sequence {
-        self.synced.sent
     }
 
     /// A sync begins: the slot it covers is not written until [`MarkFile::on_synced`].
