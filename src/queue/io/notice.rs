@@ -4,7 +4,6 @@
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::io::disk::DiskFault;
 use crate::runtime::log::Log;
-use crate::runtime::metrics::{Counter, Counters};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueNotice {
@@ -147,15 +146,7 @@ impl QueueLogger {
         }
     }
 
-    pub fn on_notice(&self, notice: &QueueNotice, counters: &Counters) {
-        match notice {
-            QueueNotice::Dropped(records) => counters.add(Counter::QueueDropped, *records),
-            QueueNotice::Damaged(places) => counters.add(Counter::QueueDamaged, *places),
-            QueueNotice::DiskFault(..)
-            | QueueNotice::DiskRecovered
-            | QueueNotice::TailCut(_)
-            | QueueNotice::MarkLost => {}
-        }
+    pub fn on_notice(&self, notice: &QueueNotice) {
         let name = &self.name;
         let say = |what: String| format!("queue of endpoint '{name}': {what}");
         match notice {

@@ -520,14 +520,9 @@ impl QueueSenderState {
         depth.set_oldest(oldest);
         self.make_room_aside();
         self.publish_waiting();
-        let mut logger = self.logger.borrow_mut();
         let size = (depth.records(), depth.bytes());
-        logger.on_tick_100ms(size, oldest, self.setup.clock.unix_now(), now);
-        let notices = self.outputs.notices.try_iter();
-        for notice in notices {
-            logger.on_notice(&notice, &self.setup.counters);
-            self.record_loss_from_notice(&notice);
-        }
+        self.logger.borrow_mut().on_tick_100ms(size, oldest, self.setup.clock.unix_now(), now);
+        self.outputs.notices.try_iter().for_each(|notice| self.on_notice(&notice));
     }
 
     /// Returns the arrival time of the oldest unsent record. If none has been read yet, it is

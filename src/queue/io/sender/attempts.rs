@@ -25,6 +25,7 @@ use crate::upstream::waiting::{self, Waiting, WaitingPlace};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const QUEUE_FULL: &str = "has a full queue, which drops its oldest requests";
+const QUEUE_DAMAGED: &str = "has a queue with damaged places";
 
 impl QueueSenderState {
     /// Sends a record of the queue, or sets it aside if earlier records of its source are set
@@ -79,8 +80,7 @@ impl QueueSenderState {
         let tried = match self.run_on_aside_thread(move |files| files.load(record)).await {
             Ok(Some(request)) => self.try_once(meta, &request, WaitingPlace::SetAside).await,
             Ok(None) => {
-                self.logger.borrow().on_notice(&QueueNotice::Damaged(1), &self.setup.counters);
-                self.record_loss_from_notice(&QueueNotice::Damaged(1));
+                self.on_notice(&QueueNotice::Damaged(1));
                 Ok(())
             }
             Err(error) => {
@@ -252,17 +252,22 @@ impl QueueSenderState {
         }
     }
 
-    /// Adds dropped or damaged records to the loss list. Their groups and times are unknown.
-    pub(super) fn record_loss_from_notice(&self, notice: &QueueNotice) {
-        let (requests, message) = match notice {
-            QueueNotice::Dropped(records) => (*records, QUEUE_FULL),
-            QueueNotice::Damaged(places) => (*places, "has a queue with damaged places"),
+    /// Logs a notice. Dropped or damaged records are also counted, and added to the loss list,
+    /// without their groups and times, which are unknown.
+    pub(super) fn on_notice(&self, notice: &QueueNotice) {
+        let lost = match *notice {
+            QueueNotice::Dropped(records) => Some((Counter::QueueDropped, records, QUEUE_FULL)),
+            QueueNotice::Damaged(places) => Some((Counter::QueueDamaged, places, QUEUE_DAMAGED)),
             QueueNotice::DiskFault(..)
             | QueueNotice::DiskRecovered
             | QueueNotice::TailCut(_)
-            | QueueNotice::MarkLost => return,
+            | QueueNotice::MarkLost => None,
         };
-        self.setup.losses.add(Loss { requests, ..self.loss(message) });
+        if let Some((counter, requests, message)) = lost {
+            self.setup.counters.add(counter, requests);
+            self.setup.losses.add(Loss { requests, ..self.loss(message) });
+        }
+        self.logger.borrow().on_notice(notice);
     }
 
     /// Returns a [`Loss`] with the record's group and time, and zero counts.
