@@ -102,11 +102,6 @@ impl SyncTimer {
         self.due.get_or_insert(due);
     }
 
-    /// Makes a scheduled sync due now.
-    pub fn hurry(&mut self, now: Millis) {
-        self.due = self.due.map(|due| due.min(now));
-    }
-
     pub fn is_due(&self, now: Millis) -> bool {
         self.due.is_some_and(|due| due <= now)
     }
@@ -198,10 +193,7 @@ mod tests {
         commit.on_written(Millis(1000));
         commit.on_written(Millis(1150));
         assert!(!commit.is_due(Millis(1199)) && commit.is_due(Millis(1200)));
-        commit.hurry(Millis(1150));
-        assert!(commit.is_due(Millis(1150)));
         commit.on_synced();
-        commit.hurry(Millis(1150));
         assert!(!commit.is_pending());
         commit.on_written(Millis(2000));
         commit.on_failed(Millis(2200));
