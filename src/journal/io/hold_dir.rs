@@ -110,18 +110,8 @@ impl<D: Disk> HoldDir<D> {
         }
     }
 
-    /// Assigns the record its sequence number and appends it.
-    pub fn append(
-        &mut self,
-        record: &mut Record<'_>,
-        group: &Arc<GroupState>,
-    ) -> Result<(), HoldDirFault> {
-        self.register(record, group);
-        let taken_max = self.space.bytes_for_new_records();
-        self.use_disk(|dir| dir.write([&*record], taken_max).map(drop))
-    }
-
-    /// Appends records in order, with one write per file. Returns a result for each record.
+    /// Assigns the records their sequence numbers and appends them in order, with one write per
+    /// file. Returns a result for each record.
     pub fn append_all(
         &mut self,
         records: &mut [(Record<'_>, &Arc<GroupState>)],

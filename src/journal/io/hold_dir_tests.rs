@@ -47,11 +47,11 @@ impl Process {
             mark.raise(UnixMillis(delivered));
         }
         let request = WriteRequest::new(vec![7; 1000], 0, Protocol::V1);
-        let mut record =
+        let record =
             build_record(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
         let dir = &mut self.opened.dirs[0];
         dir.on_tick_100ms()?;
-        dir.append(&mut record, &seat)
+        dir.append_all(&mut [(record, &seat)]).remove(0)
     }
 }
 

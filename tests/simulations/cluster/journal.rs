@@ -268,9 +268,9 @@ impl Node {
         self.pass_nanosecond();
         let Some(folder) = &mut self.journal.folder else { return };
         folder.written.extend(news_of(record));
-        self.journal.dirs[core]
-            .append(record, &self.groups.first_seat(seat))
-            .expect("there is room");
+        let mut batch = [(record.clone(), &self.groups.first_seat(seat))];
+        self.journal.dirs[core].append_all(&mut batch).remove(0).expect("there is room");
+        record.sequence = batch[0].0.sequence;
     }
 }
 
