@@ -217,21 +217,11 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.recent.on_stored_everywhere(source, hash);
     }
 
-    /// Returns the next record to send, unless `in_flight_max` are in flight. Records that were
-    /// handed out but not reported by [`SendProgress::on_sent`] are handed out again after a
-    /// restart.
-    pub fn next(&mut self, now: Millis) -> Option<QueuedRequest> {
-        loop {
-            match self.read_next(now) {
-                ReadResult::Request(queued) => return Some(queued),
-                ReadResult::Skipped => {}
-                ReadResult::Nothing => return None,
-            }
-        }
-    }
-
-    /// Reads at most one record. After a long outage many records may already have been sent out of
-    /// turn, and skipping each takes one call.
+    /// Reads at most one record, and none while `in_flight_max` are in flight. After a long outage
+    /// many records may already have been sent out of turn, and skipping each takes one call.
+    ///
+    /// Records that were handed out but not reported by [`SendProgress::on_sent`] are handed out
+    /// again after a restart.
     pub fn read_next(&mut self, now: Millis) -> ReadResult {
         if !self.progress.lock().has_room() {
             return ReadResult::Nothing;
@@ -316,8 +306,8 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.reader.is_at_end(&self.segments)
     }
 
-    /// Returns the next fresh record that may overtake the backlog. [`DiskQueue::next`] does not
-    /// return it again before a restart.
+    /// Returns the next fresh record that may overtake the backlog. [`DiskQueue::read_next`] does
+    /// not return it again before a restart.
     pub fn next_fresh(&mut self) -> Option<QueuedRequest> {
         let mut progress = self.progress.lock();
         if self.fresh.records.is_empty() || !progress.has_room_out_of_turn() {
@@ -474,7 +464,7 @@ impl CachedRecords {
         self.records.push_back(queued);
     }
 
-    /// Adds a fresh record, and evicts older ones beyond the limits. They are sent with the backlog.
+    /// Adds a fresh record. Older ones beyond the limits are evicted, and sent with the backlog.
     fn push_fresh(&mut self, queued: QueuedRequest) {
         let since = queued.meta.time.before(QUEUE_FRESH_AGE_MAX);
         self.push(queued);

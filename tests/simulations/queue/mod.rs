@@ -19,6 +19,7 @@ use highlander::queue::io::disk::{Disk, DiskFault};
 use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::inbox::{Append, AppendError, AppendOutcome};
 use highlander::queue::io::notice::QueueNotice;
+use highlander::queue::io::reader::{QueuedRequest, ReadResult};
 use highlander::queue::io::spare_files::SpareFiles;
 use highlander::queue::segment_list::SegmentInfo;
 use highlander::queue::settings::{OnFull, StoreSettings};
@@ -34,6 +35,17 @@ const SEEDS: u64 = 20_000;
 const SEEDS_OF_MUTATION: u64 = 500;
 
 const QUEUE: Seeds = Seeds { prefix: "QUEUE", module: "queue" };
+
+/// Returns the next record to send, passing over those that were handed out before their turn.
+fn next_record<D: Disk + Clone>(store: &mut DiskQueue<D>, now: Millis) -> Option<QueuedRequest> {
+    loop {
+        match store.read_next(now) {
+            ReadResult::Request(queued) => return Some(queued),
+            ReadResult::Skipped => {}
+            ReadResult::Nothing => return None,
+        }
+    }
+}
 
 /// A request of 1000 bytes.
 fn request(hash: Option<u128>) -> Append {
@@ -58,7 +70,7 @@ fn store_one(store: &mut DiskQueue<disk::SimDisk>, now: Millis) {
 fn send_some(store: &mut DiskQueue<disk::SimDisk>, now: Millis, count: u64) -> u64 {
     let mut sent = 0;
     while sent < count
-        && let Some(entry) = store.next(now)
+        && let Some(entry) = next_record(store, now)
     {
         store.progress().lock().on_sent(entry.meta.sequence);
         sent += 1;
@@ -67,7 +79,7 @@ fn send_some(store: &mut DiskQueue<disk::SimDisk>, now: Millis, count: u64) -> u
 }
 
 fn send_all(store: &mut DiskQueue<disk::SimDisk>, now: Millis) {
-    while let Some(entry) = store.next(now) {
+    while let Some(entry) = next_record(store, now) {
         store.progress().lock().on_sent(entry.meta.sequence);
     }
 }
@@ -104,7 +116,7 @@ fn a_record_whose_reading_failed_is_read_again() {
     // third reads both.
     let read = [(2000, Some(1)), (4000, Some(1)), (6000, None)].map(|(now, operations_left)| {
         disk.0.borrow_mut().faults.operations_left = operations_left;
-        let read = store.next(Millis(now));
+        let read = next_record(&mut store, Millis(now));
         disk.0.borrow_mut().faults.is_crashed = false;
         read.map(|entry| entry.request.whole().len())
     });
@@ -192,7 +204,7 @@ fn any_segment_head_is_enough_to_know_the_salt() {
         disk.write(&file, 0, &[0; 40]).expect("it works");
     }
     let mut store = DiskQueue::open(disk, setting, Salt(2)).expect("it works");
-    let read = std::iter::from_fn(|| store.next(Millis(2000))).count();
+    let read = std::iter::from_fn(|| next_record(&mut store, Millis(2000))).count();
     assert_eq!(read, 5);
 }
 
@@ -221,7 +233,7 @@ fn records_not_sent_when_their_sync_is_due_are_synced() {
     let mut store = open(&disk);
     store.append(&[request(None)], Millis(1000));
     store.append(&[request(None)], Millis(1010));
-    let first = store.next(Millis(1010)).expect("it is there");
+    let first = next_record(&mut store, Millis(1010)).expect("it is there");
     store.progress().lock().on_sent(first.meta.sequence);
     store.do_due_work(Millis(1199));
     assert_eq!(disk.0.borrow().syncs, 0);
@@ -239,7 +251,7 @@ fn full_segments_whose_records_were_sent_are_not_synced() {
         let stored = store.append(&[request(None)], Millis(1000));
         assert!(matches!(stored[..], [AppendOutcome::Stored(_)]), "{stored:?}");
         // The newest record is still being sent: else its segment would be gone.
-        let entry = store.next(Millis(1000)).expect("it is there");
+        let entry = next_record(&mut store, Millis(1000)).expect("it is there");
         let before = Sequence(entry.meta.sequence.0 - 1);
         if before > Sequence(0) {
             store.progress().lock().on_sent(before);
@@ -300,7 +312,7 @@ fn a_disk_that_can_be_read_again_is_reported() {
     let mut store = open(&disk);
     for (now, per_mille) in [(2000, 1000), (4000, 1000), (6000, 0)] {
         disk.0.borrow_mut().faults.per_mille = per_mille;
-        assert_eq!(store.next(Millis(now)).is_some(), per_mille == 0);
+        assert_eq!(next_record(&mut store, Millis(now)).is_some(), per_mille == 0);
     }
     let notices = store.take_notices();
     assert!(
@@ -344,7 +356,7 @@ fn records_sent_out_of_turn_or_never_stored_do_not_count_as_dropped() {
     let mut store = DiskQueue::open(disk.clone(), setting, Salt(1)).expect("it works");
     // The second of the first two arrives; the third and fourth wait for their turn.
     store_and_send_ahead(&mut store, 2);
-    let given = [(); 2].map(|()| store.next(Millis(1000)).expect("there is room"));
+    let given = [(); 2].map(|()| next_record(&mut store, Millis(1000)).expect("there is room"));
     store.progress().lock().on_sent(given[1].meta.sequence);
     let unsent = 1 + 2;
     store_and_send_ahead(&mut store, 3);
@@ -372,14 +384,14 @@ fn records_sent_ahead_of_a_backlog_are_given_once_more_after_a_start() {
     let start = || DiskQueue::open(disk.clone(), setting, Salt(1)).expect("it works");
     let mut store = start();
     store_and_send_ahead(&mut store, 1);
-    store.next(Millis(3000)).expect("it is there, and is stuck");
+    next_record(&mut store, Millis(3000)).expect("it is there, and is stuck");
     store_and_send_ahead(&mut store, 100);
     assert_eq!(store.sent(), Sequence(0));
     store.close(Millis(3000));
     drop(store);
     let mut store = start();
     let mut given = 0;
-    while let Some(entry) = store.next(Millis(5000)) {
+    while let Some(entry) = next_record(&mut store, Millis(5000)) {
         store.progress().lock().on_sent(entry.meta.sequence);
         given += 1;
     }

@@ -18,6 +18,7 @@ use crate::dice::Dice;
 use crate::queue::disk::SimDisk;
 use crate::queue::list::{Id, List, Outage};
 use crate::queue::mutation::Mutation;
+use crate::queue::next_record;
 
 pub const SALT: Salt = Salt(0x51a1_7000);
 const HEAD: &str = "POST /api/v1/write HTTP/1.1\r\n\r\n";
@@ -333,7 +334,7 @@ impl World {
         let Some(store) = &mut self.store else { return Ok(()) };
         let mut entries = Vec::new();
         for _ in 0..self.dice.between(1, 8) {
-            entries.extend(store.next(Millis(self.now)));
+            entries.extend(next_record(store, Millis(self.now)));
         }
         if self.dice.chance(50) {
             let fresh: Vec<QueuedRequest> = std::iter::from_fn(|| store.next_fresh()).collect();
@@ -523,7 +524,7 @@ impl World {
             let Some(store) = &mut self.store else { return Err("it does not open".to_owned()) };
             let mut entries: Vec<QueuedRequest> =
                 std::iter::from_fn(|| store.next_fresh()).collect();
-            entries.extend(std::iter::from_fn(|| store.next(Millis(self.now))));
+            entries.extend(std::iter::from_fn(|| next_record(store, Millis(self.now))));
             let is_idle = entries.is_empty() && self.out.is_empty();
             for entry in entries {
                 self.on_entry(&entry)?;
