@@ -74,7 +74,7 @@ impl LeasePromises {
     }
 
     /// Drops expired promises. Call periodically.
-    pub fn forget(&mut self, now: Millis) {
+    pub fn forget_expired(&mut self, now: Millis) {
         self.promises.retain(|_, given| now < given.until);
     }
 }
@@ -162,7 +162,7 @@ mod tests {
         assert!(!promises.give(KEY, node(2), one, later(2 * LEASE.0 - 2)));
         promises.take_back(KEY, node(2), one);
         promises.take_back(KEY, node(1), one);
-        promises.forget(later(2 * LEASE.0 - 2));
+        promises.forget_expired(later(2 * LEASE.0 - 2));
         assert!(!promises.give(KEY, node(2), one, later(2 * LEASE.0 - 2)));
         assert!(promises.give(KEY, node(2), one, later(2 * LEASE.0 - 1)));
         promises.take_back(KEY, node(2), one);

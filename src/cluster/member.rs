@@ -516,7 +516,7 @@ impl ClusterMember {
 
     /// Asks all other nodes for the leases that this node needs.
     fn request_leases(&mut self, now: Millis) {
-        self.promises.forget(now);
+        self.promises.forget_expired(now);
         if self.majority_promises.is_some() {
             self.leadership.give_up_claims(now).into_iter().for_each(|key| self.release_lease(key));
         }

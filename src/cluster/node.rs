@@ -1,3 +1,5 @@
+//! The identity of a node, which tells a restart from a rejoin.
+
 use std::net::SocketAddr;
 
 /// A process of the cluster: its address and its generation.

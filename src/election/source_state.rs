@@ -270,6 +270,7 @@ impl SourceState {
         [0, group.0].contains(&self.seat.load(Ordering::Relaxed))
     }
 
+    /// Records that the source has moved to the seat `to`.
     pub fn on_moved(&self, to: GroupId) {
         // Relaxed: see `is_in_seat`.
         self.seat.store(to.0, Ordering::Relaxed);
@@ -450,6 +451,7 @@ impl SourceState {
         newest.filter(|newest| *newest > 0).map(UnixMillis)
     }
 
+    /// Returns the source as its latest request showed it.
     pub fn heard(&self) -> HeardSource {
         // Relaxed: see `attach`.
         let weight = Weight(self.weight.load(Ordering::Relaxed));

@@ -62,10 +62,12 @@ impl Outbox {
         self.batches.drain(..).flat_map(|batch| batch.numbers).collect()
     }
 
+    /// Returns whether nothing is being sent and no failure is recent.
     pub fn is_idle(&self, now: Millis) -> bool {
         !self.is_sending && !self.has_failed_within(UNCONNECTED_STANDBY_TTL, now)
     }
 
+    /// Records that the node has accepted a batch.
     pub fn on_taken(&mut self) {
         self.failed = None;
     }

@@ -69,7 +69,7 @@ pub enum RecordAction {
 pub struct SetAside {
     /// Sources that may overtake the records in here.
     sources_allowed_ahead: BTreeSet<SourceKey>,
-    lines: BTreeMap<SourceKey, SourceBacklog>,
+    backlogs: BTreeMap<SourceKey, SourceBacklog>,
     records: u64,
     bytes: u64,
     stage: Stage,
@@ -81,7 +81,7 @@ impl SetAside {
         let stage = Stage::Resting(Millis(0));
         let mut aside = SetAside {
             sources_allowed_ahead: BTreeSet::new(),
-            lines: BTreeMap::new(),
+            backlogs: BTreeMap::new(),
             records: 0,
             bytes: 0,
             stage,
@@ -94,31 +94,33 @@ impl SetAside {
     /// Adds a record whose file has been written. `denial` is the error message if the endpoint has
     /// just denied it.
     pub fn on_stored(&mut self, record: AsideRecord, denial: Option<String>, now: Millis) {
-        if self.lines.is_empty() && self.stage != Stage::InFlight {
+        if self.backlogs.is_empty() && self.stage != Stage::InFlight {
             self.stage = Stage::Resting(now.after(QUEUE_SET_ASIDE_PAUSE));
             self.sources_allowed_ahead.clear();
         }
         self.insert(record);
-        if let Some(line) = self.lines.get_mut(&record.meta.source).filter(|_| denial.is_some()) {
-            line.message = denial;
+        if let Some(backlog) =
+            self.backlogs.get_mut(&record.meta.source).filter(|_| denial.is_some())
+        {
+            backlog.message = denial;
         }
     }
 
     fn insert(&mut self, record: AsideRecord) {
-        let line = self.lines.entry(record.meta.source).or_default();
+        let backlog = self.backlogs.entry(record.meta.source).or_default();
         // After a crash a record can be both here and in the queue, and comes again.
-        if let Err(place) = line.place_of(record.meta) {
-            line.records.insert(place, record);
+        if let Err(place) = backlog.place_of(record.meta) {
+            backlog.records.insert(place, record);
             (self.records, self.bytes) = (self.records + 1, self.bytes + record.file_bytes);
         }
     }
 
     /// Decides what to do with the next record of `source` in the queue.
     pub fn on_reader_reached(&mut self, source: SourceKey) -> RecordAction {
-        if self.lines.contains_key(&source) {
+        if self.backlogs.contains_key(&source) {
             return RecordAction::SetAside;
         }
-        if self.lines.is_empty()
+        if self.backlogs.is_empty()
             || self.sources_allowed_ahead.len() >= KNOWN_SOURCES_MAX
             || !self.sources_allowed_ahead.insert(source)
         {
@@ -138,7 +140,7 @@ impl SetAside {
     /// Returns whether the queue has to wait, because a round is due or under way.
     pub fn holds_up_queue(&self, now: Millis) -> bool {
         match self.stage {
-            Stage::Resting(until) => now >= until && !self.lines.is_empty(),
+            Stage::Resting(until) => now >= until && !self.backlogs.is_empty(),
             Stage::InRound(_) | Stage::InFlight => true,
         }
     }
@@ -147,13 +149,15 @@ impl SetAside {
     pub fn poll_start(&mut self, now: Millis) -> Option<AsideRecord> {
         match self.stage {
             Stage::Resting(until) if now >= until => {
-                self.lines.values_mut().for_each(|line| line.is_denied_in_round = false);
+                self.backlogs.values_mut().for_each(|backlog| backlog.is_denied_in_round = false);
             }
             Stage::InRound(due) if now >= due => {}
             Stage::Resting(_) | Stage::InRound(_) | Stage::InFlight => return None,
         }
-        let lines = self.lines.values().filter(|line| !line.is_denied_in_round);
-        let next = lines.filter_map(|line| line.records.front()).min_by_key(|it| it.meta.sequence);
+        let backlogs = self.backlogs.values().filter(|backlog| !backlog.is_denied_in_round);
+        let next = backlogs
+            .filter_map(|backlog| backlog.records.front())
+            .min_by_key(|it| it.meta.sequence);
         self.stage = match next {
             Some(_) => Stage::InFlight,
             None => Stage::Resting(now.after(QUEUE_SET_ASIDE_PAUSE)),
@@ -170,8 +174,8 @@ impl SetAside {
     /// Records another denial. The source's records wait for the next round.
     pub fn on_denied(&mut self, source: SourceKey, message: String, now: Millis) {
         self.stage = Stage::InRound(now);
-        if let Some(line) = self.lines.get_mut(&source) {
-            (line.is_denied_in_round, line.message) = (true, Some(message));
+        if let Some(backlog) = self.backlogs.get_mut(&source) {
+            (backlog.is_denied_in_round, backlog.message) = (true, Some(message));
         }
     }
 
@@ -182,36 +186,37 @@ impl SetAside {
 
     /// Takes a record out, and returns whether it was there.
     pub fn remove(&mut self, meta: RecordMeta) -> bool {
-        let Some(line) = self.lines.get_mut(&meta.source) else { return false };
-        let place = line.place_of(meta);
-        let Some(record) = place.ok().and_then(|place| line.records.remove(place)) else {
+        let Some(backlog) = self.backlogs.get_mut(&meta.source) else { return false };
+        let place = backlog.place_of(meta);
+        let Some(record) = place.ok().and_then(|place| backlog.records.remove(place)) else {
             return false;
         };
         (self.records, self.bytes) = (self.records - 1, self.bytes - record.file_bytes);
-        if line.records.is_empty() {
-            self.lines.remove(&meta.source);
+        if backlog.records.is_empty() {
+            self.backlogs.remove(&meta.source);
         }
         true
     }
 
     /// Returns the record to drop first: the oldest of the source that has the most.
     pub fn next_to_drop(&self) -> Option<AsideRecord> {
-        self.lines.values().max_by_key(|line| line.records.len())?.records.front().copied()
+        self.backlogs.values().max_by_key(|backlog| backlog.records.len())?.records.front().copied()
     }
 
-    pub fn lines(&self) -> &BTreeMap<SourceKey, SourceBacklog> {
-        &self.lines
+    pub fn backlogs(&self) -> &BTreeMap<SourceKey, SourceBacklog> {
+        &self.backlogs
     }
 
     pub fn has(&self, meta: RecordMeta) -> bool {
-        let has = |line: &SourceBacklog| line.place_of(meta).is_ok();
-        self.lines.get(&meta.source).is_some_and(has)
+        let has = |backlog: &SourceBacklog| backlog.place_of(meta).is_ok();
+        self.backlogs.get(&meta.source).is_some_and(has)
     }
 
     pub fn is_in_flight(&self) -> bool {
         self.stage == Stage::InFlight
     }
 
+    /// Number of records of all sources.
     pub fn records(&self) -> u64 {
         self.records
     }
@@ -228,7 +233,7 @@ impl SetAside {
 
     /// Returns the arrival time of the oldest record.
     pub fn oldest(&self) -> Option<UnixMillis> {
-        self.lines.values().filter_map(|line| Some(line.records.front()?.meta.time)).min()
+        self.backlogs.values().filter_map(|backlog| Some(backlog.records.front()?.meta.time)).min()
     }
 }
 
@@ -275,7 +280,7 @@ mod tests {
             (2, 8192, Some(UnixMillis(1)))
         );
         assert_eq!(round(&mut aside, &[], 2 * PAUSE), [1, 4]);
-        assert!(aside.lines().is_empty() && !aside.holds_up_queue(Millis(9 * PAUSE)));
+        assert!(aside.backlogs().is_empty() && !aside.holds_up_queue(Millis(9 * PAUSE)));
     }
 
     #[test]

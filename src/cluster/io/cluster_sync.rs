@@ -263,7 +263,8 @@ impl ClusterSync {
         if !led_last {
             self.inherit_low_mark(group, status.low_mark);
         }
-        let promoted = status.promoted.and_then(|it| self.expect(&status.group, it, led_last, now));
+        let promoted =
+            status.promoted.and_then(|it| self.expect_source(&status.group, it, led_last, now));
         if let Some((from, source, _)) = &promoted {
             self.place(source, from, group);
         }
@@ -279,7 +280,7 @@ impl ClusterSync {
     }
 
     /// Registers a source that the previous leader knew, and gives it time to reach this node.
-    fn expect(
+    fn expect_source(
         &self,
         group: &GroupName,
         status: SourceStatus,
@@ -331,8 +332,9 @@ impl ClusterSync {
     ) {
         let mut restored = vec![group.id];
         for SeatStatus { number, epoch, sources, .. } in seats {
-            let expected =
-                sources.into_iter().filter_map(|it| self.expect(&group.name, it, led_last, now));
+            let expected = sources
+                .into_iter()
+                .filter_map(|it| self.expect_source(&group.name, it, led_last, now));
             let expected: Vec<_> = expected.collect();
             let seat = match expected.first() {
                 None => continue,

@@ -125,7 +125,7 @@ impl QueueSenderHandle {
     /// let (waker, wake_receiver) = SenderWaker::new()?;
     /// let wake = Arc::new(move || waker.wake_if_wanted());
     /// let queue = RunningQueue::start(dir, settings, salt, wake)?;
-    /// let (sender, unstarted) = QueueSender::new(&queue, wake_receiver, setup)?;
+    /// let (sender, unstarted) = QueueSenderHandle::new(&queue, wake_receiver, setup)?;
     /// … unstarted.begin(driver)?.run().await … // on the loop of a core, which ticks
     /// sender.stop(deadline); // first, so that the queue stores its last marks
     /// queue.stop();

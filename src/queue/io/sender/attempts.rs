@@ -300,7 +300,7 @@ impl QueueSenderState {
         // The other sources keep half of the queue.
         let is_full =
             self.store.on_full == OnFull::Refuse && aside.disk_bytes() > self.store.bytes_max / 2;
-        depth.set_refused_sources(aside.lines().keys().copied().filter(|_| is_full).collect());
+        depth.set_refused_sources(aside.backlogs().keys().copied().filter(|_| is_full).collect());
     }
 
     /// Publishes the waiting records for the status, and forgets those that were dropped to make
@@ -316,9 +316,9 @@ impl QueueSenderState {
             let (place, source) = (WaitingPlace::Queue, meta.source);
             Waiting { place, source, requests: 1, since: *since, message: message.clone() }
         });
-        let denied = aside.lines().iter().filter_map(|(source, line)| {
-            let (since, message) = (line.records.front()?.meta.time, line.message.clone()?);
-            let (place, requests) = (WaitingPlace::SetAside, line.records.len() as u64);
+        let denied = aside.backlogs().iter().filter_map(|(source, backlog)| {
+            let (since, message) = (backlog.records.front()?.meta.time, backlog.message.clone()?);
+            let (place, requests) = (WaitingPlace::SetAside, backlog.records.len() as u64);
             Some(Waiting { place, source: *source, requests, since, message })
         });
         self.queue.depth().set_waiting(waiting::by_source(blocking.chain(denied)));

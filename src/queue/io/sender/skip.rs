@@ -33,8 +33,8 @@ impl QueueSenderState {
             SkipScope::First => self.skip_blocking(is_meant),
             SkipScope::All => None,
         };
-        let lines: Vec<SourceKey> = self.aside.borrow().lines().keys().copied().collect();
-        let meant: Vec<SourceKey> = lines.iter().copied().filter(|key| is_meant(*key)).collect();
+        let denied: Vec<SourceKey> = self.aside.borrow().backlogs().keys().copied().collect();
+        let meant: Vec<SourceKey> = denied.iter().copied().filter(|key| is_meant(*key)).collect();
         let choices = |keys: &[SourceKey]| {
             let named = keys.iter().map(|key| format!("'{}' ({key})", self.name_of(*key)));
             named.collect::<Vec<_>>().join(", ")
@@ -45,9 +45,9 @@ impl QueueSenderState {
             (None, [_, _, ..], Some(_)) => {
                 Err(format!("several sources have that name, so give the key: {}", choices(&meant)))
             }
-            (None, ..) if lines.is_empty() => Err("no such request holds up the queue".to_owned()),
+            (None, ..) if denied.is_empty() => Err("no such request holds up the queue".to_owned()),
             (None, ..) => {
-                Err(format!("name one of the sources that are set aside: {}", choices(&lines)))
+                Err(format!("name one of the sources that are set aside: {}", choices(&denied)))
             }
         };
         self.publish_aside();
@@ -81,9 +81,9 @@ impl QueueSenderState {
         scope: SkipScope,
         due: Millis,
     ) -> Result<String, String> {
-        let line = |it: &SourceBacklog| (it.records.clone(), it.message.clone());
+        let backlog = |it: &SourceBacklog| (it.records.clone(), it.message.clone());
         let (records, message) =
-            self.aside.borrow().lines().get(&source).map(line).unwrap_or_default();
+            self.aside.borrow().backlogs().get(&source).map(backlog).unwrap_or_default();
         let (Some(&first), Some(last)) = (records.front(), records.back()) else {
             return Err("the requests have just been sent".to_owned());
         };
