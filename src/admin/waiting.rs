@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 use crate::admin::state::{AdminState, describe_group, lossy_text};
 use crate::election::source::GroupName;
 use crate::runtime::log::local_time;
-use crate::upstream::endpoint::Endpoint;
-use crate::upstream::waiting::{Waiting, WaitingPlace};
+use crate::upstream::endpoint::{Endpoint, Waiting, WaitingPlace};
 
 /// Lists the requests that an endpoint has not taken, by source.
 pub fn waiting_for_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Waiting> {

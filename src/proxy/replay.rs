@@ -22,10 +22,9 @@ use crate::proxy::journaling;
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::Counter;
-use crate::upstream::endpoint::Endpoint;
+use crate::upstream::endpoint::{Endpoint, WaitingPlace};
 use crate::upstream::recipient::Recipient;
 use crate::upstream::redelivery::{FailedAttempt, Redelivery};
-use crate::upstream::waiting::WaitingPlace;
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::write_request::WriteRequest;
 

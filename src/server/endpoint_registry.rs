@@ -21,7 +21,7 @@ use crate::tls::TlsForHost;
 use crate::upstream::conn::{ConfigVersion, EndpointId};
 use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LastError};
 use crate::upstream::redirect_servers::Redirects;
-use crate::upstream::way_out::WayOut;
+use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::Route;
 use crate::wire::http::url::Scheme;
 

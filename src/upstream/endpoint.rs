@@ -1,26 +1,28 @@
-//! Endpoints as senders see them, and the context that they need to send.
+//! Endpoints as senders see them: their settings, what their responses have shown so far, and the
+//! context for a request to them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 
-use crate::base::limits::{ERROR_SHOWN_FOR, UNSUPPORTED_FORMAT_REMEMBERED};
-use crate::base::time::Millis;
+use crate::base::limits::{ERROR_SHOWN_FOR, UNSUPPORTED_FORMAT_REMEMBERED, WAITING_REQUESTS_MAX};
+use crate::base::source_key::SourceKey;
+use crate::base::time::{Millis, UnixMillis};
 use crate::credentials::io::renewer::CredentialRenewer;
 use crate::runtime::clock::Clock;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::upstream::conn::{ConfigVersion, ConnPool, Destination, EndpointId};
-use crate::upstream::error_streak::ErrorStreak;
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::LossList;
 use crate::upstream::redirect_servers::Redirects;
-use crate::upstream::waiting::WaitingRequests;
-use crate::upstream::way_out::WayOut;
+use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::Route;
 
 /// One endpoint, shared by all threads. A reload that changes it makes a new one.
@@ -44,6 +46,22 @@ pub struct Endpoint {
     pub history: AnswerHistory,
     pub redirects: Redirects,
     pub last_error: LastError,
+}
+
+impl Endpoint {
+    /// Returns whether the endpoint gets a header of this name from us, in place of the source's.
+    pub fn replaces(&self, name: &str) -> bool {
+        self.route.replaces(name)
+            || self.credentials.is_some() && name.eq_ignore_ascii_case("authorization")
+    }
+
+    /// Returns whether both endpoints have the same URL, and so the same server, though their other
+    /// settings may differ.
+    pub fn has_same_address(&self, other: &Endpoint) -> bool {
+        self.tls.is_some() == other.tls.is_some()
+            && self.route.host == other.route.host
+            && self.route.target == other.route.target
+    }
 }
 
 /// The latest error message, for display in the status.
@@ -116,19 +134,146 @@ impl UnsupportedFormat {
     }
 }
 
-impl Endpoint {
-    /// Returns whether the endpoint gets a header of this name from us, in place of the source's.
-    pub fn replaces(&self, name: &str) -> bool {
-        self.route.replaces(name)
-            || self.credentials.is_some() && name.eq_ignore_ascii_case("authorization")
+/// A streak ends with the first accepted request at least this long after the last error.
+const QUIET: Millis = Millis(10_000);
+/// Replaces `QUIET` for a streak that began within this time of the previous one, so that one bad
+/// sample in every scrape makes a single streak.
+const QUIET_AFTER_RELAPSE: Millis = Millis(300_000);
+
+/// A run of error responses from an endpoint, of which only the start and the end are logged. A
+/// storage that refuses every tenth request must not flood the log, so a streak ends only after a
+/// quiet period.
+///
+/// All accesses are relaxed: a race between two cores costs a log line or a count.
+#[derive(Debug, Default)]
+pub struct ErrorStreak {
+    /// One bit for each status already logged in this streak. 0 if there is no streak.
+    statuses: AtomicU64,
+    count: AtomicU64,
+    first_error_at: AtomicU64,
+    last_error_at: AtomicU64,
+    quiet_period_ms: AtomicU64,
+}
+
+impl ErrorStreak {
+    /// Returns whether the status is new in this streak.
+    pub fn on_refused(&self, status: u16, now: Millis) -> bool {
+        let bit = 1 << (status % 100 % 32 + if status < 500 { 0 } else { 32 });
+        let last_error_at = Millis(self.last_error_at.swap(now.0, Ordering::Relaxed));
+        self.count.fetch_add(1, Ordering::Relaxed);
+        let before = self.statuses.fetch_or(bit, Ordering::Relaxed);
+        if before == 0 {
+            let is_relapse =
+                last_error_at != Millis(0) && now.since(last_error_at) < QUIET_AFTER_RELAPSE;
+            let quiet_period_ms = if is_relapse { QUIET_AFTER_RELAPSE } else { QUIET };
+            self.quiet_period_ms.store(quiet_period_ms.0, Ordering::Relaxed);
+            self.first_error_at.store(now.0, Ordering::Relaxed);
+        }
+        before & bit == 0
     }
 
-    /// Returns whether both endpoints have the same URL, and so the same server, though their other
-    /// settings may differ.
-    pub fn has_same_address(&self, other: &Endpoint) -> bool {
-        self.tls.is_some() == other.tls.is_some()
-            && self.route.host == other.route.host
-            && self.route.target == other.route.target
+    /// Records a success. If that ends a streak, returns its error count and duration.
+    #[inline]
+    pub fn on_taken(&self, now: impl FnOnce() -> Millis) -> Option<(u64, Millis)> {
+        let read = |time: &AtomicU64| Millis(time.load(Ordering::Relaxed));
+        let ends = self.statuses.load(Ordering::Relaxed) != 0
+            && now().since(read(&self.last_error_at)) >= read(&self.quiet_period_ms)
+            && self.statuses.swap(0, Ordering::Relaxed) != 0;
+        ends.then(|| {
+            (
+                self.count.swap(0, Ordering::Relaxed),
+                read(&self.last_error_at).since(read(&self.first_error_at)),
+            )
+        })
+    }
+}
+
+/// Requests of one source that an endpoint has not accepted, and that wait in one place for a retry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    pub place: WaitingPlace,
+    pub source: SourceKey,
+    pub requests: u64,
+    /// Time of the first failed attempt. For requests that are set aside, the arrival of the
+    /// oldest.
+    pub since: UnixMillis,
+    /// The last attempt's error message, such as "answers 503: no ingester".
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitingPlace {
+    /// The source has got a 5xx, and keeps the request.
+    Source,
+    /// The request was held, and the ledger sends it.
+    Hold,
+    /// The request is at the front of a queue.
+    Queue,
+    /// The endpoint denies the source, whose requests were moved out of the queue's way.
+    SetAside,
+}
+
+/// Adds up the requests of each source and place.
+pub fn waiting_by_source(all: impl Iterator<Item = Waiting>) -> Vec<Waiting> {
+    let mut sums = BTreeMap::<_, Waiting>::new();
+    for one in all {
+        let add = |sum: &mut Waiting| {
+            sum.requests += one.requests;
+            sum.since = sum.since.min(one.since);
+        };
+        sums.entry((one.place, one.source)).and_modify(add).or_insert(one);
+    }
+    sums.into_values().collect()
+}
+
+/// Requests that wait for an endpoint without a queue. A retry is recognised by its body's digest.
+#[derive(Debug, Default)]
+pub struct WaitingRequests(CopyOnWrite<Vec<Arc<FailedRequest>>>);
+
+#[derive(Debug)]
+struct FailedRequest {
+    digest: u128,
+    waiting: Waiting,
+    /// If no retry has been seen by this time, the source is assumed to have given up.
+    forgotten_at: Millis,
+}
+
+impl WaitingRequests {
+    /// Records a failed attempt. `next_answer` is when the retry should have finished, not counting
+    /// backoff.
+    pub fn on_failed(&self, digest: u128, waiting: Waiting, next_answer: Millis, now: Millis) {
+        let forgotten_at = next_answer.after(ERROR_SHOWN_FOR);
+        self.0.update(|all| {
+            all.retain(|it| now < it.forgotten_at);
+            let place = all.iter().position(|it| it.digest == digest);
+            let since = place.map_or(waiting.since, |place| all.swap_remove(place).waiting.since);
+            if all.len() < WAITING_REQUESTS_MAX {
+                let waiting = Waiting { since, ..waiting.clone() };
+                all.push(Arc::new(FailedRequest { digest, waiting, forgotten_at }));
+            }
+        });
+    }
+
+    /// Removes a request that has had its final response. `digest` is only called if some request
+    /// is waiting.
+    #[inline]
+    pub fn on_ended(&self, digest: impl FnOnce() -> u128, now: impl FnOnce() -> Millis) {
+        let all = self.0.load();
+        if all.is_empty() {
+            return;
+        }
+        let (digest, now) = (digest(), now());
+        let stays = |it: &Arc<FailedRequest>| it.digest != digest && now < it.forgotten_at;
+        if !all.iter().all(stays) {
+            self.0.update(|all| all.retain(stays));
+        }
+    }
+
+    pub fn by_source(&self, now: Millis) -> Vec<Waiting> {
+        let all = self.0.load();
+        waiting_by_source(
+            all.iter().filter(|it| now < it.forgotten_at).map(|it| it.waiting.clone()),
+        )
     }
 }
 
@@ -222,6 +367,7 @@ impl SendContext<'_> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::runtime::log::{Format, Level};
 
@@ -284,5 +430,37 @@ mod tests {
         assert!(!refusal.begin(hour.after(Millis(9))), "the log has said it");
         refusal.end();
         assert!(!refusal.is_on(hour.after(Millis(9))));
+    }
+
+    #[test]
+    fn each_status_is_news_once_and_a_streak_ends_only_after_a_pause() {
+        let streak = ErrorStreak::default();
+        let news = [(400, 1), (401, 2), (400, 3), (500, 4), (429, 5), (503, 6), (503, 9)];
+        let news = news.map(|(status, at)| streak.on_refused(status, Millis(at * 1000)));
+        assert_eq!(news, [true, true, false, true, true, true, false]);
+        let ends = [10, 19, 20].map(|at| streak.on_taken(|| Millis(at * 1000)));
+        assert_eq!(ends, [None, Some((7, Millis(8_000))), None]);
+        assert!(streak.on_refused(400, Millis(21_000)));
+        let ends = [31, 320, 321].map(|at| streak.on_taken(|| Millis(at * 1000)).is_some());
+        assert_eq!(ends, [false, false, true], "a relapse is awaited for longer");
+    }
+
+    #[test]
+    fn a_request_waits_from_its_first_failure_until_it_is_taken_or_given_up() {
+        let all = WaitingRequests::default();
+        let fail = |digest, now: u64| {
+            let (place, source, since) =
+                (WaitingPlace::Source, SourceKey(1), UnixMillis(now as i64));
+            let waiting = Waiting { place, source, requests: 1, since, message: String::new() };
+            all.on_failed(digest, waiting, Millis(now), Millis(now));
+        };
+        let shown = |now| -> Vec<(u64, i64)> {
+            all.by_source(Millis(now)).iter().map(|it| (it.requests, it.since.0)).collect()
+        };
+        [(1, 100), (2, 200), (1, 300)].into_iter().for_each(|(digest, now)| fail(digest, now));
+        assert_eq!(shown(300), [(2, 100)]);
+        all.on_ended(|| 1, || Millis(400));
+        assert_eq!(shown(400), [(1, 200)]);
+        assert_eq!(shown(200 + ERROR_SHOWN_FOR.0), []);
     }
 }

@@ -5,7 +5,7 @@
 //! to a connection reset.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::pin::pin;
@@ -24,11 +24,11 @@ use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn, dial};
 use crate::upstream::endpoint::{Endpoint, SendContext};
-use crate::upstream::way_out::WayOut;
 use crate::wire::http::answer::{
     self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus,
 };
 use crate::wire::http::body::Chunks;
+use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::rewrite::Route;
 use crate::wire::remote_write::write_request::WriteRequest;

@@ -14,7 +14,6 @@
 pub mod conn;
 pub mod delivery;
 pub mod endpoint;
-pub mod error_streak;
 pub mod exchange;
 pub mod formats;
 pub mod hop;
@@ -24,5 +23,3 @@ pub mod recipient;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;
-pub mod waiting;
-pub mod way_out;

@@ -10,8 +10,7 @@ use crate::base::limits::REDIRECT_SERVERS_MAX;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::{ClientTls, TlsForHost};
-use crate::upstream::way_out::WayOut;
-use crate::wire::http::forward_proxy::ProxyRules;
+use crate::wire::http::forward_proxy::{ProxyRules, WayOut};
 use crate::wire::http::url::{Scheme, Url};
 
 /// Servers to which an endpoint has redirected, shared by all threads.

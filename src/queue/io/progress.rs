@@ -19,7 +19,7 @@ use crate::queue::io::disk::{Disk, DiskFault, DiskHealth};
 use crate::queue::io::notice::QueueNotice;
 use crate::queue::settings::Sync;
 use crate::queue::sync_schedule::SyncTimer;
-use crate::upstream::waiting::Waiting;
+use crate::upstream::endpoint::Waiting;
 
 /// Progress behind a lock that is never held for longer than a write to the page cache.
 pub type SharedProgress<D> = Shared<SendProgress<D>>;

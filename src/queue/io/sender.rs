@@ -38,11 +38,10 @@ use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::runtime::pending_replies::PendingReplies;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext};
+use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext, WaitingPlace};
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::LossList;
 use crate::upstream::redelivery::Redelivery;
-use crate::upstream::waiting::WaitingPlace;
 use crate::wire::remote_write::series::SeriesHasher;
 use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
 

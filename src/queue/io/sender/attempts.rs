@@ -18,10 +18,10 @@ use crate::queue::set_aside::{AsideRecord, RecordAction};
 use crate::queue::settings::OnFull;
 use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
+use crate::upstream::endpoint::{Waiting, WaitingPlace, waiting_by_source};
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::recipient::Recipient;
 use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
-use crate::upstream::waiting::{self, Waiting, WaitingPlace};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const QUEUE_FULL: &str = "has a full queue, which drops its oldest requests";
@@ -321,7 +321,7 @@ impl QueueSenderState {
             let (place, requests) = (WaitingPlace::SetAside, backlog.records.len() as u64);
             Some(Waiting { place, source: *source, requests, since, message })
         });
-        self.queue.depth().set_waiting(waiting::by_source(blocking.chain(denied)));
+        self.queue.depth().set_waiting(waiting_by_source(blocking.chain(denied)));
     }
 
     /// Runs `work` on the thread for set-aside files, and awaits its result.
