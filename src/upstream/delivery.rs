@@ -1,5 +1,8 @@
 //! One attempt to deliver a remote write request to one endpoint.
 //!
+//! [`Delivery`] handles invalid series. It calls [`RequestFormats`], which falls back to a format
+//! that the endpoint takes, and that calls [`Recipient::send_write`].
+//!
 //! A 5xx never costs a valid sample: part of the storage may be down, and Prometheus would retry
 //! forever. But some storages also respond 500 to every request that has an invalid series. So
 //! after a 5xx we validate the request, and resend it without any invalid series.
@@ -8,14 +11,24 @@
 //! to a test series, can't distinguish a series that it will never accept from one whose receiver
 //! is restarting.
 
+use std::cell::OnceCell;
+
 use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::time::Millis;
-use crate::upstream::conn::UpstreamConn;
-use crate::upstream::exchange::{self, SendResult, answer_text, error_message, write_status};
-use crate::upstream::formats::{RequestFormats, WriteResult, refuses_version};
+use crate::runtime::metrics::{AnswerClass, Counter};
+use crate::upstream::conn::{Destination, UpstreamConn};
+use crate::upstream::endpoint::{Endpoint, Recipient};
+use crate::upstream::exchange::{
+    self, OutgoingRequest, SendError, SendResult, answer_text, await_error_message, error_message,
+    write_status,
+};
+use crate::upstream::hop::Hop;
 use crate::upstream::loss_list::{Loss, LossCause};
-use crate::upstream::recipient::Recipient;
-use crate::wire::http::answer::{self, AnswerHead, WriteStatus};
+use crate::upstream::redirect;
+use crate::wire::http::answer::{self, AnswerHead, RequestMethod, WriteStatus, has_written_counts};
+use crate::wire::http::forward_proxy::WayOut;
+use crate::wire::http::rewrite::HeadForm;
+use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::invalid_series::{self, Repaired};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -137,4 +150,196 @@ fn log_invalid_series(to: Recipient<'_>, (status, text): (u16, &str), repaired: 
         "endpoint '{name}' answered {status} ({text}) and took all but {series} series of a request, \
          {samples} samples dropped: {named}{more}"
     ));
+}
+
+const BAD_REQUEST: u16 = 400;
+const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
+
+/// An endpoint's response for the source. `None` means that the endpoint accepted a converted
+/// request, and its response would mislead the source.
+pub type WriteResult = Result<Option<(UpstreamConn, AnswerHead)>, SendError>;
+
+/// A request and its cached conversions to snappy and to remote write 1.0, each made when an
+/// endpoint first needs it.
+///
+/// An endpoint refuses zstd with 415, or with 400 if it ignores `Content-Encoding`. It refuses 2.0
+/// with 415, or with a 400 or 2xx that has no written counts: such a storage reads the request as
+/// an empty 1.0 request. The request is then resent in snappy or in 1.0, and later requests are
+/// converted straight away.
+///
+/// The source never sees the refusal. Most senders would drop the data; a queued request was
+/// acknowledged long ago; and a retry would send duplicates to the endpoints that do accept the
+/// format.
+#[derive(Debug)]
+pub struct RequestFormats<'r> {
+    request: &'r WriteRequest,
+    /// Holds `None` if the body can't be decoded.
+    in_snappy: OnceCell<Option<WriteRequest>>,
+    in_version_1: OnceCell<Option<WriteRequest>>,
+}
+
+impl<'r> RequestFormats<'r> {
+    pub fn of(request: &'r WriteRequest) -> RequestFormats<'r> {
+        RequestFormats { request, in_snappy: OnceCell::new(), in_version_1: OnceCell::new() }
+    }
+
+    /// Sends the request in a format that the endpoint takes.
+    async fn send(&self, to: Recipient<'_>) -> WriteResult {
+        if to.endpoint().is_trial {
+            to.context.counters.add_endpoint_answer(to.id.0, AnswerClass::of_status(204), None);
+            return Ok(None);
+        }
+        let refusal = &to.endpoint().history.version_2_unsupported;
+        if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
+            match self.send_version_1(to).await? {
+                // A different server, which refuses 1.0, now has this address.
+                Some((conn, answer)) if answer.status == UNSUPPORTED_MEDIA_TYPE => {
+                    exchange::discard(to.context, conn, &answer);
+                    refusal.end();
+                }
+                answered => return Ok(answered),
+            }
+        }
+        let (conn, answer) = match self.request.encoding() {
+            Encoding::Snappy => to.send(self.request).await?,
+            Encoding::Zstd => Box::pin(self.send_zstd(to)).await?,
+        };
+        self.after_answer(to, conn, answer).await
+    }
+
+    /// Sends the request again in 1.0 if this answer refuses 2.0.
+    async fn after_answer(
+        &self,
+        to: Recipient<'_>,
+        conn: UpstreamConn,
+        answer: AnswerHead,
+    ) -> WriteResult {
+        // A 400 may instead be about the samples, in which case 1.0 won't help.
+        let is_certain = answer.status != BAD_REQUEST;
+        if !refuses_version(self.request.protocol(), &conn, &answer)
+            || !is_certain && self.version_1(to).is_none()
+        {
+            return Ok(Some((conn, answer)));
+        }
+        exchange::discard(to.context, conn, &answer);
+        let sent = self.send_version_1(to).await;
+        let Endpoint { name, history, .. } = to.endpoint();
+        if (is_certain || matches!(sent, Ok(None)))
+            && history.version_2_unsupported.begin(to.context.now())
+        {
+            let line = format!("endpoint '{name}' does not take remote write 2.0, and gets 1.0");
+            to.context.log.info(&line);
+        }
+        sent
+    }
+
+    fn version_1(&self, to: Recipient<'_>) -> Option<&WriteRequest> {
+        let write = || self.request.in_version_1(to.context.decoded_bytes_max).ok();
+        self.in_version_1.get_or_init(write).as_ref()
+    }
+
+    async fn send_version_1(&self, to: Recipient<'_>) -> WriteResult {
+        let request = self.version_1(to).ok_or(SendError::NotConvertible)?;
+        let (conn, answer) = to.send_again(request, Counter::Downgraded).await?;
+        if write_status(&conn, &answer) != WriteStatus::Taken {
+            return Ok(Some((conn, answer)));
+        }
+        // A 1.0 response has no written counts, so a 2.0 sender would assume that everything
+        // failed.
+        exchange::discard(to.context, conn, &answer);
+        Ok(None)
+    }
+
+    async fn send_zstd(&self, to: Recipient<'_>) -> SendResult {
+        let (context, Endpoint { name, history, .. }) = (to.context, to.endpoint());
+        let write = || self.request.in_snappy(context.decoded_bytes_max).ok();
+        let in_snappy = || self.in_snappy.get_or_init(write).as_ref();
+        if history.zstd_unsupported.is_on(context.now())
+            && let Some(in_snappy) = in_snappy()
+        {
+            return to.send_again(in_snappy, Counter::Reencoded).await;
+        }
+        let (conn, answer) = to.send(self.request).await?;
+        if !matches!(answer.status, BAD_REQUEST | UNSUPPORTED_MEDIA_TYPE) {
+            return Ok((conn, answer));
+        }
+        let Some(in_snappy) = in_snappy() else { return Ok((conn, answer)) };
+        exchange::discard(context, conn, &answer);
+        let sent = to.send_again(in_snappy, Counter::Reencoded).await;
+        // The 400 may have been about the samples, in which case snappy has not helped.
+        let is_taken = sent.as_ref().is_ok_and(|(_, answer)| (200..300).contains(&answer.status));
+        if (is_taken || answer.status == UNSUPPORTED_MEDIA_TYPE)
+            && history.zstd_unsupported.begin(context.now())
+        {
+            context.log.info(&format!("endpoint '{name}' does not take zstd, and gets snappy"));
+        }
+        sent
+    }
+}
+
+/// Returns whether an answer may mean that the endpoint does not know the request's version.
+#[inline]
+fn refuses_version(protocol: Protocol, conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+    protocol == Protocol::V2
+        && match (answer.status, write_status(conn, answer)) {
+            (BAD_REQUEST, _) | (_, WriteStatus::Taken) => !has_written_counts(conn.head_of(answer)),
+            (status, _) => status == UNSUPPORTED_MEDIA_TYPE,
+        }
+}
+
+impl Recipient<'_> {
+    /// Sends a request unchanged. Its head must be in the common form, or written for this
+    /// endpoint.
+    async fn send(self, request: &WriteRequest) -> SendResult {
+        let outgoing = match request.form() {
+            HeadForm::Own(_) => {
+                let (bytes, range) = request.bytes();
+                OutgoingRequest::whole(bytes, range, RequestMethod::Other)
+            }
+            HeadForm::Common => OutgoingRequest::with_head_of(&self.endpoint().route, request)
+                .map_err(SendError::Head)?,
+        };
+        self.send_write(outgoing).await
+    }
+
+    /// Resends a request in another format. Checks the lead again, since the refused attempt may
+    /// have taken long.
+    async fn send_again(self, request: &WriteRequest, counter: Counter) -> SendResult {
+        if !(self.may_send)() {
+            return Err(SendError::NotLeading);
+        }
+        self.context.counters.add(counter, 1);
+        // Boxed to keep the future of the common case small.
+        Box::pin(self.send(request)).await
+    }
+
+    /// Sends remote write, follows redirects as Prometheus does, and waits for the response's head.
+    /// For an error it also waits for the start of the body.
+    pub async fn send_write(self, outgoing: OutgoingRequest) -> SendResult {
+        let (mut conn, mut answer) = self.send_once(&outgoing).await?;
+        if (300..=399).contains(&answer.status) {
+            // Boxed to keep the future of the common case small.
+            (conn, answer) = Box::pin(redirect::follow(self, &outgoing, (conn, answer))).await?;
+        }
+        if answer.status >= 400 || answer.status == exchange::ACCEPTED {
+            Box::pin(await_error_message(self.context, self.slot, &mut conn, &answer)).await;
+        }
+        if write_status(&conn, &answer) != WriteStatus::Taken {
+            self.endpoint().last_error.note(self.context.now(), || error_message(&conn, &answer));
+        }
+        Ok((conn, answer))
+    }
+
+    /// Sends any request and waits for the head of its response, which may be a redirect.
+    pub async fn send_once(self, outgoing: &OutgoingRequest) -> SendResult {
+        let Endpoint { config_version, credentials, way_out, .. } = self.endpoint();
+        let destination = Destination::Endpoint(self.id, *config_version);
+        if credentials.is_none() && !matches!(way_out, WayOut::Plain(_)) {
+            return exchange::send_to(self, destination, outgoing).await;
+        }
+        let hop =
+            Hop { destination, credentials: credentials.as_ref(), proxy: way_out.plain_proxy() };
+        // Boxed to keep the future of the common case small.
+        Box::pin(hop.send(self, outgoing)).await
+    }
 }

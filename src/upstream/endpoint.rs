@@ -2,6 +2,7 @@
 //! context for a request to them.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,7 +12,7 @@ use crate::base::limits::{ERROR_SHOWN_FOR, UNSUPPORTED_FORMAT_REMEMBERED, WAITIN
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::credentials::io::renewer::CredentialRenewer;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{BusyOrIdleWait, Clock, DeadlineSlot};
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
@@ -20,10 +21,11 @@ use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::upstream::conn::{ConfigVersion, ConnPool, Destination, EndpointId};
 use crate::upstream::known_sources::KnownSources;
-use crate::upstream::loss_list::LossList;
+use crate::upstream::loss_list::{Loss, LossCause, LossList};
 use crate::upstream::redirect_servers::Redirects;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::Route;
+use crate::wire::remote_write::write_request::WriteRequest;
 
 /// One endpoint, shared by all threads. A reload that changes it makes a new one.
 #[derive(Debug)]
@@ -362,6 +364,75 @@ impl SendContext<'_> {
         };
         let all = || self.endpoints.all().iter().map(|endpoint| endpoint.remote_timeout).max();
         known.map_or_else(|| all().unwrap_or_default(), |it| it.remote_timeout)
+    }
+}
+
+/// One endpoint, with the context and the deadline for a request to it.
+#[derive(Clone, Copy)]
+pub struct Recipient<'r> {
+    pub context: &'r SendContext<'r>,
+    pub slot: &'r DeadlineSlot,
+    pub id: EndpointId,
+    /// Returns whether this node still leads the request's group.
+    pub may_send: &'r dyn Fn() -> bool,
+}
+
+impl<'r> Recipient<'r> {
+    pub fn endpoint(self) -> &'r Endpoint {
+        self.context.endpoints.of(self.id)
+    }
+
+    /// Waits up to `timeout` for another thread to make `is_ready` true.
+    pub(super) async fn wait_until(self, timeout: Millis, is_ready: impl Fn() -> bool) {
+        const PAUSE: Millis = Millis(10);
+        let due = self.context.now().after(timeout);
+        while !is_ready() && self.context.now() < due {
+            let next = self.context.now().after(PAUSE);
+            let _ = self.slot.within(next, BusyOrIdleWait::Busy, pending::<()>()).await;
+        }
+    }
+
+    /// Records for the status that a request has failed and will be retried.
+    pub fn on_failed(
+        self,
+        request: &WriteRequest,
+        place: WaitingPlace,
+        message: String,
+        retry_after: Option<Millis>,
+    ) {
+        let (now, since) = (self.context.now(), self.context.clock.unix_now());
+        let Endpoint { history, remote_timeout, .. } = self.endpoint();
+        let waiting = Waiting { place, source: request.source(), requests: 1, since, message };
+        let next_answer = now.after(retry_after.unwrap_or_default()).after(*remote_timeout);
+        history.waiting.on_failed(request.digest(), waiting, next_answer, now);
+    }
+
+    /// Lists the samples of a request as lost.
+    #[cold]
+    pub fn on_lost(self, request: &WriteRequest, cause: LossCause, message: String) {
+        let loss = self.loss_in(request, cause, message);
+        self.context.losses.add(loss.of_request(request, self.context.decoded_bytes_max));
+    }
+
+    /// Records a 429 for samples that the ledger continues to hold.
+    #[cold]
+    pub fn on_throttling(self, request: &WriteRequest, message: String) {
+        self.context.losses.on_throttling(self.loss_in(request, LossCause::Throttled, message));
+    }
+
+    /// Returns an empty loss of a request's group at this endpoint.
+    pub(super) fn loss_in(self, request: &WriteRequest, cause: LossCause, message: String) -> Loss {
+        Loss {
+            group: self.context.sources.group_of(request.source()),
+            endpoint: Some(self.endpoint().name.clone()),
+            ..Loss::new(cause, message, self.context.clock.unix_now())
+        }
+    }
+
+    /// Records for the status that a request no longer awaits a retry.
+    #[inline]
+    pub fn on_ended(self, request: &WriteRequest) {
+        self.endpoint().history.waiting.on_ended(|| request.digest(), || self.context.now());
     }
 }
 

@@ -23,7 +23,7 @@ use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn, dial};
-use crate::upstream::endpoint::{Endpoint, SendContext};
+use crate::upstream::endpoint::{Endpoint, Recipient, SendContext};
 use crate::wire::http::answer::{
     self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus,
 };
@@ -185,10 +185,8 @@ const EARLY_ANSWER_TIMEOUT: Millis = Millis(2000);
 /// A pooled connection may turn out to be dead, and reconnecting can take long. So `may_send` is
 /// checked again before the request is written to a new connection.
 pub(super) async fn send_to(
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-    (to, endpoint): (Destination, EndpointId),
-    may_send: impl Fn() -> bool,
+    Recipient { context, slot, id: endpoint, may_send }: Recipient<'_>,
+    to: Destination,
     outgoing: &OutgoingRequest,
 ) -> SendResult {
     let (now, begun) = context.clock.both();

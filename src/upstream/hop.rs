@@ -4,14 +4,10 @@
 //! Both changes go into a copy of the head that lives for this attempt only. Most endpoints need
 //! neither, and their requests pass unchanged.
 
-use std::future::pending;
-use std::sync::Arc;
-
 use crate::base::time::Millis;
-use crate::credentials::io::renewer::{CredentialRenewer, Lease};
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
-use crate::upstream::conn::{Destination, EndpointId};
-use crate::upstream::endpoint::SendContext;
+use crate::credentials::io::renewer::CredentialRenewer;
+use crate::upstream::conn::Destination;
+use crate::upstream::endpoint::Recipient;
 use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
 use crate::wire::http::forward_proxy::{ForwardProxy, PROXY_AUTHENTICATION_REQUIRED};
 
@@ -21,47 +17,19 @@ const FIRST_CREDENTIAL_MAX: Millis = Millis(2_000);
 /// The server of one attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Hop<'h> {
-    pub endpoint: EndpointId,
-    pub to: Destination,
+    pub destination: Destination,
     pub credentials: Option<&'h CredentialRenewer>,
     /// The outbound proxy for plain HTTP. A tunnel needs no change to the head.
     pub proxy: Option<&'h ForwardProxy>,
 }
 
-/// Sends any request to an endpoint and waits for the head of its answer.
-pub async fn send(
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-    id: EndpointId,
-    may_send: impl Fn() -> bool,
-    outgoing: &OutgoingRequest,
-) -> SendResult {
-    let endpoint = context.endpoints.of(id);
-    let to = Destination::Endpoint(id, endpoint.config_version);
-    let hop = Hop {
-        endpoint: id,
-        to,
-        credentials: endpoint.credentials.as_ref(),
-        proxy: endpoint.way_out.plain_proxy(),
-    };
-    if hop.credentials.is_none() && hop.proxy.is_none() {
-        return exchange::send_to(context, slot, (to, id), may_send, outgoing).await;
-    }
-    // Boxed to keep the future of the common case small.
-    Box::pin(hop.send(context, slot, may_send, outgoing)).await
-}
-
 impl Hop<'_> {
-    pub async fn send(
-        self,
-        context: &SendContext<'_>,
-        slot: &DeadlineSlot,
-        may_send: impl Fn() -> bool,
-        outgoing: &OutgoingRequest,
-    ) -> SendResult {
+    pub async fn send(self, to: Recipient<'_>, outgoing: &OutgoingRequest) -> SendResult {
+        let Recipient { context, slot, id, may_send } = to;
         let lease = match self.credentials {
             Some(renewer) => {
-                Some(lease_of(renewer, context, slot).await.ok_or(SendError::NoCredentials)?)
+                to.wait_until(FIRST_CREDENTIAL_MAX, || !renewer.is_starting()).await;
+                Some(renewer.lease(context.now()).ok_or(SendError::NoCredentials)?)
             }
             None => None,
         };
@@ -78,9 +46,8 @@ impl Hop<'_> {
         };
         let outgoing =
             outgoing.with_other_head(self.proxy.map(|it| it.plain_head(&head)).unwrap_or(head));
-        let (mut conn, answer) =
-            exchange::send_to(context, slot, (self.to, self.endpoint), may_send, &outgoing).await?;
-        let last_error = &context.endpoints.of(self.endpoint).last_error;
+        let (mut conn, answer) = exchange::send_to(to, self.destination, &outgoing).await?;
+        let last_error = &to.endpoint().last_error;
         // Report the proxy's 407 as an error: passed on as a 4xx, it would make the source drop the
         // data.
         if self.proxy.is_some() && answer.status == PROXY_AUTHENTICATION_REQUIRED {
@@ -99,25 +66,11 @@ impl Hop<'_> {
                 && !renewer.is_denial_final(outgoing.head(), &lease, context.now())
             {
                 last_error.note(context.now(), || exchange::error_message(&conn, &answer));
-                exchange::log_answer(context, self.endpoint, &conn, &answer);
+                exchange::log_answer(context, id, &conn, &answer);
                 exchange::discard(context, conn, &answer);
                 return Err(SendError::NoCredentials);
             }
         }
         Ok((conn, answer))
     }
-}
-
-async fn lease_of(
-    renewer: &CredentialRenewer,
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-) -> Option<Arc<Lease>> {
-    let due = context.now().after(FIRST_CREDENTIAL_MAX);
-    while renewer.is_starting() && context.now() < due {
-        let _ = slot
-            .within(context.now().after(Millis(10)), BusyOrIdleWait::Busy, pending::<()>())
-            .await;
-    }
-    renewer.lease(context.now())
 }

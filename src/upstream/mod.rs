@@ -5,21 +5,18 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`redelivery`] | a queued or held request: newer credentials after 401, splitting after 413 |
-//! | [`delivery`] | any request: removes invalid series after a 5xx |
-//! | [`formats`] | snappy in place of zstd, and 1.0 in place of 2.0 |
-//! | [`redirect`] | 307 and 308 |
-//! | [`hop`] | the current credential, and the head for an outbound proxy |
+//! | [`delivery`] | any request: removes invalid series after a 5xx, and falls back to snappy or 1.0 |
+//! | [`redirect`] | only after a 3xx: follows 307 and 308 |
+//! | [`hop`] | only if configured: the current credential, and the head for an outbound proxy |
 //! | [`exchange`] | one request and the head of its response, over a pooled [`conn`] |
 
 pub mod conn;
 pub mod delivery;
 pub mod endpoint;
 pub mod exchange;
-pub mod formats;
 pub mod hop;
 pub mod known_sources;
 pub mod loss_list;
-pub mod recipient;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;

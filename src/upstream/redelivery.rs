@@ -8,11 +8,10 @@ use std::fmt;
 
 use crate::base::time::Millis;
 use crate::runtime::metrics::Counter;
-use crate::upstream::delivery::Delivery;
+use crate::upstream::delivery::{Delivery, RequestFormats};
+use crate::upstream::endpoint::Recipient;
 use crate::upstream::exchange::{self, SendError};
-use crate::upstream::formats::RequestFormats;
 use crate::upstream::loss_list::LossCause;
-use crate::upstream::recipient::Recipient;
 use crate::wire::http::answer::{WriteStatus, names_series_limit};
 use crate::wire::http::credentials::Credentials;
 use crate::wire::remote_write::write_request::WriteRequest;

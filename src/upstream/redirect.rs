@@ -1,62 +1,27 @@
-//! Sending remote write, and following the redirects of an endpoint.
+//! Follows the redirects of an endpoint.
 //!
 //! As in Prometheus, every request goes to the endpoint first and then to the redirect's target,
 //! since an endpoint may name a different server each time. The log and the status show the final
 //! URL, so that an operator can configure it and avoid the detour.
 
-use std::future::pending;
-
-use crate::base::time::Millis;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
-use crate::upstream::conn::{Destination, EndpointId, UpstreamConn};
-use crate::upstream::endpoint::SendContext;
-use crate::upstream::exchange::{
-    self, OutgoingRequest, SendError, SendResult, await_error_message, error_message,
-};
-use crate::upstream::hop::{Hop, send};
-use crate::upstream::redirect_servers::RedirectServer;
-use crate::wire::http::answer::{AnswerHead, WriteStatus};
+use crate::upstream::conn::{Destination, UpstreamConn};
+use crate::upstream::endpoint::Recipient;
+use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
+use crate::upstream::hop::Hop;
+use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::redirect::{
     Credentials, HOPS_MAX, location, may_send_credentials, next_url, redirected_head,
 };
 use crate::wire::http::url::{Scheme, Url, redacted};
 
-/// Sends remote write to an endpoint, follows redirects as Prometheus does, and waits for the
-/// response's head. For an error it also waits for the start of the body.
-pub async fn send_write(
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-    endpoint: EndpointId,
-    may_send: impl Fn() -> bool,
-    outgoing: OutgoingRequest,
-) -> SendResult {
-    let (mut conn, mut answer) = send(context, slot, endpoint, &may_send, &outgoing).await?;
-    if (300..=399).contains(&answer.status) {
-        // Boxed to keep the future of the common case small.
-        let followed = follow(context, slot, endpoint, may_send, &outgoing, (conn, answer));
-        (conn, answer) = Box::pin(followed).await?;
-    }
-    if answer.status >= 400 || answer.status == exchange::ACCEPTED {
-        Box::pin(await_error_message(context, slot, &mut conn, &answer)).await;
-    }
-    if exchange::write_status(&conn, &answer) != WriteStatus::Taken {
-        let last_error = &context.endpoints.of(endpoint).last_error;
-        last_error.note(context.now(), || error_message(&conn, &answer));
-    }
-    Ok((conn, answer))
-}
-
 /// Follows redirects, starting with `answer`. A redirect that can't be followed becomes an error,
 /// so that the source retries: it must neither drop the data nor bypass this proxy.
-async fn follow(
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-    id: EndpointId,
-    may_send: impl Fn() -> bool,
+pub(super) async fn follow(
+    to: Recipient<'_>,
     outgoing: &OutgoingRequest,
     (mut conn, mut answer): (UpstreamConn, AnswerHead),
 ) -> SendResult {
-    let endpoint = context.endpoints.of(id);
+    let (Recipient { context, id, may_send, .. }, endpoint) = (to, to.endpoint());
     let name = &endpoint.name;
     let give_up = |status: u16, location: Option<&str>, why: &str| {
         let to = location.map_or(String::new(), |it| format!(" to {}", redacted(it)));
@@ -101,19 +66,21 @@ async fn follow(
         if is_new {
             context.log.warn(&format!("endpoint '{name}' {}", advice()));
         }
-        wait_until_known(context, slot, id, &server).await;
+        // Other threads resolve a new server's name and load its TLS files.
+        let is_known = || server.tls.get().is_some() && !server.addresses.now().is_empty();
+        to.wait_until(endpoint.remote_timeout, is_known).await;
         if let Some(Err(fault)) = server.tls.get() {
             return Err(give_up(fault));
         }
         if !may_send() {
             return Err(SendError::NotLeading);
         }
-        let to = Destination::Redirected(id, endpoint.config_version, server.number);
+        let destination = Destination::Redirected(id, endpoint.config_version, server.number);
         let outgoing = outgoing.with_other_head(redirected_head(head, &url, credentials));
         let credentials =
             endpoint.credentials.as_ref().filter(|_| credentials == Credentials::Kept);
-        let hop = Hop { endpoint: id, to, credentials, proxy: server.way_out.plain_proxy() };
-        (conn, answer) = hop.send(context, slot, &may_send, &outgoing).await?;
+        let hop = Hop { destination, credentials, proxy: server.way_out.plain_proxy() };
+        (conn, answer) = hop.send(to, &outgoing).await?;
         if answer.status < 300 {
             endpoint.last_error.note(context.now(), advice);
         }
@@ -122,22 +89,6 @@ async fn follow(
         }
     }
     Err(give_up(answer.status, None, "there is no end of them"))
-}
-
-/// Waits until a new server's name is resolved and its TLS files are loaded.
-async fn wait_until_known(
-    context: &SendContext<'_>,
-    slot: &DeadlineSlot,
-    id: EndpointId,
-    server: &RedirectServer,
-) {
-    const PAUSE: Millis = Millis(10);
-    let due = context.now().after(context.endpoints.of(id).remote_timeout);
-    let is_known = || server.tls.get().is_some() && !server.addresses.now().is_empty();
-    while !is_known() && context.now() < due {
-        let _ =
-            slot.within(context.now().after(PAUSE), BusyOrIdleWait::Busy, pending::<()>()).await;
-    }
 }
 
 /// The URL of a request, from its head.

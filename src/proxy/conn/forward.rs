@@ -17,11 +17,8 @@ use crate::runtime::buffers::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
-use crate::upstream::endpoint::Endpoint;
+use crate::upstream::endpoint::{Endpoint, Recipient};
 use crate::upstream::exchange::{OutgoingRequest, SendResult, log_taken};
-use crate::upstream::hop;
-use crate::upstream::recipient::Recipient;
-use crate::upstream::redirect;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, finish_head};
@@ -207,18 +204,17 @@ impl SourceConn {
         request: &InboundRequest,
         framing: Framing,
         body: ReceivedBody,
-        to: EndpointId,
+        id: EndpointId,
     ) -> (SendResult, LentBuffer) {
         let (outgoing, lent) = self.lend(request, framing, body);
         let _in_flight = self.resolver.in_flight();
         let may_send = || self.resolver.group().may_send(|| self.core.now());
         let context = self.core.send_context(&request.config);
+        let to = Recipient { context: &context, slot: &self.slot, id, may_send: &may_send };
         let sent = match request.announcement {
             // Not remote write: the client follows redirects itself, as a browser does.
-            BodyKind::Other => hop::send(&context, &self.slot, to, may_send, &outgoing).await,
-            BodyKind::Write(_) | BodyKind::UnknownWrite => {
-                redirect::send_write(&context, &self.slot, to, may_send, outgoing).await
-            }
+            BodyKind::Other => to.send_once(&outgoing).await,
+            BodyKind::Write(_) | BodyKind::UnknownWrite => to.send_write(outgoing).await,
         };
         (sent, lent)
     }

@@ -18,9 +18,8 @@ use crate::queue::set_aside::{AsideRecord, RecordAction};
 use crate::queue::settings::OnFull;
 use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
-use crate::upstream::endpoint::{Waiting, WaitingPlace, waiting_by_source};
+use crate::upstream::endpoint::{Recipient, Waiting, WaitingPlace, waiting_by_source};
 use crate::upstream::loss_list::{Loss, LossCause};
-use crate::upstream::recipient::Recipient;
 use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
 use crate::wire::remote_write::write_request::WriteRequest;
 
