@@ -115,10 +115,14 @@ impl OutgoingRequest {
         route: &Route,
         request: &WriteRequest,
     ) -> Result<OutgoingRequest, HeadError> {
-        let (bytes, range) = request.bytes();
-        let head = Some(Arc::new(route.head_for_endpoint(request.head())?));
-        let range = range.end - request.body().len()..range.end;
-        Ok(OutgoingRequest { head, bytes, range, method: RequestMethod::Other })
+        Ok(OutgoingRequest::with_body_of(route.head_for_endpoint(request.head())?, request))
+    }
+
+    /// Creates a request from `head` and the body of `request`, which is shared, not copied.
+    pub fn with_body_of(head: Vec<u8>, request: &WriteRequest) -> OutgoingRequest {
+        let (bytes, whole) = request.bytes();
+        let range = whole.end - request.body().len()..whole.end;
+        OutgoingRequest { head: Some(Arc::new(head)), bytes, range, method: RequestMethod::Other }
     }
 
     /// Returns the head, whether it is separate or part of `bytes`.

@@ -5,7 +5,6 @@
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -23,9 +22,6 @@ use crate::wire::remote_write::encoding::Encoding;
 
 /// The status with which a node refuses zstd.
 const EXPECTATION_FAILED: u16 = 417;
-
-/// A buffer, and the position of a body in it.
-type SharedBytes = (Arc<Vec<u8>>, Range<usize>);
 
 /// The result of relaying a request.
 enum LeaderAnswer {
@@ -49,13 +45,7 @@ impl SourceConn {
         // The body stays in memory until the leader responds, so it keeps its share of the budget.
         let _share = body.share.take();
         loop {
-            let (mut head, content, encoding) = self.prepare_for_relay(request, body, to).await?;
-            add_relay_token(request.persistence, &token, &mut head);
-            if encoding == Encoding::Zstd {
-                expect_zstd(&mut head);
-            }
-            let (head, (bytes, range)) = (Some(Arc::new(head)), content);
-            let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
+            let (outgoing, encoding) = self.prepare_for_relay(request, body, (to, &token)).await?;
             match self.send_to_leader(to, outgoing, encoding).await {
                 LeaderAnswer::Answered(upstream, answer) => {
                     let answered = self.forward_answer(
@@ -73,14 +63,14 @@ impl SourceConn {
         }
     }
 
-    /// Returns a head without any endpoint's own headers, which the leader adds itself, and the
-    /// body in an encoding that the node at `to` can read.
+    /// Returns the request without any endpoint's own headers, which the leader adds itself, and in
+    /// an encoding that the node at `to` can read.
     async fn prepare_for_relay(
         &mut self,
         request: &InboundRequest,
         body: &mut ReceivedBody,
-        to: SocketAddr,
-    ) -> Result<(Vec<u8>, SharedBytes, Encoding), Refusal> {
+        (to, token): (SocketAddr, &[u8]),
+    ) -> Result<(OutgoingRequest, Encoding), Refusal> {
         let Some(protocol) = request.protocol() else {
             // This node was the leader when the head was read, and rewrote it for its own endpoint.
             if request.form != HeadForm::Common {
@@ -90,8 +80,10 @@ impl SourceConn {
             if request.framing == Framing::Chunked {
                 finish_head(body.bytes, &mut head);
             }
-            let content = (Arc::new(self.content(body).to_vec()), 0..body.bytes);
-            return Ok((head, content, Encoding::Snappy));
+            let head = Some(Arc::new(relayed_head(&head, request, token, Encoding::Snappy)));
+            let (bytes, range) = (Arc::new(self.content(body).to_vec()), 0..body.bytes);
+            let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
+            return Ok((outgoing, Encoding::Snappy));
         };
         let write = self.without_replica_labels(request, body, protocol).await;
         let config = self.core.config();
@@ -105,9 +97,8 @@ impl SourceConn {
                 write = in_snappy;
             }
         }
-        let (bytes, whole) = write.bytes();
-        let content = (bytes, whole.end - write.body().len()..whole.end);
-        Ok((write.head().to_vec(), content, encoding))
+        let head = relayed_head(write.head(), request, token, encoding);
+        Ok((OutgoingRequest::with_body_of(head, &write), encoding))
     }
 
     /// Sends a request with its relay token, and waits for the head of the answer. `encoding` is
@@ -161,4 +152,22 @@ impl SourceConn {
         })
         .await
     }
+}
+
+/// Copies a complete common head, and adds the lines for the leader.
+fn relayed_head(
+    common: &[u8],
+    request: &InboundRequest,
+    token: &[u8],
+    encoding: Encoding,
+) -> Vec<u8> {
+    // The token's name, `Connection` and `Expect`.
+    const OTHER_BYTES_MAX: usize = 64;
+    let mut head = Vec::with_capacity(common.len() + token.len() + OTHER_BYTES_MAX);
+    head.extend_from_slice(common);
+    add_relay_token(request.persistence, token, &mut head);
+    if encoding == Encoding::Zstd {
+        expect_zstd(&mut head);
+    }
+    head
 }
