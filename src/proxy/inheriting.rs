@@ -15,10 +15,12 @@ use crate::ledger::io::driver::inherited::Inherited;
 use crate::ledger::io::driver::transfer::TransferInProgress;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::ledger::state::sources::Slot;
-use crate::proxy::source_keys;
+use crate::proxy::source_resolver::source_key;
+use crate::wire::http::credentials::Credentials;
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::samples::Reading;
+use crate::wire::remote_write::write_request::WriteRequest;
 
 type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
 
@@ -130,7 +132,10 @@ fn read(
     (seat, source): Seated<'_>,
     inherited: Inherited,
 ) -> (Inherited, Option<Reading>) {
-    let keyed = |request| source_keys::key_inherited_request(seat, &source.name, request);
+    let keyed = |request: WriteRequest| {
+        let key = source_key(seat, &source.name, request.head(), &Credentials::of(request.head()));
+        request.with_source(key)
+    };
     let inherited = match inherited {
         Inherited::Held(request) => Inherited::Held(keyed(request)),
         Inherited::Sent(request) => Inherited::Sent(keyed(request)),

@@ -3,7 +3,7 @@
 //! 1. [`acceptor`] assigns the connection to a core, and [`worker`] runs that core's loop.
 //! 2. [`conn`] reads a request from the [`source_stream`]. `read_body` refuses one that is too large.
 //! 3. [`source_resolver`] finds its source and decides its route.
-//! 4. `conn/route.rs` follows the route. On the leader, and on a mirror, `conn/merge.rs` decodes
+//! 4. [`conn`] follows the route. On the leader, and on a mirror, `conn/merge.rs` decodes
 //!    the body and asks the group's [`ledger`](crate::ledger) which samples to send now.
 //!    [`fan_out`] sends them to the endpoints through
 //!    [`upstream::delivery`](crate::upstream::delivery), and `queueing.rs` appends them to the
@@ -36,7 +36,6 @@ pub mod parking;
 mod queueing;
 pub mod replay;
 pub mod side_reader;
-mod source_keys;
 pub mod source_resolver;
 pub mod source_stream;
 pub mod ticker;

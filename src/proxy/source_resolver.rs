@@ -13,6 +13,7 @@ use twox_hash::XxHash3_128;
 
 use crate::access::password_checker::VerifiedIdentity;
 use crate::base::limits::NAME_BYTES_MAX;
+use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::{self, RelayToken, RelayTokenError};
@@ -26,7 +27,8 @@ use crate::ledger::io::driver::Path;
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
-use crate::wire::http::credentials::CredentialReader;
+use crate::upstream::known_sources::SourceNames;
+use crate::wire::http::credentials::{CredentialReader, Credentials};
 use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Persistence};
 use crate::wire::http::reply::Refusal;
@@ -593,6 +595,19 @@ impl SourceResolver {
         Ok(self.judge(payload))
     }
 
+    /// Remembers the credentials in a common head as the source's newest, and returns its
+    /// [key](source_key).
+    pub fn on_common_head(&self, head: &[u8]) -> SourceKey {
+        let (seat, source, credentials) =
+            (self.group(), &self.source().name, Credentials::of(head));
+        let key = source_key(seat, source, head, &credentials);
+        self.core.known_sources.on_request(key, credentials, self.core.cached_now(), || {
+            let group = seat.parent_group.as_ref().unwrap_or(&seat.name).clone();
+            SourceNames { tenant: group.tenant, group: group.group, source: source.without_port() }
+        });
+        key
+    }
+
     pub fn group(&self) -> &Arc<GroupState> {
         &self.resolved().group
     }
@@ -669,6 +684,34 @@ impl SourceResolver {
 
     fn resolved(&self) -> &ResolvedSource {
         self.resolved.as_ref().expect("a whole request was heard before")
+    }
+}
+
+/// Returns the key that ties a queued or held request to its source, and so to that source's newest
+/// credentials.
+///
+/// The key covers the URL path and the user, besides tenant, group and source. A different user may
+/// be a different tenant, whose credentials must never be borrowed. Also, once a source's path or
+/// user is corrected, its new requests do not queue behind its own misconfigured ones.
+///
+/// Queues store the key, so it must stay the same from release to release.
+pub fn source_key(
+    seat: &GroupState,
+    source: &SourceName,
+    head: &[u8],
+    shown: &Credentials,
+) -> SourceKey {
+    let group = seat.parent_group.as_ref().unwrap_or(&seat.name);
+    let path = head.split(|byte| matches!(byte, b' ' | b'?')).nth(1).unwrap_or_default();
+    let user = shown.user().unwrap_or_default();
+    let of = |kind: &[u8], name: &[u8]| {
+        SourceKey::of(&[&group.tenant, &group.group, kind, name, path, &user])
+    };
+    match source {
+        SourceName::Named(name) => of(b"name", name),
+        SourceName::Address(..) | SourceName::Connection(..) => {
+            of(b"address", source.without_port().as_bytes())
+        }
     }
 }
 
