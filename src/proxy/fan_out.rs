@@ -11,13 +11,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use crate::base::limits::COPIES_DEADLINE;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::{Answer, LimitKind};
 use crate::proxy::core::{ConfigSnapshot, Core};
-use crate::proxy::journaling::{self, PendingAnswerRecord};
+use crate::proxy::journaling;
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::clock::DeadlineSlot;
 use crate::runtime::metrics::Counter;
@@ -61,11 +60,12 @@ pub async fn send(
     recorded_for: Option<&Arc<SourceState>>,
     (request, retry_owner): (&WriteRequest, RetryOwner),
 ) -> FanOutResult {
-    let due_answer = match record_sending(core, group, recorded_for, request).await {
-        Ok(due_answer) => due_answer,
-        Err(refusal) => {
-            return FanOutResult { answer: Err(refusal), outcome: UNANSWERED };
-        }
+    let due_answer = match recorded_for {
+        Some(source) => match journaling::record_sending(core, group, source, request).await {
+            Ok(due_answer) => due_answer,
+            Err(refusal) => return FanOutResult { answer: Err(refusal), outcome: UNANSWERED },
+        },
+        None => None,
     };
     // Use the current settings: the request may have waited for a long time.
     let config = core.config();
@@ -81,37 +81,10 @@ pub async fn send(
         // Boxed to keep the future of the single-endpoint case small.
         None => Box::pin(send_to_each(core, &config, group, request, retry_owner)).await,
     };
-    journaling::on_answered(core, due_answer, result.outcome);
+    if let Some(due_answer) = due_answer {
+        journaling::on_answered(core, due_answer, result.outcome);
+    }
     result
-}
-
-/// Journals that a request is about to be sent, and waits for the disk (unless it is slow) and for
-/// the copy to the next leader. Fails if this node loses the lead meanwhile.
-pub async fn record_sending(
-    core: &Rc<Core>,
-    group: &Arc<GroupState>,
-    recorded_for: Option<&Arc<SourceState>>,
-    request: &WriteRequest,
-) -> Result<Option<PendingAnswerRecord>, Refusal> {
-    let source = recorded_for.filter(|_| core.journal.is_enabled());
-    let recorded = source.and_then(|source| journaling::on_sent(core, group, source, request));
-    let Some((due_answer, written, copy)) = recorded else { return Ok(None) };
-    written.wait(core).await?;
-    let has_copy = copy.is_some();
-    if let Some(copy) = copy {
-        let began = core.now();
-        copy.received().await;
-        // After a short wait the request counts as in flight, and a leader that is giving up its
-        // group still completes those.
-        let has_waited_long = core.now().since(began).times(2) >= COPIES_DEADLINE;
-        if has_waited_long && !group.may_send(|| core.now()) {
-            return Err(Refusal::NoLeader);
-        }
-    }
-    if !journaling::may_send_without_copy(core, group, has_copy) {
-        return Err(Refusal::NoLeader);
-    }
-    Ok(Some(due_answer))
 }
 
 async fn send_to_each(

@@ -103,31 +103,45 @@ pub fn on_held<'c>(
     Ok((written, if is_copied { copy(core, seat, &record) } else { None }))
 }
 
-/// Journals a request before it is sent to the endpoints. `seat` may be any seat of the source's
-/// group.
-pub fn on_sent<'c>(
-    core: &'c Rc<Core>,
-    seat: &Arc<GroupState>,
+/// Journals that a request is about to be sent, and waits for the disk (unless it is slow) and for
+/// the copy to the next leader. Fails if this node loses the lead meanwhile. `group` may be any seat
+/// of the source's group.
+pub async fn record_sending(
+    core: &Rc<Core>,
+    group: &Arc<GroupState>,
     source: &Arc<SourceState>,
     request: &WriteRequest,
-) -> Option<(PendingAnswerRecord, PendingWrite, PendingCopy<'c>)> {
-    let own = || core.groups.seats_of(seat).into_iter().find(|seat| source.is_in_seat(seat.id));
-    let seat = if source.is_in_seat(seat.id) {
-        seat.clone()
-    } else {
-        own().unwrap_or_else(|| seat.clone())
+) -> Result<Option<PendingAnswerRecord>, Refusal> {
+    if !core.journal.is_enabled() {
+        return Ok(None);
+    }
+    let own = || core.groups.seats_of(group).into_iter().find(|seat| source.is_in_seat(seat.id));
+    let seat = if source.is_in_seat(group.id) { None } else { own() };
+    let seat = seat.unwrap_or_else(|| group.clone());
+    // The block keeps the record out of the future, which is part of every request's.
+    let (written, copied, content) = {
+        let Ok(head) = core.config().common_head(request) else { return Ok(None) };
+        let content = RecordContent::sent(request, &head);
+        let record = build_record(&seat, source, content, core.clock.unix_now());
+        let written = append(core, &record, Some(request), &seat, WriteWait::WhileFast);
+        (written, copy(core, &seat, &record), content.answered())
     };
-    let config = core.config();
-    let head = config.common_head(request).ok()?;
-    let content = RecordContent::sent(request, &head);
-    let record = build_record(&seat, source, content, core.clock.unix_now());
-    let written = append(core, &record, Some(request), &seat, WriteWait::WhileFast);
-    let copied = copy(core, &seat, &record);
-    Some((
-        PendingAnswerRecord { seat, source: source.clone(), content: content.answered() },
-        written,
-        copied,
-    ))
+    written.wait(core).await?;
+    let has_copy = copied.is_some();
+    if let Some(copied) = copied {
+        let began = core.now();
+        copied.received().await;
+        // After a short wait the request counts as in flight, and a leader that is giving up its
+        // group still completes those.
+        let has_waited_long = core.now().since(began).times(2) >= COPIES_DEADLINE;
+        if has_waited_long && !group.may_send(|| core.now()) {
+            return Err(Refusal::NoLeader);
+        }
+    }
+    if !may_send_without_copy(core, group, has_copy) {
+        return Err(Refusal::NoLeader);
+    }
+    Ok(Some(PendingAnswerRecord { seat, source: source.clone(), content }))
 }
 
 /// Returns whether a request may be sent although the next leader may not know about it.
@@ -135,7 +149,7 @@ pub fn on_sent<'c>(
 /// A partitioned leader still has a few seconds of its lease left. Without copies of what it sends
 /// in that time, the next leader would store another replica's samples for the same rounds. A
 /// renewed lease proves that there is no partition.
-pub fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) -> bool {
+fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) -> bool {
     let unanswered = core.journal.unanswered_since.get().zip(group.lease_ends());
     let is_renewed = unanswered.is_none_or(|(since, end)| end >= since.after(LEASE));
     is_renewed && (has_copy || core.journal.copies.is_none() || group.is_lead_certain(core.now()))
@@ -143,8 +157,8 @@ pub fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) ->
 
 /// Journals a final response without waiting for the write. If the record is lost, the request is
 /// merely resent with the same values.
-pub fn on_answered(core: &Rc<Core>, due: Option<PendingAnswerRecord>, answer: Answer) {
-    if let Some(due) = due.filter(|_| matches!(answer, Answer::Stored | Answer::Rejected)) {
+pub fn on_answered(core: &Rc<Core>, due: PendingAnswerRecord, answer: Answer) {
+    if matches!(answer, Answer::Stored | Answer::Rejected) {
         let record = build_record(&due.seat, &due.source, due.content, core.clock.unix_now());
         let _ = append(core, &record, None, &due.seat, WriteWait::None);
         copy(core, &due.seat, &record);

@@ -15,10 +15,8 @@ use crate::ledger::group_ledger::{Answer, DenialTimeout, LimitKind};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LedgerTask};
-use crate::proxy::fan_out::{
-    Boxed, EndpointResult, UNANSWERED, combine_answers, join_all, record_sending,
-};
-use crate::proxy::journaling;
+use crate::proxy::fan_out::{Boxed, EndpointResult, UNANSWERED, combine_answers, join_all};
+use crate::proxy::journaling::{self, record_sending};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::proxy::side_reader::ReaderPlace;
 use crate::runtime::metrics::Counter;
@@ -152,7 +150,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
         return Answer::Rejected;
     };
-    let Ok(due_answer) = record_sending(core, group, Some(&outgoing.source), &request).await else {
+    let Ok(due_answer) = record_sending(core, group, &outgoing.source, &request).await else {
         return UNANSWERED;
     };
     let (context, may_send) = (core.send_context(&config), || group.may_send(|| core.now()));
@@ -184,7 +182,9 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
         let invalid_samples = results.iter().map(|(_, invalid)| *invalid).max();
         core.handle.counters.add(Counter::SamplesRefused, invalid_samples.unwrap_or_default());
     }
-    journaling::on_answered(core, due_answer, answer);
+    if let Some(due_answer) = due_answer {
+        journaling::on_answered(core, due_answer, answer);
+    }
     answer
 }
 
