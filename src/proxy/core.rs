@@ -40,7 +40,7 @@ use crate::ledger::io::driver::LedgerDriver;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
-use crate::proxy::side_reader::{ReaderPlace, SideReader};
+use crate::proxy::side_reader::SideReader;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
 use crate::runtime::buffers::{LargeBodyBudget, ReadPool};
@@ -60,6 +60,7 @@ use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
 use crate::wire::http::rewrite::{HeadForm, Route, RouteId};
+use crate::wire::remote_write::encoding;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -112,6 +113,27 @@ pub struct Core {
     pub date: Cell<HttpDate>,
     /// State of the generator behind [`Core::retry_after_seconds`].
     pub jitter: Cell<u64>,
+}
+
+/// The largest decoded body that the event loop handles itself: three times a request of 2000
+/// samples, or 2 to 8 ms of work.
+const DECODED_ON_CORE_BYTES_MAX: usize = 2 << 20;
+
+/// The thread on which a body is decoded and encoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReaderPlace {
+    Core,
+    /// The core's [side reader](crate::proxy::side_reader).
+    Side,
+}
+
+impl ReaderPlace {
+    pub fn of(body: &[u8]) -> ReaderPlace {
+        match encoding::room_for(body, usize::MAX) {
+            Ok(bytes) if bytes > DECODED_ON_CORE_BYTES_MAX => ReaderPlace::Side,
+            Ok(_) | Err(_) => ReaderPlace::Core,
+        }
+    }
 }
 
 /// Work for a ledger on its home core. At most one task of each kind runs.
@@ -169,7 +191,10 @@ impl Core {
         place: ReaderPlace,
         work: impl FnOnce(&mut BodyReader) -> T + Send + 'static,
     ) -> T {
-        self.side_reader.run((place, &self.body_scratch), work).await
+        match place {
+            ReaderPlace::Core => work(&mut self.body_scratch.borrow_mut()),
+            ReaderPlace::Side => self.side_reader.run(&self.body_scratch, work).await,
+        }
     }
 
     /// Acquires a lock. While another thread holds it, this core runs its other tasks.

@@ -17,32 +17,13 @@ use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::LedgerContext;
-use crate::wire::remote_write::encoding::{self, Decoder};
+use crate::wire::remote_write::encoding::Decoder;
 
-/// The largest decoded body that the event loop handles itself: three times a request of 2000
-/// samples, or 2 to 8 ms of work.
-const DECODED_ON_CORE_BYTES_MAX: usize = 2 << 20;
 /// The thread frees its memory after this time without a job.
 const IDLE: Duration = Duration::from_secs(1);
 
 type Wake = dyn Fn() + Send + Sync;
 type Job = Box<dyn FnOnce(&mut BodyReader) + Send>;
-
-/// The thread on which a body is decoded and encoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReaderPlace {
-    Core,
-    Side,
-}
-
-impl ReaderPlace {
-    pub fn of(body: &[u8]) -> ReaderPlace {
-        match encoding::room_for(body, usize::MAX) {
-            Ok(bytes) if bytes > DECODED_ON_CORE_BYTES_MAX => ReaderPlace::Side,
-            Ok(_) | Err(_) => ReaderPlace::Core,
-        }
-    }
-}
 
 pub struct SideReader {
     context: Arc<LedgerContext>,
@@ -63,15 +44,14 @@ impl SideReader {
         SideReader { context, wake, jobs, is_busy, waiting }
     }
 
-    /// Runs `work` on the thread that `place` selects. `own` is the core's reader.
+    /// Runs `work` on the thread, or with the core's `own` reader if no thread can be started.
     pub async fn run<T: Send + 'static>(
         &self,
-        (place, own): (ReaderPlace, &RefCell<BodyReader>),
+        own: &RefCell<BodyReader>,
         work: impl FnOnce(&mut BodyReader) -> T + Send + 'static,
     ) -> T {
         let start = || start(self.wake.clone(), self.context.clone());
-        let jobs = (place == ReaderPlace::Side).then(|| self.jobs.get_or_init(start).as_ref());
-        let Some(jobs) = jobs.flatten() else { return work(&mut own.borrow_mut()) };
+        let Some(jobs) = self.jobs.get_or_init(start) else { return work(&mut own.borrow_mut()) };
         let _turn = self.wait_for(|| (!self.is_busy.replace(true)).then(|| Turn(self))).await;
         let (limit, (done, result)) = (own.borrow().decoded_bytes_max, bounded(1));
         let job = move |reader: &mut BodyReader| {

@@ -11,7 +11,7 @@ use crate::base::limits::SPLIT_ANSWER_BYTES_MAX;
 use crate::election::replica_values::Sender;
 use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::side_reader::ReaderPlace;
+use crate::proxy::core::ReaderPlace;
 use crate::runtime::metrics::RequestOutcome;
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::{self, Refusal};
