@@ -33,8 +33,10 @@ use crate::proxy::authenticator::{AuthDecision, Authenticator};
 use crate::proxy::core::{ConfigSnapshot, Core, ReaderPlace};
 use crate::proxy::journaling;
 use crate::proxy::source_resolver::SourceResolver;
-use crate::proxy::source_stream::{BodyUse, BufferSize, ReadBuffer, ReadError, SourceStream};
-use crate::runtime::buffers::BudgetShare;
+use crate::proxy::source_stream::{
+    BodyUse, BufferSize, ReadBuffer, ReadError, ReadPool, SourceStream,
+};
+use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::wire::http::answer::RequestMethod;
@@ -157,12 +159,18 @@ enum NextStep {
 }
 
 /// Serves a connection until it closes.
-pub async fn serve(core: Rc<Core>, stream: TcpStream, peer: SocketAddr, number: u64) {
+pub async fn serve(
+    core: Rc<Core>,
+    pool: Rc<ReadPool>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    number: u64,
+) {
     let mut conn = SourceConn {
         slot: core.deadlines.slot(),
         stream: SourceStream::new(stream),
         authenticator: Authenticator::new(&core),
-        buffer: ReadBuffer::new(core.clone()),
+        buffer: ReadBuffer::new(core.clone(), pool),
         resolver: SourceResolver::new(core.clone(), peer, number),
         endpoint_head: Vec::new(),
         has_sent_request: false,

@@ -43,7 +43,7 @@ use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::SideReader;
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
-use crate::runtime::buffers::{LargeBodyBudget, ReadPool};
+use crate::runtime::body_budget::LargeBodyBudget;
 use crate::runtime::clock::{Clock, Deadlines};
 use crate::runtime::core_lock::{CoreLock, CoreLockGuard};
 use crate::runtime::driver::DriverKind;
@@ -75,7 +75,6 @@ pub struct Core {
     pub clock: Clock,
     pub log: Log,
     pub deadlines: Deadlines,
-    pub read_pool: ReadPool,
     pub conn_pool: ConnPool,
     /// The name of the core's thread in log lines.
     pub name: String,

@@ -8,6 +8,7 @@
 //! connection that has sent a complete request gets a pooled 64 KB buffer, and only small bodies
 //! get all their memory up front.
 
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 
@@ -18,12 +19,12 @@ use monoio::net::TcpStream;
 use rustls::pki_types::CertificateDer;
 
 use crate::base::limits::{
-    BODY_DEADLINE, BODY_PROGRESS_BYTES, BODY_PROGRESS_STEPS, BUFFER_BYTES, FIRST_READ_BYTES,
-    HEAD_BUFFER_BYTES,
+    BODY_DEADLINE, BODY_PROGRESS_BYTES, BODY_PROGRESS_STEPS, BUFFER_BYTES, BUFFERS_POOLED_MAX,
+    FIRST_READ_BYTES, HEAD_BUFFER_BYTES,
 };
 use crate::base::time::Millis;
 use crate::proxy::core::Core;
-use crate::runtime::buffers::BudgetShare;
+use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::tls::fault::TlsFault;
 use crate::tls::session::{TlsSession, sealed_bytes_max};
@@ -290,6 +291,7 @@ pub enum BodyUse {
 
 pub struct ReadBuffer {
     core: Rc<Core>,
+    pool: Rc<ReadPool>,
     /// Headroom, then consumed bytes, then unconsumed bytes from `start` on.
     buffer: Vec<u8>,
     start: usize,
@@ -298,8 +300,8 @@ pub struct ReadBuffer {
 
 impl ReadBuffer {
     /// [`ReadBuffer::rewind`] must come before the first read.
-    pub fn new(core: Rc<Core>) -> ReadBuffer {
-        ReadBuffer { core, buffer: Vec::new(), start: 0, share: None }
+    pub fn new(core: Rc<Core>, pool: Rc<ReadPool>) -> ReadBuffer {
+        ReadBuffer { core, pool, buffer: Vec::new(), start: 0, share: None }
     }
 
     /// Returns the bytes that have been read but not consumed.
@@ -317,7 +319,7 @@ impl ReadBuffer {
     /// size.
     pub fn rewind(&mut self, wanted: BufferSize) {
         self.share = None;
-        let headroom = self.core.read_pool.headroom();
+        let headroom = self.pool.headroom;
         let bytes = match wanted {
             BufferSize::Small => FIRST_READ_BYTES,
             BufferSize::Large => BUFFER_BYTES,
@@ -458,8 +460,7 @@ impl ReadBuffer {
         (front, limit): (usize, usize),
         body_use: BodyUse,
     ) -> Result<ChunkedBody, ReadError> {
-        let mut body =
-            ChunkedBody { buffer: self.core.read_pool.make(front, 0), data_bytes: 0, share: None };
+        let mut body = ChunkedBody { buffer: self.pool.make(front, 0), data_bytes: 0, share: None };
         let mut chunks = Chunks::default();
         let mut deadline = BodyDeadline::new(&self.core, 0, 0);
         loop {
@@ -528,7 +529,7 @@ impl ReadBuffer {
 
     /// Allocates a new buffer after the old one was lost. `rest` is the start of the next request.
     pub fn replace(&mut self, rest: &[u8]) {
-        let mut buffer = self.core.read_pool.make(0, FIRST_READ_BYTES.max(rest.len()));
+        let mut buffer = self.pool.make(0, FIRST_READ_BYTES.max(rest.len()));
         self.start = buffer.len();
         buffer.extend_from_slice(rest);
         self.buffer = buffer;
@@ -566,9 +567,9 @@ impl ReadBuffer {
 
     /// Moves to a buffer for `bytes`, with room for a head of `front` bytes before them.
     fn exchange_buffer(&mut self, front: usize, bytes: usize) {
-        let buffers = &self.core.read_pool;
+        let buffers = &self.pool;
         let is_usual =
-            (FIRST_READ_BYTES + 1..=BUFFER_BYTES).contains(&bytes) && front <= buffers.headroom();
+            (FIRST_READ_BYTES + 1..=BUFFER_BYTES).contains(&bytes) && front <= buffers.headroom;
         let other = if is_usual { buffers.take() } else { buffers.make(front, bytes) };
         self.switch_to(other);
     }
@@ -577,11 +578,11 @@ impl ReadBuffer {
         let start = other.len();
         other.extend_from_slice(self.bytes());
         self.start = start;
-        self.core.read_pool.give(std::mem::replace(&mut self.buffer, other));
+        self.pool.give(std::mem::replace(&mut self.buffer, other));
     }
 
     fn move_to_front(&mut self) {
-        let headroom = self.core.read_pool.headroom();
+        let headroom = self.pool.headroom;
         let left = self.bytes().len();
         self.buffer.copy_within(self.start.., headroom);
         self.buffer.truncate(headroom + left);
@@ -591,7 +592,44 @@ impl ReadBuffer {
 
 impl Drop for ReadBuffer {
     fn drop(&mut self) {
-        self.core.read_pool.give(std::mem::take(&mut self.buffer));
+        self.pool.give(std::mem::take(&mut self.buffer));
+    }
+}
+
+/// Idle buffers of one core. Each starts with `headroom` bytes of zeros for a rewritten head,
+/// followed by room for [`BUFFER_BYTES`].
+#[derive(Debug)]
+pub struct ReadPool {
+    idle: RefCell<Vec<Vec<u8>>>,
+    headroom: usize,
+}
+
+impl ReadPool {
+    pub fn new(headroom: usize) -> ReadPool {
+        ReadPool { idle: RefCell::default(), headroom }
+    }
+
+    /// Returns a buffer of the pooled size. Its length is the headroom.
+    fn take(&self) -> Vec<u8> {
+        self.idle.borrow_mut().pop().unwrap_or_else(|| self.make(self.headroom, BUFFER_BYTES))
+    }
+
+    /// Allocates an unpooled buffer with room for `bytes`. It starts with `front` zeros, or the
+    /// headroom if that is more.
+    fn make(&self, front: usize, bytes: usize) -> Vec<u8> {
+        let front = front.max(self.headroom);
+        let mut buffer = Vec::with_capacity(front + bytes);
+        buffer.resize(front, 0);
+        buffer
+    }
+
+    /// Takes a buffer back. Buffers of other sizes are freed.
+    fn give(&self, mut buffer: Vec<u8>) {
+        let mut idle = self.idle.borrow_mut();
+        if buffer.capacity() == self.headroom + BUFFER_BYTES && idle.len() < BUFFERS_POOLED_MAX {
+            buffer.truncate(self.headroom);
+            idle.push(buffer);
+        }
     }
 }
 
@@ -621,5 +659,23 @@ impl BodyDeadline {
                 ..*self
             };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_comes_back_empty_and_odd_sizes_are_freed() {
+        let buffers = ReadPool::new(100);
+        let mut buffer = buffers.take();
+        assert_eq!((buffer.len(), buffer.capacity()), (100, 100 + BUFFER_BYTES));
+        buffer.extend_from_slice(b"abc");
+        buffers.give(buffer);
+        buffers.give(buffers.make(0, 7));
+        assert_eq!(buffers.idle.borrow().len(), 1);
+        assert_eq!(buffers.take().len(), 100);
+        assert_eq!(buffers.make(500, 7).len(), 500);
     }
 }

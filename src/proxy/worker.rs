@@ -19,17 +19,16 @@ use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
 use crate::journal::io::writer::HoldDirWriter;
 use crate::ledger::io::registry::LedgerRegistry;
-use crate::proxy::conn;
 use crate::proxy::core::{
     AcceptedConnection, ConfigChange, Core, CoreHandle, CoreJournal, CoreSettings,
 };
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::SideReader;
-use crate::proxy::{journaling, replay};
+use crate::proxy::source_stream::ReadPool;
+use crate::proxy::{conn, journaling, replay};
 use crate::queue::io::handle::PendingAppends;
 use crate::queue::io::sender::{CoreSenders, UnstartedSender};
-use crate::runtime::buffers::ReadPool;
 use crate::runtime::clock::{Clock, Deadlines, unix_now};
 use crate::runtime::driver::{self, DriverChoice, DriverKind};
 use crate::runtime::log::Log;
@@ -88,9 +87,10 @@ impl Worker {
                 driver::run(start.driver, |driver| async move {
                     wake_reader.set_nonblocking(driver.wants_nonblocking())?;
                     let wake_reader = AsyncUnixStream::from_std(wake_reader)?;
+                    let read_pool = Rc::new(ReadPool::new(start.headroom));
                     let core = Rc::new(new_core(own_handle, start, own_waker, driver));
                     let _ = ready.send(driver);
-                    run(core, wake_reader).await
+                    run(core, read_pool, wake_reader).await
                 })?
             })?;
         Worker::wait_until_started(handle, thread, &started)
@@ -164,7 +164,6 @@ fn new_core(
         clock: start.clock,
         log: start.log,
         deadlines: Deadlines::new(waker),
-        read_pool: ReadPool::new(start.headroom),
         draining: Cell::new(false),
         last_clock_reading: Cell::default(),
         date: Cell::new(HttpDate::at(unix_now())),
@@ -173,7 +172,11 @@ fn new_core(
 }
 
 /// Runs until shutdown is requested and its last connection has ended.
-async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()> {
+async fn run(
+    core: Rc<Core>,
+    read_pool: Rc<ReadPool>,
+    mut wake_reader: AsyncUnixStream,
+) -> io::Result<()> {
     let mut wakes = vec![0; 64];
     let (mut last_core_tick, mut is_drained) = (Millis(0), false);
     loop {
@@ -184,7 +187,7 @@ async fn run(core: Rc<Core>, mut wake_reader: AsyncUnixStream) -> io::Result<()>
         }
         core.turns.on_work();
         while let Some(accepted) = core.handle.take() {
-            serve_connection(&core, accepted);
+            serve_connection(&core, read_pool.clone(), accepted);
         }
         while let Some(change) = core.handle.take_change() {
             match change {
@@ -271,14 +274,14 @@ impl Drop for ConnectionCount {
     }
 }
 
-fn serve_connection(core: &Rc<Core>, accepted: AcceptedConnection) {
+fn serve_connection(core: &Rc<Core>, read_pool: Rc<ReadPool>, accepted: AcceptedConnection) {
     let counted = ConnectionCount(core.clone());
     let AcceptedConnection { stream, peer, number } = accepted;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     core.handle.counters.add(Counter::Connections, 1);
     let (core, turns) = (core.clone(), &core.turns);
     turns.spawn(async move {
-        conn::serve(core, stream, peer, number).await;
+        conn::serve(core, read_pool, stream, peer, number).await;
         drop(counted);
     });
 }

@@ -1,7 +1,7 @@
-//! Runtime support for the cores: event loop, clock, deadlines, buffers, log and per-thread
-//! counters.
+//! Runtime support for the cores: event loop, clock, deadlines, memory for bodies, log and
+//! per-thread counters.
 
-pub mod buffers;
+pub mod body_budget;
 pub mod clock;
 pub mod copy_on_write;
 pub mod core_lock;

@@ -13,7 +13,7 @@ use crate::config::{Config, TlsSettingFault};
 use crate::credentials::io::renewer::CredentialRenewer;
 use crate::proxy::core::{CoreSettings, RelaySettings, RouteTable};
 use crate::queue::io::handle::QueueHandle;
-use crate::runtime::buffers::LargeBodyBudget;
+use crate::runtime::body_budget::LargeBodyBudget;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;

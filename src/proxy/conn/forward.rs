@@ -13,7 +13,7 @@ use crate::base::time::UnixMillis;
 use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::fan_out::{self, EndpointResult, RetryOwner, refusal_for_send_error};
-use crate::runtime::buffers::BudgetShare;
+use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
