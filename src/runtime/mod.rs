@@ -12,5 +12,4 @@ pub mod named_file;
 pub mod pending_replies;
 pub mod process;
 pub mod resolver;
-pub mod turns;
 pub mod waker;
