@@ -13,9 +13,8 @@ use highlander::election::group_state::{GroupRegistry, GroupState};
 use highlander::election::group_view::{Event, GroupView, HeardSource};
 use highlander::election::identity::{IdentityConfig, SenderInfo, SourceIdentity};
 use highlander::election::source::{Payload, SourceId, Weight};
-use highlander::wire::http::head::{Head, header_room};
+use highlander::wire::http::head::{Head, Parameters, header_room};
 use highlander::wire::http::rewrite::Route;
-use highlander::wire::http::target::Parameters;
 
 const HEAD: &[u8] = b"POST /api/v1/write?highlander_weight=50 HTTP/1.1\r\n\
     Host: highlander:9091\r\nUser-Agent: Prometheus/3.5.0\r\nContent-Length: 32768\r\n\

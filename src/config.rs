@@ -43,7 +43,7 @@ use crate::election::identity::IdentityConfig;
 use crate::election::source::MergeMode;
 use crate::runtime::driver::DriverChoice;
 use crate::runtime::log::{Format, Level};
-use crate::wire::http::target::EndpointPath;
+use crate::wire::http::rewrite::EndpointPath;
 use crate::wire::http::url::{Url, UrlFault, redacted};
 use address::{ADMIN_PORT, PORT, address};
 pub use cluster::Cluster;

@@ -15,9 +15,12 @@
 use std::sync::LazyLock;
 
 use highlander::base::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX};
-use highlander::wire::http::head::{Framing, Head, HeadError, Persistence, Version, header_room};
-use highlander::wire::http::rewrite::{AddedHeaders, LENGTH_LINE_BYTES_MAX, Route, finish_head};
-use highlander::wire::http::target::{EndpointPath, Parameters, TargetMapping};
+use highlander::wire::http::head::{
+    Framing, Head, HeadError, Parameters, Persistence, Version, header_room,
+};
+use highlander::wire::http::rewrite::{
+    AddedHeaders, EndpointPath, LENGTH_LINE_BYTES_MAX, Route, TargetMapping, finish_head,
+};
 use highlander_fuzz::cuts;
 use highlander_fuzz::lines::Lines;
 use highlander_fuzz::second::{self, Body, Refused};

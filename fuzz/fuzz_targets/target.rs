@@ -11,7 +11,8 @@
 
 #![no_main]
 
-use highlander::wire::http::target::{EndpointPath, Parameters, TargetMapping};
+use highlander::wire::http::head::Parameters;
+use highlander::wire::http::rewrite::{EndpointPath, TargetMapping};
 use highlander::wire::remote_write::selector::Selector;
 // Links the allocator that bounds memory, and the fixed hash keys.
 use highlander_fuzz as _;

@@ -20,8 +20,8 @@ use crate::election::promotion::WantedSource;
 use crate::election::source::GroupName;
 use crate::election::source_state::SourceState;
 use crate::queue::io::handle::SkipScope;
+use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
-use crate::wire::http::target;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -112,7 +112,7 @@ impl<'t> ActionArguments<'t> {
     /// another group.
     fn read(action: Action, target: &'t [u8]) -> Result<ActionArguments<'t>, ActionError> {
         let mut arguments = ActionArguments::default();
-        for (key, value) in target::pairs(target) {
+        for (key, value) in query_pairs(target) {
             let is_skip = action == Action::Skip;
             let place = match &*key {
                 b"tenant" if !is_skip => &mut arguments.tenant,

@@ -19,8 +19,8 @@ use crate::election::source::SourceId;
 use crate::ledger::group_ledger::inspection::{Awaited, SampleFacts, SeriesFacts};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
+use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
-use crate::wire::http::target;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::samples::{LabelSet, SampleReader};
 use crate::wire::remote_write::selection::stale_markers;
@@ -43,7 +43,7 @@ pub fn page(target: &[u8], state: &AdminState) -> Page {
 
 fn read_question(target: &[u8]) -> Result<Question, String> {
     let (mut series, mut tenant, mut group) = (None, None, None);
-    for (key, value) in target::pairs(target) {
+    for (key, value) in query_pairs(target) {
         match &*key {
             b"series" => series = Some(value),
             b"tenant" => tenant = Some(value.into()),

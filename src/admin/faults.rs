@@ -18,7 +18,7 @@ use crate::ledger::io::history::HandoverRecord;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::upstream::loss_list::GroupLabels;
-use crate::wire::http::target::EndpointPath;
+use crate::wire::http::rewrite::EndpointPath;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {

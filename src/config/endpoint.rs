@@ -6,8 +6,7 @@ use super::tls::TlsSetting;
 use crate::base::secret::Secret;
 use crate::base::time::Millis;
 use crate::wire::http::forward_proxy::ProxyRules;
-use crate::wire::http::rewrite::{AddedHeaders, Route};
-use crate::wire::http::target::{EndpointPath, TargetMapping};
+use crate::wire::http::rewrite::{AddedHeaders, EndpointPath, Route, TargetMapping};
 use crate::wire::http::url::{Scheme, Url, redacted};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

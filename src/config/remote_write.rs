@@ -15,7 +15,7 @@ use super::yaml::YamlNode;
 use super::{authorization, forward_proxy, issuer};
 use crate::base::limits::ENDPOINTS_MAX;
 use crate::base::time::Millis;
-use crate::wire::http::target::EndpointPath;
+use crate::wire::http::rewrite::EndpointPath;
 use crate::wire::http::url::{Url, UrlFault, redacted};
 
 const KEYS: &[&str] = &[

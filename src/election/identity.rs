@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::base::net::Net;
 use crate::election::source::{SourceName, Weight};
-use crate::wire::http::target::Parameters;
+use crate::wire::http::head::Parameters;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 

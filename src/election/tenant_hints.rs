@@ -32,7 +32,7 @@ use crate::base::limits::{
 use crate::base::time::Millis;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprints};
-use crate::wire::http::target;
+use crate::wire::http::head::{query_pairs, target_path};
 
 /// Minimum time between recorded changes, so that per-request signatures cause no contention.
 const CREDENTIAL_UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
@@ -207,7 +207,7 @@ impl Destination {
             }
             false => Difference::Parameter(name.clone()),
         };
-        let has_other_path = target::path(&self.target) != target::path(&other.target);
+        let has_other_path = target_path(&self.target) != target_path(&other.target);
         names.map(of_name).chain(has_other_path.then_some(Difference::Path)).collect()
     }
 
@@ -215,7 +215,7 @@ impl Destination {
     /// `extra_label`, which already selects a tenant or names a replica.
     fn parameters(&self) -> BTreeMap<String, Vec<Vec<u8>>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        for (name, value) in target::pairs(&self.target) {
+        for (name, value) in query_pairs(&self.target) {
             let name = String::from_utf8_lossy(&name).into_owned();
             if !name.starts_with("highlander_") && name != "extra_label" {
                 all.entry(name).or_default().push(value.into_owned());

@@ -30,9 +30,8 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::known_sources::SourceNames;
 use crate::wire::http::credentials::{CredentialReader, Credentials};
 use crate::wire::http::forwarded;
-use crate::wire::http::head::{Head, Persistence};
+use crate::wire::http::head::{Head, Parameters, Persistence};
 use crate::wire::http::reply::Refusal;
-use crate::wire::http::target::Parameters;
 use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
 
 /// The source behind one connection.
@@ -268,7 +267,7 @@ impl SourceResolver {
     /// Finds the source that a head names.
     pub fn identify(&mut self, head: &Head<'_>) -> Result<(), Refusal> {
         let config = self.core.config();
-        let tenant_lines = || config.identity_config.tenant_headers.lines(head);
+        let tenant_lines = || head.lines_named(&config.identity_config.tenant_headers.names);
         let token = head.relay_token.filter(|_| config.relay.is_some()).unwrap_or_default();
         let has_earlier_node = self.core.groups.has_earlier_node();
         let has_new_rules = !Arc::ptr_eq(&self.identity_config, &config.identity_config)

@@ -56,7 +56,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         ("--source-identity", recognition.identity != now.recognition.identity),
         (
             "--tenant-headers",
-            recognition.tenant_headers.names() != now.recognition.tenant_headers.names(),
+            recognition.tenant_headers.names != now.recognition.tenant_headers.names,
         ),
         ("--trust-weight", recognition.weight_policy != now.recognition.weight_policy),
         ("--state", *state != now.state),

@@ -1,13 +1,15 @@
-//! The head of a request.
+//! The head of a request, and the path and the parameters in its target.
 //!
 //! `httparse` splits it into lines. Everything that `httparse` accepts and another parser might
 //! read differently is refused here: a bare LF, a target with bytes above ASCII, two lengths, a
 //! length with chunks.
 
+use std::borrow::Cow;
 use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use httparse::Header;
+use percent_encoding::percent_decode;
 
 use crate::base::limits::{
     CONNECTION_TOKENS_MAX, HEAD_BYTES_MAX, HEAD_REPARSE_STEP_BYTES, HEADERS_MAX, METHOD_BYTES_MAX,
@@ -168,6 +170,13 @@ impl<'b> Head<'b> {
         let start = |header: &Header<'_>| header.name.as_ptr().addr() - self.raw.as_ptr().addr();
         let end = self.headers.get(at + 1).map_or(self.raw.len() - 2, start);
         start(&self.headers[at])..end
+    }
+
+    /// Returns the lines of the headers with one of these names, secrets included.
+    pub fn lines_named(&self, names: &[String]) -> impl Iterator<Item = &'b [u8]> {
+        let is_named =
+            |at: &usize| names.iter().any(|it| it.eq_ignore_ascii_case(self.headers[*at].name));
+        (0..self.headers.len()).filter(is_named).map(|at| &self.raw[self.line(at)])
     }
 
     /// Parses a complete head, which may be longer than a source's. Heads written by this program
@@ -452,6 +461,73 @@ fn head_error(error: httparse::Error) -> HeadError {
         | httparse::Error::Status
         | httparse::Error::Token
         | httparse::Error::Version => HeadError::BadLine,
+    }
+}
+
+/// Prefix of our own parameters.
+pub(super) const OWN_PARAMETER_PREFIX: &[u8] = b"highlander_";
+
+/// Our own parameters in a query. The first one of a name counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Parameters<'t> {
+    /// The number as it was written.
+    pub weight: Option<Cow<'t, [u8]>>,
+    pub group: Option<Cow<'t, [u8]>>,
+    pub source: Option<Cow<'t, [u8]>>,
+}
+
+impl<'t> Parameters<'t> {
+    pub fn read(target: &'t [u8]) -> Parameters<'t> {
+        let mut read = Parameters::default();
+        for pair in query(target).split(|byte| *byte == b'&').filter(|pair| is_own_parameter(pair))
+        {
+            let (name, value) = split_once(pair, b'=').unwrap_or((pair, b""));
+            let place = match &name[OWN_PARAMETER_PREFIX.len()..] {
+                b"weight" => &mut read.weight,
+                b"group" => &mut read.group,
+                b"source" => &mut read.source,
+                _ => continue,
+            };
+            place.get_or_insert_with(|| decode_parameter(value));
+        }
+        read
+    }
+}
+
+/// Decodes all parameters of `target` in order. Without a `=` the value is empty.
+pub fn query_pairs(target: &[u8]) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
+    let pairs = query(target).split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
+    pairs.map(|pair| {
+        let (name, value) = split_once(pair, b'=').unwrap_or((pair, b""));
+        (decode_parameter(name), decode_parameter(value))
+    })
+}
+
+/// Returns `target` without its query.
+pub fn target_path(target: &[u8]) -> &[u8] {
+    &target[..memchr::memchr(b'?', target).unwrap_or(target.len())]
+}
+
+fn query(target: &[u8]) -> &[u8] {
+    memchr::memchr(b'?', target).map_or(b"", |at| &target[at + 1..])
+}
+
+pub(super) fn is_own_parameter(pair: &[u8]) -> bool {
+    pair.starts_with(OWN_PARAMETER_PREFIX)
+}
+
+fn split_once(bytes: &[u8], at: u8) -> Option<(&[u8], &[u8])> {
+    memchr::memchr(at, bytes).map(|found| (&bytes[..found], &bytes[found + 1..]))
+}
+
+fn decode_parameter(value: &[u8]) -> Cow<'_, [u8]> {
+    match memchr::memchr(b'+', value) {
+        None => percent_decode(value).into(),
+        Some(_) => {
+            let spaced: Vec<u8> =
+                value.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+            Cow::Owned(percent_decode(&spaced).collect())
+        }
     }
 }
 

@@ -255,3 +255,26 @@ fn the_end_of_a_head_is_found_wherever_it_lies() {
         assert_eq!(super::head_end(&bytes[..length + 3]), None);
     }
 }
+
+#[test]
+fn all_parameters_are_read_in_order() {
+    let read = |target: &'static str| -> Vec<(String, String)> {
+        let text = |it: Cow<'_, [u8]>| String::from_utf8_lossy(&it).into_owned();
+        query_pairs(target.as_bytes()).map(|(name, value)| (text(name), text(value))).collect()
+    };
+    let expected = [("a", "b c"), ("%", "x"), ("n", ""), ("a", "")];
+    let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    assert_eq!(read("/p?a=b+c&%25=x&&n&a="), expected);
+    assert!(read("/p").is_empty() && read("/p?").is_empty());
+}
+
+#[test]
+fn parameters_are_read_and_the_first_of_two_counts() {
+    let target = b"/w?a=b&highlander_weight=5&highlander_group=x%20y+z&highlander_weight=7\
+                       &highlander_source=&highlander_unknown=1";
+    let read = Parameters::read(target);
+    assert_eq!(read.weight.as_deref(), Some(&b"5"[..]));
+    assert_eq!(read.group.as_deref(), Some(&b"x y z"[..]));
+    assert_eq!(read.source.as_deref(), Some(&b""[..]));
+    assert_eq!(Parameters::read(b"/highlander_weight=5"), Parameters::default());
+}

@@ -17,6 +17,5 @@ pub mod page;
 pub mod redirect;
 pub mod reply;
 pub mod rewrite;
-pub mod target;
 pub mod tenant;
 pub mod url;

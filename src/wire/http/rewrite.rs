@@ -1,7 +1,8 @@
 //! The head of a request as the endpoint gets it.
 //!
 //! Header lines that are kept are copied verbatim, each run of them in one copy. A typical
-//! Prometheus head takes three copies.
+//! Prometheus head takes three copies. The `highlander_*` parameters are removed from the target,
+//! whose other bytes stay as they are.
 //!
 //! A held request may outlive its endpoint's configuration. Its head is then rewritten: the old
 //! route's additions are removed, and the new route's are added. Removing them restores the common
@@ -11,9 +12,9 @@
 use std::fmt;
 
 use crate::wire::http::head::{
-    COPIES_EXPECTATION, Framing, Head, HeadError, Persistence, ZSTD_EXPECTATION, header_room,
+    COPIES_EXPECTATION, Framing, Head, HeadError, OWN_PARAMETER_PREFIX, Persistence,
+    ZSTD_EXPECTATION, header_room, is_own_parameter, target_path,
 };
-use crate::wire::http::target::TargetMapping;
 
 /// Changes to the head of every request to one endpoint. Made once per configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -205,6 +206,104 @@ fn append_line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Path of requests at the endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EndpointPath {
+    /// The request's path behind this prefix, which has no slash at its end.
+    Prefix(Vec<u8>),
+    /// This path for all requests.
+    Fixed(Vec<u8>),
+}
+
+impl Default for EndpointPath {
+    fn default() -> Self {
+        EndpointPath::Prefix(Vec::new())
+    }
+}
+
+/// Changes to the target of every request to one endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetMapping {
+    pub path: EndpointPath,
+    /// Parameters that are added in front, without `?`.
+    pub query: Vec<u8>,
+}
+
+impl TargetMapping {
+    /// Returns the most bytes by which a target can grow.
+    pub fn added_bytes_max(&self) -> usize {
+        let (EndpointPath::Prefix(path) | EndpointPath::Fixed(path)) = &self.path;
+        path.len() + self.query.len() + b"?".len()
+    }
+
+    /// Returns whether the path of `target` can be restored from the mapped one.
+    pub fn keeps_path(&self, target: &[u8]) -> bool {
+        match &self.path {
+            EndpointPath::Prefix(_) => true,
+            EndpointPath::Fixed(whole) => target_path(target) == whole,
+        }
+    }
+
+    /// Restores a target without our own parameters from a mapped one whose path was
+    /// [kept](TargetMapping::keeps_path). `None` means that it is not from this mapping.
+    pub fn unmapped(&self, mounted: &[u8]) -> Option<Vec<u8>> {
+        let prefix: &[u8] = match &self.path {
+            EndpointPath::Prefix(prefix) => prefix,
+            EndpointPath::Fixed(_) => b"",
+        };
+        let path = target_path(mounted);
+        let joined = mounted[path.len()..].strip_prefix(b"?");
+        let query = match (joined, &self.query[..]) {
+            (query, []) => query,
+            (query, own) => match query?.strip_prefix(own)? {
+                [] => None,
+                rest => Some(rest.strip_prefix(b"&")?),
+            },
+        };
+        let mut target = path.strip_prefix(prefix)?.to_vec();
+        if let Some(query) = query {
+            target.push(b'?');
+            target.extend_from_slice(query);
+        }
+        Some(target)
+    }
+
+    /// Appends the mapped `target` to `out`, without our own parameters.
+    pub fn append(&self, target: &[u8], out: &mut Vec<u8>) {
+        let path = target_path(target);
+        match &self.path {
+            EndpointPath::Prefix(prefix) => {
+                out.extend_from_slice(prefix);
+                out.extend_from_slice(path);
+            }
+            EndpointPath::Fixed(whole) => out.extend_from_slice(whole),
+        }
+        let mut separator = b'?';
+        let mut join = |part: &[u8], out: &mut Vec<u8>| {
+            out.push(std::mem::replace(&mut separator, b'&'));
+            out.extend_from_slice(part);
+        };
+        if !self.query.is_empty() {
+            join(&self.query, out);
+        }
+        if path.len() == target.len() {
+            return;
+        }
+        let query = &target[path.len() + 1..];
+        if !is_own_parameter(query) && memchr::memmem::find(query, OWN_PARAMETER_PREFIX).is_none() {
+            // The query has no parameter of ours, so even an empty one stays as it is.
+            return join(query, out);
+        }
+        let mut start = 0;
+        for end in memchr::memchr_iter(b'&', query).chain([query.len()]) {
+            let pair = &query[std::mem::replace(&mut start, end + 1)..end];
+            if !is_own_parameter(pair) {
+                join(pair, out);
+            }
+        }
+    }
+}
+
 /// Headers that the configuration adds to every request, in place of those of the same name.
 ///
 /// The lines are formatted once. Each request costs one copy, and one bit test per header, which
@@ -316,9 +415,9 @@ impl Route {
 
 #[cfg(test)]
 pub(super) mod tests {
+
     use super::*;
     use crate::base::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
-    use crate::wire::http::target::{EndpointPath, TargetMapping};
 
     fn route() -> Route {
         Route { host: b"storage:8428".to_vec(), instance: b"7".to_vec(), ..Route::default() }
@@ -648,5 +747,52 @@ pub(super) mod tests {
         for torn in ["", "\r\n", "POST", "POST /x"] {
             assert_eq!(route.common_head(torn.as_bytes()), None, "{torn:?}");
         }
+    }
+
+    fn mounted(prefix: &str, query: &str, target: &str) -> String {
+        placed(EndpointPath::Prefix(prefix.into()), query, target)
+    }
+
+    fn placed(place: EndpointPath, query: &str, target: &str) -> String {
+        let mount = TargetMapping { path: place, query: query.into() };
+        let mut out = Vec::new();
+        mount.append(target.as_bytes(), &mut out);
+        String::from_utf8(out).expect("text stays text")
+    }
+
+    #[test]
+    fn ours_is_cut_out_and_the_rest_stays_byte_for_byte() {
+        let cases = [
+            ("/w", "/w"),
+            ("/w?", "/w?"),
+            ("/w?a", "/w?a"),
+            ("/w?b=2&a=1&b=%7e+", "/w?b=2&a=1&b=%7e+"),
+            ("/w?highlander_weight=5", "/w"),
+            ("/w?highlander_weight", "/w"),
+            ("/w?a=1&highlander_weight=5&b=2", "/w?a=1&b=2"),
+            ("/w?highlander_weight=5&&a=1&", "/w?&a=1&"),
+            ("/w?xhighlander_weight=5", "/w?xhighlander_weight=5"),
+            ("/w?a=highlander_weight&highlander_x=1", "/w?a=highlander_weight"),
+            ("/highlander_weight?a=1", "/highlander_weight?a=1"),
+            ("/w?a=1?highlander_weight=5", "/w?a=1?highlander_weight=5"),
+        ];
+        for (target, expected) in cases {
+            assert_eq!(mounted("", "", target), expected, "{target}");
+        }
+    }
+
+    #[test]
+    fn the_endpoints_path_is_a_prefix_and_its_query_is_joined() {
+        assert_eq!(mounted("/x", "", "/w?a=1"), "/x/w?a=1");
+        assert_eq!(mounted("", "k=v", "/w?a=1"), "/w?k=v&a=1");
+        assert_eq!(mounted("/x", "k=v", "/w"), "/x/w?k=v");
+        assert_eq!(mounted("/x", "k=v", "/w?highlander_weight=1"), "/x/w?k=v");
+    }
+    #[test]
+    fn an_endpoint_with_a_path_of_its_own_gets_every_request_there() {
+        let at = |query, target| placed(EndpointPath::Fixed(b"/push".to_vec()), query, target);
+        assert_eq!(at("", "/api/v1/write?a=1&highlander_weight=1"), "/push?a=1");
+        assert_eq!(at("k=v", "/?"), "/push?k=v&");
+        assert_eq!(at("k=v", "/w"), "/push?k=v");
     }
 }

@@ -16,8 +16,7 @@ use twox_hash::XxHash3_128;
 
 use crate::base::limits::NAME_BYTES_MAX;
 use crate::wire::http::credentials::{is_credential, owner_name};
-use crate::wire::http::head::{Head, TENANT_HEADERS};
-use crate::wire::http::target;
+use crate::wire::http::head::{Head, TENANT_HEADERS, query_pairs, target_path};
 
 /// Path before the tenant in VictoriaMetrics' cluster.
 const PATH: &[u8] = b"/insert/";
@@ -30,7 +29,7 @@ const HASH: &[u8] = b"/hash/";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantHeaders {
     /// In lower case and sorted, so that every node makes the same name of the same headers.
-    names: Vec<String>,
+    pub names: Vec<String>,
     /// An `extra_label` with one of these names is not part of the tenant.
     replica_labels: Vec<String>,
 }
@@ -56,25 +55,15 @@ impl TenantHeaders {
         TenantHeaders { replica_labels: names.to_vec(), ..self }
     }
 
-    pub fn names(&self) -> &[String] {
-        &self.names
-    }
-
     /// Returns whether a header names a tenant.
     pub fn contain(&self, header: &[u8]) -> bool {
         self.names.iter().any(|name| name.as_bytes().eq_ignore_ascii_case(header))
     }
 
-    /// Returns the header lines that name a tenant, secrets included. Two heads with the same lines
-    /// and target have the same tenant.
-    pub fn lines<'h>(&self, head: &Head<'h>) -> impl Iterator<Item = &'h [u8]> {
-        let names_tenant = |at: &usize| self.contain(head.headers[*at].name.as_bytes());
-        (0..head.headers.len()).filter(names_tenant).map(|at| &head.raw[head.line(at)])
-    }
-
     /// Returns the name of a request's tenant, empty if it has none. It holds no secret of a
-    /// [credential](is_credential). This decodes the query and may take a digest: compare
-    /// [`TenantHeaders::lines`] to avoid that for each request.
+    /// [credential](is_credential). This decodes the query and may take a digest. To avoid that for
+    /// each request, compare the target and the [lines](Head::lines_named) of all `names`: if those
+    /// are the same, so is the tenant.
     pub fn tenant<'h>(&self, head: &Head<'h>) -> Cow<'h, [u8]> {
         self.name(head, of_path(head.target), &self.extra_labels(head.target))
     }
@@ -128,7 +117,7 @@ impl TenantHeaders {
     fn extra_labels<'h>(&self, target: &'h [u8]) -> Vec<Cow<'h, [u8]>> {
         let is_of_replica =
             |label: &[u8]| self.replica_labels.iter().any(|it| it.as_bytes() == name_of(label));
-        let mut labels: Vec<_> = target::pairs(target)
+        let mut labels: Vec<_> = query_pairs(target)
             .filter(|(parameter, label)| **parameter == *EXTRA_LABEL && !is_of_replica(label))
             .map(|(_, label)| label)
             .collect();
@@ -157,7 +146,7 @@ impl TenantHeaders {
 /// Returns the `PREFIX/insert/TENANT` at the start of a longer path. The tenant is an account, and
 /// its project unless that is 0. The prefix is included, because a gateway may route by it.
 fn of_path(target: &[u8]) -> Option<&[u8]> {
-    let path = target::path(target);
+    let path = target_path(target);
     let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
     memchr::memchr_iter(b'/', path).find_map(|start| {
         let rest = path[start..].strip_prefix(PATH)?;
