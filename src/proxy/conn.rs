@@ -238,8 +238,7 @@ impl SourceConn {
         journaling::on_copies(&self.core, self.content(&body)).await?.wait(&self.core).await?;
         // Refresh the cached clock: the connection's idle timeout starts here.
         self.core.now();
-        self.write(reply::accepted(self.core.date.get(), request.version, request.persistence))
-            .await?;
+        self.write(self.accepted_text(request.version, request.persistence, None)).await?;
         Ok(request.persistence)
     }
 

@@ -110,18 +110,24 @@ impl SourceConn {
         outcome: RequestOutcome,
     ) -> Result<Persistence, RequestError> {
         self.resolver.on_answered(SenderReaction::Done);
-        let (version, persistence, date) =
-            (request.version, request.persistence, self.core.date.get());
-        let text = match counts {
-            Some(Counts { samples, histograms, exemplars }) => {
-                let counts = [samples, histograms, exemplars];
-                reply::accepted_with_counts(counts, date, version, persistence)
-            }
-            None => reply::accepted(date, version, persistence),
-        };
+        let text = self.accepted_text(request.version, request.persistence, counts);
         self.core.on_answer(outcome, request.began);
         self.write(text).await?;
-        Ok(persistence)
+        Ok(request.persistence)
+    }
+
+    /// Formats our own 204.
+    pub(super) fn accepted_text(
+        &self,
+        version: Version,
+        persistence: Persistence,
+        counts: Option<Counts>,
+    ) -> Vec<u8> {
+        let date = self.core.date.get();
+        let Some(Counts { samples, histograms, exemplars }) = counts else {
+            return reply::accepted(date, version, persistence);
+        };
+        reply::accepted_with_counts([samples, histograms, exemplars], date, version, persistence)
     }
 
     pub(super) async fn write(

@@ -14,7 +14,7 @@ use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn}
 use crate::proxy::core::ReaderPlace;
 use crate::runtime::metrics::RequestOutcome;
 use crate::wire::http::head::{Framing, Persistence};
-use crate::wire::http::reply::{self, Refusal};
+use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
@@ -114,15 +114,10 @@ impl SourceConn {
         let answer = match worst {
             Some((300.., answer)) => answer,
             // With the counts of one part, the rest of a 2.0 request would look unwritten.
-            _ => match protocol {
-                Protocol::V1 => reply::accepted(self.core.date.get(), request.version, persistence),
-                Protocol::V2 => reply::accepted_with_counts(
-                    [counts.samples, counts.histograms, counts.exemplars],
-                    self.core.date.get(),
-                    request.version,
-                    persistence,
-                ),
-            },
+            _ => {
+                let counts = (protocol == Protocol::V2).then_some(counts);
+                self.accepted_text(request.version, persistence, counts)
+            }
         };
         self.write(answer).await?;
         Ok(persistence)

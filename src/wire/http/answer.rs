@@ -3,9 +3,8 @@
 //! Usually its bytes go to the source unchanged. They are rewritten only if a line is about the
 //! connection to the endpoint, or if the source's connection will be closed.
 
-use httparse::Header;
-
 use chrono::NaiveDateTime;
+use httparse::Header;
 
 use crate::base::limits::HEAD_BYTES_MAX;
 use crate::base::time::{Millis, UnixMillis};
@@ -158,7 +157,9 @@ impl AnswerHead {
         let status_line = lines.next().unwrap_or_default();
         out.extend_from_slice(b"HTTP/1.1");
         out.extend_from_slice(status_line.get(b"HTTP/1.1".len()..).unwrap_or_default());
-        let named = connection_tokens(head);
+        let tokens =
+            header_values(head, b"connection").flat_map(|it| it.split(|byte| *byte == b','));
+        let named: Vec<&[u8]> = tokens.map(<[u8]>::trim_ascii).collect();
         for line in lines {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             let name = std::str::from_utf8(name).unwrap_or_default();
@@ -173,27 +174,8 @@ impl AnswerHead {
         if self.framing == AnswerFraming::UntilClose && framing == AnswerFraming::Chunked {
             out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
         }
-        match (version, persistence) {
-            (_, Persistence::Close) => out.extend_from_slice(b"Connection: close\r\n"),
-            (Version::Http10, Persistence::KeepAlive) => {
-                out.extend_from_slice(b"Connection: keep-alive\r\n");
-            }
-            (Version::Http11, Persistence::KeepAlive) => {}
-        }
-        out.extend_from_slice(b"\r\n");
+        out.extend_from_slice(persistence.last_lines(version));
     }
-}
-
-/// Returns the tokens of all `Connection` lines of a parsed head.
-fn connection_tokens(head: &[u8]) -> Vec<&[u8]> {
-    head.split(|byte| *byte == b'\n')
-        .filter_map(|line| {
-            let colon = memchr::memchr(b':', line)?;
-            line[..colon].eq_ignore_ascii_case(b"connection").then(|| &line[colon + 1..])
-        })
-        .flat_map(|value| value.split(|byte| *byte == b','))
-        .map(<[u8]>::trim_ascii)
-        .collect()
 }
 
 #[derive(Default)]
@@ -270,7 +252,7 @@ impl AnswerFields {
 /// Returns the pause that an endpoint asks for, where `now` is the time of the wall clock. `None`
 /// means that the header is missing or unreadable. A date in the past is a pause of zero.
 pub fn retry_after(head: &[u8], now: UnixMillis) -> Option<Millis> {
-    let text = std::str::from_utf8(header(head, b"retry-after")?).ok()?;
+    let text = std::str::from_utf8(header_values(head, b"retry-after").next()?).ok()?;
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         // A number beyond `u64` is just a long pause.
         return Some(Millis(text.parse::<u64>().unwrap_or(u64::MAX).saturating_mul(1000)));
@@ -286,12 +268,12 @@ pub fn has_written_counts(head: &[u8]) -> bool {
         b"x-prometheus-remote-write-histograms-written",
         b"x-prometheus-remote-write-exemplars-written",
     ];
-    COUNTS.iter().any(|name| header(head, name).is_some())
+    COUNTS.iter().any(|name| header_values(head, name).next().is_some())
 }
 
-/// Returns the value of the first header with this name.
-fn header<'h>(head: &'h [u8], name: &[u8]) -> Option<&'h [u8]> {
-    head.split(|byte| *byte == b'\n').find_map(|line| {
+/// Returns the values of the headers with this name in a parsed head.
+pub(super) fn header_values<'h>(head: &'h [u8], name: &[u8]) -> impl Iterator<Item = &'h [u8]> {
+    head.split(|byte| *byte == b'\n').filter_map(|line| {
         let colon = memchr::memchr(b':', line)?;
         line[..colon].eq_ignore_ascii_case(name).then(|| line[colon + 1..].trim_ascii())
     })

@@ -79,6 +79,17 @@ pub enum Persistence {
     Close,
 }
 
+impl Persistence {
+    /// Returns the end of a response's head. HTTP/1.0 wants keep-alive to be announced.
+    pub(super) fn last_lines(self, version: Version) -> &'static [u8] {
+        match (version, self) {
+            (_, Persistence::Close) => b"Connection: close\r\n\r\n",
+            (Version::Http10, Persistence::KeepAlive) => b"Connection: keep-alive\r\n\r\n",
+            (Version::Http11, Persistence::KeepAlive) => b"\r\n",
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     Http10,

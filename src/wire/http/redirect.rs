@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use crate::wire::http::answer::header_values;
 use crate::wire::http::url::{Url, UrlFault};
 
 /// Hops of one request, as in Go.
@@ -35,10 +36,7 @@ impl fmt::Display for RedirectFault {
 
 /// Value of `Location` in the head of an answer.
 pub fn location(head: &[u8]) -> Option<&str> {
-    let line = head.split(|byte| *byte == b'\n').find_map(|line| {
-        let colon = memchr::memchr(b':', line)?;
-        line[..colon].eq_ignore_ascii_case(b"location").then(|| line[colon + 1..].trim_ascii())
-    })?;
+    let line = header_values(head, b"location").next()?;
     str::from_utf8(line).ok().filter(|location| !location.is_empty())
 }
 

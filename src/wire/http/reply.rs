@@ -243,8 +243,7 @@ impl Refusal {
 /// Answer to an accepted request of a standby. It has no `X-Prometheus-Remote-Write-*` header,
 /// because wrong counts would be reported as failed samples.
 pub fn accepted(date: HttpDate, version: Version, persistence: Persistence) -> Vec<u8> {
-    let end = connection_line(version, persistence);
-    [ACCEPTED, date.as_bytes(), b"\r\n", end.as_bytes()].concat()
+    [ACCEPTED, date.as_bytes(), b"\r\n", persistence.last_lines(version)].concat()
 }
 
 /// Answer to a held request of version 2, with the exact counts. Without these headers its sender
@@ -260,20 +259,10 @@ pub fn accepted_with_counts(
          X-Prometheus-Remote-Write-Histograms-Written: {histograms}\r\n\
          X-Prometheus-Remote-Write-Exemplars-Written: {exemplars}\r\n"
     );
-    let end = connection_line(version, persistence);
-    [ACCEPTED, date.as_bytes(), counts.as_bytes(), end.as_bytes()].concat()
+    [ACCEPTED, date.as_bytes(), counts.as_bytes(), persistence.last_lines(version)].concat()
 }
 
 const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\nDate: ";
-
-/// Ends a head. HTTP/1.0 wants keep-alive to be announced.
-fn connection_line(version: Version, persistence: Persistence) -> &'static str {
-    match (version, persistence) {
-        (_, Persistence::Close) => "Connection: close\r\n\r\n",
-        (Version::Http10, Persistence::KeepAlive) => "Connection: keep-alive\r\n\r\n",
-        (Version::Http11, Persistence::KeepAlive) => "\r\n",
-    }
-}
 
 /// Interim answer to a source that waits for it before it sends the body.
 pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
