@@ -654,7 +654,7 @@ impl SourceConn {
     fn body_with_head(&mut self, body: &ReceivedBody) -> (usize, Vec<u8>) {
         let head = &self.endpoint_head;
         if let (Some(_), None) = (self.expected_bytes, &body.separate_buffer)
-            // See `head_before_body`.
+            // See `lend`.
             && self.buffer.used_bytes() >= head.len() + body.bytes
             && let Some((mut bytes, body_start)) = self.buffer.take_buffer_with_body(body.bytes)
         {

@@ -516,9 +516,9 @@ impl ReadBuffer {
         Some((given, start))
     }
 
-    /// Lends the buffer out for sending. Also returns the offset of the unconsumed bytes.
-    pub fn lend(&mut self) -> (Vec<u8>, usize) {
-        (std::mem::take(&mut self.buffer), std::mem::take(&mut self.start))
+    /// Lends the buffer out for sending. The number is the offset of the unconsumed bytes.
+    pub fn lend(&mut self) -> (usize, Vec<u8>) {
+        (std::mem::take(&mut self.start), std::mem::take(&mut self.buffer))
     }
 
     /// Takes the buffer back. Its last `rest` bytes are unconsumed.

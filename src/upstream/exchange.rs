@@ -126,14 +126,14 @@ impl OutgoingRequest {
     }
 
     /// Returns the head, whether it is separate or part of `bytes`.
-    pub(super) fn head(&self) -> &[u8] {
+    pub fn head(&self) -> &[u8] {
         match &self.head {
             Some(head) => head,
             None => &self.bytes[self.range.start..self.body_start()],
         }
     }
 
-    pub(super) fn body(&self) -> &[u8] {
+    pub fn body(&self) -> &[u8] {
         &self.bytes[self.body_start()..self.range.end]
     }
 

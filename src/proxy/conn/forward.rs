@@ -5,7 +5,6 @@
 //! upstream connection by value, and a timeout may lose it. So any bytes of the next request that
 //! lie behind the body are copied first.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::limits::TIMESTAMP_PROBE_EVERY;
@@ -28,15 +27,11 @@ use crate::wire::remote_write::points::first_timestamp;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 
-/// The buffer of a request that is on its way to the endpoint.
-struct LentBuffer {
-    /// The endpoint's head, if it did not fit in front of the body.
-    head: Arc<Vec<u8>>,
-    bytes: Arc<Vec<u8>>,
-    range: Range<usize>,
-    /// Number of bytes after the body, which belong to the next request.
-    rest: usize,
-    /// A copy of those bytes, in case the buffer is lost to a timeout.
+/// The buffer of a request that is on its way to the endpoint, or to the leader.
+pub(super) struct LentBuffer {
+    pub outgoing: OutgoingRequest,
+    /// A copy of the bytes after the body, which belong to the next request, in case the buffer is
+    /// lost to a timeout.
     spare: Vec<u8>,
     /// Whether this is the connection's read buffer, which is given back. A body's separate buffer
     /// is freed.
@@ -139,12 +134,11 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         let body_bytes = body.bytes;
         let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
-        let (core, sent_bytes) = (self.core.clone(), lent.range.len());
+        let core = self.core.clone();
         let sent = match sent {
             Ok((upstream, answer)) if !Delivery::is_unfinished(protocol, &upstream, &answer) => {
-                let body = &lent.bytes[lent.range.end - body_bytes..lent.range.end];
                 let history = &request.config.endpoints.of(endpoint).history;
-                history.waiting.on_ended(|| digest_of(body), || core.now());
+                history.waiting.on_ended(|| digest_of(lent.outgoing.body()), || core.now());
                 log_taken(&core.send_context(&request.config), endpoint);
                 self.take_back(lent);
                 return self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
@@ -152,9 +146,7 @@ impl SourceConn {
             sent => sent,
         };
         // Copy the request only now that it may have to be resent, or shown in the status.
-        let mut bytes = Vec::with_capacity(lent.head.len() + sent_bytes);
-        bytes.extend_from_slice(&lent.head);
-        bytes.extend_from_slice(&lent.bytes[lent.range.clone()]);
+        let bytes = [lent.outgoing.head(), lent.outgoing.body()].concat();
         self.take_back(lent);
         let head_bytes = bytes.len() - body_bytes;
         let copy =
@@ -219,61 +211,43 @@ impl SourceConn {
         (sent, lent)
     }
 
-    /// Builds the outgoing request. Pass the returned buffer to `take_back` after the response.
-    fn lend(
-        &mut self,
-        request: &InboundRequest,
-        framing: Framing,
-        mut body: ReceivedBody,
-    ) -> (OutgoingRequest, LentBuffer) {
-        let (share, is_read_buffer) = (body.share.take(), body.separate_buffer.is_none());
-        let (outgoing, rest) = self.head_before_body(request, framing, body);
-        let (bytes, range) = (outgoing.bytes.clone(), outgoing.range.clone());
-        let spare = bytes[range.end..].to_vec();
-        let head = outgoing.head.clone().unwrap_or_default();
-        (outgoing, LentBuffer { head, bytes, range, rest, spare, is_read_buffer, _share: share })
-    }
-
-    /// Gives the connection its buffer back, or a new one if a timeout has lost it.
-    fn take_back(&mut self, lent: LentBuffer) {
-        match (Arc::try_unwrap(lent.bytes), lent.is_read_buffer) {
-            (Ok(buffer), true) => self.buffer.restore(buffer, lent.rest),
-            (Err(_), true) => self.buffer.replace(&lent.spare),
-            (_, false) => {}
-        }
-    }
-
-    /// Puts the endpoint's head directly before the body, if it fits. Also returns the number of
-    /// bytes after the body, which belong to the next request.
-    fn head_before_body(
+    /// Builds the outgoing request, with `endpoint_head` directly before the body if it fits. Pass
+    /// the returned buffer to `take_back` after the response.
+    pub(super) fn lend(
         &mut self,
         request: &InboundRequest,
         framing: Framing,
         body: ReceivedBody,
-    ) -> (OutgoingRequest, usize) {
-        let (mut buffer, start) = match body.separate_buffer {
-            Some(separate_buffer) => {
-                let start = separate_buffer.len() - body.bytes;
-                (separate_buffer, start)
-            }
-            None => {
-                let (buffer, end) = self.buffer.lend();
-                (buffer, end - body.bytes)
-            }
+    ) -> (OutgoingRequest, LentBuffer) {
+        let is_read_buffer = body.separate_buffer.is_none();
+        let (end, mut buffer) = match body.separate_buffer {
+            Some(buffer) => (buffer.len(), buffer),
+            None => self.buffer.lend(),
         };
         if framing == Framing::Chunked {
             finish_head(body.bytes, &mut self.endpoint_head);
         }
-        let (end, method) = (start + body.bytes, request.method);
-        let rest = buffer.len() - end;
+        let start = end - body.bytes;
         // The endpoint's head fits into the original head plus the headroom, unless a reload has
         // made the route longer. If the body was moved, `read_body` has left room.
-        let Some(head_start) = start.checked_sub(self.endpoint_head.len()) else {
-            let head = Some(Arc::new(std::mem::take(&mut self.endpoint_head)));
-            let bytes = Arc::new(buffer);
-            return (OutgoingRequest { head, bytes, range: start..end, method }, rest);
+        let (head, range) = match start.checked_sub(self.endpoint_head.len()) {
+            Some(head_start) => {
+                buffer[head_start..start].copy_from_slice(&self.endpoint_head);
+                (None, head_start..end)
+            }
+            None => (Some(Arc::new(std::mem::take(&mut self.endpoint_head))), start..end),
         };
-        buffer[head_start..start].copy_from_slice(&self.endpoint_head);
-        (OutgoingRequest::whole(Arc::new(buffer), head_start..end, method), rest)
+        let (spare, bytes) = (buffer[end..].to_vec(), Arc::new(buffer));
+        let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
+        (outgoing.clone(), LentBuffer { outgoing, spare, is_read_buffer, _share: body.share })
+    }
+
+    /// Gives the connection its buffer back, or a new one if a timeout has lost it.
+    pub(super) fn take_back(&mut self, lent: LentBuffer) {
+        match (Arc::try_unwrap(lent.outgoing.bytes), lent.is_read_buffer) {
+            (Ok(buffer), true) => self.buffer.restore(buffer, lent.spare.len()),
+            (Err(_), true) => self.buffer.replace(&lent.spare),
+            (_, false) => {}
+        }
     }
 }
