@@ -79,6 +79,8 @@ struct InboundRequest {
     body_use: BodyUse,
     /// Whether `endpoint_head` was written for a specific endpoint, or in the common form.
     form: HeadForm,
+    /// The request will probably go to the leader unchanged, from the read buffer.
+    is_likely_relayed: bool,
     announcement: BodyKind,
     began: Nanos,
 }
@@ -372,6 +374,8 @@ impl SourceConn {
             expects_continue: head.expects_continue,
             body_use,
             form,
+            is_likely_relayed: matches!(likely_route, RouteDecision::Relay(_))
+                && config.identity_config.replica_labels.is_empty(),
             announcement,
             began: self.core.nanos(),
             config,
@@ -401,7 +405,10 @@ impl SourceConn {
         let at_once =
             if self.has_sent_request { BODY_PREALLOCATED_BYTES_MAX } else { BUFFER_BYTES };
         let length = self.trusted_length(request);
-        let is_zero_copy = || matches!(request.form, HeadForm::Own(_)) && self.is_unread(request);
+        let is_zero_copy = || match request.form {
+            HeadForm::Own(_) => self.is_unread(request),
+            HeadForm::Common => request.is_likely_relayed,
+        };
         let is_kept = request.protocol().is_some() && !is_zero_copy();
         // Small bodies are copied instead: keeping their buffer would also keep the original head
         // and the headroom.

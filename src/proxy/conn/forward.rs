@@ -229,7 +229,8 @@ impl SourceConn {
         }
         let start = end - body.bytes;
         // The endpoint's head fits into the original head plus the headroom, unless a reload has
-        // made the route longer. If the body was moved, `read_body` has left room.
+        // made the route longer, or a relay token is very long. If the body was moved,
+        // `read_body` has left room.
         let (head, range) = match start.checked_sub(self.endpoint_head.len()) {
             Some(head_start) => {
                 buffer[head_start..start].copy_from_slice(&self.endpoint_head);

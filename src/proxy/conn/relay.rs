@@ -45,22 +45,66 @@ impl SourceConn {
         // The body stays in memory until the leader responds, so it keeps its share of the budget.
         let _share = body.share.take();
         loop {
-            let (outgoing, encoding) = self.prepare_for_relay(request, body, (to, &token)).await?;
-            match self.send_to_leader(to, outgoing, encoding).await {
+            let answered = match self.encoding_in_place(request, body, to) {
+                Some(encoding) => self.relay_in_place(request, body, (to, &token), encoding).await,
+                None => {
+                    let (outgoing, encoding) =
+                        self.prepare_for_relay(request, body, (to, &token)).await?;
+                    self.send_to_leader(to, outgoing, encoding).await
+                }
+            };
+            match answered {
                 LeaderAnswer::Answered(upstream, answer) => {
-                    let answered = self.forward_answer(
-                        request,
-                        self.content(body).len(),
-                        RELAYED,
-                        upstream,
-                        answer,
-                    );
+                    let bytes = body.owned.as_ref().map_or(body.bytes, |it| it.body().len());
+                    let answered = self.forward_answer(request, bytes, RELAYED, upstream, answer);
                     return answered.await.map(Some);
                 }
                 LeaderAnswer::Elsewhere => return Ok(None),
                 LeaderAnswer::WantsSnappy => {}
             }
         }
+    }
+
+    /// Returns the body's encoding, if remote write can go to `to` straight from the read buffer. A
+    /// copy is needed to remove labels, to convert from zstd, and for an operator's search.
+    fn encoding_in_place(
+        &self,
+        request: &InboundRequest,
+        body: &ReceivedBody,
+        to: SocketAddr,
+    ) -> Option<Encoding> {
+        let goes_unchanged = request.protocol().is_some()
+            && request.form == HeadForm::Common
+            && body.separate_buffer.is_none()
+            && body.owned.is_none()
+            && body.replica_labels.is_none()
+            && !self.core.ledgers.context.searches.has_active_search();
+        let encoding = goes_unchanged.then(|| Encoding::of(self.content(body)));
+        encoding.filter(|it| *it == Encoding::Snappy || self.core.accepts_zstd(to))
+    }
+
+    /// Sends head and body from the read buffer, in one write. Unless the leader responds, `body`
+    /// gets a copy for the next attempt, since a cancelled write may keep the buffer.
+    async fn relay_in_place(
+        &mut self,
+        request: &InboundRequest,
+        body: &mut ReceivedBody,
+        (to, token): (SocketAddr, &[u8]),
+        encoding: Encoding,
+    ) -> LeaderAnswer {
+        // This node may have led before, and still have requests of the source in its queues.
+        self.resolver.on_common_head(&self.endpoint_head);
+        let relayed = relayed_head(&self.endpoint_head, request, token, encoding);
+        let common = std::mem::replace(&mut self.endpoint_head, relayed);
+        let in_read_buffer = ReceivedBody { bytes: body.bytes, ..ReceivedBody::default() };
+        let (outgoing, lent) = self.lend(request, request.framing, in_read_buffer);
+        self.endpoint_head = common;
+        let answered = self.send_to_leader(to, outgoing, encoding).await;
+        if !matches!(answered, LeaderAnswer::Answered(..)) {
+            body.separate_buffer = Some(lent.outgoing.body().to_vec());
+        }
+        self.take_back(lent);
+        answered
     }
 
     /// Returns the request without any endpoint's own headers, which the leader adds itself, and in
