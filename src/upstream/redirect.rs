@@ -76,7 +76,8 @@ pub(super) async fn follow(
             return Err(SendError::NotLeading);
         }
         let destination = Destination::Redirected(id, endpoint.config_version, server.number);
-        let outgoing = outgoing.with_other_head(redirected_head(head, &url, credentials));
+        let redirected = redirected_head(head, &url, credentials, &endpoint.route.added);
+        let outgoing = outgoing.with_other_head(redirected);
         let credentials =
             endpoint.credentials.as_ref().filter(|_| credentials == Credentials::Kept);
         let hop = Hop { destination, credentials, proxy: server.way_out.plain_proxy() };

@@ -2,11 +2,13 @@
 //!
 //! The rules are those of Go's HTTP client, which Prometheus uses. After 307 and 308 the same
 //! request goes to the new URL. After 301, 302 and 303 it would become a GET without the data, so
-//! these are not followed.
+//! these are not followed. Unlike Go, we also keep a source's API keys from another host.
 
 use std::fmt;
 
 use crate::wire::http::answer::header_values;
+use crate::wire::http::credentials::CREDENTIAL_HEADERS;
+use crate::wire::http::rewrite::AddedHeaders;
 use crate::wire::http::url::{Url, UrlFault};
 
 /// Hops of one request, as in Go.
@@ -83,10 +85,17 @@ pub enum Credentials {
     Removed,
 }
 
-const CREDENTIAL_HEADERS: [&str; 4] = ["authorization", "cookie", "cookie2", "www-authenticate"];
+/// Headers that Go removes for another host, whoever has set them.
+const SENSITIVE_HEADERS: [&str; 4] = ["authorization", "cookie", "cookie2", "www-authenticate"];
 
-/// Writes the head of a request to an endpoint for another URL.
-pub fn redirected_head(head: &[u8], to: &Url, credentials: Credentials) -> Vec<u8> {
+/// Writes the head of a request to an endpoint for another URL. `added` are the endpoint's `headers`,
+/// among which an API key goes to any host.
+pub fn redirected_head(
+    head: &[u8],
+    to: &Url,
+    credentials: Credentials,
+    added: &AddedHeaders,
+) -> Vec<u8> {
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
     let method = lines.next().and_then(|first| first.split(|byte| *byte == b' ').next());
     let mut out = Vec::with_capacity(head.len() + to.authority.len() + to.path.len());
@@ -99,7 +108,9 @@ pub fn redirected_head(head: &[u8], to: &Url, credentials: Credentials) -> Vec<u
     let is_dropped = |line: &[u8]| {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
         let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
-        let is_credential = || CREDENTIAL_HEADERS.into_iter().any(is);
+        let is_of_source =
+            || CREDENTIAL_HEADERS.into_iter().any(|it| is(it) && !added.replaces(it));
+        let is_credential = || SENSITIVE_HEADERS.into_iter().any(is) || is_of_source();
         is("host") || (credentials == Credentials::Removed && is_credential())
     };
     lines.filter(|line| !is_dropped(line)).for_each(|line| out.extend_from_slice(line));
@@ -108,6 +119,7 @@ pub fn redirected_head(head: &[u8], to: &Url, credentials: Credentials) -> Vec<u
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::wire::http::url::Scheme;
 
@@ -177,7 +189,8 @@ mod tests {
         let head = b"POST /w?k=v HTTP/1.1\r\nHost: a\r\nAUTHORIZATION: Basic eA==\r\n\
                      X-Scope-OrgID: t\r\nContent-Length: 3\r\n\r\n";
         let written = |to: &str, credentials| {
-            String::from_utf8(redirected_head(head, &url(to), credentials)).expect("text")
+            let head = redirected_head(head, &url(to), credentials, &AddedHeaders::default());
+            String::from_utf8(head).expect("text")
         };
         let expected = "POST /x?y HTTP/1.1\r\nHost: b:1\r\nAUTHORIZATION: Basic eA==\r\n\
                         X-Scope-OrgID: t\r\nContent-Length: 3\r\n\r\n";
@@ -185,5 +198,18 @@ mod tests {
         let expected =
             "POST / HTTP/1.1\r\nHost: b\r\nX-Scope-OrgID: t\r\nContent-Length: 3\r\n\r\n";
         assert_eq!(written("http://b", Credentials::Removed), expected);
+    }
+
+    #[test]
+    fn api_keys_go_to_another_host_only_if_they_are_the_endpoints_own_headers() {
+        let all = "api-key: 1\r\nX-API-Key: 2\r\nX-Auth-Token: 3\r\n";
+        let head = |lines: &str| format!("POST /w HTTP/1.1\r\nHost: b\r\n{lines}\r\n").into_bytes();
+        let written = |credentials, added: &AddedHeaders| {
+            redirected_head(&head(all), &url("http://b/w"), credentials, added)
+        };
+        let (none, own) = (AddedHeaders::default(), AddedHeaders::new([("X-API-Key", "2")]));
+        assert_eq!(written(Credentials::Kept, &none), head(all));
+        assert_eq!(written(Credentials::Removed, &none), head(""));
+        assert_eq!(written(Credentials::Removed, &own), head("X-API-Key: 2\r\n"));
     }
 }
