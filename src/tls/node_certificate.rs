@@ -15,7 +15,6 @@ use rustls::crypto::{
 use rustls::pki_types::{
     CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -67,7 +66,7 @@ impl NodeCertificate {
         ClientTls::new(config, ServerName::try_from(NODE_SERVER_NAME).expect("a name"))
     }
 
-    fn is_node(&self, certificate: &CertificateDer<'_>) -> bool {
+    pub(super) fn is_node(&self, certificate: &CertificateDer<'_>) -> bool {
         public_key(certificate).is_some_and(|key| self.node_keys.contains(&key))
     }
 }
@@ -146,61 +145,6 @@ impl ResolvesServerCert for ServerCertificates {
     }
 }
 
-/// Accepts nodes, besides clients with a certificate of a trusted authority.
-#[derive(Debug)]
-pub struct ClientOrNodeVerifier {
-    pub clients: Arc<dyn ClientCertVerifier>,
-    pub nodes: Arc<NodeCertificate>,
-}
-
-impl ClientCertVerifier for ClientOrNodeVerifier {
-    fn offer_client_auth(&self) -> bool {
-        self.clients.offer_client_auth()
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        self.clients.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[rustls::DistinguishedName] {
-        self.clients.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        match self.nodes.is_node(certificate) {
-            true => Ok(ClientCertVerified::assertion()),
-            false => self.clients.verify_client_cert(certificate, chain, now),
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.clients.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.clients.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.clients.supported_verify_schemes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rustls::server::WebPkiClientVerifier;
@@ -209,6 +153,7 @@ mod tests {
     use super::*;
     use crate::tls::fault::TlsFault;
     use crate::tls::session::TlsSession;
+    use crate::tls::verify::TrustedClientVerifier;
 
     fn node_certificate(keys: &[u8], name: &str) -> Arc<NodeCertificate> {
         use base64::Engine as _;
@@ -233,9 +178,10 @@ mod tests {
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("both versions")
-            .with_client_cert_verifier(Arc::new(ClientOrNodeVerifier {
-                clients,
-                nodes: node_certificate.clone(),
+            .with_client_cert_verifier(Arc::new(TrustedClientVerifier {
+                authorities: clients,
+                listed: Vec::new(),
+                nodes: Some(node_certificate.clone()),
             }))
             .with_cert_resolver(Arc::new(ServerCertificates {
                 own,

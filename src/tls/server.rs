@@ -17,7 +17,7 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::tls::files::{TlsFile, TlsFileFault, read_certificates, read_certified_key};
-use crate::tls::node_certificate::{ClientOrNodeVerifier, NodeCertificate, ServerCertificates};
+use crate::tls::node_certificate::{NodeCertificate, ServerCertificates};
 use crate::tls::verify::TrustedClientVerifier;
 use crate::tls::versions::TlsVersions;
 
@@ -74,7 +74,7 @@ pub fn server_tls(
     nodes: Option<&Arc<NodeCertificate>>,
 ) -> Result<ServerTls, Vec<TlsFileFault>> {
     let provider = Arc::new(ring::default_provider());
-    let verifier = verifier(files, &provider);
+    let verifier = verifier(files, nodes, &provider);
     let own = read_certified_key(&files.certificate, &files.key, &provider);
     let (verifier, own) = match (verifier, own) {
         (Ok(verifier), Ok(own)) => (verifier, own),
@@ -83,10 +83,6 @@ pub fn server_tls(
             faults.extend(own.err().into_iter().flatten());
             return Err(faults);
         }
-    };
-    let verifier = match nodes.cloned() {
-        Some(nodes) => Arc::new(ClientOrNodeVerifier { clients: verifier, nodes }),
-        None => verifier,
     };
     let certificates: Arc<dyn ResolvesServerCert> = match nodes.cloned() {
         Some(nodes) => Arc::new(ServerCertificates { own, node: nodes }),
@@ -103,6 +99,7 @@ pub fn server_tls(
 
 fn verifier(
     files: &ServerTlsFiles,
+    nodes: Option<&Arc<NodeCertificate>>,
     provider: &Arc<rustls::crypto::CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsFileFault> {
     let Some(path) = files.authority.as_ref().filter(|_| files.client_auth != ClientAuth::None)
@@ -121,7 +118,7 @@ fn verifier(
         ClientAuth::None | ClientAuth::Required => builder,
     };
     let authorities = builder.build().map_err(|error| bad(&error))?;
-    Ok(Arc::new(TrustedClientVerifier { authorities, listed }))
+    Ok(Arc::new(TrustedClientVerifier { authorities, listed, nodes: nodes.cloned() }))
 }
 
 /// Returns the common name of a certificate's subject, or else the first DNS name, mail address or
@@ -183,7 +180,8 @@ mod tests {
             client_auth: ClientAuth::Required,
             versions: TlsVersions::default(),
         };
-        let verifier = verifier(&files, &Arc::new(ring::default_provider())).expect("a verifier");
+        let verifier =
+            verifier(&files, None, &Arc::new(ring::default_provider())).expect("a verifier");
         let admits = |certificate: &rcgen::Certificate| {
             verifier.verify_client_cert(certificate.der(), &[], UnixTime::now()).is_ok()
         };

@@ -18,6 +18,8 @@ use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH};
 use x509_cert::ext::pkix::ExtendedKeyUsage;
 
+use crate::tls::node_certificate::NodeCertificate;
+
 /// Accepts certificates of trusted authorities, and those that are listed themselves.
 #[derive(Debug)]
 pub struct TrustedVerifier {
@@ -71,13 +73,15 @@ impl ServerCertVerifier for TrustedVerifier {
     }
 }
 
-/// Accepts clients with certificates of trusted authorities, and with those that are listed
-/// themselves.
+/// Accepts clients with certificates of trusted authorities, those whose certificates are listed
+/// themselves, and the nodes of the cluster.
 #[derive(Debug)]
 pub struct TrustedClientVerifier {
     pub authorities: Arc<dyn ClientCertVerifier>,
     /// Certificates of `client_ca_file`.
     pub listed: Vec<CertificateDer<'static>>,
+    /// `None` if the listener is not for nodes.
+    pub nodes: Option<Arc<NodeCertificate>>,
 }
 
 impl ClientCertVerifier for TrustedClientVerifier {
@@ -99,6 +103,9 @@ impl ClientCertVerifier for TrustedClientVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        if self.nodes.as_ref().is_some_and(|nodes| nodes.is_node(certificate)) {
+            return Ok(ClientCertVerified::assertion());
+        }
         match self.authorities.verify_client_cert(certificate, chain, now) {
             // As for servers: this error implies only that the validity period has been checked.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
