@@ -300,16 +300,24 @@ impl SourceConn {
             } else if self.core.draining.get() {
                 return Err(RequestError::Gone);
             }
-            self.buffer.grow_for_head().map_err(|_| Refusal::NoBodyMemory)?;
-            let read = self.buffer.read(&mut self.stream, &self.slot, due, wait).await;
-            match (read, wait) {
-                (Ok(()), _) => {}
-                (Err(ReadError::TimedOut), BusyOrIdleWait::Busy) => {
-                    self.buffer.replace(b"");
-                    return Err(Refusal::HeadTimedOut.into());
-                }
-                (Err(_), _) => return Err(RequestError::Gone),
+            self.read_more_of_head(due, wait).await?;
+        }
+    }
+
+    /// Reads once. A timeout is refused only if the head has begun, which makes the wait `Busy`.
+    async fn read_more_of_head(
+        &mut self,
+        due: Millis,
+        wait: BusyOrIdleWait,
+    ) -> Result<(), RequestError> {
+        self.buffer.grow_for_head().map_err(|_| Refusal::NoBodyMemory)?;
+        match self.buffer.read(&mut self.stream, &self.slot, due, wait).await {
+            Ok(()) => Ok(()),
+            Err(ReadError::TimedOut) if wait == BusyOrIdleWait::Busy => {
+                self.buffer.replace(b"");
+                Err(Refusal::HeadTimedOut.into())
             }
+            Err(_) => Err(RequestError::Gone),
         }
     }
 

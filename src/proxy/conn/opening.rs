@@ -2,7 +2,6 @@
 
 use crate::base::limits::HEAD_DEADLINE;
 use crate::proxy::conn::{NextStep, RequestError, SourceConn};
-use crate::proxy::source_stream::ReadError;
 use crate::runtime::clock::{BusyOrIdleWait, Elapsed};
 use crate::runtime::metrics::Counter;
 use crate::tls::fault::TlsFault;
@@ -45,15 +44,7 @@ impl SourceConn {
                 [] => BusyOrIdleWait::Idle,
                 _ => BusyOrIdleWait::Busy,
             };
-            self.buffer.grow_for_head().map_err(|_| Refusal::NoBodyMemory)?;
-            match self.buffer.read(&mut self.stream, &self.slot, due, wait).await {
-                Ok(()) => {}
-                Err(ReadError::TimedOut) if wait == BusyOrIdleWait::Busy => {
-                    self.buffer.replace(b"");
-                    return Err(Refusal::HeadTimedOut.into());
-                }
-                Err(_) => return Err(RequestError::Gone),
-            }
+            self.read_more_of_head(due, wait).await?;
         }
     }
 
