@@ -491,6 +491,7 @@ impl SourceConn {
         (is_trusted && request.body_use == BodyUse::Keep).then_some(length as usize)
     }
 
+    /// Returns the compressed body, in whichever buffer it is by now.
     fn content<'b>(&'b self, body: &'b ReceivedBody) -> &'b [u8] {
         match (&body.owned, &body.separate_buffer) {
             (Some(owned), _) => owned.body(),
@@ -499,6 +500,7 @@ impl SourceConn {
         }
     }
 
+    /// Counts one request and the bytes of its body.
     fn count(&self, requests: Counter, bytes: Counter, body_bytes: usize) {
         self.core.handle.counters.add(requests, 1);
         self.core.handle.counters.add(bytes, body_bytes as u64);

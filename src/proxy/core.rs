@@ -101,6 +101,7 @@ pub struct Core {
     pub tls_faults_logged: RefCell<HashMap<Discriminant<TlsFault>, Millis>>,
     /// Nodes of an earlier release that can't read zstd, and when they last refused it.
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
+    /// The decoder and encoder for bodies that the event loop handles itself.
     pub body_scratch: RefCell<BodyReader>,
     pub side_reader: SideReader,
     /// The core is shutting down, and only finishes requests in flight.
@@ -249,6 +250,7 @@ impl Core {
         }
     }
 
+    /// Reads the clock, and refreshes [`Core::cached_now`].
     pub fn now(&self) -> Millis {
         self.nanos();
         self.cached_now()
@@ -258,6 +260,7 @@ impl Core {
         Moment { now: self.now(), unix_now: self.clock.unix_now() }
     }
 
+    /// Like [`Core::now`], in nanoseconds.
     pub fn nanos(&self) -> Nanos {
         let (now, nanos) = self.clock.both();
         self.last_clock_reading.set(now);

@@ -104,8 +104,8 @@ pub fn on_held<'c>(
 }
 
 /// Journals that a request is about to be sent, and waits for the disk (unless it is slow) and for
-/// the copy to the next leader. Fails if this node loses the lead meanwhile. `group` may be any seat
-/// of the source's group.
+/// the copy to the next leader. Fails if this node loses the lead meanwhile. `group` may be any
+/// seat of the source's group.
 pub async fn record_sending(
     core: &Rc<Core>,
     group: &Arc<GroupState>,

@@ -520,6 +520,7 @@ impl SourceResolver {
         self.claimed.as_ref().is_some_and(|claimed| claimed.hop == Hop::FromNode)
     }
 
+    /// Returns whether the request came through a mirror. This is not the path of its URL.
     pub fn path(&self) -> Path {
         if self.is_relayed() && self.is_mirror { Path::ThroughMirror } else { Path::Usual }
     }
@@ -607,6 +608,7 @@ impl SourceResolver {
         key
     }
 
+    /// Returns the source's current seat. Like `source`, it needs a complete request first.
     pub fn group(&self) -> &Arc<GroupState> {
         &self.resolved().group
     }

@@ -249,7 +249,8 @@ pub struct CoreLoad {
     pub connections: CachePadded<AtomicU64>,
     /// Time of the core's last tick, in milliseconds.
     pub last_tick: CachePadded<AtomicU64>,
-    /// The core's longest recent [turn](crate::runtime::clock::Turns) in nanoseconds, as of its last tick.
+    /// The core's longest recent [turn](crate::runtime::clock::Turns) in nanoseconds, as of its
+    /// last tick.
     pub longest_turn: AtomicU64,
 }
 

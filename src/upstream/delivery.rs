@@ -42,6 +42,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// Sends the request, and waits for the head of the last response.
     pub async fn of(formats: &RequestFormats<'_>, to: Recipient<'_>) -> Delivery {
         Delivery::after(formats.request, to, formats.send(to).await).await
     }

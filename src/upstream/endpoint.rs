@@ -121,6 +121,7 @@ pub struct UnsupportedFormat {
 }
 
 impl UnsupportedFormat {
+    /// Returns whether the format still counts as unsupported.
     pub fn is_on(&self, now: Millis) -> bool {
         // Relaxed, here and below: the timestamp guards no other data.
         now.0 < self.until.load(Ordering::Relaxed)
@@ -190,7 +191,8 @@ impl ErrorStreak {
     }
 }
 
-/// Requests of one source that an endpoint has not accepted, and that wait in one place for a retry.
+/// Requests of one source that an endpoint has not accepted, and that wait in one place for a
+/// retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     pub place: WaitingPlace,

@@ -10,7 +10,7 @@ use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
 use crate::upstream::hop::Hop;
 use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::redirect::{
-    Credentials, HOPS_MAX, location, may_send_credentials, next_url, redirected_head,
+    CredentialPolicy, HOPS_MAX, location, may_send_credentials, next_url, redirected_head,
 };
 use crate::wire::http::url::{Scheme, Url, redacted};
 
@@ -38,7 +38,7 @@ pub(super) async fn follow(
         return Err(give_up(answer.status, None, "its own url can't be read"));
     };
     let first_host = url.host.clone();
-    let mut credentials = Credentials::Kept;
+    let mut credentials = CredentialPolicy::Kept;
     for _ in 0..HOPS_MAX {
         let location = location(conn.head_of(&answer)).map(str::to_owned);
         exchange::discard(context, conn, &answer);
@@ -53,7 +53,7 @@ pub(super) async fn follow(
         }
         // As in Go, credentials stay removed once the request has left their host.
         if !may_send_credentials(&first_host, &url.host) {
-            credentials = Credentials::Removed;
+            credentials = CredentialPolicy::Removed;
         }
         let (server, is_new) = endpoint
             .redirects
@@ -79,7 +79,7 @@ pub(super) async fn follow(
         let redirected = redirected_head(head, &url, credentials, &endpoint.route.added);
         let outgoing = outgoing.with_other_head(redirected);
         let credentials =
-            endpoint.credentials.as_ref().filter(|_| credentials == Credentials::Kept);
+            endpoint.credentials.as_ref().filter(|_| credentials == CredentialPolicy::Kept);
         let hop = Hop { destination, credentials, proxy: server.way_out.plain_proxy() };
         (conn, answer) = hop.send(to, &outgoing).await?;
         if answer.status < 300 {

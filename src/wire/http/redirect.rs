@@ -77,9 +77,9 @@ pub fn may_send_credentials(first: &str, second: &str) -> bool {
     first == second || (is_name && is_below())
 }
 
-/// Credentials in the head of a redirected request.
+/// Whether a redirected request keeps its credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Credentials {
+pub enum CredentialPolicy {
     Kept,
     /// The request has left the host that they are for.
     Removed,
@@ -88,12 +88,12 @@ pub enum Credentials {
 /// Headers that Go removes for another host, whoever has set them.
 const SENSITIVE_HEADERS: [&str; 4] = ["authorization", "cookie", "cookie2", "www-authenticate"];
 
-/// Writes the head of a request to an endpoint for another URL. `added` are the endpoint's `headers`,
-/// among which an API key goes to any host.
+/// Writes the head of a request to an endpoint for another URL. `added` are the endpoint's
+/// `headers`, among which an API key goes to any host.
 pub fn redirected_head(
     head: &[u8],
     to: &Url,
-    credentials: Credentials,
+    credentials: CredentialPolicy,
     added: &AddedHeaders,
 ) -> Vec<u8> {
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
@@ -111,7 +111,7 @@ pub fn redirected_head(
         let is_of_source =
             || CREDENTIAL_HEADERS.into_iter().any(|it| is(it) && !added.replaces(it));
         let is_credential = || SENSITIVE_HEADERS.into_iter().any(is) || is_of_source();
-        is("host") || (credentials == Credentials::Removed && is_credential())
+        is("host") || (credentials == CredentialPolicy::Removed && is_credential())
     };
     lines.filter(|line| !is_dropped(line)).for_each(|line| out.extend_from_slice(line));
     out
@@ -194,10 +194,10 @@ mod tests {
         };
         let expected = "POST /x?y HTTP/1.1\r\nHost: b:1\r\nAUTHORIZATION: Basic eA==\r\n\
                         X-Scope-OrgID: t\r\nContent-Length: 3\r\n\r\n";
-        assert_eq!(written("http://b:1/x?y", Credentials::Kept), expected);
+        assert_eq!(written("http://b:1/x?y", CredentialPolicy::Kept), expected);
         let expected =
             "POST / HTTP/1.1\r\nHost: b\r\nX-Scope-OrgID: t\r\nContent-Length: 3\r\n\r\n";
-        assert_eq!(written("http://b", Credentials::Removed), expected);
+        assert_eq!(written("http://b", CredentialPolicy::Removed), expected);
     }
 
     #[test]
@@ -208,8 +208,8 @@ mod tests {
             redirected_head(&head(all), &url("http://b/w"), credentials, added)
         };
         let (none, own) = (AddedHeaders::default(), AddedHeaders::new([("X-API-Key", "2")]));
-        assert_eq!(written(Credentials::Kept, &none), head(all));
-        assert_eq!(written(Credentials::Removed, &none), head(""));
-        assert_eq!(written(Credentials::Removed, &own), head("X-API-Key: 2\r\n"));
+        assert_eq!(written(CredentialPolicy::Kept, &none), head(all));
+        assert_eq!(written(CredentialPolicy::Removed, &none), head(""));
+        assert_eq!(written(CredentialPolicy::Removed, &own), head("X-API-Key: 2\r\n"));
     }
 }
