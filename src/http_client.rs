@@ -230,10 +230,10 @@ fn resolve(address: &str, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
     found.recv_timeout(timeout).map_err(|_| timeout_error())?
 }
 
-/// A socket whose reads and writes share one deadline.
+/// A blocking socket whose reads and writes share one deadline, then fail with `TimedOut`.
 pub struct TimedSocket {
-    stream: TcpStream,
-    deadline: Instant,
+    pub stream: TcpStream,
+    pub deadline: Instant,
 }
 
 impl Read for TimedSocket {

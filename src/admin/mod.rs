@@ -18,11 +18,11 @@ pub mod reporter;
 pub mod state;
 pub mod status;
 pub mod status_page;
-pub mod stream;
+mod stream;
 mod summary;
 mod waiting;
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -36,7 +36,7 @@ use crate::access::rules::ListenerAccess;
 use crate::access::users::Login;
 use crate::base::limits::{
     ADMIN_BODY_BYTES_MAX, ADMIN_CONNECTIONS_MAX, ADMIN_CROWDED_CONNECTIONS, ADMIN_CROWDED_IDLE_MAX,
-    ADMIN_IDLE_MAX, ADMIN_IO_TIMEOUT, LINGER_DEADLINE,
+    ADMIN_IDLE_MAX, ADMIN_IO_TIMEOUT,
 };
 use crate::base::time::Millis;
 use crate::runtime::clock::unix_now;
@@ -56,9 +56,6 @@ use stream::AdminStream;
 
 const INDEX: &str =
     "highlander\n\n/status\n/api/v1/status\n/api/v1/explain\n/metrics\n/-/healthy\n/-/ready\n";
-
-/// How often a waiting connection checks whether the listener is stopping.
-const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a request waits for the node to start. Most starts take less, and a probe allows a
 /// second.
@@ -194,13 +191,9 @@ fn refuse_connection(stream: TcpStream) {
 
 /// Answers the requests of one connection, one after the other.
 fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
-    let (is_stopping, from) = (&server.is_stopping, stream.peer_addr()?);
-    stream.set_nonblocking(false)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(STOP_CHECK_EVERY))?;
-    stream.set_write_timeout(Some(STOP_CHECK_EVERY))?;
-    let first = server.access.rules();
-    let mut stream = AdminStream::new(stream, first.tls.as_ref().map(|tls| &tls.config))?;
+    let (from, first) = (stream.peer_addr()?, server.access.rules());
+    let tls = first.tls.as_ref().map(|tls| &tls.config);
+    let mut stream = AdminStream::new(stream, tls, &server.is_stopping)?;
     let (mut bytes, mut idle_max) = (Vec::new(), ADMIN_IO_TIMEOUT);
     loop {
         let mut begun = Instant::now();
@@ -213,7 +206,7 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
             }
             let is_idle = bytes.is_empty();
             let timeout = || if is_idle { server.idle_max(idle_max) } else { ADMIN_IO_TIMEOUT };
-            if !read_more(&mut stream, &mut bytes, begun, timeout, is_stopping)? {
+            if !stream.read_more(&mut bytes, begun, timeout)? {
                 return Ok(());
             }
             if is_idle {
@@ -223,20 +216,18 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
         };
         let request = match read {
             Ok(request) => request,
-            Err(why) => {
-                let page = Page::text(PageStatus::BadRequest, &format!("{why}\n"));
-                write(&mut stream, &page, false, Persistence::Close, is_stopping)?;
-                return linger(&mut stream, is_stopping);
-            }
+            Err(why) => return refuse_request(stream, PageStatus::BadRequest, why),
         };
         let Some(whole) = request.head_and_body_bytes else {
-            let page = Page::text(PageStatus::TooLarge, "no request here needs such a body\n");
-            write(&mut stream, &page, false, Persistence::Close, is_stopping)?;
-            return linger(&mut stream, is_stopping);
+            return refuse_request(
+                stream,
+                PageStatus::TooLarge,
+                "no request here needs such a body",
+            );
         };
         // A client that waits for `100 Continue` gets its answer, and need not send the body.
         while bytes.len() < whole && request.persistence == Persistence::KeepAlive {
-            if !read_more(&mut stream, &mut bytes, begun, || ADMIN_IO_TIMEOUT, is_stopping)? {
+            if !stream.read_more(&mut bytes, begun, || ADMIN_IO_TIMEOUT)? {
                 return Ok(());
             }
         }
@@ -257,91 +248,19 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
             None => Page::text(PageStatus::Unauthorized, "a name and a password are needed\n"),
             Some(who) => answer(&request, server, &who, from),
         };
-        write(&mut stream, &page, request.is_head, persistence, is_stopping)?;
+        let body: &[u8] = if request.is_head { &[] } else { &page.body };
+        stream.write_response(&page.head(persistence, date()), body)?;
         if persistence == Persistence::Close {
-            return linger(&mut stream, is_stopping);
+            return stream.linger();
         }
         idle_max = ADMIN_IDLE_MAX;
     }
 }
 
-/// Reads some bytes. Returns false if the client has closed, the timeout has passed, or the
-/// listener is stopping.
-fn read_more(
-    stream: &mut AdminStream,
-    bytes: &mut Vec<u8>,
-    begun: Instant,
-    timeout: impl Fn() -> Millis,
-    is_stopping: &AtomicBool,
-) -> io::Result<bool> {
-    let mut some = [0; 4096];
-    loop {
-        if is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= timeout() {
-            return Ok(false);
-        }
-        match stream.read(&mut some) {
-            Ok(0) => return Ok(false),
-            Ok(read) => {
-                bytes.extend_from_slice(&some[..read]);
-                return Ok(true);
-            }
-            Err(error) if is_retryable(&error) => {}
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// Writes a page within [`ADMIN_IO_TIMEOUT`].
-fn write(
-    stream: &mut AdminStream,
-    page: &Page,
-    is_head: bool,
-    persistence: Persistence,
-    is_stopping: &AtomicBool,
-) -> io::Result<()> {
-    let (head, begun) = (page.head(persistence, date()), Instant::now());
-    let body: &[u8] = if is_head { &[] } else { &page.body };
-    for mut part in [&head[..], body] {
-        while !part.is_empty() {
-            if is_stopping.load(Ordering::Relaxed)
-                || Millis::from(begun.elapsed()) >= ADMIN_IO_TIMEOUT
-            {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            match stream.write(part) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => part = &part[written..],
-                Err(error) if is_retryable(&error) => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-    // With TLS some bytes may still be buffered.
-    loop {
-        match stream.flush() {
-            Err(error) if is_retryable(&error) => {}
-            done => return done,
-        }
-        if is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= ADMIN_IO_TIMEOUT
-        {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-    }
-}
-
-/// Reads the rest of the request: closing a socket with unread bytes would destroy the answer.
-fn linger(stream: &mut AdminStream, is_stopping: &AtomicBool) -> io::Result<()> {
-    stream.close_write()?;
-    let (begun, mut bytes) = (Instant::now(), Vec::new());
-    while read_more(stream, &mut bytes, begun, || LINGER_DEADLINE, is_stopping)? {
-        bytes.clear();
-    }
-    Ok(())
-}
-
-fn is_retryable(error: &io::Error) -> bool {
-    use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
-    matches!(error.kind(), WouldBlock | TimedOut | Interrupted)
+fn refuse_request(mut stream: AdminStream<'_>, status: PageStatus, why: &str) -> io::Result<()> {
+    let page = Page::text(status, &format!("{why}\n"));
+    stream.write_response(&page.head(Persistence::Close, date()), &page.body)?;
+    stream.linger()
 }
 
 struct AdminRequest {
