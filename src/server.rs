@@ -22,7 +22,7 @@ use std::thread::JoinHandle;
 use arc_swap::ArcSwap;
 
 use crate::admin;
-use crate::admin::reloads::ReloadHistory;
+use crate::admin::reloads::ReloadStatus;
 use crate::admin::reporter::{self, ReporterThread};
 use crate::admin::state::{AdminState, Upstreams};
 use crate::base::limits::{ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, RESTART_PROMOTION_GRACE};
@@ -49,6 +49,7 @@ use crate::proxy::ticker::{self, Ticker};
 use crate::proxy::worker::{self, Worker, WorkerSettings};
 use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::known_sources::KnownSources;
@@ -240,7 +241,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         history: ledgers.context.history.clone(),
         ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
-        reloads: ReloadHistory::since(began),
+        reloads: CopyOnWrite::new(ReloadStatus::since(began)),
         cluster: cluster_handle.clone(),
         peers: ArcSwap::default(),
         clock,

@@ -216,7 +216,7 @@ impl AdminState {
         faults.extend(of_cores(|it| &it.copies_error).map(|it| FaultKind::NoCopies.fault(it)));
         let gone = self.peers.load().faults(self.clock.now());
         faults.extend(gone.into_iter().map(|text| FaultKind::NodeGone.fault(text)));
-        faults.extend(self.reloads.last().fault().map(|text| FaultKind::ConfigRefused.fault(text)));
+        faults.extend(self.reloads.load().fault().map(|text| FaultKind::ConfigRefused.fault(text)));
         if !faults.iter().any(|fault| fault.kind == FaultKind::SlowHandover) {
             faults.extend(self.slow_handovers());
         }

@@ -403,7 +403,7 @@ fn queues(state: &AdminState, out: &mut Exposition) {
 
 /// These metrics are named as Prometheus names its own.
 fn reloads(state: &AdminState, out: &mut Exposition) {
-    let last = state.reloads.last();
+    let last = state.reloads.load();
     let help = "Whether the configuration that was read last is the one that it runs with.";
     let is_good = f64::from(u8::from(last.faults.is_empty()));
     out.single("highlander_config_last_reload_successful", MetricKind::Gauge, help, is_good);

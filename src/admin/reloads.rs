@@ -1,11 +1,6 @@
 //! The results of configuration reloads.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use crate::base::time::UnixMillis;
-
-#[derive(Debug)]
-pub struct ReloadHistory(Mutex<ReloadStatus>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReloadStatus {
@@ -19,35 +14,22 @@ pub struct ReloadStatus {
     pub faults: Vec<String>,
 }
 
-impl ReloadHistory {
-    pub fn since(began: UnixMillis) -> ReloadHistory {
-        let (taken, refused, faults) = Default::default();
-        ReloadHistory(Mutex::new(ReloadStatus { taken, refused, last_applied_at: began, faults }))
-    }
-
-    pub fn last(&self) -> ReloadStatus {
-        self.lock().clone()
-    }
-
-    pub fn on_applied(&self, now: UnixMillis) {
-        let mut last = self.lock();
-        (last.taken, last.last_applied_at) = (last.taken + 1, now);
-        last.faults.clear();
-    }
-
-    pub fn on_refused(&self, faults: Vec<String>) {
-        let mut last = self.lock();
-        last.refused += 1;
-        last.faults = faults;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ReloadStatus> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl ReloadStatus {
+    pub fn since(began: UnixMillis) -> ReloadStatus {
+        ReloadStatus { taken: 0, refused: 0, last_applied_at: began, faults: Vec::new() }
+    }
+
+    pub fn on_applied(&mut self, now: UnixMillis) {
+        self.taken += 1;
+        self.last_applied_at = now;
+        self.faults.clear();
+    }
+
+    pub fn on_refused(&mut self, faults: Vec<String>) {
+        self.refused += 1;
+        self.faults = faults;
+    }
+
     /// Describes the faults of the last reload in one sentence, if it was refused.
     pub fn fault(&self) -> Option<String> {
         let (first, others) = self.faults.split_first()?;
@@ -65,15 +47,13 @@ mod tests {
 
     #[test]
     fn a_refusal_is_told_until_one_is_taken_over() {
-        let reloads = ReloadHistory::since(UnixMillis(5));
-        assert_eq!(reloads.last().fault(), None);
-        reloads.on_refused(vec!["a is bad".into(), "b too".into()]);
-        let last = reloads.last();
+        let mut last = ReloadStatus::since(UnixMillis(5));
+        assert_eq!(last.fault(), None);
+        last.on_refused(vec!["a is bad".into(), "b too".into()]);
         let expected = "the configuration that was read again is refused: a is bad (1 more)";
         assert_eq!(last.fault().as_deref(), Some(expected));
         assert_eq!((last.taken, last.refused, last.last_applied_at), (0, 1, UnixMillis(5)));
-        reloads.on_applied(UnixMillis(9));
-        let last = reloads.last();
+        last.on_applied(UnixMillis(9));
         assert_eq!((last.taken, last.refused, last.last_applied_at), (1, 1, UnixMillis(9)));
         assert_eq!(last.fault(), None);
     }

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use serde_json::Value;
 
 use crate::admin::peers::Peers;
-use crate::admin::reloads::ReloadHistory;
+use crate::admin::reloads::ReloadStatus;
 use crate::base::text::is_hidden;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
@@ -25,6 +25,7 @@ use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
@@ -44,7 +45,7 @@ pub struct AdminState {
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     pub history: Arc<HandoverHistory>,
     pub upstreams: ArcSwap<Upstreams>,
-    pub reloads: ReloadHistory,
+    pub reloads: CopyOnWrite<ReloadStatus>,
     /// `None` without a cluster.
     pub cluster: Option<Arc<ClusterHandle>>,
     pub peers: ArcSwap<Peers>,

@@ -58,7 +58,7 @@ pub fn document(state: &AdminState) -> String {
         let unreported: Value = peers.unreported(state.clock.now()).map(|it| it.to_string()).collect();
         json!({ "settled": cluster.is_settled(), "others": others, "pages": pages, "unreported": unreported })
     });
-    let last = state.reloads.last();
+    let last = state.reloads.load();
     let mut document = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "now": now.0,

@@ -100,7 +100,7 @@ impl Reloader {
                     log.warn(&warning);
                 }
                 let said = self.apply(&mut state, ready);
-                admin_state.reloads.on_applied(admin_state.clock.unix_now());
+                admin_state.reloads.update(|it| it.on_applied(admin_state.clock.unix_now()));
                 log.info(&format!("configuration read again for {who}: {said}"));
                 Ok(said)
             }
@@ -109,7 +109,7 @@ impl Reloader {
                 for fault in &faults {
                     log.error(fault);
                 }
-                admin_state.reloads.on_refused(faults.clone());
+                admin_state.reloads.update(|it| it.on_refused(faults.clone()));
                 Err(faults)
             }
         }
