@@ -3,10 +3,12 @@
 //! A message says what is wrong, why, and which setting helps, if any. Its times are rounded, so
 //! that the text stays stable for a while.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::admin::state::{AdminState, EndpointQueue, core_tick_age, describe_group, group_labels};
+use crate::admin::state::{
+    AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group, group_labels,
+};
 use crate::admin::{completeness, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER};
 use crate::base::text::plain;
@@ -192,8 +194,7 @@ impl AdminState {
 
     fn slow_handovers(&self) -> Vec<Fault> {
         let groups = self.groups.all();
-        faults_of_kind(&sorted(&groups), FaultKind::SlowHandover, |it| self.slow_handover(it))
-            .collect()
+        faults_of_kind(&groups, FaultKind::SlowHandover, |it| self.slow_handover(it)).collect()
     }
 
     /// Lists all current faults, including those that leave the node ready.
@@ -247,10 +248,9 @@ impl AdminState {
 
     fn group_faults(&self) -> Vec<Fault> {
         use FaultKind::*;
-        let (all, records, now) = (self.groups.all(), self.history.all(), self.clock.now());
+        let (groups, records, now) = (self.groups.all(), self.history.all(), self.clock.now());
         let last: HashMap<&GroupName, &HandoverRecord> =
             records.iter().map(|record| (&record.group, record)).collect();
-        let groups = sorted(&all);
         let mut faults: Vec<Fault> = leaderless(&groups).into_iter().collect();
         let lost = self.groups.lost_groups();
         let lost = lost.iter().filter_map(|group| group_faults::lost_group(group, now));
@@ -296,11 +296,11 @@ impl AdminState {
 
 /// Collects the faults of one kind from all groups.
 fn faults_of_kind<T: IntoIterator<Item = String>>(
-    groups: &[&Arc<GroupState>],
+    groups: &GroupsByName,
     kind: FaultKind,
     texts_of: impl Fn(&Arc<GroupState>) -> T,
 ) -> impl Iterator<Item = Fault> {
-    groups.iter().flat_map(move |group| {
+    groups.values().flat_map(move |group| {
         texts_of(group).into_iter().map(move |text| kind.fault_in(group, text))
     })
 }
@@ -321,12 +321,6 @@ pub fn shown(faults: &[Fault]) -> Vec<Fault> {
 
 pub fn texts(faults: &[Fault]) -> Vec<String> {
     shown(faults).into_iter().map(|fault| fault.text).collect()
-}
-
-fn sorted(groups: &BTreeMap<GroupName, Arc<GroupState>>) -> Vec<&Arc<GroupState>> {
-    let mut groups: Vec<&Arc<GroupState>> = groups.values().collect();
-    groups.sort_by(|a, b| a.name.cmp(&b.name));
-    groups
 }
 
 fn missing_address(endpoint: &Endpoint) -> Option<Fault> {
@@ -350,8 +344,8 @@ fn is_leaderless(group: &GroupState) -> bool {
     matches!(group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone)
 }
 
-fn leaderless(groups: &[&Arc<GroupState>]) -> Option<Fault> {
-    let leaderless: Vec<_> = groups.iter().filter(|group| is_leaderless(group)).collect();
+fn leaderless(groups: &GroupsByName) -> Option<Fault> {
+    let leaderless: Vec<_> = groups.values().filter(|group| is_leaderless(group)).collect();
     let first = describe_group(&leaderless.first()?.name);
     Some(FaultKind::NoLeader.fault(match leaderless.len() {
         1 => format!("nobody leads {first}"),

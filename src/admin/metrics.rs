@@ -16,7 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::admin::faults::FaultKind;
-use crate::admin::state::{AdminState, EndpointQueue, core_tick_age, lossy_text, source_name};
+use crate::admin::state::{
+    AdminState, EndpointQueue, GroupsByName, core_tick_age, lossy_text, source_name,
+};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, NodeRole};
@@ -179,12 +181,10 @@ fn cores(state: &AdminState, out: &mut Exposition) {
 }
 
 fn groups(state: &AdminState, out: &mut Exposition) {
-    let all = state.groups.all();
-    let mut groups: Vec<&Arc<GroupState>> = all.values().collect();
-    groups.sort_by(|a, b| a.name.cmp(&b.name));
+    let groups = state.groups.all();
     let mut each = |name, help, value: &dyn Fn(&Arc<GroupState>) -> Option<f64>| {
         let mut family = out.family(name, MetricKind::Gauge, help);
-        for group in &groups {
+        for group in groups.values() {
             if let Some(value) = value(group) {
                 family.sample(&group_labels(group), value);
             }
@@ -238,13 +238,13 @@ fn group_labels(group: &GroupState) -> Vec<(&'static str, Cow<'_, str>)> {
     vec![("tenant", lossy_text(&group.name.tenant)), ("group", lossy_text(&group.name.group))]
 }
 
-fn sources(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition) {
+fn sources(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut family = out.family(
         "highlander_promoted_info",
         MetricKind::Gauge,
         "The source whose data goes out, by group; always 1.",
     );
-    for group in groups {
+    for group in groups.values() {
         let promoted = group.view().promoted.map(|promoted| promoted.source);
         if let Some(source) = promoted.and_then(|source| group.source_name(source)) {
             source_sample(&mut family, group, source_name(&source), 1.0);
@@ -252,13 +252,13 @@ fn sources(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     }
     let help = "Sources of the group that are remembered.";
     let mut family = out.family("highlander_sources", MetricKind::Gauge, help);
-    for group in groups {
+    for group in groups.values() {
         family.sample(&group_labels(group), group.sources().all.len() as f64);
     }
     let now = state.clock.now();
     let help = "How long ago a source was heard, here or by the node that led before.";
     let mut family = out.family("highlander_source_silence_seconds", MetricKind::Gauge, help);
-    for group in groups {
+    for group in groups.values() {
         for source in &group.sources().all {
             let heard = source.presence().last_heard;
             // Skip sources known only by their connection: they are many, and their names do not
@@ -275,15 +275,17 @@ fn sources(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     }
 }
 
-fn samples(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition) {
+fn samples(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut all: Vec<(&GroupState, String, SampleCounts)> = Vec::new();
-    for group in groups {
+    for group in groups.values() {
         let (ledger, sources) = (state.ledgers.status(group), group.sources());
         // Skip sources known only by their connection: they are many, and their names do not last.
         let named = sources.all.iter().filter(|it| !matches!(it.name, SourceName::Connection(..)));
-        all.extend(named.filter_map(|it| {
-            Some((&***group, source_name(&it.name), *ledger.counts.get(&it.id)?))
-        }));
+        all.extend(
+            named.filter_map(|it| {
+                Some((&**group, source_name(&it.name), *ledger.counts.get(&it.id)?))
+            }),
+        );
     }
     let mut each = |name, help, value: fn(&SampleCounts) -> u64| {
         let mut family = out.family(name, MetricKind::Counter, help);
@@ -336,10 +338,10 @@ fn losses(state: &AdminState, out: &mut Exposition) {
     each("highlander_last_loss_timestamp_seconds", help, |sum| sum.1.0 as f64 / 1000.0);
 }
 
-fn surveys(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition) {
+fn surveys(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut each = |name, help, value: fn(&SourceSurvey) -> usize| {
         let mut family = out.family(name, MetricKind::Gauge, help);
-        for group in groups {
+        for group in groups.values() {
             for (source, survey) in state.ledgers.status(group).survey.iter() {
                 let name = group.source_name(*source);
                 if let Some(name) = name.filter(|it| !matches!(it, SourceName::Connection(..))) {
@@ -354,11 +356,11 @@ fn surveys(state: &AdminState, groups: &[&Arc<GroupState>], out: &mut Exposition
     each("highlander_source_targets_lacking", help, |it| it.targets.lacking.iter().sum());
 }
 
-fn clocks(groups: &[&Arc<GroupState>], out: &mut Exposition) {
+fn clocks(groups: &GroupsByName, out: &mut Exposition) {
     let help = "Newest samples of a source against the time of their arrival: above 5 its clock is ahead of \
                 ours. Some seconds below 0 are usual.";
     let mut family = out.family("highlander_source_clock_offset_seconds", MetricKind::Gauge, help);
-    for group in groups {
+    for group in groups.values() {
         for source in &group.sources().all {
             if let Some(offset_ms) = source.clock_offset_ms()
                 && !matches!(source.name, SourceName::Connection(..))

@@ -3,6 +3,7 @@
 //! Everything is read directly, without messaging other threads, so a hung thread hides nothing.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -55,6 +56,8 @@ pub struct AdminState {
     pub log: Log,
     pub is_ending: AtomicBool,
 }
+
+pub type GroupsByName = BTreeMap<GroupName, Arc<GroupState>>;
 
 /// Endpoints and queues, which a reload may change.
 #[derive(Default)]
