@@ -23,6 +23,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
+use crate::election::source_state::SourceState;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::counts::SampleCounts;
 use crate::ledger::reports::survey::SourceSurvey;
@@ -133,13 +134,9 @@ fn endpoints(state: &AdminState, out: &mut Exposition) {
     let mut family = out.family("highlander_endpoint_requests_total", MetricKind::Counter, help);
     for endpoint in &upstreams.endpoints {
         for class in AnswerClass::ALL {
-            let count: u64 = state
-                .all_counters()
-                .map(|counters| counters.endpoint_answers(endpoint.id.0, *class))
-                .sum();
             let labels =
                 [("endpoint", lossy_text(endpoint.name.as_bytes())), ("code", class.name().into())];
-            family.sample(&labels, count as f64);
+            family.sample(&labels, state.endpoint_answers(endpoint, *class) as f64);
         }
     }
 }
@@ -258,29 +255,17 @@ fn sources(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let now = state.clock.now();
     let help = "How long ago a source was heard, here or by the node that led before.";
     let mut family = out.family("highlander_source_silence_seconds", MetricKind::Gauge, help);
-    for group in groups.values() {
-        for source in &group.sources().all {
-            let heard = source.presence().last_heard;
-            // Skip sources known only by their connection: they are many, and their names do not
-            // last.
-            if heard != Millis(0) && !matches!(source.name, SourceName::Connection(..)) {
-                source_sample(
-                    &mut family,
-                    group,
-                    source_name(&source.name),
-                    seconds(now.since(heard)),
-                );
-            }
-        }
-    }
+    each_named_source(&mut family, groups, |source| {
+        let heard = source.presence().last_heard;
+        (heard != Millis(0)).then(|| seconds(now.since(heard)))
+    });
 }
 
 fn samples(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut all: Vec<(&GroupState, String, SampleCounts)> = Vec::new();
     for group in groups.values() {
         let (ledger, sources) = (state.ledgers.status(group), group.sources());
-        // Skip sources known only by their connection: they are many, and their names do not last.
-        let named = sources.all.iter().filter(|it| !matches!(it.name, SourceName::Connection(..)));
+        let named = sources.all.iter().filter(|it| has_lasting_name(&it.name));
         all.extend(
             named.filter_map(|it| {
                 Some((&**group, source_name(&it.name), *ledger.counts.get(&it.id)?))
@@ -344,7 +329,7 @@ fn surveys(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
         for group in groups.values() {
             for (source, survey) in state.ledgers.status(group).survey.iter() {
                 let name = group.source_name(*source);
-                if let Some(name) = name.filter(|it| !matches!(it, SourceName::Connection(..))) {
+                if let Some(name) = name.filter(has_lasting_name) {
                     source_sample(&mut family, group, source_name(&name), value(survey) as f64);
                 }
             }
@@ -360,16 +345,29 @@ fn clocks(groups: &GroupsByName, out: &mut Exposition) {
     let help = "Newest samples of a source against the time of their arrival: above 5 its clock is ahead of \
                 ours. Some seconds below 0 are usual.";
     let mut family = out.family("highlander_source_clock_offset_seconds", MetricKind::Gauge, help);
+    each_named_source(&mut family, groups, |source| {
+        Some(source.clock_offset_ms()? as f64 / 1000.0)
+    });
+}
+
+/// Adds a sample for each source that has a lasting name and a `value`.
+fn each_named_source(
+    family: &mut Family<'_>,
+    groups: &GroupsByName,
+    value: impl Fn(&SourceState) -> Option<f64>,
+) {
     for group in groups.values() {
-        for source in &group.sources().all {
-            if let Some(offset_ms) = source.clock_offset_ms()
-                && !matches!(source.name, SourceName::Connection(..))
-            {
-                let offset = offset_ms as f64 / 1000.0;
-                source_sample(&mut family, group, source_name(&source.name), offset);
+        for source in group.sources().all.iter().filter(|it| has_lasting_name(&it.name)) {
+            if let Some(value) = value(source) {
+                source_sample(family, group, source_name(&source.name), value);
             }
         }
     }
+}
+
+/// Metrics skip sources known only by their connection: they are many, and their names do not last.
+fn has_lasting_name(source: &SourceName) -> bool {
+    !matches!(source, SourceName::Connection(..))
 }
 
 fn source_sample(family: &mut Family<'_>, group: &GroupState, source: String, value: f64) {

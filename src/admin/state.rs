@@ -28,7 +28,7 @@ use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
-use crate::runtime::metrics::{Counter, Counters};
+use crate::runtime::metrics::{AnswerClass, Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::GroupLabels;
@@ -80,6 +80,11 @@ impl AdminState {
     /// Sum of a counter over all threads.
     pub fn total(&self, counter: Counter) -> u64 {
         self.all_counters().map(|counters| counters.value(counter)).sum()
+    }
+
+    /// Counts an endpoint's responses of one class over all threads.
+    pub fn endpoint_answers(&self, endpoint: &Endpoint, class: AnswerClass) -> u64 {
+        self.all_counters().map(|counters| counters.endpoint_answers(endpoint.id.0, class)).sum()
     }
 
     pub fn all_counters(&self) -> impl Iterator<Item = &Counters> {

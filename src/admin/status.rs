@@ -107,7 +107,7 @@ fn group_json(
     let sources = group.sources();
     let mut known: Vec<&Arc<SourceState>> = sources.all.iter().collect();
     known.sort_by(|a, b| a.name.cmp(&b.name));
-    let first = known.iter().copied().find(|it| view.promoted.is_some_and(|p| p.source == it.id));
+    let first = known.iter().copied().find(|it| view.is_promoted(it.id));
     let sources = known.iter().map(|it| {
         let why_not_promoted = why_not_promoted(it, first, &view, wanted == Some(it.id), now);
         source_json(it, &view, why_not_promoted, &ledger, now)
@@ -161,7 +161,7 @@ fn source_json(
         "name": source_name(&source.name),
         "weight": heard.weight.0,
         "address": heard.address.to_string(),
-        "promoted": view.promoted.is_some_and(|promoted| promoted.source == source.id),
+        "promoted": view.is_promoted(source.id),
         "connected": presence.connected,
         "in_flight": presence.in_flight,
         "refused": presence.refused,
@@ -214,14 +214,12 @@ fn handover_json(record: &HandoverRecord) -> Value {
 
 fn endpoints_json(state: &AdminState) -> Vec<Value> {
     let upstreams = state.upstreams.load();
-    let of = |name: &str| upstreams.queues.iter().find(|it| it.endpoint == *name);
     let each = upstreams.endpoints.iter().map(|endpoint| {
-        let (place, queue) = (endpoint.id.0, of(&endpoint.name));
+        let queue = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name);
         let known =
             if endpoint.is_trial { Arc::default() } else { Arc::clone(&endpoint.addresses.now()) };
         let said = |class: &AnswerClass| {
-            let count: u64 =
-                state.all_counters().map(|counters| counters.endpoint_answers(place, *class)).sum();
+            let count = state.endpoint_answers(endpoint, *class);
             (count > 0).then(|| (class.name().to_owned(), Value::from(count)))
         };
         let waiting = waiting::waiting_for_endpoint(state, endpoint);
@@ -249,7 +247,7 @@ fn why_not_promoted(
     wanted: bool,
     now: Millis,
 ) -> Option<String> {
-    if view.role != NodeRole::Leader || view.promoted.is_some_and(|it| it.source == source.id) {
+    if view.role != NodeRole::Leader || view.is_promoted(source.id) {
         return None;
     }
     let (presence, weight) = (source.presence(), source.heard().weight);
