@@ -78,8 +78,6 @@ pub struct RunningServer {
     reloader: Reloader,
     hold_dir: Option<WriterThread>,
     loss_file: Option<loss_file::LossFileThread>,
-    clock: Clock,
-    log: Log,
 }
 
 /// Starts a server that can't reload its configuration. Returns when it takes connections.
@@ -236,9 +234,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         cores: workers.iter().map(|worker| worker.handle.clone()).collect(),
         counters: counters.into(),
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),
-        memory: ledgers.context.memory.clone(),
         hold_dir_space,
-        history: ledgers.context.history.clone(),
         ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: CopyOnWrite::new(ReloadStatus::since(began)),
@@ -275,8 +271,6 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         reloader,
         hold_dir,
         loss_file,
-        clock,
-        log,
     })
 }
 
@@ -308,7 +302,7 @@ impl RunningServer {
 
     /// Returns the latest hand-overs, oldest first.
     pub fn history(&self) -> Vec<HandoverRecord> {
-        self.admin_state.history.all()
+        self.admin_state.ledgers.context.history.all()
     }
 
     /// Returns the number of connections on each core.
@@ -337,6 +331,7 @@ impl RunningServer {
     /// lets the cores finish their requests, at most for `--shutdown-timeout`. Returns when all
     /// threads have ended.
     pub fn stop(self) {
+        let AdminState { clock, log, .. } = &*self.admin_state;
         self.admin_state.set_shutting_down();
         self.reporter.iter().for_each(ReporterThread::report_now);
         self.reloader.end();
@@ -344,17 +339,17 @@ impl RunningServer {
             gossip.leave();
         }
         self.acceptor.stop();
-        let deadline = self.clock.now().after(self.reloader.shutdown_timeout());
+        let deadline = clock.now().after(self.reloader.shutdown_timeout());
         for worker in &self.workers {
             worker.handle.stop(deadline);
         }
         for worker in self.workers {
             if let Err(error) = worker.join() {
-                self.log.error(&format!("a core ended badly: {error}"));
+                log.error(&format!("a core ended badly: {error}"));
             }
         }
         if self.hold_dir.is_some_and(|thread| !thread.stop(HOLD_WRITE_DEADLINE)) {
-            self.log.error("--hold-dir has not taken the last records: its disk hangs");
+            log.error("--hold-dir has not taken the last records: its disk hangs");
         }
         // The thread has no panics of its own.
         self.password_thread.into_iter().for_each(|password_thread| _ = password_thread.join());
@@ -364,14 +359,14 @@ impl RunningServer {
         }
         self.ticker.stop();
         self.reloader.stop(deadline);
-        let at = Moment { now: self.clock.now(), unix_now: self.clock.unix_now() };
+        let at = Moment { now: clock.now(), unix_now: clock.unix_now() };
         self.admin_state.ledgers.on_stopped(at);
         self.loss_file.into_iter().for_each(loss_file::LossFileThread::stop);
         // The admin listener goes last, so that the shutdown can be watched.
         if let Some(admin) = self.admin {
             admin.stop();
         }
-        self.log.flush();
+        log.flush();
     }
 }
 

@@ -17,7 +17,7 @@ use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::promotion::WantedSource;
-use crate::election::source::GroupName;
+use crate::election::source::{GroupName, SourceId};
 use crate::election::source_state::SourceState;
 use crate::queue::io::handle::SkipScope;
 use crate::wire::http::head::query_pairs;
@@ -249,19 +249,14 @@ impl ActionGroup {
     /// Cancels a pending operator request, by replacing it with one for the current state.
     fn withdraw_request(&self, state: &AdminState) {
         if self.group.operator_request().is_some() {
-            let wanted = WantedSource { source: self.promoted.source, pin: self.view.pin };
-            self.store_request(wanted, state);
+            self.request(self.promoted.source, self.view.pin, state);
         }
     }
 
     /// Asks the ticker to promote `source`.
-    fn request(&self, source: &SourceState, pin: PinState, state: &AdminState) {
-        self.store_request(WantedSource { source: source.id, pin }, state);
-    }
-
-    fn store_request(&self, wanted: WantedSource, state: &AdminState) {
+    fn request(&self, source: SourceId, pin: PinState, state: &AdminState) {
         self.group.set_operator_request(OperatorRequest {
-            wanted,
+            wanted: WantedSource { source, pin },
             since: state.clock.unix_now(),
             until: self.now.after(OPERATOR_REQUEST_TIMEOUT),
         });
@@ -292,7 +287,7 @@ fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Ac
         );
         return refuse(PageStatus::Conflict, why);
     }
-    led.request(&source, PinState::Unpinned, state);
+    led.request(source.id, PinState::Unpinned, state);
     log_action(state, who, &format!("source '{called}' promoted"), &led.group.name);
     Ok((PageStatus::Accepted, format!("source '{called}' is being promoted")))
 }
@@ -311,7 +306,7 @@ fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Action
     if !led.is_promoted(&source) && !led.is_source_live(&source) {
         return refuse(PageStatus::Conflict, format!("source '{called}' is not there"));
     }
-    led.request(&source, PinState::Pinned, state);
+    led.request(source.id, PinState::Pinned, state);
     log_action(state, who, &format!("source '{called}' pinned"), &led.group.name);
     let message = match led.is_promoted(&source) {
         true => format!("source '{called}' is pinned to its seat"),
@@ -336,7 +331,7 @@ fn unpin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
     if led.view.pin == PinState::Unpinned && !is_asked_for {
         return Ok((PageStatus::Ok, "nobody is pinned".to_owned()));
     }
-    led.request(&source, PinState::Unpinned, state);
+    led.request(source.id, PinState::Unpinned, state);
     log_action(state, who, &format!("source '{called}' pinned no more"), &led.group.name);
     Ok((PageStatus::Accepted, format!("source '{called}' is pinned no more")))
 }
@@ -383,7 +378,7 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
             true => PinState::Pinned,
             false => PinState::Unpinned,
         };
-        led.request(&successor, pin, state);
+        led.request(successor.id, pin, state);
         let successor = source_name(&successor.name);
         log_action(
             state,

@@ -248,7 +248,8 @@ impl AdminState {
 
     fn group_faults(&self) -> Vec<Fault> {
         use FaultKind::*;
-        let (groups, records, now) = (self.groups.all(), self.history.all(), self.clock.now());
+        let (groups, now) = (self.groups.all(), self.clock.now());
+        let records = self.ledgers.context.history.all();
         let last: HashMap<&GroupName, &HandoverRecord> =
             records.iter().map(|record| (&record.group, record)).collect();
         let mut faults: Vec<Fault> = leaderless(&groups).into_iter().collect();

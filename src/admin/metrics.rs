@@ -50,10 +50,10 @@ pub fn exposition(state: &AdminState) -> String {
     let help = "Log lines that found no room.";
     let dropped = state.log.dropped() as f64;
     out.single("highlander_log_lines_dropped_total", MetricKind::Counter, help, dropped);
-    let (help, taken) =
-        ("Bytes of the ledgers and their held requests.", state.memory.taken() as f64);
+    let memory = &state.ledgers.context.memory;
+    let (help, taken) = ("Bytes of the ledgers and their held requests.", memory.taken() as f64);
     out.single("highlander_hold_bytes", MetricKind::Gauge, help, taken);
-    let (help, limit) = ("The most that may be kept, --hold-memory.", state.memory.budget() as f64);
+    let (help, limit) = ("The most that may be kept, --hold-memory.", memory.budget() as f64);
     out.single("highlander_hold_limit_bytes", MetricKind::Gauge, help, limit);
     if let Some(space) = &state.hold_dir_space {
         let (help, taken) = ("Bytes of the files in --hold-dir.", space.taken() as f64);

@@ -20,8 +20,6 @@ use crate::election::group_state::GroupState;
 use crate::election::source::{GroupName, SourceName};
 use crate::journal::io::hold_dir::HoldDirSpace;
 use crate::ledger::io::handovers::HandoverUnderWay;
-use crate::ledger::io::history::HandoverHistory;
-use crate::ledger::io::memory::HoldMemory;
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
@@ -42,9 +40,7 @@ pub struct AdminState {
     /// Counters of the queues' senders by endpoint number; they outlive the queues.
     pub sender_counters: Box<[OnceLock<Arc<Counters>>]>,
     pub ledgers: Arc<LedgerRegistry>,
-    pub memory: Arc<HoldMemory>,
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
-    pub history: Arc<HandoverHistory>,
     pub upstreams: ArcSwap<Upstreams>,
     pub reloads: CopyOnWrite<ReloadStatus>,
     /// `None` without a cluster.

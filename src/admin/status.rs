@@ -58,7 +58,7 @@ pub fn document(state: &AdminState) -> String {
         let unreported: Value = peers.unreported(state.clock.now()).map(|it| it.to_string()).collect();
         json!({ "settled": cluster.is_settled(), "others": others, "pages": pages, "unreported": unreported })
     });
-    let last = state.reloads.load();
+    let (last, context) = (state.reloads.load(), &state.ledgers.context);
     let mut document = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "now": now.0,
@@ -70,9 +70,9 @@ pub fn document(state: &AdminState) -> String {
         "samples": summary.samples(),
         "filled": summary.filled(),
         "trial": summary.is_trial(),
-        "handovers": state.history.all().iter().rev().map(handover_json).collect::<Vec<_>>(),
+        "handovers": context.history.all().iter().rev().map(handover_json).collect::<Vec<_>>(),
         "endpoints": endpoints_json(state),
-        "hold": { "bytes": state.memory.taken(), "limit": state.memory.budget() },
+        "hold": { "bytes": context.memory.taken(), "limit": context.memory.budget() },
         "cluster": cluster,
         "config": { "taken_at": last.last_applied_at.0, "faults": last.faults },
         "cores": cores.collect::<Vec<_>>(),

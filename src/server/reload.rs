@@ -239,7 +239,7 @@ impl Reloader {
         }
         self.0.thread_settings.store(Arc::new(thread_settings::of(&config)));
         admin_state.log.set_level(config.log_level);
-        admin_state.memory.set_budget(config.hold_bytes_max);
+        admin_state.ledgers.context.memory.set_budget(config.hold_bytes_max);
         admin_state.groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
         (state.config, state.registry) = (config, registry);
         admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
