@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::start_error::StartError;
 use crate::base::limits::ENDPOINTS_EVER_MAX;
+use crate::config::Config;
 use crate::config::endpoint::EndpointSetting as Setting;
 use crate::config::issuer::IssuerSetting;
 use crate::config::queue::Delivery;
 use crate::config::tls::TlsSetting;
-use crate::config::{Config, TlsSettingFault};
 use crate::credentials::io::renewer::CredentialRenewer;
 use crate::proxy::core::{CoreSettings, RelaySettings, RouteTable};
 use crate::queue::io::handle::QueueHandle;
@@ -47,24 +47,6 @@ pub struct SharedCoreSettings {
     pub relaying: Option<Arc<RelaySettings>>,
 }
 
-pub enum EndpointError {
-    Thread(std::io::Error),
-    /// A TLS file can't be used any more.
-    Tls(TlsSettingFault),
-    /// The process has seen too many endpoint names or routes.
-    TooMany(String),
-}
-
-impl From<EndpointError> for StartError {
-    fn from(unmade: EndpointError) -> StartError {
-        match unmade {
-            EndpointError::Thread(error) => StartError::Thread(error),
-            EndpointError::Tls(fault) => StartError::Tls(fault),
-            EndpointError::TooMany(what) => StartError::Thread(std::io::Error::other(what)),
-        }
-    }
-}
-
 impl EndpointRegistry {
     /// Returns the registry for a new configuration. Unchanged endpoints keep their connections,
     /// except with TLS, whose files may have changed.
@@ -73,7 +55,7 @@ impl EndpointRegistry {
         config: &Config,
         clock: Clock,
         log: &Log,
-    ) -> Result<EndpointRegistry, EndpointError> {
+    ) -> Result<EndpointRegistry, StartError> {
         let mut next = EndpointRegistry { current: Vec::new(), ..self.clone() };
         for setting in &config.endpoints {
             let before = self.current.iter().find(|(_, it)| it.name == setting.name);
@@ -87,7 +69,7 @@ impl EndpointRegistry {
         let has_room = first.is_none_or(|it| self.routes.find(&it.route).is_some());
         match has_room || self.routes.has_free_slot() {
             true => Ok(next),
-            false => Err(EndpointError::TooMany(
+            false => Err(StartError::TooManyEndpoints(
                 "the first endpoint has changed too often since the start".into(),
             )),
         }
@@ -135,10 +117,10 @@ impl EndpointRegistry {
         config: &Config,
         before: Option<&(Setting, Arc<Endpoint>)>,
         (clock, log): (Clock, &Log),
-    ) -> Result<Endpoint, EndpointError> {
+    ) -> Result<Endpoint, StartError> {
         let tls = setting.tls.as_ref().map(|tls| tls.client(&setting.host)).transpose();
         // The error of `client` holds one fault at least.
-        let tls = tls.map_err(|mut faults| EndpointError::Tls(faults.swap_remove(0)))?;
+        let tls = tls.map_err(|mut faults| StartError::Tls(faults.swap_remove(0)))?;
         let scheme = if tls.is_some() { Scheme::Https } else { Scheme::Http };
         let way_out = WayOut::to(scheme, &setting.host, setting.port, &setting.proxies);
         let (host, port) = way_out.first_host((&setting.host, setting.port));
@@ -160,7 +142,7 @@ impl EndpointRegistry {
         let credentials = match before {
             // Reuse the credentials, so that a reload works while the issuer is down.
             Some((was, it)) if was.issuer == setting.issuer => it.credentials.clone(),
-            _ => setting.issuer.clone().map(start).transpose().map_err(EndpointError::Thread)?,
+            _ => setting.issuer.clone().map(start).transpose().map_err(StartError::Thread)?,
         };
         self.config_versions += 1;
         Ok(Endpoint {
@@ -171,7 +153,7 @@ impl EndpointRegistry {
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
             way_out,
-            addresses: addresses.map_err(EndpointError::Thread)?,
+            addresses: addresses.map_err(StartError::Thread)?,
             tls,
             remote_timeout: setting.remote_timeout,
             history: AnswerHistory::default(),
@@ -180,14 +162,14 @@ impl EndpointRegistry {
         })
     }
 
-    fn id_of(&mut self, name: &str) -> Result<EndpointId, EndpointError> {
+    fn id_of(&mut self, name: &str) -> Result<EndpointId, StartError> {
         if let Some(place) = self.names_by_id.iter().position(|known| known == name) {
             return Ok(EndpointId(place));
         }
         if self.names_by_id.len() >= ENDPOINTS_EVER_MAX {
             let what =
                 format!("is the name of one too many since the start: of {ENDPOINTS_EVER_MAX}");
-            return Err(EndpointError::TooMany(format!(
+            return Err(StartError::TooManyEndpoints(format!(
                 "endpoint '{name}' {what} the process can tell apart"
             )));
         }
@@ -253,7 +235,7 @@ mod tests {
             registry.endpoints().map(|it| (it.id.0, it.config_version.0)).collect()
         };
         let with = |registry: &EndpointRegistry, urls: &[(&str, &str)]| {
-            registry.updated(&config(urls), Clock::start(), &log).ok().expect("there is room")
+            registry.updated(&config(urls), Clock::start(), &log).expect("there is room")
         };
         let (one, two) = (("a", "http://127.0.0.1:1"), ("b", "http://127.0.0.1:2"));
         let start = with(&EndpointRegistry::default(), &[one, two]);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::bounded;
 
-use super::endpoint_registry::{EndpointError, EndpointRegistry, SharedCoreSettings};
+use super::endpoint_registry::{EndpointRegistry, SharedCoreSettings};
 use super::queues::{self, ActiveQueue, RetiringQueue, SenderResources};
 use super::{changes, thread_settings};
 use crate::admin::state::{AdminState, Upstreams};
@@ -204,7 +204,7 @@ impl Reloader {
         let registry = match state.registry.updated(&config, admin_state.clock, &admin_state.log) {
             Ok(registry) => registry,
             Err(error) => {
-                faults.push(describe(error));
+                faults.push(error.to_string());
                 return Err(faults);
             }
         };
@@ -381,14 +381,6 @@ fn notify_cores(cores: &[Arc<CoreHandle>], settings: &Arc<CoreSettings>) -> Vec<
     let deadline = Instant::now() + Duration::from(RELOAD_TIMEOUT);
     let late = replies.into_iter().filter(|(_, reply)| reply.recv_deadline(deadline).is_err());
     late.map(|(core, _)| core).collect()
-}
-
-fn describe(error: EndpointError) -> String {
-    match error {
-        EndpointError::Thread(error) => format!("can't start a thread: {error}"),
-        EndpointError::Tls(fault) => format!("TLS: {} {}", fault.key, fault.what),
-        EndpointError::TooMany(what) => what,
-    }
 }
 
 /// Refuses every reload, for servers that were started without a file or flags.

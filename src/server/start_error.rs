@@ -1,4 +1,4 @@
-//! Reasons why a server did not start.
+//! Reasons why a server did not start, or a reload could not make its endpoints and queues.
 
 use std::fmt;
 use std::io;
@@ -23,6 +23,8 @@ pub enum StartError {
     Lease(io::Error),
     /// A TLS file of an endpoint can't be used any more.
     Tls(TlsSettingFault),
+    /// The process has seen too many endpoint names or routes. Only reloads get that far.
+    TooManyEndpoints(String),
     /// The file of this flag can't be used any more.
     Access(&'static str, Vec<String>),
     Queue(PathBuf, OpenError),
@@ -45,6 +47,7 @@ impl fmt::Display for StartError {
             StartError::HoldDir(dir, error) => write!(f, "--hold-dir {}: {error}", dir.display()),
             StartError::Lease(error) => write!(f, "--cluster-lease: {error}"),
             StartError::Tls(fault) => write!(f, "TLS: {} {}", fault.key, fault.what),
+            StartError::TooManyEndpoints(what) => f.write_str(what),
             StartError::Access(flag, faults) => write!(f, "{flag} {}", faults.join(", ")),
             StartError::Queue(dir, OpenError::Disk(error))
                 if error.kind() == io::ErrorKind::WouldBlock =>
