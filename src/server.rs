@@ -147,8 +147,8 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: Default::default(), relaying };
     let registry = EndpointRegistry::default().updated(&config, clock, &log)?;
-    let opened = queues::open(config.endpoints.iter())?;
-    let handles = opened.iter().map(|it| it.handle(registry.endpoints())).collect();
+    let opened = queues::open(registry.with_settings())?;
+    let handles = opened.iter().map(queues::OpenedQueue::handle).collect();
     let settings = Arc::new(registry.core_settings(&config, &shared, handles));
     let known_sources = Arc::new(KnownSources::default());
     let worker_settings = WorkerSettings {
@@ -248,8 +248,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let configured = config.cluster.as_ref().map_or(0, |it| BTreeSet::from_iter(&it.peers).len());
     let reporter = cluster_handle.map(|it| reporter::start(admin_state.clone(), it, configured));
     let reporter = reporter.transpose().map_err(StartError::Thread)?;
-    let resources = queues::SenderResources::of(&admin_state, &config);
-    let queues = queues::start_senders(opened, &registry, &resources)?;
+    let queues = queues::start_senders(opened, &admin_state, &config)?;
     let state = ReloadState::new(config, registry, settings, queues);
     let reloader = Reloader::new(read, admin_state.clone(), thread_settings, shared, state);
     let reload = reloader.clone();

@@ -80,6 +80,11 @@ impl EndpointRegistry {
         self.current.iter().map(|(_, endpoint)| endpoint)
     }
 
+    /// Returns the endpoints with their settings, in the order of the configuration.
+    pub fn with_settings(&self) -> impl Iterator<Item = &(Setting, Arc<Endpoint>)> {
+        self.current.iter()
+    }
+
     /// Returns the settings for the cores. From now on, heads may be written under the route of the
     /// first endpoint with direct delivery.
     pub fn core_settings(

@@ -7,7 +7,6 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Weak};
 
-use super::endpoint_registry::EndpointRegistry;
 use super::start_error::StartError;
 use crate::admin::state::{AdminState, EndpointQueue};
 use crate::base::limits::QUEUE_RETIRE_MAX;
@@ -16,12 +15,10 @@ use crate::config::Config;
 use crate::config::endpoint::EndpointSetting as Setting;
 use crate::config::queue::{Delivery, OnRemoved, OutOfOrder, QueueSetting};
 use crate::proxy::core::{ConfigChange, CoreSettings};
-use crate::queue::dispatch::SendSettings;
 use crate::queue::format::Salt;
 use crate::queue::io::handle::{QueueHandle, RunningQueue};
 use crate::queue::io::sender::{QueueSenderHandle, SenderSetup};
 use crate::queue::io::waker::{SenderWaker, WakeReceiver};
-use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::upstream::conn::EndpointId;
@@ -29,12 +26,11 @@ use crate::upstream::endpoint::Endpoint;
 
 /// Open queue that takes requests, without a sender yet.
 pub struct OpenedQueue {
-    name: String,
+    endpoint: Arc<Endpoint>,
     setting: QueueSetting,
     out_of_order: OutOfOrder,
     /// Stored requests have heads of [`Route::common`](crate::wire::http::rewrite::Route::common).
     running: RunningQueue,
-    send: SendSettings,
     wake_receiver: WakeReceiver,
 }
 
@@ -47,21 +43,13 @@ pub struct ActiveQueue {
     sender: QueueSenderHandle,
 }
 
-/// Parts that all senders share.
-pub struct SenderResources<'g> {
-    pub admin_state: &'g AdminState,
-    pub decoded_bytes_max: usize,
-    pub clock: Clock,
-    pub log: &'g Log,
-}
-
 /// Opens the queues of all endpoints that have one. After an error, none is open.
 pub fn open<'e>(
-    endpoints: impl Iterator<Item = &'e Setting>,
+    endpoints: impl Iterator<Item = &'e (Setting, Arc<Endpoint>)>,
 ) -> Result<Vec<OpenedQueue>, StartError> {
     let mut opened: Vec<OpenedQueue> = Vec::new();
-    for endpoint in endpoints {
-        match open_one(endpoint) {
+    for (setting, endpoint) in endpoints {
+        match open_one(setting, endpoint) {
             Ok(one) => opened.extend(one),
             Err(error) => {
                 opened.into_iter().for_each(|one| one.running.stop());
@@ -72,17 +60,19 @@ pub fn open<'e>(
     Ok(opened)
 }
 
-fn open_one(endpoint: &Setting) -> Result<Option<OpenedQueue>, StartError> {
-    let Delivery::Queued(queue) = &endpoint.delivery else { return Ok(None) };
+fn open_one(
+    of_endpoint: &Setting,
+    endpoint: &Arc<Endpoint>,
+) -> Result<Option<OpenedQueue>, StartError> {
+    let Delivery::Queued(queue) = &of_endpoint.delivery else { return Ok(None) };
     let (waker, wake_receiver) = SenderWaker::new().map_err(StartError::Thread)?;
     let wake = Arc::new(move || waker.wake_if_wanted());
-    let setting = queue.store_settings(endpoint.out_of_order);
-    let running = RunningQueue::start(&queue.dir, setting, Salt(random_seed()), wake)
+    let out_of_order = of_endpoint.out_of_order;
+    let store = queue.store_settings(out_of_order);
+    let running = RunningQueue::start(&queue.dir, store, Salt(random_seed()), wake)
         .map_err(|error| StartError::Queue(queue.dir.clone(), error))?;
-    let send = queue.send_settings(endpoint.out_of_order);
-    let (name, setting) = (endpoint.name.clone(), queue.clone());
-    let out_of_order = endpoint.out_of_order;
-    Ok(Some(OpenedQueue { name, setting, out_of_order, running, send, wake_receiver }))
+    let (endpoint, setting) = (endpoint.clone(), queue.clone());
+    Ok(Some(OpenedQueue { endpoint, setting, out_of_order, running, wake_receiver }))
 }
 
 /// Returns a number that nobody outside can guess.
@@ -93,17 +83,17 @@ fn random_seed() -> u64 {
 /// Starts the senders of all queues. After an error, all queues are closed.
 pub fn start_senders(
     opened: Vec<OpenedQueue>,
-    registry: &EndpointRegistry,
-    resources: &SenderResources<'_>,
+    admin_state: &AdminState,
+    config: &Config,
 ) -> Result<Vec<ActiveQueue>, StartError> {
     let (mut active, mut opened) = (Vec::new(), opened.into_iter());
     while let Some(one) = opened.next() {
-        match one.start_sender(registry.endpoints(), resources) {
+        match one.start_sender(admin_state, config) {
             Ok(queue) => active.push(queue),
             Err(error) => {
                 opened.for_each(|one| one.running.stop());
-                let now = resources.clock.now();
-                active.into_iter().for_each(|one: ActiveQueue| one.stop(now, resources.log));
+                let now = admin_state.clock.now();
+                active.into_iter().for_each(|one: ActiveQueue| one.stop(now, &admin_state.log));
                 return Err(error);
             }
         }
@@ -111,61 +101,37 @@ pub fn start_senders(
     Ok(active)
 }
 
-impl<'g> SenderResources<'g> {
-    pub fn of(admin_state: &'g AdminState, config: &Config) -> SenderResources<'g> {
-        let decoded_bytes_max = config.decoded_bytes_max;
-        SenderResources {
-            admin_state,
-            decoded_bytes_max,
-            clock: admin_state.clock,
-            log: &admin_state.log,
-        }
-    }
-}
-
 impl OpenedQueue {
-    /// Returns the queue's endpoint among `endpoints`, and its handle.
-    pub fn handle<'e>(
-        &self,
-        endpoints: impl Iterator<Item = &'e Arc<Endpoint>>,
-    ) -> (EndpointId, QueueHandle) {
-        (self.own_endpoint(endpoints).id, self.running.queue.clone())
+    pub fn handle(&self) -> (EndpointId, QueueHandle) {
+        (self.endpoint.id, self.running.queue.clone())
     }
 
-    fn own_endpoint<'e>(
-        &self,
-        mut endpoints: impl Iterator<Item = &'e Arc<Endpoint>>,
-    ) -> &'e Arc<Endpoint> {
-        endpoints.find(|it| it.name == self.name).expect("a queue is opened for an endpoint")
-    }
-
-    fn start_sender<'e>(
+    fn start_sender(
         self,
-        endpoints: impl Iterator<Item = &'e Arc<Endpoint>>,
-        resources: &SenderResources<'_>,
+        admin_state: &AdminState,
+        config: &Config,
     ) -> Result<ActiveQueue, StartError> {
-        let endpoint = self.own_endpoint(endpoints).clone();
-        let OpenedQueue { setting, out_of_order, running, send, wake_receiver, .. } = self;
-        let place = resources.admin_state.sender_counters.get(endpoint.id.0);
+        let OpenedQueue { endpoint, setting, out_of_order, running, wake_receiver } = self;
+        let place = admin_state.sender_counters.get(endpoint.id.0);
         // An earlier sender of this endpoint has ended, so the counters have one writer.
         let counters = place.map(|place| {
             place.get_or_init(|| Arc::new(Counters::with_endpoint_count(endpoint.id.0 + 1))).clone()
         });
         let setup = SenderSetup {
             endpoint: endpoint.clone(),
-            send,
-            sources: resources.admin_state.known_sources.clone(),
-            losses: resources.admin_state.ledgers.context.losses.clone(),
-            decoded_bytes_max: resources.decoded_bytes_max,
+            send: setting.send_settings(out_of_order),
+            sources: admin_state.known_sources.clone(),
+            losses: admin_state.ledgers.context.losses.clone(),
+            decoded_bytes_max: config.decoded_bytes_max,
             seed: random_seed(),
-            clock: resources.clock,
-            log: resources.log.clone(),
+            clock: admin_state.clock,
+            log: admin_state.log.clone(),
             counters: counters.unwrap_or_default(),
         };
         match QueueSenderHandle::new(&running, wake_receiver, setup) {
             Ok((sender, unstarted)) => {
                 // One core sends from each queue; the queues are spread over the cores.
-                let cores = &resources.admin_state.cores;
+                let cores = &admin_state.cores;
                 cores[endpoint.id.0 % cores.len()].change(ConfigChange::Queue(Box::new(unstarted)));
                 Ok(ActiveQueue { endpoint, setting, out_of_order, running, sender })
             }

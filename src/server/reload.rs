@@ -13,13 +13,12 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::bounded;
 
 use super::endpoint_registry::{EndpointRegistry, SharedCoreSettings};
-use super::queues::{self, ActiveQueue, RetiringQueue, SenderResources};
+use super::queues::{self, ActiveQueue, RetiringQueue};
 use super::{changes, thread_settings};
 use crate::admin::state::{AdminState, Upstreams};
 use crate::base::limits::RELOAD_TIMEOUT;
 use crate::base::time::Millis;
 use crate::config::Config;
-use crate::config::endpoint::EndpointSetting as Setting;
 use crate::config::queue::Delivery;
 use crate::election::thread_settings::SharedThreadSettings;
 use crate::proxy::core::{ConfigChange, CoreHandle, CoreSettings};
@@ -212,11 +211,9 @@ impl Reloader {
         if !faults.is_empty() {
             return Err(faults);
         }
-        let is_new = |it: &&Setting| !state.has_queue(&it.name);
-        let opened = queues::open(config.endpoints.iter().filter(is_new));
-        let opened = opened.and_then(|opened| {
-            queues::start_senders(opened, &registry, &SenderResources::of(admin_state, &config))
-        });
+        let new = registry.with_settings().filter(|(it, _)| !state.has_queue(&it.name));
+        let opened =
+            queues::open(new).and_then(|it| queues::start_senders(it, admin_state, &config));
         let opened = opened.map_err(|error| vec![error.to_string()])?;
         Ok(PreparedReload { config, changes: changes.taken, registry, queues: opened })
     }
