@@ -75,7 +75,7 @@ pub struct RunningServer {
     workers: Vec<Worker>,
     /// Checks passwords; ends when the last core has ended.
     password_thread: Option<JoinHandle<()>>,
-    reloader: Reloader,
+    reloader: Arc<Reloader>,
     hold_dir: Option<WriterThread>,
     loss_file: Option<loss_file::LossFileThread>,
 }

@@ -174,7 +174,7 @@ fn diff_endpoints(
             continue;
         };
         changes.faults.extend(delivery_restart_reason(was, is));
-        if without_tls(was) != without_tls(is) || was.tls != is.tls {
+        if was != is {
             changes.taken.push(format!("endpoint '{name}' changed"));
         } else if is.tls.is_some() {
             changes.taken.push(format!("endpoint '{name}': its TLS files read again"));
@@ -192,10 +192,6 @@ fn diff_endpoints(
         };
         changes.taken.push(format!("endpoint '{}' removed{queue}", was.name));
     }
-}
-
-fn without_tls(endpoint: &EndpointSetting) -> EndpointSetting {
-    EndpointSetting { tls: None, ..endpoint.clone() }
 }
 
 /// Returns the change of an endpoint's delivery that needs a restart, if there is one.

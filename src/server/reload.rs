@@ -30,11 +30,8 @@ pub type ReadConfig = Box<dyn Fn(&Config) -> Result<Config, Vec<String>> + Send 
 /// Interval at which a removed endpoint's queue is checked for whether it can be closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reloads the configuration. Cheap to clone.
-#[derive(Clone)]
-pub struct Reloader(Arc<ReloadContext>);
-
-struct ReloadContext {
+/// Reloads the configuration, and owns the queues, which a reload opens and closes.
+pub struct Reloader {
     read: ReadConfig,
     admin_state: Arc<AdminState>,
     thread_settings: SharedThreadSettings,
@@ -72,23 +69,16 @@ impl Reloader {
         thread_settings: SharedThreadSettings,
         shared: SharedCoreSettings,
         state: ReloadState,
-    ) -> Reloader {
+    ) -> Arc<Reloader> {
         admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
         let (is_ending, state) = (AtomicBool::new(false), Mutex::new(state));
-        Reloader(Arc::new(ReloadContext {
-            read,
-            admin_state,
-            thread_settings,
-            shared,
-            is_ending,
-            state,
-        }))
+        Arc::new(Reloader { read, admin_state, thread_settings, shared, is_ending, state })
     }
 
     /// Reloads the configuration for `who`. Returns the changes, or all faults, after which nothing
     /// has changed.
-    pub fn reload(&self, who: &str) -> Result<String, Vec<String>> {
-        let (admin_state, mut state) = (&self.0.admin_state, self.lock_when_none_closes());
+    pub fn reload(self: &Arc<Self>, who: &str) -> Result<String, Vec<String>> {
+        let (admin_state, mut state) = (&self.admin_state, self.lock_when_none_closes());
         let log = &admin_state.log;
         let ready = self.prepare(&state);
         // Check again: a shutdown may have begun while the files were read.
@@ -116,13 +106,13 @@ impl Reloader {
 
     /// Returns the present `--shutdown-timeout`.
     pub fn shutdown_timeout(&self) -> Millis {
-        self.0.thread_settings.load().shutdown_timeout
+        self.thread_settings.load().shutdown_timeout
     }
 
     /// Refuses all further reloads. One that hangs on a file is not waited for.
     pub fn end(&self) {
         // Relaxed: reloads and closers check it under the lock.
-        self.0.is_ending.store(true, Ordering::Relaxed);
+        self.is_ending.store(true, Ordering::Relaxed);
     }
 
     /// Closes all queues. Nobody may append to them any more.
@@ -130,19 +120,19 @@ impl Reloader {
         self.end();
         let Some(mut state) = self.lock_until(deadline) else {
             // A reload hangs on a file. The requests are safe on disk.
-            return self.0.admin_state.log.error("queues are not closed: a reload is stuck");
+            return self.admin_state.log.error("queues are not closed: a reload is stuck");
         };
         let queues = std::mem::take(&mut state.queues);
         let retiring = state.retiring.iter_mut().filter_map(|it| it.queue.take());
         let retiring: Vec<ActiveQueue> = retiring.collect();
         for left in retiring.iter().filter_map(ActiveQueue::leftover_warning) {
-            self.0.admin_state.log.warn(&left);
+            self.admin_state.log.warn(&left);
         }
         let queues: Vec<ActiveQueue> = retiring.into_iter().chain(queues).collect();
         let closing = std::mem::take(&mut state.closing);
         // The threads that close queues need the lock, too.
         drop(state);
-        queues.into_iter().for_each(|queue| queue.stop(deadline, &self.0.admin_state.log));
+        queues.into_iter().for_each(|queue| queue.stop(deadline, &self.admin_state.log));
         for thread in closing {
             // The thread has no panics of its own.
             let _ = thread.join();
@@ -151,7 +141,7 @@ impl Reloader {
 
     fn check_running(&self) -> Result<(), Vec<String>> {
         // Relaxed: see `end`.
-        match self.0.is_ending.load(Ordering::Relaxed) {
+        match self.is_ending.load(Ordering::Relaxed) {
             true => Err(vec!["it is about to end".to_owned()]),
             false => Ok(()),
         }
@@ -160,10 +150,10 @@ impl Reloader {
     /// Returns `None` if the lock is not free until `deadline`.
     fn lock_until(&self, deadline: Millis) -> Option<MutexGuard<'_, ReloadState>> {
         loop {
-            match self.0.state.try_lock() {
+            match self.state.try_lock() {
                 Ok(state) => return Some(state),
                 Err(TryLockError::Poisoned(state)) => return Some(state.into_inner()),
-                Err(TryLockError::WouldBlock) if self.0.admin_state.clock.now() >= deadline => {
+                Err(TryLockError::WouldBlock) if self.admin_state.clock.now() >= deadline => {
                     return None;
                 }
                 Err(TryLockError::WouldBlock) => thread::sleep(POLL_INTERVAL),
@@ -173,7 +163,7 @@ impl Reloader {
 
     fn lock(&self) -> MutexGuard<'_, ReloadState> {
         // A thread that panics ends the process, so the lock is never poisoned.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes the lock once no queue is being closed, because the new configuration may reopen that
@@ -194,12 +184,12 @@ impl Reloader {
     /// Does all steps of a reload that can fail.
     fn prepare(&self, state: &ReloadState) -> Result<PreparedReload, Vec<String>> {
         self.check_running()?;
-        let config = (self.0.read)(&state.config)?;
+        let config = (self.read)(&state.config)?;
         let changes = changes::between(&state.config, &config);
         let mut faults = changes.faults;
         let retiring = state.retiring.iter();
         faults.extend(retiring.flat_map(|it| config.endpoints.iter().filter_map(|e| it.fault(e))));
-        let admin_state = &self.0.admin_state;
+        let admin_state = &self.admin_state;
         let registry = match state.registry.updated(&config, admin_state.clock, &admin_state.log) {
             Ok(registry) => registry,
             Err(error) => {
@@ -219,13 +209,13 @@ impl Reloader {
     }
 
     /// Applies a prepared reload, which can't fail.
-    fn apply(&self, state: &mut ReloadState, ready: PreparedReload) -> String {
+    fn apply(self: &Arc<Self>, state: &mut ReloadState, ready: PreparedReload) -> String {
         let PreparedReload { config, changes, registry, queues: opened } = ready;
-        let (admin_state, now) = (&self.0.admin_state, self.0.admin_state.clock.now());
+        let (admin_state, now) = (&self.admin_state, self.admin_state.clock.now());
         state.queues.extend(opened);
         let removed = state.keep_queues(&config, &registry);
         let queued = state.queues.iter().map(ActiveQueue::handle).collect();
-        let settings = Arc::new(registry.core_settings(&config, &self.0.shared, queued));
+        let settings = Arc::new(registry.core_settings(&config, &self.shared, queued));
         let previous = std::mem::replace(&mut state.settings, settings);
         state.previous.retain(|settings| settings.strong_count() > 0);
         state.previous.push(Arc::downgrade(&previous));
@@ -234,7 +224,7 @@ impl Reloader {
             let retiring = RetiringQueue::new(queue, state.previous.clone(), now);
             self.close_later(state, retiring);
         }
-        self.0.thread_settings.store(Arc::new(thread_settings::of(&config)));
+        self.thread_settings.store(Arc::new(thread_settings::of(&config)));
         admin_state.log.set_level(config.log_level);
         admin_state.ledgers.context.memory.set_budget(config.hold_bytes_max);
         admin_state.groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
@@ -252,7 +242,7 @@ impl Reloader {
     }
 
     /// Closes a queue as soon as it is due, on a thread of its own.
-    fn close_later(&self, state: &mut ReloadState, retiring: RetiringQueue) {
+    fn close_later(self: &Arc<Self>, state: &mut ReloadState, retiring: RetiringQueue) {
         let name = retiring.endpoint.name.clone();
         state.retiring.push(retiring);
         let reloader = self.clone();
@@ -260,19 +250,19 @@ impl Reloader {
         match closer.spawn(move || reloader.close(&name)) {
             Ok(thread) => state.closing.push(thread),
             // The queue stays open until the end.
-            Err(error) => self.0.admin_state.log.warn(&format!("a queue finds no thread: {error}")),
+            Err(error) => self.admin_state.log.warn(&format!("a queue finds no thread: {error}")),
         }
         state.closing.retain(|thread| !thread.is_finished());
     }
 
     fn close(&self, name: &str) {
         let (admin_state, is_it) =
-            (&self.0.admin_state, |it: &RetiringQueue| it.endpoint.name == name);
+            (&self.admin_state, |it: &RetiringQueue| it.endpoint.name == name);
         let queue = loop {
             thread::sleep(POLL_INTERVAL);
             let mut state = self.lock();
             // Relaxed: see `end`.
-            let is_ending = self.0.is_ending.load(Ordering::Relaxed);
+            let is_ending = self.is_ending.load(Ordering::Relaxed);
             // A reload wants the queue again, or `stop` closes it.
             let Some(retiring) = state.retiring.iter_mut().find(|it| is_it(it)) else { return };
             if is_ending || retiring.queue.is_none() {
