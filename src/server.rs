@@ -207,12 +207,9 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let ticker = ticker.start().map_err(StartError::Thread)?;
     let cluster_address = cluster.as_ref().map(|cluster| cluster.address());
     let cluster_handle = cluster.is_some().then(Arc::<ClusterHandle>::default);
-    let gossip = match cluster.zip(cluster_handle.clone()) {
-        Some((cluster, cluster_handle)) => Some(
-            cluster.start(cluster_sync, cluster_handle, clock, &log).map_err(StartError::Thread)?,
-        ),
-        None => None,
-    };
+    let gossip =
+        cluster.zip(cluster_handle.clone()).map(|(it, handle)| it.start(cluster_sync, handle));
+    let gossip = gossip.transpose().map_err(StartError::Thread)?;
     let acceptor = Acceptor {
         listeners,
         cores: workers

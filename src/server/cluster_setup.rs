@@ -112,11 +112,10 @@ impl ClusterSetup {
         self,
         cluster_sync: ClusterSync,
         handle: Arc<ClusterHandle>,
-        clock: Clock,
-        log: &Log,
     ) -> io::Result<gossip::RunningGossip> {
+        let (clock, log) = (cluster_sync.clock, cluster_sync.log.clone());
         let peers = self.peers.iter();
-        let peers = peers.map(|(host, port)| ResolvedAddresses::start("peer", host, *port, log));
+        let peers = peers.map(|(host, port)| ResolvedAddresses::start("peer", host, *port, &log));
         let gossip = GossipThread {
             socket: self.socket,
             seal: self.seal,
@@ -129,7 +128,7 @@ impl ClusterSetup {
             lease_sync: self.leases,
             handle,
             clock,
-            log: log.clone(),
+            log,
         };
         gossip.start()
     }
