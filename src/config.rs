@@ -124,7 +124,6 @@ impl Config {
 
     fn read(flags: &Cli, unnamed: impl FnOnce() -> String) -> Result<Config, Vec<String>> {
         let mut faults = Faults::of_file(flags.config.as_deref().unwrap_or_default());
-        let mut warnings = Vec::new();
         let file = flags.config.as_deref().and_then(|path| ConfigFile::open(path, &mut faults));
         let mut cli = flags.clone();
         for list in [
@@ -144,9 +143,9 @@ impl Config {
             file.as_ref().map(|file| file.source_rules(&mut faults)).unwrap_or_default();
         let mut config = Config {
             listen: listen(&cli.listen, &mut faults),
-            web: web_config(cli, &mut faults, &mut warnings),
-            admin: admin(cli, &mut faults, &mut warnings),
-            endpoints: endpoints(flags, cli, file.as_ref(), &mut faults, &mut warnings),
+            web: web_config(cli, &mut faults),
+            admin: admin(cli, &mut faults),
+            endpoints: endpoints(flags, cli, file.as_ref(), &mut faults),
             health_tick: faults.duration("--health-tick", &cli.health_tick, 1000),
             expiry: Expiry {
                 expiry: faults.duration("--health-expiry", &cli.health_expiry, 5000),
@@ -222,7 +221,7 @@ impl Config {
                 ],
             ),
             cluster: cluster::cluster(cli, &mut faults),
-            warnings,
+            warnings: Vec::new(),
         };
         if config.body_bytes_max > LARGE_BODIES_BYTES_MAX {
             let max = LARGE_BODIES_BYTES_MAX >> 20;
@@ -247,7 +246,7 @@ impl Config {
             false => "--remote".to_owned(),
         };
         refuse_clashes(&config, url_of, &mut faults);
-        config.warnings.append(&mut faults.warnings);
+        config.warnings = faults.warnings();
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
     }
 
@@ -345,21 +344,21 @@ fn refuse_hold_dir(config: &Config, cli: &Cli, faults: &mut Faults) {
 }
 
 /// Checks the access rules of sources.
-fn web_config(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<PathBuf> {
+fn web_config(cli: &Cli, faults: &mut Faults) -> Option<PathBuf> {
     let path = cli.web_config.as_ref()?;
     match web::rules(path, None) {
         Err(found) => found.iter().for_each(|fault| faults.add("--web-config", fault)),
         Ok(rules) if rules.tls.is_none() && !rules.users.is_empty() => {
             let clear =
                 "--web-config has users and no TLS: whoever is on the way reads their passwords";
-            warnings.push(clear.into());
+            faults.warn(clear);
         }
         Ok(_) => {}
     }
     Some(path.into())
 }
 
-fn admin(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<Admin> {
+fn admin(cli: &Cli, faults: &mut Faults) -> Option<Admin> {
     let web = cli.admin_web_config.as_ref().map(PathBuf::from);
     let asks = match cli.admin_web_config.as_deref().map(|path| web::rules(path, None)) {
         None => false,
@@ -379,7 +378,7 @@ fn admin(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<A
     if !address.ip().is_loopback() && !asks {
         let others = "--admin is reached from other machines, and asks nobody who they are: \
                       users or client certificates in --admin-web-config do";
-        warnings.push(others.into());
+        faults.warn(others);
     }
     Some(Admin { address, web })
 }
@@ -390,22 +389,21 @@ fn endpoints(
     cli: &Cli,
     file: Option<&ConfigFile>,
     faults: &mut Faults,
-    warnings: &mut Vec<String>,
 ) -> Vec<EndpointSetting> {
     let timeout = faults.duration("--remote-timeout", &cli.remote_timeout, TIMEOUT.0);
     remote_write::reject_short_timeout("--remote-timeout", timeout, faults);
     let written = file.and_then(|file| file.endpoints(timeout, faults));
     let Some(written) = written.filter(|_| flags.remote.is_none()) else {
         if file.is_some_and(ConfigFile::has_endpoints) {
-            warnings.push("--remote overrules remote_write of the file".to_owned());
+            faults.warn("--remote overrules remote_write of the file");
         }
         let at = remote(cli.remote.as_deref(), faults);
         // A URL that could not be read may be https.
         let https_host = at.tls.is_some().then_some(at.host.as_str());
         let is_read = !at.url.is_empty();
-        let tls = is_read.then(|| tls::from_flags(cli, https_host, faults, warnings)).flatten();
+        let tls = is_read.then(|| tls::from_flags(cli, https_host, faults)).flatten();
         let endpoint = EndpointSetting {
-            authorization: authorization::from_flags(cli, faults, warnings),
+            authorization: authorization::from_flags(cli, faults),
             tls,
             remote_timeout: timeout,
             ..at
@@ -435,7 +433,7 @@ fn endpoints(
         }
         if endpoint.tls.as_ref().is_some_and(|tls| tls.insecure_skip_verify) {
             let path = path(index, "tls_config");
-            warnings.push(format!(
+            faults.warn(format!(
                 "{path}: insecure_skip_verify: whoever gets between can be the endpoint"
             ));
         }

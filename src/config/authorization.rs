@@ -17,7 +17,7 @@ const REFUSED_OTHER: &[RefusedKey] =
 
 const BEARER_KEYS: [&str; 2] = ["bearer_token", "bearer_token_file"];
 
-pub fn from_flags(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) -> Option<Secret> {
+pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
     let password = match (&cli.remote_password, &cli.remote_password_file) {
         (Some(_), Some(_)) => {
             faults.add("--remote-password", "excludes --remote-password-file: give one of them");
@@ -25,10 +25,9 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults, warnings: &mut Vec<String>) ->
         }
         (Some(password), None) => {
             if !faults.is_in_file("--remote-password") {
-                warnings.push(
+                faults.warn(
                     "--remote-password is visible to everyone who may run ps: \
-                     use --remote-password-file"
-                        .to_owned(),
+                     use --remote-password-file",
                 );
             }
             Some(password.0.clone())

@@ -20,7 +20,9 @@ pub struct Faults {
     /// Error messages with their line numbers, 0 for flags.
     all: Vec<(usize, String)>,
     /// Warnings about settings that are accepted, but may not do what the user expects.
-    pub warnings: Vec<String>,
+    warnings: Vec<String>,
+    /// Such warnings about lines of the file.
+    line_warnings: Vec<String>,
     /// Some faults were left out.
     is_truncated: bool,
     file: String,
@@ -75,12 +77,22 @@ impl Faults {
         });
     }
 
+    /// Adds a warning that names its setting itself.
+    pub fn warn(&mut self, what: impl Into<String>) {
+        self.warnings.push(what.into());
+    }
+
     /// Adds a warning about a line of the file.
-    pub fn warn(&mut self, line: usize, what: impl fmt::Display) {
-        if self.warnings.len() < CONFIG_FAULTS_MAX {
-            self.warnings
-                .push(format!("{}:{line}: {what}", self.file).replace(char::is_control, "?"));
+    pub fn warn_at(&mut self, line: usize, what: impl fmt::Display) {
+        if self.line_warnings.len() < CONFIG_FAULTS_MAX {
+            let warning = format!("{}:{line}: {what}", self.file);
+            self.line_warnings.push(warning.replace(char::is_control, "?"));
         }
+    }
+
+    /// Returns all warnings, those about lines last.
+    pub fn warnings(&self) -> Vec<String> {
+        [&self.warnings[..], &self.line_warnings].concat()
     }
 
     /// Adds a fault of a flag, or of a path in the file.

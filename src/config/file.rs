@@ -95,7 +95,7 @@ fn warn_of_variables(node: &YamlNode, faults: &mut Faults) {
     };
     match &node.value {
         // The value may be a secret, so the warning does not show it.
-        YamlValue::Text(text) if text.split('$').skip(1).any(is_variable) => faults.warn(
+        YamlValue::Text(text) if text.split('$').skip(1).any(is_variable) => faults.warn_at(
             node.line,
             "a value looks like a variable, and is taken as it stands: nothing is expanded here. Put a secret into \
              a file, and name that, as with password_file",

@@ -119,7 +119,7 @@ fn endpoint(
     let (delivery, out_of_order) = delivery(section, named, faults);
     if let Some((key, _)) = section.pair("azuread").filter(|_| delivery != Delivery::Direct) {
         let what = "Azure Monitor drops samples older than 20 minutes, so a longer backlog in this queue is lost there";
-        faults.warn(key.line, format_args!("{}: {what}", section.path("azuread")));
+        faults.warn_at(key.line, format_args!("{}: {what}", section.path("azuread")));
     }
     let authorization = authorization::from_section(section, named, faults);
     let headers = headers(section, authorization.as_ref(), faults);
@@ -156,7 +156,7 @@ fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
     let Some((first, line)) = given.iter().min_by_key(|(_, line)| line) else { return };
     let others = given.iter().filter(|(key, _)| key != first).map(|(key, _)| format!(", {key}"));
     let keys = section.path(first) + &others.collect::<String>();
-    faults.warn(*line, format_args!("{keys}: no effect here; the place for that is the remote_write entry of the Prometheus that sends"));
+    faults.warn_at(*line, format_args!("{keys}: no effect here; the place for that is the remote_write entry of the Prometheus that sends"));
 }
 
 /// As in Prometheus, requests go to the path of the URL. Without a path, they keep their own.

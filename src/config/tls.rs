@@ -94,12 +94,7 @@ fn of_file(TlsFileFault { file, problem: what }: TlsFileFault) -> TlsSettingFaul
 }
 
 /// Reads the flags for an endpoint with this host. Returns `None` if it is not https.
-pub fn from_flags(
-    cli: &Cli,
-    https_host: Option<&str>,
-    faults: &mut Faults,
-    warnings: &mut Vec<String>,
-) -> Option<TlsSetting> {
+pub fn from_flags(cli: &Cli, https_host: Option<&str>, faults: &mut Faults) -> Option<TlsSetting> {
     let Some(host) = https_host else {
         // The last flag, `--remote-insecure-skip-verify`, is harmless without TLS.
         let files_and_name = &given(cli)[..4];
@@ -121,9 +116,7 @@ pub fn from_flags(
         faults.add(&format!("--remote-{}", fault.key.replace('_', "-")), fault.what);
     }
     if setting.insecure_skip_verify {
-        warnings.push(
-            "--remote-insecure-skip-verify: whoever gets between can be the endpoint".to_owned(),
-        );
+        faults.warn("--remote-insecure-skip-verify: whoever gets between can be the endpoint");
     }
     Some(setting)
 }
