@@ -410,20 +410,14 @@ fn endpoints(
         };
         return vec![endpoint];
     };
-    for (flag, is_given) in [
+    let of_remote = [
         ("--remote", cli.remote.is_some()),
         ("--remote-user", cli.remote_user.is_some()),
         ("--remote-password", cli.remote_password.is_some()),
         ("--remote-password-file", cli.remote_password_file.is_some()),
-    ]
-    .into_iter()
-    .chain(tls::given(cli))
-    {
-        if is_given {
-            let what = "excludes remote_write: write url, basic_auth and tls_config there";
-            faults.add(flag, what);
-        }
-    }
+    ];
+    let what = "excludes remote_write: write url, basic_auth and tls_config there";
+    faults.reject_given(&[&of_remote[..], &tls::given(cli)].concat(), what);
     paths::refuse_folders(&written, faults);
     let path = |index: usize, key: &str| format!("remote_write[{index}].{key}");
     for (index, endpoint) in written.iter().enumerate() {

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 
 use super::faults::Faults;
-use super::named_files::{NamedFiles, read_text};
+use super::named_files::{NamedFiles, read_password};
 use super::section::{RefusedKey, Section};
 use crate::base::secret::Secret;
 use crate::cli::Cli;
@@ -32,17 +32,7 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
             }
             Some(password.0.clone())
         }
-        (None, Some(file)) => match read_text(file.as_ref()) {
-            Ok(text) if text.trim().is_empty() => {
-                faults.add("--remote-password-file", format_args!("'{file}' is empty"));
-                return None;
-            }
-            Ok(text) => Some(text.trim_end_matches(['\r', '\n']).to_owned()),
-            Err(error) => {
-                faults.add("--remote-password-file", format_args!("'{file}': {error}"));
-                return None;
-            }
-        },
+        (None, Some(file)) => Some(read_password("--remote-password-file", file, faults)?),
         (None, None) => None,
     };
     match (&cli.remote_user, password) {

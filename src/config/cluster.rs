@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use super::address::port_alone;
-use super::etcd::etcd;
+use super::etcd;
 use super::faults::Faults;
 use super::named_files::read_text;
 use crate::base::limits::SETTLE_MAX;
@@ -50,26 +50,21 @@ const PORT: u16 = 6746;
 /// Returns `None` if the node is alone.
 pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
     if cli.cluster_bind.is_none() && cli.cluster_connect.is_empty() {
-        for (flag, is_given) in [
+        let membership = [
             ("--cluster-advertise", cli.cluster_advertise.is_some()),
             ("--cluster-name", cli.cluster_name.is_some()),
             ("--cluster-key-file", cli.cluster_key_file.is_some()),
             ("--cluster-insecure", cli.cluster_insecure == Some(true)),
             ("--cluster-size", cli.cluster_size.is_some()),
             ("--cluster-lease", !cli.cluster_lease.is_empty()),
-            ("--cluster-lease-ca-file", cli.cluster_lease_ca_file.is_some()),
-            ("--cluster-lease-cert-file", cli.cluster_lease_cert_file.is_some()),
-            ("--cluster-lease-key-file", cli.cluster_lease_key_file.is_some()),
-            ("--cluster-lease-user", cli.cluster_lease_user.is_some()),
-            ("--cluster-lease-password-file", cli.cluster_lease_password_file.is_some()),
+        ];
+        let operation = [
             ("--cluster-mode", cli.cluster_mode.is_some()),
             ("--cluster-copies", cli.cluster_copies.is_some()),
             ("--cluster-settle", cli.cluster_settle.is_some()),
-        ] {
-            if is_given {
-                faults.add(flag, "needs --cluster-bind or --cluster-connect");
-            }
-        }
+        ];
+        let flags = [&membership[..], &etcd::given(cli), &operation].concat();
+        faults.reject_given(&flags, "needs --cluster-bind or --cluster-connect");
         return None;
     }
     let bind = bind(cli.cluster_bind.as_deref().unwrap_or("0.0.0.0"), faults);
@@ -83,7 +78,7 @@ pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
     if size.is_some_and(|size| size < 3) {
         faults.add("--cluster-size", "is less than 3: two nodes can't outvote each other");
     }
-    let etcd = etcd(cli, faults);
+    let etcd = etcd::etcd(cli, faults);
     if size.is_some() && etcd.is_some() {
         faults.add("--cluster-size", "excludes --cluster-lease: give one of them");
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::faults::Faults;
-use super::named_files::read_text;
+use super::named_files::read_password;
 use crate::base::word::split_list;
 use crate::cli::Cli;
 use crate::cluster::io::etcd_client::{EtcdConfig, EtcdLogin, EtcdTls};
@@ -18,17 +18,7 @@ const SCHEMES: [(&str, bool); 4] =
 /// Returns `None` if there is no etcd.
 pub fn etcd(cli: &Cli, faults: &mut Faults) -> Option<EtcdConfig> {
     if cli.cluster_lease.is_empty() {
-        for (flag, value) in [
-            ("--cluster-lease-ca-file", &cli.cluster_lease_ca_file),
-            ("--cluster-lease-cert-file", &cli.cluster_lease_cert_file),
-            ("--cluster-lease-key-file", &cli.cluster_lease_key_file),
-            ("--cluster-lease-user", &cli.cluster_lease_user),
-            ("--cluster-lease-password-file", &cli.cluster_lease_password_file),
-        ] {
-            if value.is_some() {
-                faults.add(flag, "needs --cluster-lease");
-            }
-        }
+        faults.reject_given(&given(cli), "needs --cluster-lease");
         return None;
     }
     let urls = cli.cluster_lease.join(",");
@@ -41,6 +31,17 @@ pub fn etcd(cli: &Cli, faults: &mut Faults) -> Option<EtcdConfig> {
         tls: tls(cli, is_tls, faults),
         login: login(cli, faults),
     })
+}
+
+/// Returns the flags that only apply to an etcd, and whether they are given.
+pub fn given(cli: &Cli) -> [(&'static str, bool); 5] {
+    [
+        ("--cluster-lease-ca-file", cli.cluster_lease_ca_file.is_some()),
+        ("--cluster-lease-cert-file", cli.cluster_lease_cert_file.is_some()),
+        ("--cluster-lease-key-file", cli.cluster_lease_key_file.is_some()),
+        ("--cluster-lease-user", cli.cluster_lease_user.is_some()),
+        ("--cluster-lease-password-file", cli.cluster_lease_password_file.is_some()),
+    ]
 }
 
 /// Returns whether a URL asks for TLS, and the rest of it.
@@ -114,20 +115,10 @@ fn tls(cli: &Cli, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
 fn login(cli: &Cli, faults: &mut Faults) -> Option<EtcdLogin> {
     match (&cli.cluster_lease_user, &cli.cluster_lease_password_file) {
         (None, None) => None,
-        (Some(user), Some(path)) => match read_text(path.as_ref()) {
-            Ok(text) if text.trim().is_empty() => {
-                faults.add("--cluster-lease-password-file", format_args!("'{path}' is empty"));
-                None
-            }
-            Ok(text) => {
-                let password = text.trim_end_matches(['\r', '\n']).to_owned();
-                Some(EtcdLogin { user: user.clone(), password })
-            }
-            Err(error) => {
-                faults.add("--cluster-lease-password-file", format_args!("'{path}': {error}"));
-                None
-            }
-        },
+        (Some(user), Some(path)) => {
+            let password = read_password("--cluster-lease-password-file", path, faults)?;
+            Some(EtcdLogin { user: user.clone(), password })
+        }
         (Some(_), None) => {
             faults.add("--cluster-lease-user", "needs --cluster-lease-password-file beside it");
             None

@@ -100,6 +100,13 @@ impl Faults {
         self.add_item(flag, 0, what);
     }
 
+    /// Adds the same fault for each of the flags that is given.
+    pub fn reject_given(&mut self, flags: &[(&str, bool)], what: &str) {
+        for (flag, _) in flags.iter().filter(|(_, is_given)| *is_given) {
+            self.add(flag, what);
+        }
+    }
+
     /// Adds a fault of one item of a list.
     pub fn add_item(&mut self, flag: &str, index: usize, what: impl fmt::Display) {
         let Some(lines) = self.lines_of(flag) else {

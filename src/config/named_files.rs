@@ -62,6 +62,16 @@ impl NamedFiles {
     }
 }
 
+/// Reads the password in the file that a flag names, without its line end, or adds a fault.
+pub fn read_password(flag: &str, path: &str, faults: &mut Faults) -> Option<String> {
+    match read_text(path.as_ref()) {
+        Ok(text) if text.trim().is_empty() => faults.add(flag, format_args!("'{path}' is empty")),
+        Ok(text) => return Some(text.trim_end_matches(['\r', '\n']).to_owned()),
+        Err(error) => faults.add(flag, format_args!("'{path}': {error}")),
+    }
+    None
+}
+
 /// Reads a short text file.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let no_text = |_| io::Error::new(io::ErrorKind::InvalidData, "is no text in UTF-8");

@@ -97,10 +97,7 @@ fn of_file(TlsFileFault { file, problem: what }: TlsFileFault) -> TlsSettingFaul
 pub fn from_flags(cli: &Cli, https_host: Option<&str>, faults: &mut Faults) -> Option<TlsSetting> {
     let Some(host) = https_host else {
         // The last flag, `--remote-insecure-skip-verify`, is harmless without TLS.
-        let files_and_name = &given(cli)[..4];
-        for (flag, _) in files_and_name.iter().filter(|(_, is_given)| *is_given) {
-            faults.add(flag, "is for an https:// --remote");
-        }
+        faults.reject_given(&given(cli)[..4], "is for an https:// --remote");
         return None;
     };
     let path = |text: &Option<String>| text.as_ref().map(PathBuf::from);
