@@ -47,9 +47,12 @@ impl EndpointSetting {
             name: url.authority.clone(),
             url: redacted(text),
             tls: (url.scheme == Scheme::Https).then(TlsSetting::default),
+            host: url.host,
+            port: url.port,
+            authority: url.authority,
+            mount: TargetMapping { path: place, query: url.query.into_bytes() },
             ..EndpointSetting::placeholder()
         }
-        .located(url, place)
     }
 
     /// Makes the endpoint of a trial run (`--remote none`). Its address is never used or resolved.
@@ -87,11 +90,6 @@ impl EndpointSetting {
             delivery: Delivery::Direct,
             out_of_order: OutOfOrder::Refused,
         }
-    }
-
-    fn located(self, url: Url, place: EndpointPath) -> EndpointSetting {
-        let mount = TargetMapping { path: place, query: url.query.into_bytes() };
-        EndpointSetting { host: url.host, port: url.port, authority: url.authority, mount, ..self }
     }
 
     /// Returns how requests are rewritten for this endpoint.

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use super::faults::Faults;
 use super::named_files::read_password;
+use super::tls::TlsSettingFault;
 use crate::base::word::split_list;
 use crate::cli::Cli;
 use crate::cluster::io::etcd_client::{EtcdConfig, EtcdLogin, EtcdTls};
-use crate::tls::files::{ClientTlsFiles, ServerVerification, TlsFile, TlsFileFault, client_config};
+use crate::tls::files::{ClientTlsFiles, ServerVerification, client_config};
 use crate::tls::versions::TlsVersions;
 use crate::wire::http::url::redacted;
 
@@ -138,12 +139,8 @@ fn judge(tls: &EtcdTls, faults: &mut Faults) {
         verification: ServerVerification::Required,
         versions: TlsVersions::default(),
     };
-    for TlsFileFault { file, problem: what } in client_config(&files).err().unwrap_or_default() {
-        let flag = match file {
-            TlsFile::Authority => "--cluster-lease-ca-file",
-            TlsFile::Certificate => "--cluster-lease-cert-file",
-            TlsFile::Key => "--cluster-lease-key-file",
-        };
-        faults.add(flag, what);
+    for fault in client_config(&files).err().unwrap_or_default() {
+        let TlsSettingFault { key, what } = fault.into();
+        faults.add(&format!("--cluster-lease-{}", key.replace('_', "-")), what);
     }
 }

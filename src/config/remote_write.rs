@@ -14,6 +14,7 @@ use super::tls::{TlsSetting, needs_tls, tls};
 use super::yaml::YamlNode;
 use super::{authorization, forward_proxy, issuer};
 use crate::base::limits::ENDPOINTS_MAX;
+use crate::base::text::is_hidden;
 use crate::base::time::Millis;
 use crate::wire::http::rewrite::EndpointPath;
 use crate::wire::http::url::{Url, UrlFault, redacted};
@@ -187,12 +188,6 @@ fn name(section: &Section<'_>, faults: &mut Faults) -> Option<String> {
         section.fault("name", "is not 1 to 64 visible characters and spaces", faults);
     }
     Some(name)
-}
-
-/// Returns whether `c` is a control character, a line separator or a bidirectional text control.
-fn is_hidden(c: char) -> bool {
-    let turns = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}');
-    turns || c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}')
 }
 
 fn endpoint_tls(

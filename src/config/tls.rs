@@ -62,7 +62,7 @@ impl TlsSetting {
             }
             (Some(_), Some(_)) | (None, None) => None,
         };
-        faults.extend(lone.map(of_file));
+        faults.extend(lone.map(Into::into));
         let files = ClientTlsFiles {
             authority: self.ca_file.clone(),
             certificate: self.cert_file.clone().zip(self.key_file.clone()),
@@ -78,19 +78,21 @@ impl TlsSetting {
                 return Ok(ClientTls::new(config, name));
             }
             (Ok(_), _) => {}
-            (Err(found), _) => faults.extend(found.into_iter().map(of_file)),
+            (Err(found), _) => faults.extend(found.into_iter().map(Into::into)),
         }
         Err(faults)
     }
 }
 
-fn of_file(TlsFileFault { file, problem: what }: TlsFileFault) -> TlsSettingFault {
-    let key = match file {
-        TlsFile::Authority => "ca_file",
-        TlsFile::Certificate => "cert_file",
-        TlsFile::Key => "key_file",
-    };
-    TlsSettingFault { key, what }
+impl From<TlsFileFault> for TlsSettingFault {
+    fn from(TlsFileFault { file, problem: what }: TlsFileFault) -> TlsSettingFault {
+        let key = match file {
+            TlsFile::Authority => "ca_file",
+            TlsFile::Certificate => "cert_file",
+            TlsFile::Key => "key_file",
+        };
+        TlsSettingFault { key, what }
+    }
 }
 
 /// Reads the flags for an endpoint with this host. Returns `None` if it is not https.

@@ -49,54 +49,33 @@ pub fn rules(
     node_certificate: Option<&Arc<NodeCertificate>>,
 ) -> Result<AccessRules, Vec<String>> {
     let mut faults = Faults::of_file(path);
-    let read = ConfigFile::open(path, &mut faults).and_then(|file| {
-        let (root, named) = file.parts();
-        let root = Section::open(root, String::new(), &mut faults)?;
-        Some(web(&root, named, node_certificate, &mut faults))
-    });
-    let Some(Web { tls, proof, hashes, files }) = read else { return Err(faults.into_all()) };
-    let asks = !hashes.is_empty() || proof == ClientAuth::Required;
-    let users = match Users::new(hashes) {
-        Ok(users) => users,
-        Err(error) => {
-            faults.add_of_file(None, error);
-            return Err(faults.into_all());
-        }
-    };
-    if !faults.are_none() {
-        return Err(faults.into_all());
+    match read_rules(path, node_certificate, &mut faults) {
+        Some(rules) if faults.are_none() => Ok(rules),
+        Some(_) | None => Err(faults.into_all()),
     }
-    let files = [vec![PathBuf::from(path)], files].concat();
-    Ok(AccessRules { tls, users, requires_identity: asks, files })
 }
 
-struct Web {
-    tls: Option<ServerTls>,
-    /// Whether clients must present a certificate.
-    proof: ClientAuth,
-    /// Password hashes by user.
-    hashes: HashMap<String, String>,
-    /// Files that the web configuration refers to.
-    files: Vec<PathBuf>,
-}
-
-fn web(
-    root: &Section<'_>,
-    named: &NamedFiles,
+fn read_rules(
+    path: &str,
     node_certificate: Option<&Arc<NodeCertificate>>,
     faults: &mut Faults,
-) -> Web {
+) -> Option<AccessRules> {
+    let file = ConfigFile::open(path, faults)?;
+    let (root, named) = file.parts();
+    let root = Section::open(root, String::new(), faults)?;
     root.reject_unknown_keys(KEYS, &[], faults);
-    check_http_server_config(root, faults);
-    reject_enabled_rate_limit(root, faults);
-    let mut files = Vec::new();
+    check_http_server_config(&root, faults);
+    reject_enabled_rate_limit(&root, faults);
+    let mut files = vec![PathBuf::from(path)];
     let tls = root.section("tls_server_config", faults);
     let tls =
         tls.and_then(|section| tls_server(&section, (named, node_certificate), &mut files, faults));
+    let (tls, client_auth) = tls.unzip();
     let users = root.section("basic_auth_users", faults);
     let hashes = users.map(|section| hashes(&section, faults)).unwrap_or_default();
-    let proof = tls.as_ref().map(|(_, proof)| *proof).unwrap_or_default();
-    Web { tls: tls.map(|(tls, _)| tls), proof, hashes, files }
+    let requires_identity = !hashes.is_empty() || client_auth == Some(ClientAuth::Required);
+    let users = Users::new(hashes).map_err(|error| faults.add_of_file(None, error)).ok()?;
+    Some(AccessRules { tls, users, requires_identity, files })
 }
 
 /// Checks `http_server_config`. Only settings without effect are accepted: `http2`, and headers
@@ -129,7 +108,7 @@ fn check_http_server_config(root: &Section<'_>, faults: &mut Faults) {
 const SENT_ANYWAY: &[(&str, &str)] =
     &[("x-content-type-options", "nosniff"), ("x-frame-options", "deny")];
 
-/// Accepts `reject_enabled_rate_limit` only if it is disabled.
+/// Accepts `rate_limit` only if it is disabled.
 fn reject_enabled_rate_limit(root: &Section<'_>, faults: &mut Faults) {
     let Some(section) = root.section("rate_limit", faults) else { return };
     section.reject_unknown_keys(&["interval", "burst"], &[], faults);
