@@ -4,7 +4,6 @@
 //! errors are reported at once.
 
 pub mod address;
-mod address_clash;
 mod authorization;
 mod cluster;
 pub mod endpoint;
@@ -285,7 +284,7 @@ fn listen(texts: &[String], faults: &mut Faults) -> Vec<SocketAddr> {
     for (index, text) in texts.iter().enumerate() {
         match address(text, PORT) {
             Ok(address) => {
-                match found.iter().find(|before| address_clash::overlap(**before, address)) {
+                match found.iter().find(|before| address::overlap(**before, address)) {
                     Some(same) if *same == address => {
                         faults.add_item("--listen", index, format_args!("'{text}' is given twice"));
                     }
@@ -307,14 +306,14 @@ fn listen(texts: &[String], faults: &mut Faults) -> Vec<SocketAddr> {
 fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mut Faults) {
     let mut listen = config.listen.iter();
     if let Some(Admin { address, .. }) = config.admin
-        && let Some(other) = listen.find(|other| address_clash::overlap(**other, address))
+        && let Some(other) = listen.find(|other| address::overlap(**other, address))
     {
         let what = format!("'{address}' and '{other}' of --listen have an address in common");
         faults.add("--admin", what);
     }
     for (index, endpoint) in config.endpoints.iter().enumerate() {
         let points_to_listener =
-            |at: &SocketAddr| address_clash::points_to_listener(&endpoint.host, endpoint.port, *at);
+            |at: &SocketAddr| address::points_to_listener(&endpoint.host, endpoint.port, *at);
         if let Some(own) =
             config.listen.iter().find(|at| points_to_listener(at) && !endpoint.is_trial)
         {
