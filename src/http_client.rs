@@ -12,6 +12,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::tls::files::{ClientTlsFiles, ServerVerification, client_config};
@@ -195,6 +197,11 @@ pub fn request_head(
         head += &format!("Content-Length: {body_bytes}\r\n");
     }
     Ok((head + "\r\n").into_bytes())
+}
+
+/// Returns the value of `Authorization` for basic auth.
+pub fn basic_auth(user: &str, password: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
 }
 
 /// Sets up TLS to `host:port`. Without a `ca_file`, the system's certificates are trusted.

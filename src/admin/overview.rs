@@ -12,7 +12,7 @@ use crate::admin::badges::{self, Badge};
 use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
-use crate::admin::state::{AdminState, group_labels};
+use crate::admin::state::{AdminState, group_labels, list};
 use crate::admin::{losses, waiting};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
@@ -110,10 +110,6 @@ pub fn most_gap_filled_targets(mut targets: Vec<Value>) -> Vec<Value> {
     targets.sort_by_key(|it| Reverse(it["scrapes"].as_u64()));
     targets.truncate(FILLED_NAMED_MAX);
     targets
-}
-
-pub fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 fn reported_badge(fault: &Value) -> Option<(GroupLabels, Badge)> {

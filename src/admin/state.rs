@@ -128,6 +128,11 @@ pub fn json_text(document: &Value) -> String {
     text.chars().map(escaped).collect()
 }
 
+/// Returns the items of a JSON array, and none for any other value.
+pub fn list(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
 pub fn group_labels(group: &GroupName) -> GroupLabels {
     (lossy_text(&group.tenant).into_owned(), lossy_text(&group.group).into_owned())
 }

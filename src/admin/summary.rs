@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use crate::admin::badges::{Severity, severity_json};
-use crate::admin::overview::{list, most_gap_filled_targets};
+use crate::admin::overview::most_gap_filled_targets;
+use crate::admin::state::list;
 use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};
 use crate::upstream::loss_list::{Loss, LossCause};

@@ -1,12 +1,11 @@
 //! The `Authorization` header for an endpoint.
 
-use base64::Engine as _;
-
 use super::faults::Faults;
 use super::named_files::{NamedFiles, read_password};
 use super::section::{RefusedKey, Section};
 use crate::base::secret::Secret;
 use crate::cli::Cli;
+use crate::http_client::basic_auth;
 
 const REFUSED_BASIC: &[RefusedKey] = &[
     ("username_ref", "is not supported: use username"),
@@ -49,7 +48,7 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
             faults.add("--remote-user", COLON);
             None
         }
-        (Some(user), password) => Some(basic(user, &password.unwrap_or_default())),
+        (Some(user), password) => Some(Secret(basic_auth(user, &password.unwrap_or_default()))),
     }
 }
 
@@ -100,7 +99,7 @@ fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults)
     if user.contains(':') {
         section.fault("username", COLON, faults);
     }
-    Some(basic(&user, &password.map(|password| password.0).unwrap_or_default()))
+    Some(Secret(basic_auth(&user, &password.map(|password| password.0).unwrap_or_default())))
 }
 
 fn of_authorization(
@@ -137,8 +136,3 @@ fn of_authorization(
 }
 
 const COLON: &str = "holds a colon, which basic auth can't carry";
-
-fn basic(user: &str, password: &str) -> Secret {
-    let coded = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
-    Secret(format!("Basic {coded}"))
-}

@@ -4,12 +4,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-
 use crate::cli::AdminTarget;
 use crate::config::address::{ADMIN_PORT, port_alone};
-use crate::http_client::{Connection, request_head, tls_to};
+use crate::http_client::{Connection, basic_auth, request_head, tls_to};
 use crate::runtime::named_file;
 
 /// The listener answers at once; an overloaded machine may be slower.
@@ -63,9 +60,7 @@ impl AdminTarget<'_> {
                 .map_err(|error| io::Error::other(format!("'{path}': {error}")))?,
             None => String::new(),
         };
-        let both =
-            BASE64_STANDARD.encode(format!("{user}:{}", password.trim_end_matches(['\r', '\n'])));
-        Ok(Some(format!("Basic {both}")))
+        Ok(Some(basic_auth(user, password.trim_end_matches(['\r', '\n']))))
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::admin::state::list;
 use crate::base::limits::{LEDGER_TRANSFER_TIMEOUT, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{plain, shortened};
 use crate::cli::{AdminTarget, Ctl};
@@ -217,15 +218,13 @@ fn action_progress(group: &Value, options: &Ctl) -> ActionProgress {
 fn selected_groups<'d>(document: &'d Value, options: &Ctl) -> impl Iterator<Item = &'d Value> {
     let is_named = options.tenant.is_some() || options.group.is_some();
     let (tenant, group) = (options.tenant.clone(), options.group.clone());
-    let all = document["groups"].as_array().map(Vec::as_slice).unwrap_or_default();
     // A drained source usually belongs to only a few of the groups.
     let drained = options.source.clone().filter(|_| options.act == "drain");
-    all.iter().filter(move |it| {
+    list(&document["groups"]).iter().filter(move |it| {
         let is = |key: &str, wanted: &Option<String>| {
             it[key].as_str() == Some(wanted.as_deref().unwrap_or_default())
         };
-        let sources = it["sources"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let has = |name: &String| sources.iter().any(|source| source["name"] == *name);
+        let has = |name: &String| list(&it["sources"]).iter().any(|source| source["name"] == *name);
         (!is_named || (is("tenant", &tenant) && is("group", &group)))
             && drained.as_ref().is_none_or(has)
     })

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
+use crate::admin::state::list;
 use crate::base::text::plain;
 use crate::base::time::Millis;
 
@@ -241,10 +242,6 @@ fn table<const N: usize>(
         }
         let _ = writeln!(out, "{}", line.trim_end());
     }
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 fn text(value: &Value) -> String {

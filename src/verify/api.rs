@@ -6,14 +6,13 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 use super::rounds::Sample;
+use crate::admin::state::list;
 use crate::base::text::shortened;
-use crate::http_client::{Connection, Response, request_head, tls_to};
-use crate::runtime::named_file;
+use crate::credentials::io::read_secret;
+use crate::http_client::{Connection, Response, basic_auth, request_head, tls_to};
 use crate::tls::ClientTls;
 use crate::wire::http::form;
 use crate::wire::http::url::{Scheme, Url, redacted};
@@ -53,16 +52,9 @@ pub fn authorization(
     user: Option<&str>,
     file: Option<&str>,
 ) -> Result<Option<(String, String)>, String> {
-    let read = |file: &str| {
-        named_file::read(Path::new(file)).map_err(|error| format!("'{file}': {error}"))
-    };
-    let secret =
-        file.map(read).transpose()?.map(|it| String::from_utf8_lossy(&it).trim().to_owned());
+    let secret = file.map(Path::new).map(read_secret).transpose()?;
     let value = match user {
-        Some(user) => Some(format!(
-            "Basic {}",
-            BASE64_STANDARD.encode(format!("{user}:{}", secret.unwrap_or_default()))
-        )),
+        Some(user) => Some(basic_auth(user, &secret.unwrap_or_default())),
         None => secret.map(|token| format!("Bearer {token}")),
     };
     Ok(value.map(|value| ("Authorization".to_owned(), value)))
@@ -128,13 +120,7 @@ impl QueryApi {
         let fields =
             [("match[]", selector), ("start", &seconds(span.start)), ("end", &seconds(span.end))];
         let data = self.ask(&format!("label/{label}/values"), &fields)?;
-        Ok(data
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-            .map(str::to_owned)
-            .collect())
+        Ok(list(&data).iter().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
     fn get(&self, target: &str) -> io::Result<Response> {
@@ -203,5 +189,5 @@ fn series_of(data: &Value) -> Vec<(Labels, Vec<Sample>)> {
         samples.sort_by_key(|it| it.time);
         (labels.collect(), samples)
     };
-    data["result"].as_array().into_iter().flatten().map(series).collect()
+    list(&data["result"]).iter().map(series).collect()
 }

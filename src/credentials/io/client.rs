@@ -135,8 +135,8 @@ impl IssuerClient {
     }
 }
 
-/// Reads a file with a secret, which is replaced from time to time.
-pub fn read_secret(path: &Path) -> Result<String, IssuerFault> {
+/// Reads a file with a secret, without the white space around it. The error names the file.
+pub fn read_secret(path: &Path) -> Result<String, String> {
     let bytes = named_file::read(path).map_err(|error| format!("'{}': {error}", path.display()))?;
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }

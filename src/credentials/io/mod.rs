@@ -5,3 +5,5 @@ mod azure;
 mod client;
 mod oauth2;
 pub mod renewer;
+
+pub use client::read_secret;
