@@ -1,7 +1,9 @@
 //! Clock of the demo, shared by senders, endpoint and script.
 
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
+
+use crate::runtime::clock::unix_now;
 
 /// Milliseconds since 1970 that never go back. The wall clock is read once, at the start: setting
 /// it during the demo must not look like an overlap.
@@ -13,9 +15,7 @@ pub struct DemoClock {
 
 impl DemoClock {
     pub fn start() -> DemoClock {
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let started_ms = i64::try_from(since_1970.as_millis()).unwrap_or(0);
-        DemoClock { started: Instant::now(), started_ms }
+        DemoClock { started: Instant::now(), started_ms: unix_now().0 }
     }
 
     pub fn now_ms(&self) -> i64 {

@@ -22,7 +22,7 @@ use sender::{DISTANT_SERIES, DISTANT_TARGET, DemoSender, SenderPlan, SenderProfi
 
 use crate::cli::Cli;
 use crate::config::Config;
-use crate::server;
+use crate::server::{self, RunningServer};
 
 /// The sender with the highest weight scrapes first in each second, so it pushes first.
 const PROFILES: [SenderProfile; 3] = [
@@ -94,24 +94,32 @@ fn is_good(result: &DemoResult) -> bool {
 }
 
 fn play_failover() -> Result<DemoResult, String> {
-    let clock = DemoClock::start();
-    let endpoint = DemoEndpoint::start(clock, EndpointBehavior::Keeps)
-        .map_err(|error| format!("no endpoint: {error}"))?;
-    let config = Config::from_cli(&flags(endpoint.address())).map_err(|all| all.join("; "))?;
-    let running = server::start(config).map_err(|error| error.to_string())?;
-    let proxy = *running.addresses().first().ok_or("the proxy listens nowhere")?;
-
-    let start_ms = clock.now_ms() + START_DELAY_MS;
-    let plan = SenderPlan { proxy, clock, start_ms, interval_ms: INTERVAL_MS, series: SERIES };
+    let (endpoint, running, plan) = set_up(EndpointBehavior::Keeps, flags)?;
     let tallies = run_script(&plan);
     running.stop();
     let stored = endpoint.stop();
 
-    let end_ms = start_ms + END_MS;
+    let (start_ms, end_ms) = (plan.start_ms, plan.start_ms + END_MS);
     let period = ScrapePeriod { start_ms, end_ms, interval_ms: INTERVAL_MS };
     let result = DemoResult::of(&stored, SERIES + DISTANT_SERIES, &period);
     print(&table(&tallies, &result));
     Ok(result)
+}
+
+/// Starts the endpoint, and the proxy with the `flags` for it. Returns both, and the senders' plan.
+fn set_up(
+    behavior: EndpointBehavior,
+    flags: impl FnOnce(SocketAddr) -> Cli,
+) -> Result<(DemoEndpoint, RunningServer, SenderPlan), String> {
+    let clock = DemoClock::start();
+    let endpoint =
+        DemoEndpoint::start(clock, behavior).map_err(|error| format!("no endpoint: {error}"))?;
+    let config = Config::from_cli(&flags(endpoint.address())).map_err(|all| all.join("; "))?;
+    let running = server::start(config).map_err(|error| error.to_string())?;
+    let proxy = *running.addresses().first().ok_or("the proxy listens nowhere")?;
+    let start_ms = clock.now_ms() + START_DELAY_MS;
+    let plan = SenderPlan { proxy, clock, start_ms, interval_ms: INTERVAL_MS, series: SERIES };
+    Ok((endpoint, running, plan))
 }
 
 /// Command line of the proxy: a free port, and a short shutdown.

@@ -5,13 +5,10 @@ use std::io;
 use std::process::ExitCode;
 use std::thread;
 
-use super::clock::DemoClock;
 use super::endpoint::{DemoEndpoint, EndpointBehavior};
 use super::sender::{DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile};
-use super::{INTERVAL_MS, PROFILES, SERIES, START_DELAY_MS, announce, flags, print};
+use super::{PROFILES, announce, flags, print, set_up};
 use crate::cli::Cli;
-use crate::config::Config;
-use crate::server;
 
 /// Short enough to wait for: after it a standby gets 503 in an outage.
 const HOLD_WINDOW: &str = "30s";
@@ -47,25 +44,10 @@ pub fn run(admin: Option<String>) -> ExitCode {
 }
 
 fn serve(admin: String) -> Result<(), String> {
-    let clock = DemoClock::start();
-    let endpoint = DemoEndpoint::start(clock, EndpointBehavior::Takes)
-        .map_err(|error| format!("no endpoint: {error}"))?;
-    let cli = Cli {
-        admin: Some(admin),
-        hold_window: Some(HOLD_WINDOW.into()),
-        ..flags(endpoint.address())
-    };
-    let config = Config::from_cli(&cli).map_err(|all| all.join("; "))?;
-    let running = server::start(config).map_err(|error| error.to_string())?;
-    let addresses = running.addresses().first().copied().zip(running.admin_address());
-    let (proxy, page) = addresses.ok_or("the proxy listens nowhere")?;
-    let plan = SenderPlan {
-        proxy,
-        clock,
-        start_ms: clock.now_ms() + START_DELAY_MS,
-        interval_ms: INTERVAL_MS,
-        series: SERIES,
-    };
+    let (admin, hold_window) = (Some(admin), Some(HOLD_WINDOW.into()));
+    let with_page = |endpoint| Cli { admin, hold_window, ..flags(endpoint) };
+    let (endpoint, running, plan) = set_up(EndpointBehavior::Takes, with_page)?;
+    let page = running.admin_address().ok_or("the proxy listens nowhere")?;
     let replicas = [(PROFILES[0], "a"), (PROFILES[1], "b")].map(|(profile, name)| {
         let profile = SenderProfile { name, reaches_distant_target: true, ..profile };
         (profile, Some(DemoSender::start(profile, plan)))
