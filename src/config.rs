@@ -74,6 +74,7 @@ pub struct Config {
     pub expiry: Expiry,
     /// Name of this instance, sent as `X-Highlander-Instance`.
     pub instance_id: String,
+    /// How requests are assigned to sources and groups.
     pub recognition: IdentityConfig,
     pub body_bytes_max: usize,
     pub merge: MergeMode,
@@ -151,7 +152,7 @@ impl Config {
                 expiry_max: faults.duration("--health-expiry-max", &cli.health_expiry_max, 90_000),
             },
             instance_id: instance_id(cli.instance_id.as_deref(), unnamed, &mut faults),
-            recognition: sources::recognition(cli, source_rules, &mut faults),
+            recognition: sources::identity_config(cli, source_rules, &mut faults),
             body_bytes_max: faults.size("--max-body", &cli.max_body, BODY_BYTES_MAX),
             merge: faults.choice(
                 "--merge",

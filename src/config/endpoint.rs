@@ -22,6 +22,7 @@ pub struct EndpointSetting {
     pub port: u16,
     /// Host and port as they go into `Host`.
     pub authority: String,
+    /// How the URL's path and query combine with those of a request.
     pub mount: TargetMapping,
     pub authorization: Option<Secret>,
     /// The issuer of credentials that take the place of `authorization`.

@@ -109,7 +109,7 @@ fn tls(cli: &Cli, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
         }
     };
     let tls = is_tls.then_some(EtcdTls { ca_file, certificate })?;
-    judge(&tls, faults);
+    check_tls_files(&tls, faults);
     Some(tls)
 }
 
@@ -132,7 +132,7 @@ fn login(cli: &Cli, faults: &mut Faults) -> Option<EtcdLogin> {
 }
 
 /// Reads the TLS files only to report errors. They are read again at startup.
-fn judge(tls: &EtcdTls, faults: &mut Faults) {
+fn check_tls_files(tls: &EtcdTls, faults: &mut Faults) {
     let files = ClientTlsFiles {
         authority: tls.ca_file.clone(),
         certificate: tls.certificate.clone(),

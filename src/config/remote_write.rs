@@ -116,7 +116,7 @@ fn endpoint(
     .concat();
     section.reject_unknown_keys(&known, REFUSED, faults);
     warn_of_senders_keys(section, faults);
-    let at = located(section, faults);
+    let at = endpoint_at_url(section, faults);
     let (delivery, out_of_order) = delivery(section, named, faults);
     if let Some((key, _)) = section.pair("azuread").filter(|_| delivery != Delivery::Direct) {
         let what = "Azure Monitor drops samples older than 20 minutes, so a longer backlog in this queue is lost there";
@@ -161,7 +161,7 @@ fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
 }
 
 /// As in Prometheus, requests go to the path of the URL. Without a path, they keep their own.
-fn located(section: &Section<'_>, faults: &mut Faults) -> EndpointSetting {
+fn endpoint_at_url(section: &Section<'_>, faults: &mut Faults) -> EndpointSetting {
     if section.node("url").is_none() {
         section.fault("url", "is missing", faults);
     }

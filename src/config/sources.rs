@@ -22,7 +22,11 @@ use crate::wire::remote_write::replica_labels::ReplicaLabels;
 const MATCH: &str = "match";
 
 /// Reads the flags, and adds the rules of the file.
-pub fn recognition(cli: &Cli, source_rules: SourceRules, faults: &mut Faults) -> IdentityConfig {
+pub fn identity_config(
+    cli: &Cli,
+    source_rules: SourceRules,
+    faults: &mut Faults,
+) -> IdentityConfig {
     IdentityConfig {
         identity: faults.choice(
             "--source-identity",
@@ -115,14 +119,14 @@ pub fn source_rules(node: &YamlNode, faults: &mut Faults) -> SourceRules {
         };
         section.reject_unknown_keys(&[MATCH, "weight", "group"], &[], faults);
         rules.push(SourceRule {
-            applies_to: traits(&section, faults),
+            applies_to: rule_match(&section, faults),
             result: rule_result(&section, faults),
         });
     }
     SourceRules { rules }
 }
 
-fn traits(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
+fn rule_match(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
     if rule.node(MATCH).is_none() {
         rule.fault(MATCH, "is missing", faults);
     }

@@ -64,7 +64,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
     }
     let AdminAnswer { status, body } = match node.ask(AdminMethod::Post, &target(options)) {
         Ok(answer) => answer,
-        Err(error) => return fail(&unreachable(&options.admin, &error)),
+        Err(error) => return fail(&no_answer_message(&options.admin, &error)),
     };
     let answer: Value = serde_json::from_str(&body).unwrap_or_default();
     match (status, answer["message"].as_str(), answer["error"].as_str()) {
@@ -90,7 +90,7 @@ fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
     loop {
         let AdminAnswer { status, body } = match node.ask(AdminMethod::Get, &target(options)) {
             Ok(answer) => answer,
-            Err(error) => return fail(&unreachable(&options.admin, &error)),
+            Err(error) => return fail(&no_answer_message(&options.admin, &error)),
         };
         let answer: Value = serde_json::from_str(&body).unwrap_or_default();
         let message = answer["message"].as_str().unwrap_or_default();
@@ -175,7 +175,7 @@ fn awaited(group: &Value, options: &Ctl) -> String {
         (_, Some(source)) => format!("'{source}' to push, and to take the seat"),
         (_, None) => "the endpoints to take the samples that were held".to_owned(),
     };
-    format!("{thing} in {}", table::called(group))
+    format!("{thing} in {}", table::describe_group(group))
 }
 
 /// Progress of an action in one group, ordered from best to worst.
@@ -232,7 +232,7 @@ fn selected_groups<'d>(document: &'d Value, options: &Ctl) -> impl Iterator<Item
 
 fn fetch_status(node: &AdminTarget<'_>) -> Result<Value, String> {
     let (admin, asked) = (node.admin, node.ask(AdminMethod::Get, "/status"));
-    let answer = asked.map_err(|error| unreachable(admin, &error))?;
+    let answer = asked.map_err(|error| no_answer_message(admin, &error))?;
     let body = plain(answer.body.trim());
     match (answer.status, serde_json::from_str(&answer.body)) {
         (200, Ok(document)) => Ok(document),
@@ -240,7 +240,7 @@ fn fetch_status(node: &AdminTarget<'_>) -> Result<Value, String> {
     }
 }
 
-fn unreachable(admin: &str, error: &std::io::Error) -> String {
+fn no_answer_message(admin: &str, error: &std::io::Error) -> String {
     format!("no answer from the admin listener at {admin}: {error}; the node needs --admin")
 }
 

@@ -70,7 +70,7 @@ fn samples(document: &Value, out: &mut String) {
     }
     let rows = list(&document["filled"]["most"]).iter().map(|it| {
         let last = since(&document["now"], &it["last"]) + " ago";
-        [text(&it["name"]), called(it), text(&it["scrapes"]), last]
+        [text(&it["name"]), describe_group(it), text(&it["scrapes"]), last]
     });
     if rows.len() > 0 {
         table(["target", "group", "scrapes", "last"], rows, out);
@@ -84,7 +84,7 @@ fn group(group: &Value, now: &Value, out: &mut String) {
         ("another", _) => "led by another node".to_owned(),
         _ => "led by nobody".to_owned(),
     };
-    let _ = write!(out, "\n{}: {lead}", called(group));
+    let _ = write!(out, "\n{}: {lead}", describe_group(group));
     match list(&group["marks"]) {
         [] => _ = write!(out, ", {}", text(&group["stage"])),
         marks => marks.iter().for_each(|mark| _ = write!(out, ", {}", text(&mark["text"]))),
@@ -148,7 +148,7 @@ fn losses(losses: &[Value], now: &Value, out: &mut String) {
         let _ = writeln!(out, "\nlosses, {} of {}", losses.len().min(LOSSES_SHOWN), losses.len());
     }
     for it in losses.iter().take(LOSSES_SHOWN) {
-        let group = if it["group"].is_null() { "any group".to_owned() } else { called(it) };
+        let group = if it["group"].is_null() { "any group".to_owned() } else { describe_group(it) };
         let to = if it["to"].is_null() { "now".to_owned() } else { since(now, &it["to"]) + " ago" };
         let _ = write!(
             out,
@@ -169,7 +169,7 @@ fn losses(losses: &[Value], now: &Value, out: &mut String) {
 pub fn series_text(answer: &Value) -> String {
     let mut out = String::new();
     for series in list(&answer["series"]) {
-        let _ = writeln!(out, "{} in {}", text(&series["labels"]), called(series));
+        let _ = writeln!(out, "{} in {}", text(&series["labels"]), describe_group(series));
         list(&series["lines"]).iter().for_each(|line| _ = writeln!(out, "  {}", text(line)));
     }
     answer["message"].as_str().iter().for_each(|message| _ = writeln!(out, "{}", plain(message)));
@@ -204,7 +204,7 @@ fn handovers(handovers: &[Value], now: &Value, out: &mut String) {
     let rows = handovers.iter().take(HANDOVERS_SHOWN).map(|it| {
         [
             format!("{} ago", since(now, &it["at"])),
-            called(it),
+            describe_group(it),
             format!("{} -> {}", text(&it["from"]), text(&it["to"])),
             text(&it["reason"]),
             seconds(&it["bridged"]),
@@ -217,7 +217,7 @@ fn handovers(handovers: &[Value], now: &Value, out: &mut String) {
     table(head, rows, out);
 }
 
-pub fn called(of: &Value) -> String {
+pub fn describe_group(of: &Value) -> String {
     match (text(&of["tenant"]).as_str(), text(&of["group"]).as_str()) {
         ("", "") => "the default group".to_owned(),
         (tenant, "") => format!("tenant '{tenant}'"),

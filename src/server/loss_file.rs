@@ -41,7 +41,7 @@ pub fn start(dir: &Path, list: Arc<LossList>, log: &Log) -> io::Result<LossFileT
     let ((stop, stopped), (end, ended)) = (bounded(0), bounded(0));
     thread::Builder::new().name("losses".into()).spawn(move || {
         let _end: Sender<()> = end;
-        keep(path, &list, &stopped, &log);
+        write_until_stopped(path, &list, &stopped, &log);
     })?;
     Ok(LossFileThread { stop, ended })
 }
@@ -55,7 +55,7 @@ impl LossFileThread {
     }
 }
 
-fn keep(path: PathBuf, list: &LossList, stopped: &Receiver<()>, log: &Log) {
+fn write_until_stopped(path: PathBuf, list: &LossList, stopped: &Receiver<()>, log: &Log) {
     let (mut written, mut is_failing, mut runs) = (0, false, true);
     while runs {
         runs = stopped.recv_timeout(WRITE_EVERY) == Err(RecvTimeoutError::Timeout);

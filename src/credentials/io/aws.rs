@@ -27,7 +27,7 @@ const CONTAINER_HOSTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec
 
 type Found = Result<Issued<AwsKeys>, IssuerFault>;
 
-struct Chain<'c> {
+struct ProviderChain<'c> {
     setting: &'c Aws,
     environment: &'c Environment,
     client: &'c IssuerClient,
@@ -65,7 +65,8 @@ pub fn fetch(setting: &Aws, client: &IssuerClient) -> Result<Issued<Signer>, Iss
         .or(value(profile, "region"))
         .ok_or("no region is set: give sigv4 one, or set AWS_REGION")?;
     let region = for_header(region).map_err(|_| "the region is not one line")?;
-    let chain = Chain { setting, environment, client, profiles: &profiles, profile, region };
+    let chain =
+        ProviderChain { setting, environment, client, profiles: &profiles, profile, region };
     let mut keys = chain.first()?;
     if let Some(arn) = &setting.role_arn {
         let external_id = setting.external_id.as_ref().map(|it| it.0.as_str());
@@ -78,7 +79,7 @@ pub fn fetch(setting: &Aws, client: &IssuerClient) -> Result<Issued<Signer>, Iss
     }))
 }
 
-impl Chain<'_> {
+impl ProviderChain<'_> {
     fn first(&self) -> Found {
         if let Some((access_key, secret_key)) = &self.setting.keys {
             return static_keys(access_key, &secret_key.0, None);

@@ -46,6 +46,7 @@ struct Shared {
     denials: CopyOnWrite<Denials>,
 }
 
+/// A credential with the time for which it is used; unrelated to a cluster's leases.
 #[derive(Debug)]
 pub struct Lease {
     pub credential: Credential,
@@ -124,6 +125,7 @@ impl CredentialRenewer {
         denial == Denial::Final
     }
 
+    /// Forgets an earlier denial, after the endpoint has accepted a request with this head.
     pub fn on_taken(&self, head: &[u8]) {
         let denials = self.shared.denials.load();
         let place = (!denials.is_empty()).then(|| DenialKey::of(head));
