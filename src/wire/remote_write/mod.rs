@@ -28,7 +28,6 @@ pub mod series;
 pub mod series_labels;
 pub mod series_set;
 pub mod snappy;
-mod snappy_decoder;
 pub mod transcode;
 pub mod v1;
 pub mod write_request;
