@@ -2,8 +2,11 @@
 
 use super::canonical::put_label;
 use super::error::BodyError;
-use super::labels::{Label, REQUEST_SYMBOL, SERIES_LABELS, Symbols, label_pairs, take_reference};
-use super::protobuf::{FieldValue, Fields, put_bytes, put_varint};
+use super::labels::{
+    Label, REQUEST_SYMBOL, SERIES_LABELS, Symbols, each_reference_pair, label_pairs,
+    put_all_but_labels,
+};
+use super::protobuf::{Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
 use super::selection::count_points;
 
@@ -15,10 +18,7 @@ pub fn with_label(
     mut places: &[u32],
     label: Label<'_>,
 ) -> Result<Vec<u8>, BodyError> {
-    let mut symbols = Symbols::default();
-    if protocol == Protocol::V2 {
-        symbols.read_all(message)?;
-    }
+    let symbols = Symbols::of(protocol, message)?;
     let symbol_count = symbols.iter(message).len();
     let (mut out, mut fields) = (Vec::with_capacity(message.len()), Fields::of(message));
     let (mut samples_passed, mut symbols_passed) = (0, 0);
@@ -55,7 +55,11 @@ pub fn with_label(
                 all.for_each(|(name, value)| put_label(&mut copy, name, value));
             }
             Protocol::V2 => {
-                let (mut references, mut packed) = (references_of(series)?, Vec::new());
+                let (mut references, mut packed) = (Vec::new(), Vec::new());
+                each_reference_pair(series, |pair| {
+                    references.extend(pair);
+                    Ok(())
+                })?;
                 references.splice(2 * at..2 * at, [0, 1].map(|it| symbol_count as u64 + it));
                 references.into_iter().for_each(|it| put_varint(&mut packed, it));
                 put_bytes(&mut copy, SERIES_LABELS, &packed);
@@ -65,34 +69,6 @@ pub fn with_label(
         put_bytes(&mut out, number, &copy);
     }
     Ok(out)
-}
-
-fn references_of(series: &[u8]) -> Result<Vec<u64>, BodyError> {
-    let mut references = Vec::new();
-    for field in Fields::of(series) {
-        match field? {
-            (SERIES_LABELS, FieldValue::Varint(reference)) => references.push(reference),
-            (SERIES_LABELS, packed) => {
-                let mut packed = packed.bytes()?;
-                while !packed.is_empty() {
-                    references.push(take_reference(&mut packed)?);
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(references)
-}
-
-fn put_all_but_labels(out: &mut Vec<u8>, series: &[u8]) -> Result<(), BodyError> {
-    let mut fields = Fields::of(series);
-    while let Some(field) = fields.next_whole() {
-        let (number, bytes) = field?;
-        if number != SERIES_LABELS {
-            out.extend_from_slice(bytes);
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Canonical text: labels encoded as a Prometheus writes them into a request of version 1.
 
-use super::protobuf::{Fields, put_bytes, put_varint};
+use super::protobuf::{put_bytes, put_varint};
 
 /// Field numbers of prometheus.Label.
 pub(super) const LABEL_NAME: u32 = 1;
@@ -21,36 +21,6 @@ pub(super) fn put_label(canonical: &mut Vec<u8>, name: &[u8], value: &[u8]) {
             put_bytes(canonical, number, bytes);
         }
     }
-}
-
-/// Name and value of a label, and all of its bytes.
-type CanonicalPair<'t> = ((&'t [u8], &'t [u8]), &'t [u8]);
-
-/// Returns the labels of a canonical text.
-#[inline]
-pub(super) fn canonical_pairs(mut text: &[u8]) -> impl Iterator<Item = CanonicalPair<'_>> {
-    std::iter::from_fn(move || {
-        if let [TAG_LABEL, both @ 1..0x80, TAG_NAME, name_bytes, ..] = *text {
-            let label;
-            (label, text) = text.split_at_checked(2 + usize::from(both))?;
-            let (name, value) = label.get(4..)?.split_at_checked(usize::from(name_bytes))?;
-            return Some(((name, value.get(2..).unwrap_or_default()), label));
-        }
-        let (pair, label) = long_canonical_pair(text)?;
-        text = text.get(label.len()..)?;
-        Some((pair, label))
-    })
-}
-
-/// Reads the first label of a canonical text if that label is long or has no name.
-#[cold]
-fn long_canonical_pair(text: &[u8]) -> Option<CanonicalPair<'_>> {
-    let (_, label, bytes) = Fields::of(text).next_with_bytes()?.ok()?;
-    let part = |wanted| {
-        let mut parts = Fields::of(label.bytes().ok()?).flatten();
-        parts.find(|(number, _)| *number == wanted)?.1.bytes().ok()
-    };
-    Some(((part(LABEL_NAME).unwrap_or_default(), part(LABEL_VALUE).unwrap_or_default()), bytes))
 }
 
 /// Returns the length of a name or value within a label.

@@ -15,7 +15,7 @@ use super::label_cache::{
 };
 use super::label_sum::{Identity, LabelSum, Role};
 use super::labels::{Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols};
-use super::labels::{label_pairs, pair, take_reference};
+use super::labels::{each_reference_pair, label_pairs, pair, take_reference};
 use super::points::guess_label_bytes;
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::Protocol;
@@ -380,30 +380,15 @@ impl<'r, 'b> Identifier<'r, 'b> {
 
     fn sum_of_references(&mut self, series: &'b [u8]) -> Result<LabelSum, BodyError> {
         let (body, Scratch { symbols, hashes, .. }) = (self.body, &*self.scratch);
-        let (mut sum, mut name, mut has_replica) = (LabelSum::EMPTY, None, false);
-        let mut on_reference = |number: u64| {
-            let (text, hash) = (symbols.symbol(body, number)?.bytes(), hashes[number as usize]);
-            match name.take() {
-                None => name = Some(hash),
-                Some(name) if self.add(&mut sum, [name, hash], !text.is_empty(), || text) => {}
-                Some(_) => has_replica = true,
-            }
-            Ok::<(), BodyError>(())
-        };
-        for field in Fields::of(series) {
-            match field? {
-                (SERIES_LABELS, FieldValue::Varint(number)) => on_reference(number)?,
-                (SERIES_LABELS, packed) => {
-                    let mut references = packed.bytes()?;
-                    while !references.is_empty() {
-                        on_reference(take_reference(&mut references)?)?;
-                    }
-                }
-                _ => {}
-            }
-        }
+        let (mut sum, mut has_replica) = (LabelSum::EMPTY, false);
+        each_reference_pair(series, |pair| {
+            let [_, text] = [symbols.symbol(body, pair[0])?, symbols.symbol(body, pair[1])?];
+            let (hashes, text) = (pair.map(|number| hashes[number as usize]), text.bytes());
+            has_replica |= !self.add(&mut sum, hashes, !text.is_empty(), || text);
+            Ok(())
+        })?;
         self.edits.take_if(|_| has_replica);
-        name.map_or(Ok(sum), |_| Err(BodyError::OddReferences))
+        Ok(sum)
     }
 
     fn add_pair(&self, sum: &mut LabelSum, (name, value): Label<'b>) -> bool {

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::canonical::{canonical_pairs, put_label};
+use super::canonical::put_label;
+use super::labels::pair;
+use super::protobuf::Fields;
 use super::series_labels::{Label, describe};
 
 /// Sorted labels, encoded as in a series of version 1.
@@ -26,7 +28,7 @@ impl LabelSet {
 
     /// Returns name and value of each label, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = Label<'_>> {
-        canonical_pairs(&self.0).map(|(label, _)| label)
+        Fields::of(&self.0).flatten().filter_map(|(_, label)| pair(label.bytes().ok()?).ok())
     }
 
     /// Returns the memory that the set takes.

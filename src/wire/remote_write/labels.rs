@@ -25,36 +25,65 @@ pub(super) fn label_pairs<'b>(
     symbols: &Symbols,
 ) -> Result<Vec<Label<'b>>, BodyError> {
     let mut labels = Vec::new();
+    each_label(protocol, series, (body, symbols), |label| push_label(&mut labels, label))?;
+    Ok(labels)
+}
+
+/// Calls `on` with each label of a series or an exemplar. `symbols` were read from `body`.
+pub(super) fn each_label<'b>(
+    protocol: Protocol,
+    series: &'b [u8],
+    (body, symbols): (&'b [u8], &Symbols),
+    mut on: impl FnMut(Label<'b>) -> Result<(), BodyError>,
+) -> Result<(), BodyError> {
+    if protocol == Protocol::V2 {
+        let text = |reference| symbols.symbol(body, reference).map(|it| it.bytes());
+        return each_reference_pair(series, |[name, value]| on((text(name)?, text(value)?)));
+    }
+    Fields::of(series).try_for_each(|field| match field? {
+        (SERIES_LABELS, label) => on(pair(label.bytes()?)?),
+        _ => Ok(()),
+    })
+}
+
+/// Calls `on` with the references to the name and the value of each label of a version 2 series.
+pub(super) fn each_reference_pair(
+    series: &[u8],
+    mut on: impl FnMut([u64; 2]) -> Result<(), BodyError>,
+) -> Result<(), BodyError> {
     let mut name = None;
-    let mut take = |labels: &mut Vec<_>, reference: u64| {
-        let symbol = symbols.symbol(body, reference)?.bytes();
-        match name.take() {
-            None => name = Some(symbol),
-            Some(name) => push(labels, name, symbol)?,
+    let mut take = |reference| match name.take() {
+        Some(name) => on([name, reference]),
+        None => {
+            name = Some(reference);
+            Ok(())
         }
-        Ok::<(), BodyError>(())
     };
     for field in Fields::of(series) {
-        let (SERIES_LABELS, value) = field? else { continue };
-        match (protocol, value) {
-            (Protocol::V1, label) => {
-                let (name, value) = pair(label.bytes()?)?;
-                push(&mut labels, name, value)?;
-            }
-            // A repeated field may be unpacked, or packed in several pieces.
-            (Protocol::V2, FieldValue::Varint(reference)) => take(&mut labels, reference)?,
-            (Protocol::V2, packed) => {
+        // A repeated field may be unpacked, or packed in several pieces.
+        match field? {
+            (SERIES_LABELS, FieldValue::Varint(reference)) => take(reference)?,
+            (SERIES_LABELS, packed) => {
                 let mut references = packed.bytes()?;
                 while !references.is_empty() {
-                    take(&mut labels, take_reference(&mut references)?)?;
+                    take(take_reference(&mut references)?)?;
                 }
             }
+            _ => {}
         }
     }
-    match name {
-        None => Ok(labels),
-        Some(_) => Err(BodyError::OddReferences),
+    name.map_or(Ok(()), |_| Err(BodyError::OddReferences))
+}
+
+/// Appends all fields of a series or an exemplar except its labels.
+pub(super) fn put_all_but_labels(out: &mut Vec<u8>, series: &[u8]) -> Result<(), BodyError> {
+    let mut fields = Fields::of(series);
+    while let Some((number, bytes)) = fields.next_whole().transpose()? {
+        if number != SERIES_LABELS {
+            out.extend_from_slice(bytes);
+        }
     }
+    Ok(())
 }
 
 /// Returns an upper bound on the length of these labels as canonical text.
@@ -62,7 +91,8 @@ pub(super) fn text_bytes(labels: &[Label<'_>]) -> usize {
     labels.iter().map(|(name, value)| name.len() + value.len() + LABEL_OVERHEAD_BYTES).sum()
 }
 
-pub(super) fn pair(label: &[u8]) -> Result<(&[u8], &[u8]), BodyError> {
+/// Reads the message of a version 1 label.
+pub(super) fn pair(label: &[u8]) -> Result<Label<'_>, ProtobufError> {
     let (mut name, mut content): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields::of(label) {
         match field? {
@@ -74,15 +104,14 @@ pub(super) fn pair(label: &[u8]) -> Result<(&[u8], &[u8]), BodyError> {
     Ok((name, content))
 }
 
-fn push<'b>(
-    labels: &mut Vec<(&'b [u8], &'b [u8])>,
-    name: &'b [u8],
-    value: &'b [u8],
+pub(super) fn push_label<'b>(
+    labels: &mut Vec<Label<'b>>,
+    label: Label<'b>,
 ) -> Result<(), BodyError> {
     if labels.len() == LABELS_MAX {
         return Err(BodyError::TooManyLabels);
     }
-    labels.push((name, value));
+    labels.push(label);
     Ok(())
 }
 
@@ -158,9 +187,13 @@ impl Symbols {
         Ok(())
     }
 
-    /// Like [`Symbols::read`], bounded only by the length of `body`.
-    pub fn read_all(&mut self, body: &[u8]) -> Result<(), BodyError> {
-        self.read(body, usize::MAX)
+    /// Returns the symbols of a decoded request, of which version 1 has none.
+    pub fn of(protocol: Protocol, body: &[u8]) -> Result<Symbols, BodyError> {
+        let mut symbols = Symbols::default();
+        if protocol == Protocol::V2 {
+            symbols.read(body, usize::MAX)?;
+        }
+        Ok(symbols)
     }
 
     /// Returns all symbols in their order. `body` must be the one that was read.

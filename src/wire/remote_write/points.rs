@@ -72,7 +72,8 @@ impl Counts {
     }
 }
 
-fn all_series(
+/// Returns the series of a decoded request.
+pub(super) fn all_series(
     protocol: Protocol,
     body: &[u8],
 ) -> impl Iterator<Item = Result<&[u8], ProtobufError>> {

@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::error::BodyError;
-use super::labels::{Label, SERIES_LABELS, Symbols, pair, take_reference};
-use super::protobuf::{FieldValue, Fields, put_bytes, put_varint};
+use super::labels::{Label, SERIES_LABELS, Symbols, each_reference_pair, pair, put_all_but_labels};
+use super::protobuf::{Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
 
 /// Limit on the replicas in one request, far above what any real agent aggregates.
@@ -78,11 +78,6 @@ impl ReplicaLabels {
     /// Takes all replica labels out of a decoded request, and counts their values.
     pub fn strip(&self, protocol: Protocol, message: &[u8]) -> Result<Stripped, BodyError> {
         self.strip_each(protocol, message, LabelsToStrip::All)
-    }
-
-    /// Takes all replica labels out of a decoded request.
-    pub fn take_out(&self, protocol: Protocol, message: &[u8]) -> Result<Vec<u8>, BodyError> {
-        Ok(self.strip(protocol, message)?.message)
     }
 
     /// Splits a message into one per sender, each without that sender's replica labels. A series
@@ -269,9 +264,8 @@ struct SeriesCopier<'m> {
     series: Vec<u8>,
     values: Vec<&'m [u8]>,
     is_up: bool,
-    /// Scratch memory for version 2: the references that stay, and the other fields.
+    /// Scratch memory for version 2: the references that stay.
     references: Vec<u8>,
-    rest: Vec<u8>,
 }
 
 impl<'m> SeriesCopier<'m> {
@@ -280,10 +274,7 @@ impl<'m> SeriesCopier<'m> {
         protocol: Protocol,
         message: &'m [u8],
     ) -> Result<SeriesCopier<'m>, BodyError> {
-        let mut symbols = Symbols::default();
-        if protocol == Protocol::V2 {
-            symbols.read_all(message)?;
-        }
+        let symbols = Symbols::of(protocol, message)?;
         Ok(SeriesCopier {
             labels,
             protocol,
@@ -293,7 +284,6 @@ impl<'m> SeriesCopier<'m> {
             values: vec![&b""[..]; labels.names.len()],
             is_up: false,
             references: Vec::new(),
-            rest: Vec::new(),
         })
     }
 
@@ -327,53 +317,15 @@ impl<'m> SeriesCopier<'m> {
 
     fn copy_v2(&mut self, series: &[u8], taken: LabelsToStrip<'_>) -> Result<(), BodyError> {
         self.references.clear();
-        self.rest.clear();
-        let mut name = None;
-        let mut fields = Fields::of(series);
-        while let Some(field) = fields.next_whole() {
-            let (number, bytes) = field?;
-            if number != SERIES_LABELS {
-                self.rest.extend_from_slice(bytes);
-                continue;
+        each_reference_pair(series, |pair| {
+            let text = |number| self.symbols.symbol(self.message, number).map(|it| it.bytes());
+            if !self.on_label(text(pair[0])?, text(pair[1])?, taken) {
+                pair.into_iter().for_each(|number| put_varint(&mut self.references, number));
             }
-            // A repeated field may be unpacked, or packed in several pieces.
-            match Fields::of(bytes).next().ok_or(BodyError::OddReferences)??.1 {
-                FieldValue::Varint(reference) => self.on_reference(&mut name, reference, taken)?,
-                value => {
-                    let mut references = value.bytes()?;
-                    while !references.is_empty() {
-                        self.on_reference(&mut name, take_reference(&mut references)?, taken)?;
-                    }
-                }
-            }
-        }
-        if name.is_some() {
-            return Err(BodyError::OddReferences);
-        }
+            Ok(())
+        })?;
         put_bytes(&mut self.series, SERIES_LABELS, &self.references);
-        self.series.extend_from_slice(&self.rest);
-        Ok(())
-    }
-
-    /// `pending` holds a name's reference until the value's reference arrives.
-    #[inline]
-    fn on_reference(
-        &mut self,
-        pending: &mut Option<u64>,
-        reference: u64,
-        taken: LabelsToStrip<'_>,
-    ) -> Result<(), BodyError> {
-        let Some(first) = pending.take() else {
-            *pending = Some(reference);
-            return Ok(());
-        };
-        let name = self.symbols.symbol(self.message, first)?.bytes();
-        let value = self.symbols.symbol(self.message, reference)?.bytes();
-        if !self.on_label(name, value, taken) {
-            put_varint(&mut self.references, first);
-            put_varint(&mut self.references, reference);
-        }
-        Ok(())
+        put_all_but_labels(&mut self.series, series)
     }
 
     /// Notes a label of the series. True if it is taken out.
@@ -473,7 +425,7 @@ mod tests {
                 put_bytes(out, 1, &[&labels[..], b"\x12\x02\x10\x07"].concat());
                 put_bytes(out, 3, b"metadata");
             }
-            assert_eq!(labels.take_out(Protocol::V1, &with), Ok(without));
+            assert_eq!(labels.strip(Protocol::V1, &with).map(|it| it.message), Ok(without));
         }
     }
 
@@ -527,7 +479,10 @@ mod tests {
         for protocol in PROTOCOLS {
             let message = message(protocol, &[&[("__name__", "up"), ("job", "a")]]);
             let labels = labels(&["r"]);
-            assert_eq!(labels.take_out(protocol, &message).as_ref(), Ok(&message));
+            assert_eq!(
+                labels.strip(protocol, &message).map(|it| it.message).as_ref(),
+                Ok(&message)
+            );
             assert!(labels.strip(protocol, &message[..message.len() - 1]).is_err());
             assert_eq!(labels.strip(protocol, b"").expect("it is a message").tallies, []);
         }

@@ -2,17 +2,13 @@
 
 use std::fmt::Write as _;
 
-use super::canonical::TAG_LABEL;
 use super::error::BodyError;
 pub use super::labels::Label;
-use super::labels::{SERIES_LABELS, Symbols, pair, take_reference};
-use super::points::{has_stale_marker, timestamp_ms};
-use super::protobuf::{FieldValue, Fields};
+use super::labels::{Symbols, each_label};
+use super::points::{after_labels, all_series, has_stale_marker, timestamp_ms};
+use super::protobuf::Fields;
 use super::protocol::{Point, Protocol};
 use crate::base::text::is_hidden;
-
-/// Labels of a series that are remembered for the next one.
-const LABELS_REMEMBERED_MAX: usize = 128;
 
 /// Characters of a series in the log.
 const SERIES_CHARS_MAX: usize = 500;
@@ -32,77 +28,25 @@ pub fn each_series<'m>(
     message: &'m [u8],
     mut on: impl FnMut(&[Label<'m>], Option<NewestPoint>),
 ) -> Result<(), BodyError> {
-    let mut symbols = Symbols::default();
-    if protocol == Protocol::V2 {
-        symbols.read_all(message)?;
-    }
-    let (mut labels, mut references, mut last) = (Vec::new(), Vec::new(), Vec::new());
-    for field in Fields::of(message) {
-        let (number, value) = field?;
-        if number != protocol.series_field() {
-            continue;
-        }
+    let symbols = Symbols::of(protocol, message)?;
+    let mut labels = Vec::new();
+    for series in all_series(protocol, message) {
+        let (series, mut newest_ms) = (series?, None);
         labels.clear();
-        references.clear();
-        let mut newest_ms = None;
-        let series = match protocol {
-            Protocol::V1 => take_leading_labels(value.bytes()?, &mut last, &mut labels)?,
-            Protocol::V2 => value.bytes()?,
-        };
-        for field in Fields::of(series) {
+        each_label(protocol, series, (message, &symbols), |label| {
+            labels.push(label);
+            Ok(())
+        })?;
+        for field in Fields::of(after_labels(series)) {
             let (number, value) = field?;
-            match (number, protocol, value) {
-                (SERIES_LABELS, Protocol::V1, label) => labels.push(pair(label.bytes()?)?),
-                // A repeated field may be unpacked, or packed in several pieces.
-                (SERIES_LABELS, Protocol::V2, FieldValue::Varint(reference)) => {
-                    references.push(reference);
-                }
-                (SERIES_LABELS, Protocol::V2, packed) => {
-                    let mut packed = packed.bytes()?;
-                    while !packed.is_empty() {
-                        references.push(take_reference(&mut packed)?);
-                    }
-                }
-                _ => {
-                    if let Some(point) = protocol.point(number).filter(|it| *it != Point::Exemplar)
-                    {
-                        newest_ms = newest_ms.max(Some(timestamp_ms(value.bytes()?, point)?));
-                    }
-                }
+            if let Some(point) = protocol.point(number).filter(|it| *it != Point::Exemplar) {
+                newest_ms = newest_ms.max(Some(timestamp_ms(value.bytes()?, point)?));
             }
         }
-        for reference in references.chunks(2) {
-            let [name, value] = reference else { return Err(BodyError::OddReferences) };
-            let text = |number| symbols.symbol(message, number).map(|symbol| symbol.bytes());
-            labels.push((text(*name)?, text(*value)?));
-        }
-        on(&labels, newest_ms.map(|at_ms| newest(protocol, series, at_ms)));
+        let newest = |at_ms| NewestPoint { at_ms, is_stale: has_stale_marker(protocol, series) };
+        on(&labels, newest_ms.map(newest));
     }
     Ok(())
-}
-
-/// Adds the leading labels of a version 1 series to `labels`, and returns the rest of the series.
-/// `last` caches the previous field and label at each position, because most repeat and only need a
-/// comparison.
-#[inline]
-fn take_leading_labels<'m>(
-    mut series: &'m [u8],
-    last: &mut Vec<(&'m [u8], Label<'m>)>,
-    labels: &mut Vec<Label<'m>>,
-) -> Result<&'m [u8], BodyError> {
-    while let [TAG_LABEL, length @ 0..0x80, ..] = series
-        && labels.len() < LABELS_REMEMBERED_MAX
-        && let Some((field, rest)) = series.split_at_checked(2 + usize::from(*length))
-    {
-        match last.get_mut(labels.len()) {
-            Some(known) if known.0 == field => {}
-            Some(known) => *known = (field, pair(&field[2..])?),
-            None => last.push((field, pair(&field[2..])?)),
-        }
-        labels.push(last[labels.len()].1);
-        series = rest;
-    }
-    Ok(series)
 }
 
 /// Labels of a series in one line, of a length that a log has room for.
@@ -117,10 +61,6 @@ pub fn describe(labels: &[Label<'_>]) -> String {
     text.push('}');
     let signs = text.chars().take(SERIES_CHARS_MAX);
     signs.map(|sign| if is_hidden(sign) { ' ' } else { sign }).collect()
-}
-
-fn newest(protocol: Protocol, series: &[u8], at_ms: i64) -> NewestPoint {
-    NewestPoint { at_ms, is_stale: has_stale_marker(protocol, series) }
 }
 
 #[cfg(test)]

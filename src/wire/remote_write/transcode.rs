@@ -13,7 +13,7 @@ use std::ops::Range;
 use super::canonical::{LABEL_NAME, LABEL_VALUE};
 use super::custom_buckets::CustomHistogram;
 use super::error::BodyError;
-use super::labels::{LABELS_MAX, SERIES_LABELS, Symbols, pair, take_reference};
+use super::labels::{SERIES_LABELS, Symbols, each_label, push_label, put_all_but_labels};
 use super::protobuf::{FieldValue, Fields, put_bytes, put_double, put_int64, put_varint};
 use super::protocol::{Point, Protocol};
 use super::series_labels::Label;
@@ -275,13 +275,7 @@ impl<'m> Transcoder<'m> {
         let (mut labels, mut out) = (Vec::new(), Vec::new());
         self.strings.read_labels(exemplar, &mut labels)?;
         self.output.put_labels(&labels, &mut out);
-        let mut fields = Fields::of(exemplar);
-        while let Some(field) = fields.next_whole() {
-            let (number, whole) = field?;
-            if number != SERIES_LABELS {
-                out.extend_from_slice(whole);
-            }
-        }
+        put_all_but_labels(&mut out, exemplar)?;
         put_bytes(series, self.output.protocol.point_field(Point::Exemplar), &out);
         Ok(())
     }
@@ -336,38 +330,15 @@ impl<'m> Strings<'m> {
     /// Replaces `labels` with those of a series or an exemplar.
     fn read_labels(&mut self, of: &'m [u8], labels: &mut Vec<Label<'m>>) -> Result<(), BodyError> {
         labels.clear();
-        let mut push = |label| {
-            labels.push(label);
-            if labels.len() > LABELS_MAX { Err(BodyError::TooManyLabels) } else { Ok(()) }
-        };
-        let mut name = None;
-        for field in Fields::of(of) {
-            let (SERIES_LABELS, value) = field? else { continue };
-            if self.message.protocol == Protocol::V1 {
-                push(pair(value.bytes()?)?)?;
-                continue;
+        let Message { protocol, bytes, .. } = self.message;
+        each_label(protocol, of, (bytes, &self.symbols), |(name, value)| {
+            if protocol == Protocol::V2 {
+                let written = name.len() + value.len() + 2 * STRING_OVERHEAD_BYTES;
+                let left = self.bytes_left.checked_sub(written);
+                self.bytes_left = left.ok_or(BodyError::LabelsTooLong)?;
             }
-            let mut take = |reference| {
-                let text = self.symbol(reference)?;
-                match name.replace(text) {
-                    None => Ok(()),
-                    Some(label_name) => {
-                        name = None;
-                        push((label_name, text))
-                    }
-                }
-            };
-            // A repeated field may be unpacked, or packed in several pieces.
-            if let FieldValue::Varint(reference) = value {
-                take(reference)?;
-                continue;
-            }
-            let mut packed = value.bytes()?;
-            while !packed.is_empty() {
-                take(take_reference(&mut packed)?)?;
-            }
-        }
-        name.map_or(Ok(()), |_| Err(BodyError::OddReferences))
+            push_label(labels, (name, value))
+        })
     }
 
     fn read_metadata(&mut self, bytes: &[u8]) -> Result<Metadata<'m>, BodyError> {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::wire::remote_write::labels::LABELS_MAX;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
 use highlander::support::v2::RequestBuilder;

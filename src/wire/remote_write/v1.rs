@@ -3,14 +3,14 @@
 //! Reading allocates nothing. A series is checked as a whole before the visitor gets it, so that
 //! its labels and samples are plain iterators without errors.
 
+use super::canonical::{LABEL_NAME, LABEL_VALUE};
+use super::labels::pair;
 use super::protobuf::{FieldValue, Fields, ProtobufError, put_bytes, put_double, put_int64};
 
-// Field numbers of prometheus.WriteRequest, TimeSeries, Label and Sample.
+// Field numbers of prometheus.WriteRequest, TimeSeries and Sample.
 const REQUEST_SERIES: u32 = 1;
 const SERIES_LABEL: u32 = 1;
 const SERIES_SAMPLE: u32 = 2;
-const LABEL_NAME: u32 = 1;
-const LABEL_VALUE: u32 = 2;
 const SAMPLE_VALUE: u32 = 1;
 const SAMPLE_TIMESTAMP: u32 = 2;
 
@@ -35,7 +35,7 @@ impl<'a> Series<'a> {
     /// Returns name and value of each label in the order of the body. They are sorted by name if
     /// the sender follows the protocol, and may not be UTF-8.
     pub fn labels(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        messages(self.message, SERIES_LABEL).filter_map(|message| label(message).ok())
+        messages(self.message, SERIES_LABEL).filter_map(|message| pair(message).ok())
     }
 
     /// Returns the float samples in the order of the body, without histograms and exemplars.
@@ -46,7 +46,7 @@ impl<'a> Series<'a> {
     fn check(message: &'a [u8]) -> Result<Series<'a>, ProtobufError> {
         for field in Fields::of(message) {
             match field? {
-                (SERIES_LABEL, value) => drop(label(value.bytes()?)?),
+                (SERIES_LABEL, value) => drop(pair(value.bytes()?)?),
                 (SERIES_SAMPLE, value) => drop(sample(value.bytes()?)?),
                 _ => {}
             }
@@ -72,18 +72,6 @@ fn messages(message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
         Ok((number, FieldValue::Bytes(bytes))) if number == wanted => Some(bytes),
         _ => None,
     })
-}
-
-fn label(message: &[u8]) -> Result<(&[u8], &[u8]), ProtobufError> {
-    let (mut name, mut content): (&[u8], &[u8]) = (&[], &[]);
-    for field in Fields::of(message) {
-        match field? {
-            (LABEL_NAME, value) => name = value.bytes()?,
-            (LABEL_VALUE, value) => content = value.bytes()?,
-            _ => {}
-        }
-    }
-    Ok((name, content))
 }
 
 fn sample(message: &[u8]) -> Result<Sample, ProtobufError> {

@@ -139,7 +139,7 @@ impl WriteRequest {
     ) -> Result<Cow<'d, [u8]>, BodyError> {
         let message = decoder.decode(self.body(), decoded_bytes_max)?;
         match &self.replica_labels {
-            Some(labels) => Ok(Cow::Owned(labels.take_out(self.protocol, message)?)),
+            Some(labels) => Ok(Cow::Owned(labels.strip(self.protocol, message)?.message)),
             None => Ok(Cow::Borrowed(message)),
         }
     }
