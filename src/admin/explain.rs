@@ -21,8 +21,9 @@ use crate::ledger::io::registry::LedgerHandle;
 use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
+use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::protocol::Protocol;
-use crate::wire::remote_write::samples::{LabelSet, SampleReader};
+use crate::wire::remote_write::samples::SampleReader;
 use crate::wire::remote_write::selection::stale_markers;
 use crate::wire::remote_write::selector::Selector;
 

@@ -13,8 +13,8 @@ use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::remote_write::encoding::Decoder;
+use crate::wire::remote_write::labels::{describe, each_series};
 use crate::wire::remote_write::points::Counts;
-use crate::wire::remote_write::series_labels::{describe, each_series};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const EXAMPLES_MAX: usize = 3;

@@ -7,19 +7,19 @@
 use std::collections::{BTreeMap, HashMap};
 
 use highlander::base::time::UnixMillis;
-use highlander::wire::remote_write::edits;
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey};
+use highlander::wire::remote_write::labels::LabelSet;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::replica_labels::{ReplicaLabels, Tally};
 use highlander::wire::remote_write::samples::{
-    Alias, Kind, LabelSet, Reading, Role, RoughValue, Sample, SampleReader, TargetId,
+    Alias, Kind, Reading, Role, RoughValue, Sample, SampleReader, TargetId,
 };
 use highlander::wire::remote_write::selection::{Selection, select};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
-use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::STALE_MARKER;
+use highlander::wire::remote_write::{edits, snappy};
 
 /// Bound on a decoded body, so high that no test meets it by accident.
 const DECODED_BYTES_MAX: usize = 1 << 26;

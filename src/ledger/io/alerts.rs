@@ -10,7 +10,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::{AlertState, GroupLedger};
 
-use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 

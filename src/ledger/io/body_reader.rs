@@ -8,14 +8,12 @@ use crate::ledger::io::label_table::{Cursor, LabelTable};
 use crate::wire::remote_write::edits::{self, Edit};
 use crate::wire::remote_write::encoding::{Decoded, Decoder};
 use crate::wire::remote_write::error::BodyError;
+use crate::wire::remote_write::labels::{LabelSet, each_series};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::{ReplicaLabels, Tally};
-use crate::wire::remote_write::samples::{
-    Alias, LabelSet, OmittedReplicaLabels, Reading, SampleReader,
-};
+use crate::wire::remote_write::samples::{Alias, OmittedReplicaLabels, Reading, SampleReader};
 use crate::wire::remote_write::selection::{Selection, select, stale_markers};
 use crate::wire::remote_write::series::SeriesHasher;
-use crate::wire::remote_write::series_labels::each_series;
 use crate::wire::remote_write::snappy::BlockEncoder;
 use crate::wire::remote_write::write_request::WriteRequest;
 

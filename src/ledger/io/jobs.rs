@@ -10,7 +10,7 @@ use crate::ledger::io::body_reader::{BodyReader, OutgoingContent};
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::targets::Scope;
 use crate::upstream::loss_list::Loss;
-use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Bodies to shrink per tick. Each takes a quarter of a millisecond.

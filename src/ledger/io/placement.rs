@@ -23,7 +23,7 @@ use crate::ledger::io::shard_series::ShardSeries;
 use crate::ledger::state::label_watch::LabelWatch;
 use crate::ledger::state::overlap::OverlapCount;
 use crate::runtime::log::Log;
-use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::labels::LabelSet;
 
 /// The percentage of a standby's series that the promoted source may lack without a warning.
 const MISSING_PERCENT_MAX: usize = 20;

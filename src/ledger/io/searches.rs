@@ -16,9 +16,8 @@ use crate::election::source::GroupName;
 use crate::election::source_state::SourceState;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::remote_write::encoding::Decoder;
-use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::labels::{Label, LabelSet, each_series};
 use crate::wire::remote_write::selector::Selector;
-use crate::wire::remote_write::series_labels::{Label, each_series};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Concurrent searches. They share one pass over each request.

@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use crate::base::time::Millis;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::source::SourceId;
-use crate::wire::remote_write::samples::{Alias, Kind, LabelSet, Reading};
+use crate::wire::remote_write::labels::LabelSet;
+use crate::wire::remote_write::samples::{Alias, Kind, Reading};
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
 
 /// Requests per source whose examples are kept: 64 series, enough to distinguish 90 % from 50 %.

@@ -1,10 +1,9 @@
 //! Adds one label to some series of a request. Everything else stays byte for byte.
 
-use super::canonical::put_label;
 use super::error::BodyError;
 use super::labels::{
     Label, REQUEST_SYMBOL, SERIES_LABELS, Symbols, each_reference_pair, label_pairs,
-    put_all_but_labels,
+    put_all_but_labels, put_label,
 };
 use super::protobuf::{Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
@@ -74,7 +73,7 @@ pub fn with_label(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::series_labels::{describe, each_series};
+    use crate::wire::remote_write::labels::{describe, each_series};
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
     use highlander::support::v2::RequestBuilder;
 

@@ -6,21 +6,20 @@
 
 use std::ops::Range;
 
-use super::canonical::{TAG_LABEL, TAG_NAME, TAG_VALUE};
 use super::edits::Edit;
 use super::error::BodyError;
-use super::known_pairs::KnownPairs;
 use super::label_cache::{
-    LabelCache, LabelSetKey, LabelSetKeys, PREFETCHED_MAX, REPLICA_LABELS_MAX,
+    KnownPairs, LabelCache, LabelSetKey, LabelSetKeys, PREFETCHED_MAX, REPLICA_LABELS_MAX,
 };
-use super::label_sum::{Identity, LabelSum, Role};
-use super::labels::{Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols};
-use super::labels::{each_reference_pair, label_pairs, pair, take_reference};
+use super::labels::{
+    Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols, TAG_LABEL, TAG_NAME, TAG_VALUE,
+    each_reference_pair, label_pairs, pair, take_reference,
+};
 use super::points::guess_label_bytes;
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
-use super::series::{SeriesHasher, TextHash};
+use super::series::{Identity, LabelSum, Role, SeriesHasher, TextHash};
 
 /// Memory for a symbol of version 2: its place, and its hash.
 pub const SYMBOL_BYTES: usize = 8 + size_of::<TextHash>();

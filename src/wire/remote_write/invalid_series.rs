@@ -6,7 +6,7 @@
 
 use super::encoding;
 use super::error::BodyError;
-use super::series_labels::{Label, describe};
+use super::labels::{Label, describe};
 use super::transcode::Message;
 use super::write_request::WriteRequest;
 

@@ -1,9 +1,14 @@
-//! Labels as they arrive: pairs in version 1, references to symbols in version 2.
+//! The labels of a series: read as pairs in version 1 and as references to symbols in version 2,
+//! written as a Prometheus writes them, and owned in a [`LabelSet`] where they outlive their request.
 
-use super::canonical::{LABEL_NAME, LABEL_VALUE};
+use std::fmt;
+use std::fmt::Write as _;
+
 use super::error::BodyError;
-use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
-use super::protocol::Protocol;
+use super::points::{after_labels, all_series, has_stale_marker, timestamp_ms};
+use super::protobuf::{FieldValue, Fields, ProtobufError, put_bytes, put_varint, take_varint};
+use super::protocol::{Point, Protocol};
+use crate::base::text::is_hidden;
 
 /// Name and value.
 pub type Label<'m> = (&'m [u8], &'m [u8]);
@@ -14,7 +19,7 @@ pub(super) const SERIES_LABELS: u32 = 1;
 /// Limit on the labels of a series on the slow path. Even a hundred would be unusual.
 pub(super) const LABELS_MAX: usize = 4096;
 
-/// Most bytes of a label in canonical text besides its name and value.
+/// Most bytes of a label in version 1 besides its name and value.
 const LABEL_OVERHEAD_BYTES: usize = 18;
 
 /// Collects the labels of a series, however they are written. `symbols` were read from `body`.
@@ -86,7 +91,7 @@ pub(super) fn put_all_but_labels(out: &mut Vec<u8>, series: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// Returns an upper bound on the length of these labels as canonical text.
+/// Returns an upper bound on the length of these labels in version 1.
 pub(super) fn text_bytes(labels: &[Label<'_>]) -> usize {
     labels.iter().map(|(name, value)| name.len() + value.len() + LABEL_OVERHEAD_BYTES).sum()
 }
@@ -217,5 +222,215 @@ impl Symbols {
         let place = place.ok_or(BodyError::NoSuchSymbol)?;
         let text = body.get(place.start as usize..).ok_or(BodyError::NoSuchSymbol)?;
         Ok(Symbol { text, length: place.length as usize })
+    }
+}
+
+/// Field numbers of prometheus.Label.
+pub(super) const LABEL_NAME: u32 = 1;
+pub(super) const LABEL_VALUE: u32 = 2;
+
+/// Tags of a label, its name and its value. Each takes one byte.
+pub(super) const TAG_LABEL: u8 = 1 << 3 | 2;
+pub(super) const TAG_NAME: u8 = 1 << 3 | 2;
+pub(super) const TAG_VALUE: u8 = 2 << 3 | 2;
+
+/// Appends a label as a Prometheus writes it in version 1: name before value, shortest lengths, and no field for an
+/// empty string.
+pub(super) fn put_label(canonical: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    canonical.push(TAG_LABEL);
+    put_varint(canonical, (part_bytes(name) + part_bytes(value)) as u64);
+    for (number, bytes) in [(LABEL_NAME, name), (LABEL_VALUE, value)] {
+        if !bytes.is_empty() {
+            put_bytes(canonical, number, bytes);
+        }
+    }
+}
+
+/// Returns the length of a name or value within a label.
+fn part_bytes(part: &[u8]) -> usize {
+    match part.len() {
+        0 => 0,
+        length => 1 + varint_bytes(length) + length,
+    }
+}
+
+/// Returns the length of a varint.
+fn varint_bytes(length: usize) -> usize {
+    let bits = usize::BITS - (length | 1).leading_zeros();
+    bits.div_ceil(7) as usize
+}
+
+/// Sorted labels, encoded as in a series of version 1.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct LabelSet(Box<[u8]>);
+
+impl LabelSet {
+    /// Takes names and values in any order.
+    pub fn of<'l, Text: AsRef<[u8]> + ?Sized + 'l>(
+        pairs: impl IntoIterator<Item = (&'l Text, &'l Text)>,
+    ) -> LabelSet {
+        let mut labels: Vec<Label<'_>> =
+            pairs.into_iter().map(|(name, value)| (name.as_ref(), value.as_ref())).collect();
+        labels.sort_unstable();
+        let mut text = Vec::new();
+        for (name, value) in labels {
+            put_label(&mut text, name, value);
+        }
+        LabelSet(text.into())
+    }
+
+    /// Returns name and value of each label, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = Label<'_>> {
+        Fields::of(&self.0).flatten().filter_map(|(_, label)| pair(label.bytes().ok()?).ok())
+    }
+
+    /// Returns the memory that the set takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<LabelSet>() + self.0.len()
+    }
+
+    /// Returns the labels in one line, cut to a length that suits a log.
+    pub fn describe(&self) -> String {
+        describe(&self.iter().collect::<Vec<_>>())
+    }
+
+    pub(super) fn text(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for LabelSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe())
+    }
+}
+
+/// Characters of a series in the log.
+const SERIES_CHARS_MAX: usize = 500;
+
+/// The newest sample or histogram of a series in a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NewestPoint {
+    pub at_ms: i64,
+    /// The point is a stale marker: the target is gone, or no longer exposes the series.
+    pub is_stale: bool,
+}
+
+/// Calls `on` with the labels of each series in the decoded `message`, and with its newest sample
+/// or histogram, if any. On an error, `on` has already been called for the earlier series.
+pub fn each_series<'m>(
+    protocol: Protocol,
+    message: &'m [u8],
+    mut on: impl FnMut(&[Label<'m>], Option<NewestPoint>),
+) -> Result<(), BodyError> {
+    let symbols = Symbols::of(protocol, message)?;
+    let mut labels = Vec::new();
+    for series in all_series(protocol, message) {
+        let (series, mut newest_ms) = (series?, None);
+        labels.clear();
+        each_label(protocol, series, (message, &symbols), |label| {
+            labels.push(label);
+            Ok(())
+        })?;
+        for field in Fields::of(after_labels(series)) {
+            let (number, value) = field?;
+            if let Some(point) = protocol.point(number).filter(|it| *it != Point::Exemplar) {
+                newest_ms = newest_ms.max(Some(timestamp_ms(value.bytes()?, point)?));
+            }
+        }
+        let newest = |at_ms| NewestPoint { at_ms, is_stale: has_stale_marker(protocol, series) };
+        on(&labels, newest_ms.map(newest));
+    }
+    Ok(())
+}
+
+/// Labels of a series in one line, of a length that a log has room for.
+pub fn describe(labels: &[Label<'_>]) -> String {
+    let mut text = String::from("{");
+    for (name, value) in labels {
+        let comma = if text.len() > 1 { ", " } else { "" };
+        let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
+        // Writing to a String can't fail.
+        let _ = write!(text, "{comma}{name}={value:?}");
+    }
+    text.push('}');
+    let signs = text.chars().take(SERIES_CHARS_MAX);
+    signs.map(|sign| if is_hidden(sign) { ' ' } else { sign }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
+    use highlander::support::v2::RequestBuilder;
+
+    fn text(labels: &[(&str, &str)]) -> Vec<u8> {
+        let mut canonical = Vec::new();
+        labels.iter().for_each(|(name, value)| {
+            put_label(&mut canonical, name.as_bytes(), value.as_bytes());
+        });
+        canonical
+    }
+
+    #[test]
+    fn the_canonical_text_is_how_a_prometheus_writes_labels() {
+        let expected = b"\x0a\x0e\x0a\x08__name__\x12\x02up\x0a\x05\x0a\x03job\x0a\x03\x12\x01v";
+        assert_eq!(text(&[("__name__", "up"), ("job", ""), ("", "v")]), expected);
+    }
+
+    #[test]
+    fn labels_of_any_length_come_back_sorted() {
+        let long = "v".repeat(300);
+        let sorted =
+            [("", ""), ("", "x"), ("a", ""), ("b", &long), (&long[..124], "c"), (&long, "d")];
+        let set = LabelSet::of(sorted.into_iter().rev());
+        assert!(set.iter().eq(sorted.map(|(name, value)| (name.as_bytes(), value.as_bytes()))));
+        assert_eq!(LabelSet::of(set.iter()), set);
+        assert!(set.bytes() > 724);
+        assert_eq!(LabelSet::of([("b", "2"), ("a", "1")]).describe(), r#"{a="1", b="2"}"#);
+    }
+
+    #[test]
+    fn a_request_of_short_symbols_is_read() {
+        let names: Vec<String> = ('a'..='z').map(String::from).collect();
+        let labels: Vec<_> = names.iter().map(|name| (name.as_str(), "a")).collect();
+        let mut request = RequestBuilder::new();
+        request.push(&labels, &[]);
+        let mut seen = 0;
+        let read = each_series(Protocol::V2, &request.finish(), |labels, _| seen = labels.len());
+        assert_eq!((read, seen), (Ok(()), 26));
+    }
+
+    #[test]
+    fn both_versions_tell_the_same_labels_and_times() {
+        let (mut one, mut two) = (WriteRequestBuilder::new(), RequestBuilder::new());
+        for (number, instance) in ["a", "b"].into_iter().enumerate() {
+            let labels = [("__name__", "up"), ("instance", instance)];
+            let times = [number as i64, 10 + number as i64];
+            let value = if number == 0 { 1.0 } else { f64::from_bits(STALE_MARKER) };
+            let samples = times.map(|timestamp_ms| Sample { value, timestamp_ms });
+            one.push(&labels, &samples);
+            two.push(&labels, &samples);
+        }
+        one.push(&[("__name__", "none")], &[]);
+        two.push(&[("__name__", "none")], &[]);
+        for (protocol, message) in [(Protocol::V1, one.finish()), (Protocol::V2, two.finish())] {
+            let mut seen = Vec::new();
+            let mut note = |labels: &[Label<'_>], newest: Option<NewestPoint>| {
+                let text = labels.iter().map(|(name, value)| [*name, *value].concat());
+                let text: Vec<String> =
+                    text.map(|it| String::from_utf8_lossy(&it).into_owned()).collect();
+                seen.push((text.join(" "), newest.map(|it| (it.at_ms, it.is_stale))));
+            };
+            each_series(protocol, &message, &mut note).expect("it can be read");
+            let cut = each_series(protocol, &message[..message.len() - 1], |_, _| {});
+            assert!(cut.is_err());
+            let expected = [
+                ("__name__up instancea", Some((10, false))),
+                ("__name__up instanceb", Some((11, true))),
+                ("__name__none", None),
+            ];
+            assert_eq!(seen, expected.map(|(text, newest)| (text.to_owned(), newest)));
+        }
     }
 }

@@ -5,18 +5,14 @@
 
 pub mod added_label;
 pub mod announcement;
-mod canonical;
 mod custom_buckets;
 pub mod edits;
 pub mod encoding;
 pub mod error;
 mod identity;
 pub mod invalid_series;
-mod known_pairs;
 pub mod label_cache;
-mod label_set;
-mod label_sum;
-mod labels;
+pub mod labels;
 pub mod points;
 pub mod protobuf;
 pub mod protocol;
@@ -25,7 +21,6 @@ pub mod samples;
 pub mod selection;
 pub mod selector;
 pub mod series;
-pub mod series_labels;
 pub mod series_set;
 pub mod snappy;
 pub mod transcode;

@@ -5,7 +5,7 @@
 //! that keeps some of its samples gets a new length. No label is read.
 
 use super::error::BodyError;
-use super::label_set::LabelSet;
+use super::labels::LabelSet;
 use super::points::after_labels;
 use super::protobuf::{Fields, ProtobufError, put_bytes, put_double, put_int64};
 use super::protocol::{Point, Protocol};

@@ -4,8 +4,7 @@
 
 use std::fmt;
 
-use super::label_set::LabelSet;
-use super::series_labels::Label;
+use super::labels::{Label, LabelSet};
 
 /// Far above the longest series that a storage takes by default.
 const SELECTOR_BYTES_MAX: usize = 8192;

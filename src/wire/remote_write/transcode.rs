@@ -10,13 +10,14 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-use super::canonical::{LABEL_NAME, LABEL_VALUE};
 use super::custom_buckets::CustomHistogram;
 use super::error::BodyError;
-use super::labels::{SERIES_LABELS, Symbols, each_label, push_label, put_all_but_labels};
+use super::labels::{
+    LABEL_NAME, LABEL_VALUE, Label, SERIES_LABELS, Symbols, each_label, push_label,
+    put_all_but_labels,
+};
 use super::protobuf::{FieldValue, Fields, put_bytes, put_double, put_int64, put_varint};
 use super::protocol::{Point, Protocol};
-use super::series_labels::Label;
 
 // Field numbers of prometheus.WriteRequest and MetricMetadata.
 const V1_METADATA: u32 = 3;

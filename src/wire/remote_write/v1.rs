@@ -3,8 +3,7 @@
 //! Reading allocates nothing. A series is checked as a whole before the visitor gets it, so that
 //! its labels and samples are plain iterators without errors.
 
-use super::canonical::{LABEL_NAME, LABEL_VALUE};
-use super::labels::pair;
+use super::labels::{LABEL_NAME, LABEL_VALUE, pair};
 use super::protobuf::{FieldValue, Fields, ProtobufError, put_bytes, put_double, put_int64};
 
 // Field numbers of prometheus.WriteRequest, TimeSeries and Sample.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use highlander::runtime::metrics::Counter;
+use highlander::wire::remote_write::labels::each_series;
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::series_labels::each_series;
 use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::{encoding, snappy};
 

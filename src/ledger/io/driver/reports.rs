@@ -14,7 +14,7 @@ use crate::ledger::reports::missed::{ListedMisses, Missed};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
 use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
-use crate::wire::remote_write::samples::LabelSet;
+use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -210,8 +210,7 @@ mod tests {
     use crate::ledger::group_ledger::Answer;
     use crate::ledger::io::body_reader::BodyReader;
     use crate::ledger::io::context::LedgerContext;
-    use crate::ledger::io::driver::IntakeOutcome;
-    use crate::ledger::io::driver::Path;
+    use crate::ledger::io::driver::{IntakeOutcome, Path};
     use crate::runtime::metrics::Counters;
     use crate::wire::remote_write::protocol::Protocol;
     use crate::wire::remote_write::snappy;

@@ -14,7 +14,7 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::WaitingPlace;
 use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::encoding;
-use crate::wire::remote_write::series_labels::describe;
+use crate::wire::remote_write::labels::describe;
 use crate::wire::remote_write::transcode::Message;
 use crate::wire::remote_write::write_request::WriteRequest;
 
