@@ -26,18 +26,17 @@ use crate::ledger::reports::counts::SampleCounts;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::Survey;
 use crate::ledger::rule::{LedgerRole, Rule, TrackedSince};
-use crate::ledger::state::backoff::Backoff;
 use crate::ledger::state::counters::Counters;
 use crate::ledger::state::gaps::Gaps;
 use crate::ledger::state::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::overlap::OverlapCount;
-use crate::ledger::state::retries::Fingerprint;
+use crate::ledger::state::progress::Tail;
+use crate::ledger::state::retries::{Backoff, Fingerprint};
 use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{RankedSource, Slot, Sources, required_watermark};
 use crate::ledger::state::table::{PARTS, SeriesTable};
 use crate::ledger::state::targets::{Scope, Targets};
-use crate::ledger::state::watermark::Tail;
 use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
@@ -106,7 +105,7 @@ pub struct Batch {
 #[derive(Clone, Copy, Debug)]
 struct Push {
     fingerprint: Fingerprint,
-    /// See [`backlog`](crate::ledger::state::backlog).
+    /// See [`backlog`](crate::ledger::state::progress).
     position: i64,
     tail: Option<Tail>,
 }

@@ -42,11 +42,11 @@
 //! | Which sample of a series is sent next? | [`rule`] |
 //! | Which scrapes has a source made? | [`state::scrapes`], [`state::targets`] |
 //! | Which counters have a different total on each replica? | [`state::counters`] |
-//! | What is known of a series, and how is it found? | [`state::series`], [`state::past`], [`state::table`] |
+//! | What is known of a series, and how is it found? | [`state::series`], [`state::table`] |
 //! | What is the interval of a series? | [`state::intervals`] |
-//! | How far has a source progressed? | [`state::sources`], [`state::watermark`], [`state::backlog`], [`state::clocks`] |
+//! | How far has a source progressed? | [`state::sources`], [`state::progress`], [`state::clocks`] |
 //! | Where are samples held? | [`state::held`], [`state::link`] |
-//! | What follows a 5xx or a 429? | [`state::backoff`], [`state::retries`] |
+//! | What follows a 5xx or a 429? | [`state::retries`] |
 //! | When is a request refused with 503? | `group_ledger/admission.rs`, [`io::memory`] |
 //! | How does another node take over? | [`group_ledger::transfer`], [`io::driver::transfer`] |
 //! | What happens to a late sample? | [`state::gaps`] |

@@ -44,7 +44,7 @@
 //! A standby's sample also waits until the scrapes of the better sources are known.
 //!
 //! The wait ends after `--hold-window`, unless the awaited source is
-//! [behind](crate::ledger::state::backlog) because of the endpoints. A source that lags by more
+//! [behind](crate::ledger::state::progress) because of the endpoints. A source that lags by more
 //! than the window for other reasons is not awaited at all.
 //!
 //! # Exceptions

@@ -24,7 +24,7 @@ use crate::ledger::state::held::{RetryCause, State};
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
 use crate::ledger::state::sources::Slot;
-use crate::ledger::state::trail::EntryPredictor;
+use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::samples::Sample;
 
 /// Series to sample for a request's position, which is their median.
@@ -48,7 +48,7 @@ struct Obstacles {
 }
 
 impl GroupLedger {
-    /// Returns the reason to refuse a request at this [position](crate::ledger::state::backlog), if there is one.
+    /// Returns the reason to refuse a request at this [position](crate::ledger::state::progress), if there is one.
     pub(super) fn refusal(
         &mut self,
         source: Slot,

@@ -11,13 +11,12 @@ use crate::ledger::state::held::{HeldSample, RequestId, State};
 use crate::ledger::state::intervals::{Interval, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::overlap::OverlapCount;
+use crate::ledger::state::progress::Tail;
 use crate::ledger::state::retries::Fingerprint;
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::{Slot, required_watermark};
-use crate::ledger::state::table::PREFETCHED_MAX;
+use crate::ledger::state::table::{EntryPredictor, PREFETCHED_MAX};
 use crate::ledger::state::targets::Scope;
-use crate::ledger::state::trail::EntryPredictor;
-use crate::ledger::state::watermark::Tail;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
 /// Larger requests are added in timestamp order. In the sender's order, each sample of a single

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, Guard};
 
 use crate::base::time::Millis;
-use crate::ledger::state::trail::EntryPredictor;
+use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey, PREFETCHED_MAX};
 use crate::wire::remote_write::samples::{Role, TargetId};
 use crate::wire::remote_write::series::SeriesId;

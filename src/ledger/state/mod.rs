@@ -1,7 +1,5 @@
 //! The data that the [rule](super::rule) reads: series, targets and their scrapes, sources, and held requests.
 
-pub mod backlog;
-pub mod backoff;
 pub mod clocks;
 pub mod counters;
 pub mod gaps;
@@ -10,12 +8,10 @@ pub mod intervals;
 pub mod label_watch;
 pub mod link;
 pub mod overlap;
-pub mod past;
+pub mod progress;
 pub mod retries;
 pub mod scrapes;
 pub mod series;
 pub mod sources;
 pub mod table;
 pub mod targets;
-pub mod trail;
-pub mod watermark;

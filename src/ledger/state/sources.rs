@@ -1,16 +1,15 @@
 //! The sources of a group: their ranks from the election, and their progress.
 //!
 //! A source sends nothing about a series that it lacks, so the absence is inferred from its
-//! [watermark](crate::ledger::state::watermark): once everything that it pushes is much newer than
+//! [watermark](crate::ledger::state::progress): once everything that it pushes is much newer than
 //! a round, it will deliver no more samples for that round.
 
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::reports::counts::SampleCounts;
-use crate::ledger::state::backlog::Backlog;
 use crate::ledger::state::overlap::OverlapCount;
+use crate::ledger::state::progress::{Backlog, Tail, Watermark};
 use crate::ledger::state::retries::Retries;
-use crate::ledger::state::watermark::{Tail, Watermark};
 
 /// A sender waits 5 s before it sends a partial batch; this adds a margin.
 pub const BATCH_WAIT_MS: i64 = 6_000;
