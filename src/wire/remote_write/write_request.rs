@@ -13,7 +13,7 @@ use super::encoding::{self, Decoder, Encoding};
 use super::error::BodyError;
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
-use super::snappy::{self, BlockEncoder};
+use super::snappy;
 use super::transcode::Message;
 use crate::base::source_key::SourceKey;
 use crate::wire::http::rewrite::HeadForm;
@@ -142,20 +142,6 @@ impl WriteRequest {
             Some(labels) => Ok(Cow::Owned(labels.strip(self.protocol, message)?.message)),
             None => Ok(Cow::Borrowed(message)),
         }
-    }
-
-    /// Copies the request without the replica labels that its series still have. `None`: they have none.
-    pub fn without_replica_labels(
-        &self,
-        decoder: &mut Decoder,
-        encoder: &mut BlockEncoder,
-        decoded_bytes_max: usize,
-    ) -> Result<Option<WriteRequest>, BodyError> {
-        if self.replica_labels.is_none() {
-            return Ok(None);
-        }
-        let block = encoder.encode(&self.message(decoder, decoded_bytes_max)?)?;
-        Ok(Some(self.with_body(&block).with_received_digest(self.received_digest())))
     }
 
     /// Returns the digest of the body as the source sent it, before any labels were removed. A
@@ -342,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_request_is_sent_without_its_replica_labels() {
+    fn a_held_request_is_read_without_its_replica_labels() {
         use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 
         let block = |labels: &[(&str, &str)]| {
@@ -354,17 +340,13 @@ mod tests {
         let head = format!("POST /w HTTP/1.1\r\nContent-Length: {}\r\n\r\n", whole.len());
         let bytes = [head.as_bytes(), &whole].concat();
         let plain = WriteRequest::new(bytes, head.len(), Protocol::V1);
-        let mut tools = (Decoder::default(), BlockEncoder::default());
-        let mut sent = |it: &WriteRequest| {
-            it.without_replica_labels(&mut tools.0, &mut tools.1, 1000).expect("it can be read")
+        let read = |it: &WriteRequest| {
+            let mut decoder = Decoder::default();
+            snappy::encode(&it.message(&mut decoder, 1000).expect("it can be read"))
         };
-        assert!(sent(&plain).is_none());
-        let labels = Arc::new(ReplicaLabels::new(&["r".to_owned()]));
-        let sent = sent(&plain.clone().with_replica_labels(labels)).expect("it has such a label");
-        let expected = plain.with_body(&block(&[("__name__", "up")]));
-        assert_eq!((sent.whole(), sent.replica_labels()), (expected.whole(), None));
-        assert_eq!(sent.received_digest(), plain.received_digest());
-        assert_ne!(sent.digest(), plain.digest());
+        assert_eq!(read(&plain), Ok(whole));
+        let labelled = plain.with_replica_labels(Arc::new(ReplicaLabels::new(&["r".to_owned()])));
+        assert_eq!(read(&labelled), Ok(block(&[("__name__", "up")])));
     }
 
     #[test]
