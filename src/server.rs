@@ -120,8 +120,8 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
     let hold_dir = open_hold_dir(&config, &groups, clock, &log)?;
-    let (hold_dirs, inherited, hold_dir_space) =
-        hold_dir.map(|it| (it.dirs, it.records, Some(it.space))).unwrap_or_default();
+    let (hold_dir, inherited, hold_dir_space) =
+        hold_dir.map(|it| (Some(it.dir), it.records, Some(it.space))).unwrap_or_default();
     let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
         groups: groups.clone(),
         settings: thread_settings.clone(),
@@ -142,7 +142,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         inheriting::inherit_at_startup(&ledgers, &mut reader, (&seat, &source), record, at);
     }
     // Only now do the groups know which files they still need.
-    let hold_dir = hold_dirs.into_iter().next().map(|dir| WriterThread::start(dir, clock));
+    let hold_dir = hold_dir.map(|dir| WriterThread::start(dir, clock));
     let hold_dir = hold_dir.transpose().map_err(StartError::Thread)?;
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: Default::default(), relaying };
@@ -401,7 +401,6 @@ fn open_hold_dir(
     let settings = HoldDirSettings {
         bytes_max: config.hold_dir_bytes_max as u64,
         memory_bytes_max: config.hold_bytes_max,
-        cores: 1,
         replica_labels: config.recognition.replica_labels.clone(),
     };
     let open = || {

@@ -36,15 +36,15 @@ pub struct HoldDir<D: Disk> {
     /// Buffer for the records being written, without their bodies.
     record_prefixes: Vec<u8>,
     last_sequence: u64,
+    next_number: u64,
 }
 
-/// Disk space accounting and file numbering for the directory. The metrics read it too.
+/// Disk space accounting for the directory. The metrics read it too.
 #[derive(Debug)]
 pub struct HoldDirSpace {
     pub bytes_max: u64,
     segment_bytes: u64,
     taken: AtomicU64,
-    next_number: AtomicU64,
     /// Higher than the sequence number of every record of earlier processes.
     first_sequence: u64,
 }
@@ -100,6 +100,7 @@ impl<D: Disk> HoldDir<D> {
             disk,
             space,
             clock,
+            next_number: segments.back().map_or(1, |it| it.number + 1),
             segments,
             open: None,
             spare_segment: None,
@@ -252,8 +253,8 @@ impl<D: Disk> HoldDir<D> {
         if self.spare_segment.is_none() && !self.space.take(bytes, taken_max) {
             return Err(HoldDirFault::Full);
         }
-        // Relaxed: the number only has to be unique.
-        let number = self.space.next_number.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_number;
+        self.next_number += 1;
         match self.open_file(number) {
             Ok(file) => {
                 self.open = Some(file);
@@ -364,16 +365,14 @@ impl HoldSegment {
 impl HoldDirSpace {
     pub(super) fn new(
         bytes_max: u64,
-        cores: usize,
         found: &VecDeque<HoldSegment>,
         first_sequence: u64,
     ) -> HoldDirSpace {
         HoldDirSpace {
             bytes_max,
-            // The open and spare files of all writers take at most an eighth of the space.
-            segment_bytes: HOLD_SEGMENT_BYTES.min(bytes_max / 16 / cores as u64),
+            // The open and spare files take at most an eighth of the space.
+            segment_bytes: HOLD_SEGMENT_BYTES.min(bytes_max / 16),
             taken: AtomicU64::new(found.iter().map(|it| it.bytes).sum()),
-            next_number: AtomicU64::new(found.back().map_or(1, |it| it.number + 1)),
             first_sequence,
         }
     }

@@ -28,7 +28,6 @@ impl Process {
         let settings = HoldDirSettings {
             bytes_max: BYTES_MAX,
             memory_bytes_max: 1 << 20,
-            cores: 1,
             replica_labels: Arc::default(),
         };
         let disk = LockedDir::open(&folder(name)).expect("a folder of its own");
@@ -49,7 +48,7 @@ impl Process {
         let request = WriteRequest::new(vec![7; 1000], 0, Protocol::V1);
         let record =
             build_record(&seat, &source, RecordContent::held(&request, b""), UnixMillis(time));
-        let dir = &mut self.opened.dirs[0];
+        let dir = &mut self.opened.dir;
         dir.on_tick_100ms()?;
         dir.append_all(&mut [(record, &seat)]).remove(0)
     }
@@ -64,7 +63,7 @@ fn a_group_that_is_stuck_keeps_its_requests_and_not_the_files_of_others() {
             assert_eq!(process.hold("stuck", time, 0), Ok(()), "at {time}");
         }
     }
-    let files = process.opened.dirs[0].disk.list().expect("it is readable");
+    let files = process.opened.dir.disk.list().expect("it is readable");
     assert!(files.iter().map(|(_, bytes)| bytes).sum::<u64>() <= BYTES_MAX, "{files:?}");
     drop(process);
     let OpenedHoldDir { held, warnings, .. } = Process::start("stuck").opened;

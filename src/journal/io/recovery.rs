@@ -31,14 +31,11 @@ pub struct HoldDirSettings {
     pub bytes_max: u64,
     /// `--hold-memory`.
     pub memory_bytes_max: usize,
-    /// Number of writers, each with files of its own.
-    pub cores: usize,
     pub replica_labels: Arc<ReplicaLabels>,
 }
 
 pub struct OpenedHoldDir<D: Disk> {
-    /// One for each writer.
-    pub dirs: Vec<HoldDir<D>>,
+    pub dir: HoldDir<D>,
     pub space: Arc<HoldDirSpace>,
     /// The recovered records in order, with their times. Pass them to the ledgers before leading
     /// any group.
@@ -50,7 +47,7 @@ pub struct OpenedHoldDir<D: Disk> {
 }
 
 /// Reads all files, and registers the sources in them.
-pub fn open<D: Disk + Clone>(
+pub fn open<D: Disk>(
     mut disk: D,
     settings: &HoldDirSettings,
     groups: &GroupRegistry,
@@ -69,21 +66,14 @@ pub fn open<D: Disk + Clone>(
             found.read(&mut disk, HoldSegment::new(number, bytes), settings)?;
         }
     }
-    let FoundRecords { mut segments, mut records, mut warnings, last_sequence, .. } = found;
-    let space = Arc::new(HoldDirSpace::new(
-        settings.bytes_max,
-        settings.cores,
-        &segments,
-        last_sequence + 1,
-    ));
-    let new_dir =
-        |_| HoldDir::new(disk.clone(), space.clone(), clock, std::mem::take(&mut segments));
-    let mut dirs: Vec<HoldDir<D>> = (0..settings.cores).map(new_dir).collect();
+    let FoundRecords { segments, mut records, mut warnings, last_sequence, .. } = found;
+    let space = Arc::new(HoldDirSpace::new(settings.bytes_max, &segments, last_sequence + 1));
+    let mut dir = HoldDir::new(disk, space.clone(), clock, segments);
     records.sort_by_key(|record| record.sequence);
     let (all, mut taken, mut held) = (records.len(), Vec::new(), 0);
     for FoundRecord { time, source: recorded, inherited, .. } in records {
         if let Ok((seat, source)) = take_in(groups, &recorded, time, clock.now()) {
-            dirs[0].on_recorded(recorded.key(), &seat, time);
+            dir.on_recorded(recorded.key(), &seat, time);
             held += usize::from(matches!(inherited, Inherited::Held(_)));
             taken.push((seat, source, inherited, time));
         }
@@ -92,7 +82,7 @@ pub fn open<D: Disk + Clone>(
         warnings
             .push(format!("{dropped} records beyond --max-groups or --max-sources are dropped"));
     }
-    Ok(OpenedHoldDir { dirs, space, records: taken, held, warnings })
+    Ok(OpenedHoldDir { dir, space, records: taken, held, warnings })
 }
 
 #[derive(Default)]

@@ -77,7 +77,6 @@ fn open<D: Disk + Clone>(disk: D, groups: &GroupRegistry) -> OpenedHoldDir<D> {
     let settings = HoldDirSettings {
         bytes_max: 1 << 30,
         memory_bytes_max: 1 << 30,
-        cores: 1,
         replica_labels: Arc::default(),
     };
     recovery::open(disk, &settings, groups, Clock::start()).expect("it is readable")
@@ -89,8 +88,8 @@ impl Rig {
         let (path, groups) = (std::env::temp_dir().join(name), GroupRegistry::new(1, 10));
         let ((gate, closed), writes) = (bounded(0), Arc::<AtomicUsize>::default());
         let dir = LockedDir::open(&path).expect("a folder of its own");
-        let mut dirs = open(GatedDisk { dir, gate: closed, writes: writes.clone() }, &groups).dirs;
-        let thread = WriterThread::start(dirs.remove(0), Clock::start()).expect("two threads");
+        let dir = open(GatedDisk { dir, gate: closed, writes: writes.clone() }, &groups).dir;
+        let thread = WriterThread::start(dir, Clock::start()).expect("two threads");
         let (waker, woken) = UnixStream::pair().expect("a pair of sockets");
         woken.set_read_timeout(Some(TIMEOUT.into())).expect("a live socket");
         let core = (Arc::new(CoreWaker::new(waker)), woken);

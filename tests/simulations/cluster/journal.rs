@@ -61,8 +61,7 @@ pub struct Folder {
 pub struct Journal {
     pub folder: Option<Folder>,
     bytes_max: u64,
-    /// One for each core.
-    dirs: Vec<HoldDir<SimDisk>>,
+    dir: Option<HoldDir<SimDisk>>,
     pub copies: Option<ClusterMode>,
     outboxes: BTreeMap<(usize, SocketAddr), Outbox>,
     /// The numbers of the records in each batch that is under way.
@@ -79,14 +78,14 @@ impl Folder {
 
 impl Journal {
     pub fn new(plan: &Plan) -> Journal {
-        let (dirs, outboxes, batches, waiters, transfers) = Default::default();
+        let (dir, outboxes, batches, waiters, transfers) = Default::default();
         let copies = plan.has_copies.then_some(plan.mode);
         let bytes_max = HOLD_DIR_BYTES * plan.calm.div_ceil(60_000);
-        Journal { folder: None, bytes_max, dirs, copies, outboxes, batches, waiters, transfers }
+        Journal { folder: None, bytes_max, dir, copies, outboxes, batches, waiters, transfers }
     }
 
     pub fn on_tick_100ms(&mut self) {
-        self.dirs.iter_mut().for_each(|dir| dir.on_tick_100ms().expect("the disk works"));
+        self.dir.iter_mut().for_each(|dir| dir.on_tick_100ms().expect("the disk works"));
     }
 }
 
@@ -111,7 +110,7 @@ impl Node {
         waiter: Option<Waiter>,
     ) -> bool {
         let mut record = build_record(seat, source, content, self.unix_now());
-        self.append(core, &mut record, seat);
+        self.append(&mut record, seat);
         // In mirror mode each node gets a held request from its source.
         let is_relayed =
             matches!(waiter, Some(Waiter::Request(id)) if self.requests.received[&id].is_relayed());
@@ -217,7 +216,7 @@ impl Node {
         };
         let taken = take_all();
         for (bytes, seat) in &kept {
-            Records::of(bytes, COPY_SALT).for_each(|mut it| self.append(id.core, &mut it, seat));
+            Records::of(bytes, COPY_SALT).for_each(|mut it| self.append(&mut it, seat));
         }
         let news = Records::of(bytes, COPY_SALT).filter_map(|it| news_of(&it));
         for (group, news) in news.filter(|_| taken.is_ok()) {
@@ -237,7 +236,6 @@ impl Node {
         let settings = HoldDirSettings {
             bytes_max: self.journal.bytes_max,
             memory_bytes_max: usize::MAX,
-            cores: self.cores,
             replica_labels: Arc::default(),
         };
         let clock = self.clock();
@@ -245,7 +243,7 @@ impl Node {
         let opened = opened.expect("the disk works");
         assert!(opened.warnings.is_empty(), "{:?}", opened.warnings);
         self.outs.extend(folder.written.iter().map(|(group, it)| Out::Learned(*group, it.clone())));
-        (self.journal.folder, self.journal.dirs) = (Some(folder), opened.dirs);
+        (self.journal.folder, self.journal.dir) = (Some(folder), Some(opened.dir));
         if self.mutation != Mutation::IgnoreJournal {
             for (seat, source, inherited, time) in opened.records {
                 self.inherit_at_startup((&seat, &source), inherited, time);
@@ -264,12 +262,14 @@ impl Node {
         }
     }
 
-    fn append(&mut self, core: usize, record: &mut Record<'_>, seat: &Arc<GroupState>) {
+    fn append(&mut self, record: &mut Record<'_>, seat: &Arc<GroupState>) {
         self.pass_nanosecond();
-        let Some(folder) = &mut self.journal.folder else { return };
+        let Journal { folder: Some(folder), dir: Some(dir), .. } = &mut self.journal else {
+            return;
+        };
         folder.written.extend(news_of(record));
         let mut batch = [(record.clone(), &self.groups.first_seat(seat))];
-        self.journal.dirs[core].append_all(&mut batch).remove(0).expect("there is room");
+        dir.append_all(&mut batch).remove(0).expect("there is room");
         record.sequence = batch[0].0.sequence;
     }
 }
