@@ -149,12 +149,9 @@ impl ActiveQueue {
     }
 
     /// Applies a reload that keeps the queue.
-    pub fn change(&mut self, endpoint: &Arc<Endpoint>, setting: QueueSetting) {
-        self.setting = setting;
-        if !Arc::ptr_eq(&self.endpoint, endpoint) {
-            self.endpoint = endpoint.clone();
-            self.sender.change(endpoint.clone());
-        }
+    pub fn change(&mut self, endpoint: &Arc<Endpoint>, setting: QueueSetting, config: &Config) {
+        (self.endpoint, self.setting) = (endpoint.clone(), setting);
+        self.sender.change(endpoint.clone(), config.decoded_bytes_max);
     }
 
     /// Returns the queue as the admin listener shows it.

@@ -323,7 +323,7 @@ impl ReloadState {
             let endpoint = registry.endpoints().find(|it| it.name == queue.endpoint.name);
             match (wanted(&queue.endpoint.name), endpoint) {
                 (Some(setting), Some(endpoint)) => {
-                    queue.change(endpoint, setting);
+                    queue.change(endpoint, setting, config);
                     self.queues.push(queue);
                 }
                 _ => removed.push(queue),

@@ -9,7 +9,7 @@
 mod attempts;
 mod skip;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
@@ -49,7 +49,7 @@ use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
 #[derive(Debug)]
 pub struct QueueSenderHandle {
     stop_time: StopTime,
-    endpoint_changes: Sender<Arc<Endpoint>>,
+    changes: Sender<(Arc<Endpoint>, usize)>,
     waker: SenderWaker,
     clock: Clock,
     ended: Receiver<io::Result<()>>,
@@ -62,7 +62,7 @@ pub struct SenderSetup {
     pub send: SendSettings,
     pub sources: Arc<KnownSources>,
     pub losses: Arc<LossList>,
-    /// A request with a larger message is sent alone.
+    /// `--max-decoded` at the start. A request with a larger message is sent alone.
     pub decoded_bytes_max: usize,
     /// Random number for the jitter and the identities of series.
     pub seed: u64,
@@ -82,7 +82,8 @@ pub struct UnstartedSender {
     found_aside: Vec<AsideRecord>,
     aside_jobs: AsideJobs,
     skips: Receiver<SkipRequest>,
-    endpoint_changes: Receiver<Arc<Endpoint>>,
+    /// The endpoint and `--max-decoded` after each reload.
+    changes: Receiver<(Arc<Endpoint>, usize)>,
     stop_time: StopTime,
     wake_receiver: WakeReceiver,
     timer: WakeTimer,
@@ -138,7 +139,7 @@ impl QueueSenderHandle {
     ) -> io::Result<(QueueSenderHandle, UnstartedSender)> {
         let stop_time = StopTime::never();
         // Bounded by the number of reloads between two polls of the sender.
-        let (endpoint_changes, changes) = unbounded();
+        let (changes, changes_received) = unbounded();
         let (waker, clock) = (wake_receiver.waker.clone(), setup.clock);
         let timer = WakeTimer::start(waker.clone())?;
         let (end, ended) = bounded(1);
@@ -150,19 +151,19 @@ impl QueueSenderHandle {
             found_aside: running.found_aside.clone(),
             aside_jobs: running.aside_thread.jobs.clone(),
             skips: running.skips.clone(),
-            endpoint_changes: changes,
+            changes: changes_received,
             stop_time: stop_time.clone(),
             wake_receiver,
             timer,
             ended: end,
         };
-        Ok((QueueSenderHandle { stop_time, endpoint_changes, waker, clock, ended }, unstarted))
+        Ok((QueueSenderHandle { stop_time, changes, waker, clock, ended }, unstarted))
     }
 
-    /// Changes the endpoint. Requests in flight end as they began, and are retried at the new one.
-    pub fn change(&self, endpoint: Arc<Endpoint>) {
+    /// Applies a reload. Requests in flight end as they began, and are retried at the new endpoint.
+    pub fn change(&self, endpoint: Arc<Endpoint>, decoded_bytes_max: usize) {
         // A sender that has ended sends nothing more.
-        let _ = self.endpoint_changes.send(endpoint);
+        let _ = self.changes.send((endpoint, decoded_bytes_max));
         self.waker.wake();
     }
 
@@ -215,7 +216,8 @@ impl UnstartedSender {
             logger: RefCell::new(QueueLogger::new(name, setup.log.clone())),
             queue: self.queue,
             outputs: self.outputs,
-            endpoint_changes: self.endpoint_changes,
+            changes: self.changes,
+            decoded_bytes_max: Cell::new(setup.decoded_bytes_max),
             stop_time: self.stop_time,
             connections: ConnPool::default(),
             driver,
@@ -300,13 +302,16 @@ struct QueueSenderState {
     setup: SenderSetup,
     queue: QueueHandle,
     outputs: EngineOutputs,
-    endpoint_changes: Receiver<Arc<Endpoint>>,
+    /// The endpoint and `--max-decoded` after each reload.
+    changes: Receiver<(Arc<Endpoint>, usize)>,
     stop_time: StopTime,
     thread_name: String,
     /// Holds only the queue's endpoint, as it is now.
     endpoints: RefCell<Endpoints>,
     dispatch: RefCell<Dispatch>,
     series_reader: RefCell<SeriesSetReader>,
+    /// The highest `--max-decoded` so far: the queue may hold requests from before a reload.
+    decoded_bytes_max: Cell<usize>,
     failed: RefCell<BTreeMap<Sequence, FailedRecord>>,
     store: StoreSettings,
     aside: RefCell<SetAside>,
@@ -478,7 +483,8 @@ impl QueueSenderState {
     }
 
     fn take_endpoint_change(&self) {
-        if let Some(endpoint) = self.endpoint_changes.try_iter().last() {
+        for (endpoint, decoded_bytes_max) in self.changes.try_iter() {
+            self.decoded_bytes_max.update(|it| it.max(decoded_bytes_max));
             let has_moved = self.has_moved_from(&endpoint);
             let endpoints = Endpoints::new(vec![endpoint]);
             self.connections.close_unused(|to| endpoints.is_current(to));
@@ -506,7 +512,7 @@ impl QueueSenderState {
             // A queue's sender never sends to other nodes.
             nodes_tls: None,
             thread_name: &self.thread_name,
-            decoded_bytes_max: self.setup.decoded_bytes_max,
+            decoded_bytes_max: self.decoded_bytes_max.get(),
             sources: &self.setup.sources,
             losses: &self.setup.losses,
         }

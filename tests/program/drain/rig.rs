@@ -188,7 +188,7 @@ impl Rig {
     pub fn change(&self, dir: &Path, plan: &Plan) {
         let log = Log::start(plan.level, Format::Text).expect("a thread");
         let endpoint = outside(&planned(dir, plan), &log);
-        self.sender.change(Arc::new(Endpoint { config_version: ConfigVersion(1), ..endpoint }));
+        self.sender.change(Arc::new(Endpoint { config_version: ConfigVersion(1), ..endpoint }), 0);
     }
 
     pub fn count(&self, counter: Counter) -> u64 {

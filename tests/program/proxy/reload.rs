@@ -19,6 +19,7 @@ use crate::proxy::admin::{admin, get, text, value};
 use crate::proxy::cluster;
 use crate::proxy::fan::{bodies, no_write, opaque, quick};
 use crate::proxy::handover::{await_hand_overs, now_ms, stored, write};
+use crate::proxy::storage::{Storage, Verdict, names, request, scrape};
 use crate::support::*;
 
 /// A folder with a configuration file, and the files that it names.
@@ -541,6 +542,23 @@ fn a_queue_is_opened_and_kept_and_what_was_kept_is_sent_when_it_is_back() {
         assert_eq!(bodies(&one), all);
         rig.proxy.running.stop();
     });
+}
+
+#[test]
+fn a_queue_can_halve_a_request_that_only_the_new_max_decoded_allows() {
+    let storage = Storage::start(|got| match got.points.len() {
+        11.. => Verdict::refuse(413, "too large"),
+        _ => Verdict::take(),
+    });
+    let lines = queued("keep");
+    let endpoints = remote_write(&[("a", &storage.endpoint, "", &[&lines[0], &lines[1]])]);
+    let rig = Rig::start("auto", &format!("max_decoded: 1KiB\n{endpoints}"), |_| {});
+    rig.reload(&format!("max_decoded: 1MiB\n{endpoints}")).expect("a limit may change");
+    let message = scrape(&names(80), now_ms());
+    assert!(message.len() > 1024);
+    assert_eq!(rig.proxy.connect().ask(&request("a", 1, "", &message)).status, 204);
+    until("all pieces arrive", || storage.points().len() == 80);
+    rig.proxy.running.stop();
 }
 
 #[test]

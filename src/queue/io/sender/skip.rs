@@ -122,7 +122,7 @@ impl QueueSenderState {
     ) -> String {
         self.setup.counters.add(Counter::QueueSkipped, 1);
         let (mut series, mut samples, mut named) = (0, 0, Vec::new());
-        let decoded_bytes_max = self.setup.decoded_bytes_max;
+        let decoded_bytes_max = self.decoded_bytes_max.get();
         for piece in pieces {
             let bytes = encoding::decode(piece.body(), decoded_bytes_max).unwrap_or_default();
             let message = Message { protocol: piece.protocol(), bytes: &bytes, decoded_bytes_max };
