@@ -204,11 +204,13 @@ fn a_slow_hash_does_not_hold_up_known_users() {
         assert_eq!(known.ask(&request).status, 204);
         // New connections of a known user need no check, though others wait for theirs.
         let refused = Arc::new(AtomicUsize::new(0));
+        let begun = std::time::Instant::now();
         let (guessing, guesses) = (AtomicBool::new(true), AtomicUsize::new(0));
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
-                    while guessing.load(Ordering::Relaxed) {
+                    // The deadline ends the scope if the test fails.
+                    while guessing.load(Ordering::Relaxed) && begun.elapsed() < 3 * PATIENCE {
                         let guess = guesses.fetch_add(1, Ordering::Relaxed);
                         let wrong = with_user(&push(1, b"body"), &format!("ann:{guess}"));
                         assert_eq!(proxy.connect().ask(&wrong).status, 401);
