@@ -10,11 +10,10 @@
 #![no_main]
 
 use highlander::base::time::UnixMillis;
-use highlander::wire::remote_write::protocol::Protocol;
+use highlander::wire::remote_write::protocol::{Protocol, STALE_MARKER};
 use highlander::wire::remote_write::samples::{Alias, Kind, RoughValue, Sample, SampleReader};
 use highlander::wire::remote_write::selection::stale_markers;
 use highlander::wire::remote_write::series::SeriesHasher;
-use highlander::wire::remote_write::v1::STALE_MARKER;
 use highlander_fuzz::choices::Choices;
 use highlander_fuzz::made::{Body, World, spoil};
 use highlander_fuzz::support::bodies::{MadeSeries, Random};

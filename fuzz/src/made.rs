@@ -6,8 +6,7 @@
 
 use crate::support::bodies::{MadeSeries, Random, Style, write};
 use crate::support::reference::{self, Labels};
-use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::v1::STALE_MARKER;
+use highlander::wire::remote_write::protocol::{Point, Protocol, STALE_MARKER};
 
 use crate::choices::Choices;
 

@@ -3,8 +3,7 @@
 
 use super::reference::Labels;
 use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64, put_varint};
-use highlander::wire::remote_write::protocol::{Point, Protocol};
-use highlander::wire::remote_write::v1::STALE_MARKER;
+use highlander::wire::remote_write::protocol::{Point, Protocol, STALE_MARKER};
 
 /// Reproducible random numbers (SplitMix64).
 #[derive(Clone, Debug)]

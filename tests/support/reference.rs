@@ -11,14 +11,13 @@ use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey};
 use highlander::wire::remote_write::labels::LabelSet;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
-use highlander::wire::remote_write::protocol::{Point, Protocol};
+use highlander::wire::remote_write::protocol::{Point, Protocol, STALE_MARKER};
 use highlander::wire::remote_write::replica_labels::{ReplicaLabels, Tally};
 use highlander::wire::remote_write::samples::{
     Alias, Kind, Reading, Role, RoughValue, Sample, SampleReader, TargetId,
 };
 use highlander::wire::remote_write::selection::{Selection, select};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
-use highlander::wire::remote_write::v1::STALE_MARKER;
 use highlander::wire::remote_write::{edits, snappy};
 
 /// Bound on a decoded body, so high that no test meets it by accident.

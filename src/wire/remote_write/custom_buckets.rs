@@ -6,7 +6,7 @@
 
 use super::error::BodyError;
 use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};
-use super::v1::STALE_MARKER;
+use super::protocol::STALE_MARKER;
 
 // Field numbers of Histogram and BucketSpan.
 const COUNT_INT: u32 = 1;

@@ -361,7 +361,8 @@ pub fn describe(labels: &[Label<'_>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
+    use crate::wire::remote_write::protocol::STALE_MARKER;
+    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
     use highlander::support::v2::RequestBuilder;
 
     fn text(labels: &[(&str, &str)]) -> Vec<u8> {

@@ -8,8 +8,7 @@
 use super::encoding::{Decoder, Encoding};
 use super::error::BodyError;
 use super::protobuf::{FieldValue, Fields, ProtobufError, take_bytes, take_varint};
-use super::protocol::{Point, Protocol};
-use super::v1::STALE_MARKER;
+use super::protocol::{Point, Protocol, STALE_MARKER};
 use super::{snappy, zstd};
 
 /// Tags of the value and the time of a sample.

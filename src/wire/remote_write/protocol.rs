@@ -1,5 +1,8 @@
 //! The two versions of remote write, and the points of their series.
 
+/// The bits of the value of a sample that ends its series.
+pub const STALE_MARKER: u64 = 0x7ff0_0000_0000_0002;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// Remote write 1.0, `prometheus.WriteRequest`.

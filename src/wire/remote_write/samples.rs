@@ -12,12 +12,12 @@ use super::label_cache::LabelCache;
 use super::labels::{Label, LabelSet, SERIES_LABELS, text_bytes};
 use super::points::{Counts, lone_sample, time_and_value, timestamp_ms};
 use super::protobuf::{Fields, take_varint};
+use super::protocol::STALE_MARKER;
 use super::protocol::{Point, Protocol};
 use super::replica_labels::{ReplicaLabels, Tallies, Tally};
 use super::series::Identity;
 pub use super::series::{Role, TargetId};
 use super::series::{SeriesHasher, SeriesId};
-use super::v1::STALE_MARKER;
 use crate::base::time::UnixMillis;
 
 /// Size of a reading, as a multiple of the bound on a decoded body. A sample with a value and a

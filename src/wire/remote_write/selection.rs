@@ -8,8 +8,7 @@ use super::error::BodyError;
 use super::labels::LabelSet;
 use super::points::after_labels;
 use super::protobuf::{Fields, ProtobufError, put_bytes, put_double, put_int64};
-use super::protocol::{Point, Protocol};
-use super::v1::STALE_MARKER;
+use super::protocol::{Point, Protocol, STALE_MARKER};
 use crate::base::time::UnixMillis;
 
 /// A part of a request, in terms of its [`Reading`](super::samples::Reading).

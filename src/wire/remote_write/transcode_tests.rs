@@ -1,7 +1,8 @@
 use super::*;
 use crate::wire::remote_write::labels::LABELS_MAX;
 use crate::wire::remote_write::points::Counts;
-use crate::wire::remote_write::v1::{STALE_MARKER, Sample, WriteRequestBuilder};
+use crate::wire::remote_write::protocol::STALE_MARKER;
+use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 use highlander::support::v2::RequestBuilder;
 
 fn message(protocol: Protocol, bytes: &[u8]) -> Message<'_> {

@@ -13,9 +13,6 @@ const SERIES_SAMPLE: u32 = 2;
 const SAMPLE_VALUE: u32 = 1;
 const SAMPLE_TIMESTAMP: u32 = 2;
 
-/// Value of a sample that ends its series.
-pub const STALE_MARKER: u64 = 0x7ff0_0000_0000_0002;
-
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Sample {
     /// The value; a stale marker is a NaN whose bits matter.
@@ -128,6 +125,7 @@ impl WriteRequestBuilder {
 
 #[cfg(test)]
 mod tests {
+    use super::super::protocol::STALE_MARKER;
     use super::*;
 
     /// Labels as written, samples as the bits of the value and the time.

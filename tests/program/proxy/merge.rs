@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use crate::v2::RequestBuilder;
 use highlander::runtime::metrics::Counter;
-use highlander::wire::remote_write::encoding;
 use highlander::wire::remote_write::points::Counts;
 use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
-use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::remote_write::snappy;
-use highlander::wire::remote_write::v1::{self, STALE_MARKER, Sample, WriteRequestBuilder};
+use highlander::wire::remote_write::protocol::{Protocol, STALE_MARKER};
+use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
+use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::proxy::admin::{admin, get, text, value, with_admin_and};
 use crate::proxy::handover::{await_hand_overs, now_ms};
