@@ -31,7 +31,7 @@ use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
 use crate::cluster::io::gossip;
 use crate::config::Config;
-use crate::election::group_state::{GroupRegistry, ReservedGroups};
+use crate::election::group_state::{GroupRegistry, ReservedPromotions};
 use crate::election::group_view::Cause;
 use crate::election::io::state_file::StateFile;
 use crate::election::progress::GroupProgress;
@@ -416,11 +416,14 @@ fn open_hold_dir(
     Ok(Some(opened))
 }
 
-fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedGroups {
-    let Some(state) = state else { return ReservedGroups::default() };
+fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedPromotions {
+    let Some(state) = state else { return ReservedPromotions::default() };
     let groups = state.written().iter();
     let groups = groups.map(|(group, promoted)| (group.clone(), promoted.name.clone()));
-    ReservedGroups { groups: groups.collect(), until: clock.now().after(RESTART_PROMOTION_GRACE) }
+    ReservedPromotions {
+        groups: groups.collect(),
+        until: clock.now().after(RESTART_PROMOTION_GRACE),
+    }
 }
 
 /// Returns each group's progress before the restart, from the state file. The file is updated once

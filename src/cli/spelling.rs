@@ -19,7 +19,7 @@ pub struct PlainArgs {
 /// Hyphens and the dashes that word processors make of them.
 const DASHES: [char; 3] = ['-', '\u{2013}', '\u{2014}'];
 
-/// Flags of Prometheus' programs, and ours for the same. Two are a question.
+/// Prometheus' flags and our equivalents. Where there are two, the error asks the user to choose.
 const PROMETHEUS_FLAG_EQUIVALENTS: [(&str, &[&str]); 3] = [
     ("config-file", &["--config"]),
     ("web-config-file", &["--web-config", "--admin-web-config"]),

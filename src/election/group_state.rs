@@ -414,7 +414,7 @@ pub struct GroupRegistry {
     cores: usize,
     groups_max: AtomicUsize,
     sources_max: AtomicUsize,
-    reserved: ReservedGroups,
+    reserved: ReservedPromotions,
     lost_groups: ArcSwap<Vec<LostGroup>>,
     /// Progress of groups that were removed, or that existed before a restart.
     remembered_progress: ArcSwap<HashMap<GroupName, GroupProgress>>,
@@ -435,7 +435,7 @@ pub struct LostGroup {
 
 /// The sources that were promoted before a restart, and the deadline for their return.
 #[derive(Debug, Default)]
-pub struct ReservedGroups {
+pub struct ReservedPromotions {
     pub groups: HashMap<GroupName, SourceName>,
     pub until: Millis,
 }
@@ -452,7 +452,7 @@ impl GroupRegistry {
             cores,
             groups_max: AtomicUsize::new(GROUPS_MAX),
             sources_max: AtomicUsize::new(sources_max),
-            reserved: ReservedGroups::default(),
+            reserved: ReservedPromotions::default(),
             lost_groups: ArcSwap::default(),
             remembered_progress: ArcSwap::default(),
             initial_view: GroupView::EMPTY,
@@ -510,7 +510,7 @@ impl GroupRegistry {
         GroupRegistry { initial_view: GroupView::LEADERLESS, ..self }
     }
 
-    pub fn with_reserved(self, reserved: ReservedGroups) -> GroupRegistry {
+    pub fn with_reserved(self, reserved: ReservedPromotions) -> GroupRegistry {
         GroupRegistry { reserved, ..self }
     }
 

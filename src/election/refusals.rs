@@ -14,7 +14,7 @@ use crate::base::limits::{REFUSAL_STREAK_GAP_MAX, REFUSALS_REPORTED_AFTER};
 use crate::base::time::Millis;
 use crate::wire::http::reply::Refusal;
 
-/// Minimum time between two updates of a period.
+/// Minimum time between two updates of a [`RefusalPeriod`].
 const UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
 
 /// The latest refusals, by reason. Any thread may write and read.

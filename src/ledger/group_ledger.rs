@@ -105,7 +105,7 @@ pub struct Batch {
 #[derive(Clone, Copy, Debug)]
 struct Push {
     fingerprint: Fingerprint,
-    /// See [`backlog`](crate::ledger::state::progress).
+    /// See [`progress`](crate::ledger::state::progress#backlog).
     position: i64,
     tail: Option<Tail>,
 }

@@ -582,7 +582,7 @@ impl Rule<'_> {
             _ if source.is_denied => Presence::Missed,
             _ if self.is_preferred_authoritative(link) => Presence::Scraped { resumed: None },
             _ if is_hindered || has_failed => Presence::Missed,
-            _ if !self.is_scrape_evidence(link, better) => Presence::Missed,
+            _ if !self.can_scrape_prove_absence(link, better) => Presence::Missed,
             Some(marker) if !self.targets.is_target_dropped_at(scope, marker) => {
                 self.targets.presence_at(scope, marker, self.series.estimator)
             }
@@ -590,8 +590,9 @@ impl Rule<'_> {
         }
     }
 
-    /// Returns whether a better source's good scrape shows that the series is absent on purpose.
-    fn is_scrape_evidence(&self, link: Link, better: Slot) -> bool {
+    /// Returns whether a better source's scrapes may count as evidence about this series. If not,
+    /// its absence there is a missed sample.
+    fn can_scrape_prove_absence(&self, link: Link, better: Slot) -> bool {
         let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
         let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
         // A sender that scrapes nothing has one time offset for all its samples, so the rounds

@@ -49,6 +49,7 @@ struct PendingRecord {
     /// This record may start only when the mark has reached this sequence.
     waits_for: Sequence,
     stage: SendStage,
+    /// The attempts started so far, including the one in flight.
     tries: u32,
     /// `None` once the record has ended.
     request: Option<WriteRequest>,

@@ -96,6 +96,7 @@ pub struct OutgoingRequest {
     /// Shared, because the caller may keep the bytes. A timed-out write holds them until the kernel
     /// is done.
     pub bytes: Arc<Vec<u8>>,
+    /// The part of `bytes` to send: head and body, or only the body if `head` is set.
     pub range: Range<usize>,
     pub method: RequestMethod,
 }

@@ -88,7 +88,7 @@ pub struct HeldRequest {
     /// The time that the source's scrapes had reached on arrival. Earlier samples count as having
     /// old timestamps.
     pub reached: i64,
-    /// See [`backlog`](crate::ledger::state::progress).
+    /// See [`progress`](crate::ledger::state::progress#backlog).
     pub position: i64,
     /// Set if the source got a 429 for this request: it is unacknowledged, and may be retried.
     pub throttled: Option<Fingerprint>,

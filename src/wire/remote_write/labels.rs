@@ -145,12 +145,12 @@ pub(super) const SYMBOLS_KEPT_MAX: usize = 1 << 15;
 /// number.
 #[derive(Debug, Default)]
 pub(super) struct Symbols {
-    places: Vec<SymbolRange>,
+    places: Vec<SymbolSpan>,
 }
 
 /// Position of a symbol in a body, which is shorter than 4 GiB.
 #[derive(Clone, Copy, Debug)]
-struct SymbolRange {
+struct SymbolSpan {
     start: u32,
     length: u32,
 }
@@ -184,10 +184,10 @@ impl Symbols {
             let (REQUEST_SYMBOL, value) = field? else { continue };
             let length = value.bytes()?.len();
             let start = body.len() - fields.rest().len() - length;
-            if self.places.len() >= bytes_max / size_of::<SymbolRange>() {
+            if self.places.len() >= bytes_max / size_of::<SymbolSpan>() {
                 return Err(BodyError::TooManySymbols);
             }
-            self.places.push(SymbolRange { start: start as u32, length: length as u32 });
+            self.places.push(SymbolSpan { start: start as u32, length: length as u32 });
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Symbols {
 
     /// Returns all symbols in their order. `body` must be the one that was read.
     pub fn iter<'b>(&self, body: &'b [u8]) -> impl ExactSizeIterator<Item = Symbol<'b>> {
-        let symbol = |it: &SymbolRange| Symbol {
+        let symbol = |it: &SymbolSpan| Symbol {
             text: &body[it.start as usize..],
             length: it.length as usize,
         };
