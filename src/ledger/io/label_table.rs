@@ -35,6 +35,8 @@ const NUMBER_BITS: u32 = 25;
 const ENTRIES_MAX: usize = (1 << NUMBER_BITS) - CHUNK_ENTRIES;
 /// An entry, and its one and a half slots in the index.
 const ENTRY_BYTES: usize = size_of::<Entry>() + 3 * size_of::<AtomicU32>() / 2;
+/// Slots of the index in the smallest page of memory.
+const SLOTS_PER_PAGE: usize = 4096 / size_of::<AtomicU32>();
 
 const ROLES: [Role; 4] = [Role::Plain, Role::Counter, Role::Up, Role::Alert];
 const ROLE_MASK: u64 = 3;
@@ -117,11 +119,16 @@ impl LabelTable {
 impl Table {
     fn new(generation: u64, made: Millis, entries: usize) -> Table {
         let chunks = entries / CHUNK_ENTRIES;
+        let index: Box<[_]> =
+            (0..chunks * CHUNK_ENTRIES / 2 * 3).map(|_| AtomicU32::new(0)).collect();
+        // The allocator hands out zeros without touching their pages. A request would then take a
+        // page fault for each of its series, and stall its core for 20 ms.
+        index.iter().step_by(SLOTS_PER_PAGE).for_each(|slot| slot.store(0, Ordering::Relaxed));
         Table {
             generation,
             made,
             chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
-            index: (0..chunks * CHUNK_ENTRIES / 2 * 3).map(|_| AtomicU32::new(0)).collect(),
+            index,
             wanted: AtomicUsize::new(0),
         }
     }
