@@ -97,7 +97,16 @@ pub(super) fn text_bytes(labels: &[Label<'_>]) -> usize {
 }
 
 /// Reads the message of a version 1 label.
+#[inline]
 pub(super) fn pair(label: &[u8]) -> Result<Label<'_>, ProtobufError> {
+    // Nearly every label is a short name and a short value, in this order.
+    if let [TAG_NAME, name_bytes @ ..0x80, rest @ ..] = label
+        && let Some((name, [TAG_VALUE, value_bytes @ ..0x80, value @ ..])) =
+            rest.split_at_checked(usize::from(*name_bytes))
+        && value.len() == usize::from(*value_bytes)
+    {
+        return Ok((name, value));
+    }
     let (mut name, mut content): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields::of(label) {
         match field? {
