@@ -2,9 +2,9 @@
 //!
 //! The series of one scrape have the same history, so a sample's effect on its series is computed
 //! once, and then found in the [`ScrapeCache`]. A standby's sample in a round that is already
-//! stored costs that look-up and a comparison with the stored time, and is never held.
+//! stored costs that look-up and a comparison with the stored time, and needs no holding.
 //!
-//! Each function here does the work of a general one, or changes nothing and returns false. The
+//! Each function here does the work of a general one, or tells its caller to use that one. The
 //! simulation and a fuzz target check that a ledger
 //! [without the fast path](GroupLedger::without_fast_path) behaves identically.
 
@@ -81,7 +81,8 @@ impl GroupLedger {
 
     /// Fast path of `link_sample`, for a current value that follows a value of its source, in a
     /// series with a confirmed interval. Updates the series, but leaves the sample unlinked, and
-    /// returns the held sample after which it belongs.
+    /// returns the held sample after which it belongs, or [`Link::NONE`] for the front of the chain.
+    /// `None`: nothing has changed, and the sample needs `link_sample`.
     #[inline(always)]
     pub(super) fn record_on_fast_path(
         &mut self,
