@@ -108,6 +108,8 @@ struct Push {
     /// See [`progress`](crate::ledger::state::progress#backlog).
     position: i64,
     tail: Option<Tail>,
+    /// The source has not sent these samples before, judging by the middle one.
+    is_new: bool,
 }
 
 /// The combined response of all endpoints.

@@ -3,6 +3,7 @@
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+use crate::ledger::group_ledger::inspection::Awaited;
 use crate::ledger::group_ledger::{
     Admission, AlertState, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, LimitKind,
     Room,
@@ -743,6 +744,8 @@ fn a_counter_of_its_own_goes_to_the_standby_after_a_window_and_loses_no_round_by
     scene.elect([false, true]);
     scene.play_counter(10..11, 0..99, value);
     assert_eq!(scene.counts(B).stored, 0);
+    let facts = scene.ledger.explain(SeriesId(7), scene.now).expect("the series is known");
+    assert!(matches!(facts.awaited, Awaited::Source(A, _)), "{facts:?}");
     scene.play_counter(11..20, 0..99, value);
     assert_eq!(scene.counts(B).stored, 10);
     // A second jump would be as wrong as the first.
@@ -794,6 +797,62 @@ fn a_backlog_takes_a_counter_over_without_a_wait_once_it_is_a_window_past_the_lo
     scene.drain_at(3_600);
     scene.play_counter(10..20, 0..99, value);
     assert_eq!((scene.counts(B).stored, scene.now), (10, Millis(3_600_000)));
+}
+
+/// Sends one round of 100 counters, one per request. Returns whether all were accepted.
+fn push_own_counters(scene: &mut Scene, source: SourceId, second: i64) -> bool {
+    let value = second as f64 + 5e3 * f64::from(source == B);
+    (0..100).all(|series| {
+        let sample = Sample { series: SeriesId(series), ..counter(second, value) };
+        scene.now = scene.now.max(Millis(sample.time.0 as u64));
+        let admission = scene.ledger.on_request(source, &[sample], scene.now);
+        let Admission::Taken { batch, .. } = admission else { return false };
+        batch.into_iter().for_each(|batch| scene.answer(batch, Answer::Stored));
+        scene.drain_at(0);
+        true
+    })
+}
+
+#[test]
+fn a_large_backlog_is_accepted_until_it_has_outlasted_the_owner_of_its_counters() {
+    let mut scene = Scene::empty();
+    for second in (0..=144).step_by(16) {
+        assert!(push_own_counters(&mut scene, A, second));
+        assert!(push_own_counters(&mut scene, B, second + 4));
+    }
+    // `a` is lost, and the endpoints keep `b` from sending until second 1000.
+    scene.elect([false, true]);
+    scene.ledger.set_present(UnixMillis(1_000_000));
+    scene.now = Millis(1_000_000);
+    for answer in [FAILED, Answer::Stored] {
+        let admission = scene.ledger.on_request(B, &[sample(100, 160)], scene.now);
+        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
+        scene.answer(batch, answer);
+    }
+    scene.drain_at(1_001);
+    for second in (164..=308).step_by(16) {
+        assert!(push_own_counters(&mut scene, B, second), "{second}");
+    }
+    assert_eq!(scene.counts(B).stored, 1 + 10 * 100);
+}
+
+#[test]
+fn retries_that_are_refused_while_the_endpoints_are_idle_do_not_extend_the_wait_for_a_backlog() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_present(UnixMillis(1_000_000));
+    for answer in [FAILED, Answer::Stored] {
+        let batch = scene.push(A, 48).expect("it goes");
+        scene.answer(batch, answer);
+    }
+    assert!(scene.push(B, 68).is_none() && scene.poll_at(100).is_none());
+    // An old sample of another series blocks the next request of `a`.
+    assert_eq!(scene.deliver(B, &[sample(8, 0)]), 0);
+    for second in (100..=130).step_by(5) {
+        scene.drain_at(second);
+        let admission = scene.ledger.on_request(A, &[sample(8, 64)], scene.now);
+        assert!(matches!(admission, Admission::Ahead), "{second}: {admission:?}");
+    }
+    assert_eq!(scene.counts(B).filled, 1);
 }
 
 #[test]

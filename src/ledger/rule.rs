@@ -819,24 +819,30 @@ impl Rule<'_> {
         // The next process will not know the owner either.
         let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
         let (own, interval) = (self.held[link.request].source, self.interval(link));
+        let (interval_ms, gap) = interval.map_or((0, 0), |it| (it.ms, it.gap));
         // A source gets 503 once it is a window ahead of this sample, so stop one round earlier.
-        let window = ahead_ms_max(self.series, self.hold_window) - interval.map_or(0, |it| it.gap);
+        let window = ahead_ms_max(self.series, self.hold_window) - gap;
         let end = self.stored.newest?.time().saturating_add(window);
         let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
         let Source { is_live, is_denied, .. } = self.sources[owner];
-        let (required_watermark, due) =
-            (required_watermark(end, interval.map_or(0, |it| it.ms)), self.due(link, interval));
+        let due = self.due(link, interval);
         let wait = match has_outlasted {
             true if !is_live || is_denied => None,
-            true => self
-                .wait_unless_passed(link, (owner, required_watermark), due, now)
-                .map(|(it, due)| (Some(it), due)),
+            true => {
+                let until = required_watermark(end, interval_ms);
+                self.wait_unless_passed(link, (owner, until), due, now)
+            }
+            // Wait for the source's own first sample after `end`, which may be a whole round later.
             false => {
-                self.wait_for(link, (own, required_watermark), due, now).map(|due| (None, due))
+                let time = self.held[link].time;
+                let until = required_watermark(end.saturating_add(interval_ms), interval_ms);
+                let span = Millis(until.max(time).abs_diff(time)).max(self.hold_window);
+                let due = due.max(self.held[link.request].arrived.after(span));
+                self.wait_unless_passed(link, (own, time.saturating_add_unsigned(span.0)), due, now)
             }
         };
         match wait {
-            Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
+            Some((awaited, due)) => Some(Next::Waits { link, awaited: Some(awaited), due }),
             None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
             // The series has ended on both sources, and one last value would make the counter jump.
             None => Some(Next::Passed { link, ends: None }),

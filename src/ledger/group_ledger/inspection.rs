@@ -83,12 +83,16 @@ impl GroupLedger {
             time: UnixMillis(it.time()),
             is_marker: it.is_marker(),
         };
+        let rule = self.rule(index, series.stored());
         let awaited = match series.held.some() {
             None => Awaited::Nobody,
             Some(_) if self.role == LedgerRole::Follows => Awaited::Leader,
             Some(_) if series.flight != SendState::IDLE => Awaited::Endpoints,
-            Some(first) => match self.rule(index, series.stored()).next(first, now) {
-                Next::Waits { awaited: Some((source, _)), due, .. } => {
+            Some(first) => match rule.next(first, now) {
+                Next::Waits { link, awaited: Some((source, _)), due } => {
+                    // While a source has to outlast a counter's owner, the owner may still return.
+                    let is_own = source == self.held[link.request].source;
+                    let source = rule.owner.filter(|_| is_own).unwrap_or(source);
                     Awaited::Source(self.sources[source].id, due)
                 }
                 Next::Goes(..) => Awaited::Endpoints,

@@ -55,7 +55,7 @@ impl GroupLedger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        if let Some(Push { fingerprint, position, tail }) = push
+        if let Some(Push { fingerprint, position, tail, .. }) = push
             && let Some(refusal) =
                 self.refusal(source, samples, (fingerprint.oldest, position), now)
         {
@@ -113,7 +113,7 @@ impl GroupLedger {
         }
         known.backlog.on_request(known.newest < in_time, now);
         if is_new {
-            known.backlog.on_progress(position, now.after(self.settings.hold_window), now);
+            known.backlog.on_position(position, now);
         }
         known.retries.on_request(fingerprint, now);
         let last =
@@ -123,7 +123,7 @@ impl GroupLedger {
             table[series].newest_of(source).is_some_and(|it| it.time() > time)
         };
         known.on_push(oldest, tail, is_followed, now);
-        Some(Push { fingerprint, position, tail })
+        Some(Push { fingerprint, position, tail, is_new })
     }
 
     fn take(
@@ -133,6 +133,11 @@ impl GroupLedger {
         (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
     ) -> Admission {
+        if let Some(Push { position, is_new: true, .. }) = push {
+            self.sources[source]
+                .backlog
+                .on_progress(position, now.after(self.settings.hold_window));
+        }
         let (index, untracked, unusual) = self.link_request(source, samples, (push, via), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {

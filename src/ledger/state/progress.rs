@@ -18,6 +18,10 @@
 //! on a slow link can be an hour behind too, but waiting for it would only delay the promoted
 //! source.
 //!
+//! Only two events extend the wait for a backlog: the ledger accepts new samples of it, or refuses a
+//! request while the endpoints are busy or failing. A retry that is refused for any other reason
+//! does not, or a held sample and the request that it blocks could wait for each other forever.
+//!
 //! A request's *position* is the time that its remote-write shard has reached. Unlike the request's
 //! oldest sample, it is not affected by a few old timestamps.
 
@@ -145,14 +149,19 @@ impl Backlog {
         self.await_next(position, due);
     }
 
-    /// Records a request with new samples. If it is backlog, the next is awaited until `due`.
-    pub fn on_progress(&mut self, position: i64, due: Millis, now: Millis) {
+    /// Records a request with new samples, whether it is accepted or not.
+    pub fn on_position(&mut self, position: i64, now: Millis) {
         self.slowest = match self.slowest {
             (before, Some((began, slowest))) if now.since(began) < SHARDS_PUSH_WITHIN => {
                 (before, Some((began, slowest.min(position))))
             }
             (_, last) => (last.map(|(_, slowest)| slowest), Some((now, position))),
         };
+    }
+
+    /// Records that a request with new samples was accepted. If it is backlog, the next is awaited
+    /// until `due`.
+    pub fn on_progress(&mut self, position: i64, due: Millis) {
         if self.is_backlog(position) {
             self.await_next(position, due);
         }

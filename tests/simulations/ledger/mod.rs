@@ -188,6 +188,14 @@ fn a_counter_that_each_replica_counts_for_itself_stays_with_one() {
 }
 
 #[test]
+fn counters_that_each_replica_counts_for_itself_stall_no_sender_whatever_fails() {
+    LEDGER.assert_all_hold(300, |seed| {
+        let plan = Plan { values: Values::OwnCounters, ..Plan::with_changing_series(seed) };
+        bounds::check(&plan, &World::run(&plan, Mutation::None)?)
+    });
+}
+
+#[test]
 fn a_common_counter_with_bursts_and_resets_is_filled_like_any_series() {
     LEDGER.assert_all_hold(300, |seed| {
         let plan = Plan { values: Values::CommonCounters, ..Plan::of(seed) };

@@ -261,7 +261,7 @@ pub fn needless_downs(plan: &Plan, record: &Record) -> usize {
 }
 
 /// Checks that a counter changes its replica only if the last one has sent nothing newer for a window less two rounds, that it has all
-/// samples of the replica that it stays with, and that it goes on to the end.
+/// samples of the replica that it stays with or goes to, and that it goes on to the end.
 pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
     let counters = record.series.iter().enumerate().filter(|it| it.0 % SERIES_OF_TARGET > 0);
     for (number, series) in counters {
@@ -275,10 +275,16 @@ pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
             } else {
                 let has_waited =
                     way.sent >= Some(one.time as u64 + plan.hold_window - 2 * target.intervals[0]);
-                has_waited && own.all(|(_, it)| Some(it.taken) >= way.sent)
+                has_waited
+                    && own.all(|(_, it)| Some(it.taken) >= way.sent)
+                    && !skips_waiting_samples(plan, target, series, [*one, *next])
             };
             if !is_right {
-                return Err(format!("series {number}: {next:?} follows {one:?}: {way:?}"));
+                let samples =
+                    Witness::of(plan, record, number).describe(Finding::Doubled(*one, *next));
+                return Err(format!(
+                    "series {number}: {next:?} follows {one:?}: {way:?}\n{samples}"
+                ));
             }
         }
         let last = series.stored.last().map_or(0, |it| it.time as u64);
@@ -287,6 +293,28 @@ pub fn judge_own_counters(plan: &Plan, record: &Record) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns whether the source that takes a counter over with `next` has lost earlier samples by
+/// waiting for the owner, although it has scraped every round since the owner's `last`, and could reach the proxy.
+fn skips_waiting_samples(
+    plan: &Plan,
+    target: &Target,
+    series: &SeriesRecord,
+    [last, next]: [Sample; 2],
+) -> bool {
+    let gap = (target.intervals[0] * 3 / 2 + 2 * JITTER) as i64;
+    let window = last.time..last.time + (plan.hold_window as i64).max(3 * gap) + gap;
+    let is_value = |it: &&Sample| it.replica == next.replica && !it.is_marker;
+    let times = series.taken.keys().filter(is_value).map(|it| it.time);
+    let times = times.filter(|it| window.contains(it));
+    let times = Vec::from_iter([window.start].into_iter().chain(times).chain([window.end]));
+    let is_cut = plan.faults.iter().any(|(time, fault)| {
+        *fault == Fault::Cut(next.replica)
+            && time.start <= series.taken[&next].sent.unwrap_or(u64::MAX)
+            && time.end as i64 >= last.time
+    });
+    !is_cut && times.windows(2).all(|two| two[1] - two[0] <= gap) && next.time > last.time + gap
 }
 
 /// Checks that a sum over the first target's series, under its old name and its new one, is never doubled for longer than
