@@ -59,8 +59,8 @@ struct Run {
     /// Each running replica with its current configuration.
     replicas: [Option<(Prometheus, String)>; 2],
     absences: Vec<(usize, i64)>,
-    /// The times at which a replica has woken.
-    wakings: Vec<i64>,
+    /// Replica and time of each waking.
+    wakings: Vec<(usize, i64)>,
     before_proxy: Recorder,
     _balancer: Option<Balancer>,
     /// Each node with its admin port.
@@ -162,7 +162,7 @@ impl Run {
         running.freeze();
         thread::sleep(Duration::from_millis(5_300));
         running.thaw();
-        self.wakings.push(now_ms());
+        self.wakings.push((replica, now_ms()));
     }
 
     /// Hands each replica the configuration of the moment, until this second of the scenes.

@@ -46,8 +46,8 @@ pub struct World<'w> {
     pub delivered: Record,
     /// Replica and time of each restart, and of each cut between it and the proxy.
     pub absences: &'w [(usize, i64)],
-    /// The times at which a replica has woken after standing still. Its scrape off the tick then excuses nothing.
-    pub wakings: &'w [i64],
+    /// Replica and time of each waking after a standstill. That replica's scrape off the tick excuses nothing.
+    pub wakings: &'w [(usize, i64)],
     /// Samples of this time are judged.
     pub period: Range<i64>,
 }
@@ -238,16 +238,18 @@ impl World<'_> {
     /// scrape without the series, less than an interval away.
     ///
     /// Two replicas may scrape a target in the same millisecond, and push the very same sample. It counts as that of
-    /// `last`, the replica of the sample before: nothing in the storage tells the two apart.
+    /// `preferred`: nothing in the storage tells the two apart.
     fn origin(
         &self,
         labels: &Labels,
         delivered: &Recorded,
-        last: Option<usize>,
+        preferred: Option<usize>,
     ) -> Option<Recorded> {
         let pushed = self.pushed.get(labels)?;
         let is_same = |it: &&Recorded| (it.time, it.bits) == (delivered.time, delivered.bits);
-        if let found @ Some(_) = pushed.iter().filter(is_same).min_by_key(|it| it.replica != last) {
+        if let found @ Some(_) =
+            pushed.iter().filter(is_same).min_by_key(|it| it.replica != preferred)
+        {
             return found.copied();
         }
         let (_, ups) = self.pushed.iter().find(|(it, _)| is_of_target(it, labels, "up"))?;
@@ -284,22 +286,29 @@ impl<'w> Witness<'w> {
         pushed.sort_by_key(|it| (it.time, it.replica));
         let delivered = world.delivered.get(labels).into_iter().flatten();
         let stored = delivered.filter(|it| it.is_acknowledged());
-        let stored = stored.fold(Vec::<Recorded>::new(), |mut all, it| {
-            all.extend(world.origin(labels, it, all.last().and_then(|last| last.replica)));
-            all
+        // A sample that both replicas have pushed counts as that of its nearest stored neighbour's replica.
+        let certain = stored.clone().filter_map(|it| {
+            let [a, b] = [0, 1].map(|replica| world.origin(labels, it, Some(replica)));
+            a.filter(|a| Some(a.replica) == b.map(|b| b.replica))
         });
+        let certain: Vec<Recorded> = certain.collect();
+        let stored = stored.filter_map(|it| {
+            let nearest = certain.iter().min_by_key(|other| other.time.abs_diff(it.time));
+            world.origin(labels, it, nearest.map_or(Some(0), |other| other.replica))
+        });
+        let stored = stored.collect();
         let (interval, mut last) = (job.scrape_seconds * 1000, BTreeMap::new());
+        let is_planned = |it: &Recorded| {
+            world.wakings.iter().any(|(replica, time)| {
+                it.replica == Some(*replica)
+                    && (time - BATCH_WAIT_MS / 10..time + 2 * interval).contains(&it.time)
+            })
+        };
         let deviations = pushed.iter().filter_map(|it| {
             let rest = (it.time - last.insert(it.replica, it.time)?) % interval;
-            Some((it.time, rest.min(interval - rest)))
+            (!is_planned(it)).then_some((it.time, rest.min(interval - rest)))
         });
-        let is_planned = |time: i64| {
-            world
-                .wakings
-                .iter()
-                .any(|it| (it - BATCH_WAIT_MS / 10..it + 2 * interval).contains(&time))
-        };
-        let deviations = deviations.filter(|(time, _)| !is_planned(*time)).collect();
+        let deviations = deviations.collect();
         let mut acknowledged = pushed.clone();
         acknowledged.retain(Recorded::is_acknowledged);
         acknowledged.dedup_by_key(|it| (it.time, it.replica));
@@ -433,4 +442,60 @@ fn stored_times(series: &[&Witness], period: &Range<i64>) -> Vec<i64> {
     times.sort_unstable();
     times.dedup();
     times
+}
+
+/// Returns the faults of an `up` that is scraped each second. `scrapes` has replica, time, value and whether the sample
+/// is stored. Replica 0 wakes at `waking`.
+fn faults_of_up(scrapes: &[(usize, i64, f64, bool)], waking: i64) -> Vec<String> {
+    let labels = [("__name__", "up"), ("job", "flaky"), ("instance", "0")];
+    let labels = Labels::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let push = |&(replica, time, value, _): &(usize, i64, f64, bool)| Recorded {
+        time,
+        bits: value.to_bits(),
+        replica: Some(replica),
+        status: 204,
+        answered_ms: time,
+    };
+    let delivered =
+        scrapes.iter().filter(|it| it.3).map(|it| Recorded { replica: None, ..push(it) });
+    let world = World {
+        jobs: &[Job { name: "flaky", scene: Scene::Flaky, scrape_seconds: 1, targets: 1 }],
+        pushed: Record::from([(labels.clone(), scrapes.iter().map(push).collect())]),
+        delivered: Record::from([(labels, delivered.collect())]),
+        absences: &[],
+        wakings: &[(0, waking)],
+        period: 0..10_000,
+    };
+    SceneVerdict::of(&world).faults
+}
+
+#[test]
+fn a_sample_that_both_replicas_have_pushed_is_no_double_beside_the_next_one_of_either() {
+    let scrapes = |time_of_a| {
+        [
+            (1, 1_000, 1.0, true),
+            (1, 2_000, 1.0, true),
+            (0, time_of_a, 1.0, false),
+            (0, 2_250, 1.0, true),
+            (1, 3_000, 1.0, false),
+            (0, 3_250, 1.0, true),
+        ]
+    };
+    assert_eq!(faults_of_up(&scrapes(2_000), 2_000), [""; 0]);
+    assert!(faults_of_up(&scrapes(2_001), 2_000)[0].starts_with("Doubled"));
+}
+
+#[test]
+fn the_waking_of_one_replica_does_not_hide_that_the_machine_has_delayed_the_other() {
+    let scrapes = |time_of_b: i64| {
+        [
+            (1, time_of_b - 1_000, 1.0, true),
+            (1, 2_000, 0.0, true),
+            (0, 2_421, 1.0, false),
+            (0, 2_685, 1.0, true),
+            (1, time_of_b + 1_000, 1.0, false),
+        ]
+    };
+    assert_eq!(faults_of_up(&scrapes(1_907), 2_421), [""; 0]);
+    assert!(faults_of_up(&scrapes(2_000), 2_421)[0].contains("down, though a replica reached it"));
 }
