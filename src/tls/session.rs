@@ -105,12 +105,6 @@ impl TlsSession {
         self.tls.is_handshaking()
     }
 
-    /// Returns whether an earlier session was resumed. Valid after the handshake.
-    #[cfg(test)]
-    pub fn is_resumed(&self) -> bool {
-        self.tls.handshake_kind() == Some(rustls::HandshakeKind::Resumed)
-    }
-
     /// Returns whether no record is partly received. The content of a record is unknown until it is
     /// complete.
     pub fn is_between_records(&self) -> bool {

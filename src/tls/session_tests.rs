@@ -206,7 +206,9 @@ fn the_next_connection_resumes_the_last() {
         for is_resumed in [false, true, true] {
             let mut pair = Pair::new(start(&client, "storage"), &server, 100);
             pair.shake_hands();
-            assert_eq!((pair.client.is_resumed(), pair.client.end()), (is_resumed, None));
+            let has_resumed =
+                pair.client.tls.handshake_kind() == Some(rustls::HandshakeKind::Resumed);
+            assert_eq!((has_resumed, pair.client.end()), (is_resumed, None));
         }
     }
 }

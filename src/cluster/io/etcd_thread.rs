@@ -77,20 +77,6 @@ impl EtcdThread {
         Ok(EtcdThread { commands, events, stopping, ended })
     }
 
-    /// Creates a handle for a test that stands in for the thread. `room` is the command queue's
-    /// capacity.
-    #[cfg(test)]
-    pub fn without_thread(room: usize) -> (EtcdThread, Receiver<LeaseCommand>, Sender<LeaseEvent>) {
-        let (commands, command_receiver) = bounded(room);
-        let (event_sender, events) = bounded(LEASE_REPLIES_MAX);
-        let (_, ended) = bounded(1);
-        (
-            EtcdThread { commands, events, stopping: Arc::default(), ended },
-            command_receiver,
-            event_sender,
-        )
-    }
-
     /// Sends a command. Returns it if the queue is full; the caller tries again later.
     pub fn send(&self, command: LeaseCommand) -> Result<(), LeaseCommand> {
         self.commands.try_send(command).map_err(|error| error.into_inner())
@@ -255,6 +241,28 @@ impl EtcdWorker {
                     SendTimeoutError::Disconnected(_) => break,
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl EtcdThread {
+        /// Creates a handle for a test that stands in for the thread. `room` is the command queue's
+        /// capacity.
+        pub fn without_thread(
+            room: usize,
+        ) -> (EtcdThread, Receiver<LeaseCommand>, Sender<LeaseEvent>) {
+            let (commands, command_receiver) = bounded(room);
+            let (event_sender, events) = bounded(LEASE_REPLIES_MAX);
+            let (_, ended) = bounded(1);
+            (
+                EtcdThread { commands, events, stopping: Arc::default(), ended },
+                command_receiver,
+                event_sender,
+            )
         }
     }
 }

@@ -32,24 +32,6 @@ impl LedgerContext {
     }
 }
 
-#[cfg(test)]
-impl LedgerContext {
-    pub fn for_test(groups: GroupRegistry) -> LedgerContext {
-        use crate::runtime::log::{Format, Level};
-        LedgerContext {
-            groups: Arc::new(groups),
-            settings: crate::election::thread_settings::ThreadSettings::default().shared(),
-            memory: Arc::new(HoldMemory::new(1 << 30)),
-            history: Arc::default(),
-            losses: Arc::default(),
-            searches: Searches::default(),
-            hasher: SeriesHasher::new(1),
-            label_table: Arc::default(),
-            log: Log::start(Level::Error, Format::Text).expect("a thread"),
-        }
-    }
-}
-
 /// The current time on the monotonic and the wall clock. A ledger never reads a clock itself, so
 /// that a simulation can drive it.
 #[derive(Clone, Copy, Debug)]
@@ -68,10 +50,27 @@ impl Moment {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::log::{Format, Level};
     use crate::wire::remote_write::protocol::Protocol;
     use crate::wire::remote_write::replica_labels::ReplicaLabels;
     use crate::wire::remote_write::snappy;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    impl LedgerContext {
+        pub fn for_test(groups: GroupRegistry) -> LedgerContext {
+            LedgerContext {
+                groups: Arc::new(groups),
+                settings: crate::election::thread_settings::ThreadSettings::default().shared(),
+                memory: Arc::new(HoldMemory::new(1 << 30)),
+                history: Arc::default(),
+                losses: Arc::default(),
+                searches: Searches::default(),
+                hasher: SeriesHasher::new(1),
+                label_table: Arc::default(),
+                log: Log::start(Level::Error, Format::Text).expect("a thread"),
+            }
+        }
+    }
 
     #[test]
     fn a_series_that_one_reader_has_parsed_is_known_to_all_others() {

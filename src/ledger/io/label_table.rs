@@ -109,11 +109,6 @@ impl LabelTable {
             self.0.store(Arc::new(Table::new(table.generation + 1, now, entries)));
         }
     }
-
-    #[cfg(test)]
-    pub(super) fn bytes(&self) -> usize {
-        self.0.load().bytes()
-    }
 }
 
 impl Table {
@@ -258,6 +253,12 @@ fn slot_entry_number(slot: u32) -> usize {
 mod tests {
     use super::*;
     use crate::wire::remote_write::series::SeriesHasher;
+
+    impl LabelTable {
+        pub(in crate::ledger::io) fn bytes(&self) -> usize {
+            self.0.load().bytes()
+        }
+    }
 
     const FREE: usize = 1 << 30;
 
