@@ -238,8 +238,6 @@ pub struct GroupLedger {
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
-    /// Number of batches of held samples in flight.
-    replays: usize,
     /// Number of parts that were swept since the start of the process.
     partitions_swept: u64,
     /// Whether the fast path is enabled; see [`GroupLedger::without_fast_path`].
@@ -275,7 +273,6 @@ impl GroupLedger {
             missed: ListedMisses::default(),
             unnamed: Vec::new(),
             refused: 0,
-            replays: 0,
             partitions_swept: 0,
             uses_fast_path: true,
         }
@@ -678,7 +675,7 @@ impl GroupLedger {
     /// Returns whether every unsettled sample is in flight, with its source awaiting the response.
     pub fn holds_nothing(&self) -> bool {
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
-        self.replays == 0 && !self.held.iter().any(|(_, it)| it.samples.iter().any(waits))
+        !self.sources.has_replays() && !self.held.iter().any(|(_, it)| it.samples.iter().any(waits))
     }
 
     pub fn newest_stored(&self) -> Option<UnixMillis> {

@@ -815,6 +815,30 @@ fn push_own_counters(scene: &mut Scene, source: SourceId, second: i64) -> bool {
 
 #[test]
 fn a_large_backlog_is_accepted_until_it_has_outlasted_the_owner_of_its_counters() {
+    assert_backlog_takes_counters_over(|_| {});
+}
+
+#[test]
+fn a_fill_in_flight_for_another_seat_does_not_hold_up_a_backlog_that_is_awaited() {
+    assert_backlog_takes_counters_over(|scene| {
+        let (c, d) = (SourceId(3), SourceId(4));
+        let elect = |scene: &mut Scene, is_c_live| {
+            let all = [(B, 0, true), (c, 1, is_c_live), (d, 1, true), (A, 0, false)];
+            scene.ledger.on_election(&all.map(|(id, seat, is_live)| RankedSource {
+                id,
+                seat,
+                is_live,
+                defers_to_preferred: false,
+            }));
+        };
+        elect(scene, true);
+        assert_eq!(scene.deliver(d, &[sample(200, 1_001)]), 0);
+        elect(scene, false);
+        assert!(scene.poll_at(0).is_some(), "the fill goes, and is not answered");
+    });
+}
+
+fn assert_backlog_takes_counters_over(before_backlog: impl FnOnce(&mut Scene)) {
     let mut scene = Scene::empty();
     for second in (0..=144).step_by(16) {
         assert!(push_own_counters(&mut scene, A, second));
@@ -830,6 +854,7 @@ fn a_large_backlog_is_accepted_until_it_has_outlasted_the_owner_of_its_counters(
         scene.answer(batch, answer);
     }
     scene.drain_at(1_001);
+    before_backlog(&mut scene);
     for second in (164..=308).step_by(16) {
         assert!(push_own_counters(&mut scene, B, second), "{second}");
     }
@@ -853,6 +878,55 @@ fn retries_that_are_refused_while_the_endpoints_are_idle_do_not_extend_the_wait_
         assert!(matches!(admission, Admission::Ahead), "{second}: {admission:?}");
     }
     assert_eq!(scene.counts(B).filled, 1);
+}
+
+#[test]
+fn a_backlog_that_has_been_refused_for_a_window_does_not_count_as_lagging_and_fills_a_gap() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_present(UnixMillis(10_000_000));
+    let batch = scene.push(A, 48).expect("it goes");
+    scene.answer(batch, FAILED);
+    let request = |scene: &mut Scene, source, second| {
+        let admission = scene.ledger.on_request(source, &[sample(7, second)], scene.now);
+        let Admission::Taken { batch, .. } = admission else { return false };
+        batch.into_iter().for_each(|batch| scene.answer(batch, Answer::Stored));
+        scene.drain_at(0);
+        true
+    };
+    assert!(!request(&mut scene, B, 516) && request(&mut scene, A, 48));
+    assert!(request(&mut scene, B, 420));
+    // `b` is refused for more than a window, while `a` catches up slowly.
+    for second in (64..=400).step_by(16) {
+        scene.drain_at(scene.now.0 / 1000 + 5);
+        assert!(request(&mut scene, A, second) && !request(&mut scene, B, 516));
+    }
+    // Before the next retry of `b`, `a` is far ahead and has a gap.
+    for second in (416..=640).step_by(16).chain([672]) {
+        assert!(request(&mut scene, A, second));
+    }
+    for second in (516..=676).step_by(16) {
+        assert!(request(&mut scene, B, second));
+    }
+    assert_eq!((scene.counts(B).filled, scene.counts(B).late), (1, 0));
+}
+
+#[test]
+fn a_counter_with_old_timestamps_loses_no_round_by_the_wait_for_its_owner() {
+    let mut scene = Scene::empty();
+    for second in (200..=920).step_by(5) {
+        let is_a_live = second < 620;
+        scene.elect([is_a_live, true]);
+        for (source, second) in &[(A, second), (B, second + 2)][usize::from(!is_a_live)..] {
+            scene.deliver(*source, &[up(*second)]);
+            let value = *second as f64 + 5e4 * f64::from(*source == B);
+            if second % 60 < 5 {
+                scene.deliver(*source, &[counter(second - 90, value)]);
+            }
+            scene.drain_at(0);
+        }
+    }
+    // The ups from 622 to 922, and the counter's samples that came from 662 to 902.
+    assert_eq!(scene.counts(B).stored, 61 + 5);
 }
 
 #[test]

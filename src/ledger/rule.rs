@@ -828,21 +828,21 @@ impl Rule<'_> {
         let due = self.due(link, interval);
         let wait = match has_outlasted {
             true if !is_live || is_denied => None,
-            true => {
-                let until = required_watermark(end, interval_ms);
-                self.wait_unless_passed(link, (owner, until), due, now)
-            }
+            true => self
+                .wait_unless_passed(link, (owner, required_watermark(end, interval_ms)), due, now)
+                .map(|(awaited, due)| (Some(awaited), due)),
             // Wait for the source's own first sample after `end`, which may be a whole round later.
+            // It may have an old timestamp, so passing the watermark does not end this wait.
             false => {
-                let time = self.held[link].time;
+                let (time, arrived) = (self.held[link].time, self.held[link.request].arrived);
                 let until = required_watermark(end.saturating_add(interval_ms), interval_ms);
-                let span = Millis(until.max(time).abs_diff(time)).max(self.hold_window);
-                let due = due.max(self.held[link.request].arrived.after(span));
-                self.wait_unless_passed(link, (own, time.saturating_add_unsigned(span.0)), due, now)
+                let due = due.max(arrived.after(Millis(until.max(time).abs_diff(time))));
+                let awaited = (!self.sources[own].has_passed(until)).then_some((own, until));
+                self.wait_for(link, (own, until), due, now).map(|due| (awaited, due))
             }
         };
         match wait {
-            Some((awaited, due)) => Some(Next::Waits { link, awaited: Some(awaited), due }),
+            Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
             None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
             // The series has ended on both sources, and one last value would make the counter jump.
             None => Some(Next::Passed { link, ends: None }),
@@ -1099,7 +1099,10 @@ impl Rule<'_> {
             age => {
                 let gap = self.series.estimator.interval().unpack().map_or(0, |it| it.gap);
                 let lead = ahead_ms_max(self.series, self.hold_window) - gap;
-                self.held[link].time.saturating_add(lead).clamp(watermark, watermark + age)
+                self.held[link]
+                    .time
+                    .saturating_add(lead)
+                    .clamp(watermark, watermark.saturating_add(age))
             }
         }
     }

@@ -74,14 +74,14 @@ impl GroupLedger {
         }
         let holds_watermark = self.sources[source].awaited_up_to >= Some(oldest);
         // Held samples wait for this request's oldest timestamps, so measure its lead by those.
-        let reached = match holds_watermark && !self.is_sending() {
+        let reached = match holds_watermark && !self.is_sending(source) {
             true => oldest.max(position.saturating_sub(self.window_ms())),
             false => position,
         };
         let met = self.obstacles(source, samples, reached, now);
         let is_awaited =
             holds_watermark || met.unknown_interval || 2 * met.overtaken_samples > samples.len();
-        let is_needed = is_awaited && !self.is_sending();
+        let is_needed = is_awaited && !self.is_sending(source);
         let piles_up = may_pile_up && !is_needed && 2 * met.own_samples > samples.len();
         let lacks_room = self.room >= Room::Short
             && (!leads || !is_needed && self.would_hold(source, position, met, now));
@@ -101,15 +101,16 @@ impl GroupLedger {
                 true => is_ahead && met.gap,
                 false => {
                     is_ahead
-                        || self.is_sending() && self.backoff.is_failing()
+                        || self.is_sending(source) && self.backoff.is_failing()
                         || self.room == Room::Full && met.unknown_series
                 }
             }
     }
 
-    /// Returns whether held samples wait for the endpoints, and not only for sources.
-    pub(super) fn is_sending(&self) -> bool {
-        self.refused > 0 || self.replays > 0 || self.held.has_ready()
+    /// Returns whether held samples wait for the endpoints, and not only for sources. Batches in
+    /// flight count only for their own seat, because another seat's fills may never stop.
+    pub(super) fn is_sending(&self, source: Slot) -> bool {
+        self.refused > 0 || self.held.has_ready() || self.sources.has_replays_in_seat_of(source)
     }
 
     pub(super) fn window_ms(&self) -> i64 {

@@ -37,7 +37,7 @@ impl GroupLedger {
                 let batch = self.batch_of(index, Vec::new(), now);
                 self.held.unpin(index);
                 if batch.is_some() {
-                    self.replays += 1;
+                    self.sources[self.held[index].source].replays += 1;
                     return batch;
                 }
             }
@@ -183,7 +183,7 @@ impl GroupLedger {
         let source = self.held[request].source;
         match forwarded {
             Some(push) => self.on_source_answered(request, push, answer, now),
-            None => self.replays -= 1,
+            None => self.sources[source].replays -= 1,
         }
         // At a series limit retries do not help, and the known series are stored. Move on if the
         // promoted source would do so when writing directly.

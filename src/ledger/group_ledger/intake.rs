@@ -64,7 +64,7 @@ impl GroupLedger {
             self.count_refused_overlap(source, samples, now);
             // A source that is refused because of another source is not awaited, or two sources
             // could wait for each other forever.
-            if self.is_sending() || self.role == LedgerRole::Follows {
+            if self.is_sending(source) || self.role == LedgerRole::Follows {
                 self.on_delayed(source, position, now);
             }
             return refusal;

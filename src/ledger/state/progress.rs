@@ -18,9 +18,10 @@
 //! on a slow link can be an hour behind too, but waiting for it would only delay the promoted
 //! source.
 //!
-//! Only two events extend the wait for a backlog: the ledger accepts new samples of it, or refuses a
-//! request while the endpoints are busy or failing. A retry that is refused for any other reason
-//! does not, or a held sample and the request that it blocks could wait for each other forever.
+//! The wait for a backlog is extended when the ledger accepts new samples of it, or refuses a request
+//! while held samples wait for the endpoints or for the leader. A retry that is refused for any other
+//! reason does not extend it, or a held sample and the request that it blocks could wait for each
+//! other forever.
 //!
 //! A request's *position* is the time that its remote-write shard has reached. Unlike the request's
 //! oldest sample, it is not affected by a few old timestamps.
@@ -157,6 +158,9 @@ impl Backlog {
             }
             (_, last) => (last.map(|(_, slowest)| slowest), Some((now, position))),
         };
+        if self.is_backlog(position) {
+            self.lags_since = None;
+        }
     }
 
     /// Records that a request with new samples was accepted. If it is backlog, the next is awaited

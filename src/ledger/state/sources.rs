@@ -89,6 +89,8 @@ pub struct Source {
     /// The overlap count in progress.
     pub overlap: Option<OverlapCount<Slot>>,
     pub held_requests: usize,
+    /// Batches of its held samples that are in flight. No sender awaits the response to these.
+    pub replays: usize,
     pub counts: SampleCounts,
 }
 
@@ -233,6 +235,7 @@ impl Sources {
             backlog: Backlog::default(),
             awaited_up_to: None,
             held_requests: 0,
+            replays: 0,
             counts,
         };
         let is_free =
@@ -291,6 +294,14 @@ impl Sources {
     /// Returns the best live source of the seat in which this one is, or was.
     pub fn promoted_in_seat_of(&self, slot: Slot) -> Option<Slot> {
         self.promoted_in(self[slot].seat)
+    }
+
+    pub fn has_replays(&self) -> bool {
+        self.0.iter().any(|it| it.replays > 0)
+    }
+
+    pub fn has_replays_in_seat_of(&self, slot: Slot) -> bool {
+        self.0.iter().any(|it| it.replays > 0 && it.seat == self[slot].seat)
     }
 
     /// Returns whether another live source in this source's current or last seat may have valid
