@@ -52,9 +52,8 @@ impl RecordPosition {
             self.head[self.head_bytes] = *first;
             self.head_bytes += 1;
             bytes = behind;
-            if let [_, _, _, high, low] = self.head
-                && self.head_bytes == RECORD_HEAD_BYTES
-            {
+            if self.head_bytes == RECORD_HEAD_BYTES {
+                let [_, _, _, high, low] = self.head;
                 self.record_bytes_left = usize::from(u16::from_be_bytes([high, low]));
                 self.head_bytes = 0;
             }
