@@ -238,6 +238,8 @@ pub struct GroupLedger {
     unnamed: Vec<(u32, Scope)>,
     /// Number of samples in [`State::Refused`].
     refused: usize,
+    /// One window after new samples of any source's backlog were last accepted.
+    catches_up_until: Millis,
     /// Number of parts that were swept since the start of the process.
     partitions_swept: u64,
     /// Whether the fast path is enabled; see [`GroupLedger::without_fast_path`].
@@ -273,6 +275,7 @@ impl GroupLedger {
             missed: ListedMisses::default(),
             unnamed: Vec::new(),
             refused: 0,
+            catches_up_until: Millis(0),
             partitions_swept: 0,
             uses_fast_path: true,
         }

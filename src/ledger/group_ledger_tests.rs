@@ -880,34 +880,73 @@ fn retries_that_are_refused_while_the_endpoints_are_idle_do_not_extend_the_wait_
     assert_eq!(scene.counts(B).filled, 1);
 }
 
-#[test]
-fn a_backlog_that_has_been_refused_for_a_window_does_not_count_as_lagging_and_fills_a_gap() {
+/// Sends a sample of each series. Returns whether the request was accepted.
+fn push_backlog(scene: &mut Scene, source: SourceId, second: i64, series: &[u128]) -> bool {
+    let samples: Vec<Sample> = series.iter().map(|it| sample(*it, second)).collect();
+    let admission = scene.ledger.on_request(source, &samples, scene.now);
+    let Admission::Taken { batch, .. } = admission else { return false };
+    batch.into_iter().for_each(|batch| scene.answer(batch, Answer::Stored));
+    scene.drain_at(0);
+    true
+}
+
+/// After an outage, a sample of `b` waits for the backlog of `a` and blocks the request at 516.
+fn scene_with_blocked_backlog(is_refused_in_outage: bool) -> Scene {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_present(UnixMillis(10_000_000));
     let batch = scene.push(A, 48).expect("it goes");
     scene.answer(batch, FAILED);
-    let request = |scene: &mut Scene, source, second| {
-        let admission = scene.ledger.on_request(source, &[sample(7, second)], scene.now);
-        let Admission::Taken { batch, .. } = admission else { return false };
-        batch.into_iter().for_each(|batch| scene.answer(batch, Answer::Stored));
-        scene.drain_at(0);
-        true
-    };
-    assert!(!request(&mut scene, B, 516) && request(&mut scene, A, 48));
-    assert!(request(&mut scene, B, 420));
+    if is_refused_in_outage {
+        assert!(!push_backlog(&mut scene, B, 516, &[7]));
+    }
+    assert!(push_backlog(&mut scene, A, 48, &[7]) && push_backlog(&mut scene, B, 420, &[7]));
+    scene
+}
+
+#[test]
+fn a_backlog_that_has_been_refused_for_a_window_does_not_count_as_lagging_and_fills_a_gap() {
+    let mut scene = scene_with_blocked_backlog(true);
     // `b` is refused for more than a window, while `a` catches up slowly.
     for second in (64..=400).step_by(16) {
         scene.drain_at(scene.now.0 / 1000 + 5);
-        assert!(request(&mut scene, A, second) && !request(&mut scene, B, 516));
+        assert!(push_backlog(&mut scene, A, second, &[7]));
+        assert!(!push_backlog(&mut scene, B, 516, &[7]));
     }
     // Before the next retry of `b`, `a` is far ahead and has a gap.
     for second in (416..=640).step_by(16).chain([672]) {
-        assert!(request(&mut scene, A, second));
+        assert!(push_backlog(&mut scene, A, second, &[7]));
     }
     for second in (516..=676).step_by(16) {
-        assert!(request(&mut scene, B, second));
+        assert!(push_backlog(&mut scene, B, second, &[7]));
     }
     assert_eq!((scene.counts(B).filled, scene.counts(B).late), (1, 0));
+}
+
+#[test]
+fn a_source_that_is_refused_because_of_a_slow_backlog_is_awaited_until_it_can_fill_a_gap() {
+    // The seconds between two requests of `a`, and between two retries of `b`.
+    for (step, backoff) in [(5, 5), (5, 60), (7, 55), (35, 30), (57, 5)] {
+        for is_refused_in_outage in [true, false] {
+            let mut scene = scene_with_blocked_backlog(is_refused_in_outage);
+            // One shard of `a` is fast, and has a gap.
+            for second in (0..=496).step_by(16).chain([528]) {
+                assert!(push_backlog(&mut scene, A, second, &[8]));
+            }
+            let (start, mut slow_shard) = (scene.now.0 / 1000, (64..=528).step_by(16));
+            let accepted = (0..3_000).find(|elapsed| {
+                scene.drain_at(start + elapsed);
+                if let Some(second) = (elapsed % step == 0).then(|| slow_shard.next()).flatten() {
+                    assert!(push_backlog(&mut scene, A, second, &[7]));
+                }
+                elapsed % backoff == 0 && push_backlog(&mut scene, B, 516, &[7, 8])
+            });
+            assert!(slow_shard.all(|second| push_backlog(&mut scene, A, second, &[7])));
+            scene.drain_at(10_000);
+            let (case, counts) = ((step, backoff, is_refused_in_outage), scene.counts(B));
+            assert!(accepted > Some(WINDOW.0 / 1000), "{case:?}: {accepted:?}");
+            assert_eq!((counts.filled, counts.late), (1, 0), "{case:?}");
+        }
+    }
 }
 
 #[test]

@@ -62,9 +62,10 @@ impl GroupLedger {
             self.sources[source].retries.on_failed(fingerprint);
             self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
             self.count_refused_overlap(source, samples, now);
-            // A source that is refused because of another source is not awaited, or two sources
-            // could wait for each other forever.
-            if self.is_sending(source) || self.role == LedgerRole::Follows {
+            // A refused source is awaited only while what blocks it can be seen to move, or two
+            // sources could wait for each other forever.
+            let is_catching_up = now < self.catches_up_until;
+            if is_catching_up || self.is_sending(source) || self.role == LedgerRole::Follows {
                 self.on_delayed(source, position, now);
             }
             return refusal;
@@ -84,7 +85,7 @@ impl GroupLedger {
         self.take(source, samples, (push, ArrivalRoute::Held), now)
     }
 
-    /// Records that the endpoints keep a source from getting past this position.
+    /// Records that the endpoints or a catch-up keep a source from getting past this position.
     pub(super) fn on_delayed(&mut self, source: Slot, position: i64, now: Millis) {
         let due = now.after(self.settings.hold_window);
         let source = &mut self.sources[source];
@@ -133,10 +134,11 @@ impl GroupLedger {
         (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
     ) -> Admission {
-        if let Some(Push { position, is_new: true, .. }) = push {
-            self.sources[source]
-                .backlog
-                .on_progress(position, now.after(self.settings.hold_window));
+        if let Some(Push { position, is_new: true, .. }) = push
+            && self.sources[source].backlog.is_backlog(position)
+        {
+            self.catches_up_until = now.after(self.settings.hold_window);
+            self.sources[source].backlog.await_next(position, self.catches_up_until);
         }
         let (index, untracked, unusual) = self.link_request(source, samples, (push, via), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));

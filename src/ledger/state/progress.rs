@@ -18,10 +18,10 @@
 //! on a slow link can be an hour behind too, but waiting for it would only delay the promoted
 //! source.
 //!
-//! The wait for a backlog is extended when the ledger accepts new samples of it, or refuses a request
-//! while held samples wait for the endpoints or for the leader. A retry that is refused for any other
-//! reason does not extend it, or a held sample and the request that it blocks could wait for each
-//! other forever.
+//! The wait for a backlog is extended when the ledger accepts new samples of it. A refused request
+//! extends it too, if held samples wait for the endpoints or for the leader, or if new samples of any
+//! backlog were accepted within the last window. So retries alone prolong no wait by more than a
+//! window, and a held sample and the request that it blocks cannot wait for each other forever.
 //!
 //! A request's *position* is the time that its remote-write shard has reached. Unlike the request's
 //! oldest sample, it is not affected by a few old timestamps.
@@ -163,14 +163,6 @@ impl Backlog {
         }
     }
 
-    /// Records that a request with new samples was accepted. If it is backlog, the next is awaited
-    /// until `due`.
-    pub fn on_progress(&mut self, position: i64, due: Millis) {
-        if self.is_backlog(position) {
-            self.await_next(position, due);
-        }
-    }
-
     /// Returns whether a request at this position has had to wait for the endpoints.
     pub fn is_backlog(&self, position: i64) -> bool {
         Some(position) < self.backlog_until
@@ -182,7 +174,8 @@ impl Backlog {
         last.map(|(_, slowest)| slowest.min(before.unwrap_or(slowest)))
     }
 
-    fn await_next(&mut self, position: i64, due: Millis) {
+    /// Awaits the request that continues from this position until `due`.
+    pub fn await_next(&mut self, position: i64, due: Millis) {
         while self.delays.back().is_some_and(|(_, later)| *later >= position) {
             self.delays.pop_back();
         }
