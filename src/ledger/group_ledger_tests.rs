@@ -838,6 +838,22 @@ fn a_fill_in_flight_for_another_seat_does_not_hold_up_a_backlog_that_is_awaited(
     });
 }
 
+#[test]
+fn a_counter_is_taken_over_though_its_next_sample_is_more_than_a_window_ahead() {
+    let mut scene = Scene::empty();
+    for second in (0..=144).step_by(16) {
+        assert!(push_own_counters(&mut scene, A, second));
+        assert!(push_own_counters(&mut scene, B, second + 4));
+    }
+    scene.elect([false, true]);
+    // A backlog, in which the series has a gap.
+    scene.now = Millis(1_000_000);
+    for second in [164, 260, 276] {
+        assert!(push_own_counters(&mut scene, B, second), "{second}");
+    }
+    assert_eq!(scene.counts(B).stored, 3 * 100);
+}
+
 fn assert_backlog_takes_counters_over(before_backlog: impl FnOnce(&mut Scene)) {
     let mut scene = Scene::empty();
     for second in (0..=144).step_by(16) {

@@ -155,16 +155,17 @@ impl GroupLedger {
             met.gap |=
                 stored.value_time.zip(interval).is_some_and(|(last, it)| time > last + it.gap);
             met.overtaken_samples += usize::from(series.newest().any(|it| it.time() > time));
-            let Some(oldest) = series.held.some().map(|link| self.held[link].time) else {
-                continue;
-            };
+            let Some(first) = series.held.some() else { continue };
+            let oldest = self.held[first].time;
             met.refused |= series.flight.has_refused();
             // Only the promoted source's sample can show that backlog older than `tracked_since` is
             // covered.
             let is_awaited =
                 is_promoted && stored.newest.is_none() && oldest <= self.tracked_since.time;
+            // A counter's takeover needs the source's next sample, however long the gap before it.
             met.window |= !is_awaited
-                && oldest.saturating_add(self.ahead_ms_max(series)) < time.min(position);
+                && oldest.saturating_add(self.ahead_ms_max(series)) < time.min(position)
+                && !self.rule(index, stored).awaits_takeover(first, source);
             met.unknown_interval |= interval.is_none();
             met.own_samples += usize::from(sent.is_some_and(|it| it.time() >= oldest));
         }
