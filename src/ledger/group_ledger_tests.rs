@@ -1201,6 +1201,18 @@ fn a_standby_that_is_awaited_is_taken_at_a_full_table_and_its_new_series_go_with
 }
 
 #[test]
+fn at_a_full_table_the_promoted_source_is_not_refused_for_a_standby_that_is_refused_too() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    while scene.ledger.poll_released().is_some() {}
+    scene.ledger.set_room(Room::Full);
+    scene.ledger.set_present(UnixMillis(64_000));
+    assert!(!push_backlog(&mut scene, B, 52, &[8, 7]));
+    assert!(scene.push(A, 64).is_none() && scene.poll_at(64).is_none());
+    assert!(push_backlog(&mut scene, B, 52, &[8, 7]));
+    assert_eq!((scene.counts(A).stored, scene.counts(B).filled), (4, 1));
+}
+
+#[test]
 fn a_request_of_which_one_sample_waits_is_made_smaller_and_that_sample_goes_later() {
     let mut scene = Scene::empty();
     let scrape = |second, series| (10..series).map(|it| sample(it, second)).collect::<Vec<_>>();

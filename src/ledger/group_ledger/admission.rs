@@ -98,7 +98,8 @@ impl GroupLedger {
         let is_ahead = !self.is_furthest_behind(source, position, now);
         met.own_samples > 0
             || match self.sources.is_promoted(source) {
-                true => is_ahead && met.gap,
+                // Only a held sample gets a replica's request accepted when there is no room.
+                true => is_ahead && met.gap && self.sources[source].held_requests > 0,
                 false => {
                     is_ahead
                         || self.is_sending(source) && self.backoff.is_failing()
