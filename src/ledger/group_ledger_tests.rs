@@ -848,10 +848,32 @@ fn a_counter_is_taken_over_though_its_next_sample_is_more_than_a_window_ahead() 
     scene.elect([false, true]);
     // A backlog, in which the series has a gap.
     scene.now = Millis(1_000_000);
-    for second in [164, 260, 276] {
+    assert!(push_own_counters(&mut scene, B, 164));
+    // Another shard of `b` may still be behind.
+    assert!(!push_own_counters(&mut scene, B, 260));
+    scene.drain_at(1_011);
+    for second in [260, 276] {
         assert!(push_own_counters(&mut scene, B, second), "{second}");
     }
     assert_eq!(scene.counts(B).stored, 3 * 100);
+}
+
+#[test]
+fn a_sample_that_waits_only_for_its_successor_gets_no_other_source_refused() {
+    let mut scene = Scene::empty();
+    for second in (0..=144).step_by(16) {
+        assert!(push_own_counters(&mut scene, A, second));
+        assert!(push_own_counters(&mut scene, B, second + 4));
+    }
+    // In both backlogs the counters pause, one round later in that of `b`.
+    scene.now = Millis(1_000_000);
+    assert!(push_own_counters(&mut scene, B, 164));
+    scene.drain_at(1_011);
+    assert!(push_backlog(&mut scene, B, 300, &[200]));
+    let stored = scene.counts(A).stored;
+    assert!(push_own_counters(&mut scene, A, 304));
+    scene.drain_at(2_000);
+    assert_eq!(scene.counts(A).stored, stored + 100);
 }
 
 fn assert_backlog_takes_counters_over(before_backlog: impl FnOnce(&mut Scene)) {

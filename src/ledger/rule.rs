@@ -813,32 +813,17 @@ impl Rule<'_> {
         newest.is_some_and(|it| it.time() >= self.held[link].time)
     }
 
-    /// Returns the timestamp that another source must get past to outlast the series' owner, and
-    /// whether this sample's source has.
-    fn outlasting(&self, link: Link) -> Option<(i64, bool)> {
-        // A source gets 503 once it is a window ahead of this sample, so stop one round earlier.
-        let gap = self.interval(link).map_or(0, |it| it.gap);
-        let window = ahead_ms_max(self.series, self.hold_window) - gap;
-        let end = self.stored.newest?.time().saturating_add(window);
-        let newest = self.series.newest_of(self.held[link.request].source);
-        Some((end, newest.is_some_and(|it| it.time() > end)))
-    }
-
-    /// Returns whether a sample of `source` waits for that source to outlast the series' owner.
-    pub fn awaits_takeover(&self, link: Link, source: Slot) -> bool {
-        self.held[link.request].source == source
-            && self.other_owner(link).is_some()
-            && self.outlasting(link).is_some_and(|(_, has_outlasted)| !has_outlasted)
-    }
-
     /// Decides about a sample whose series another source owns. `None`: the sample's source takes
     /// the series over.
     fn next_for_non_owner(&self, link: Link, now: Millis) -> Option<Next> {
         // The next process will not know the owner either.
         let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
         let (own, interval) = (self.held[link.request].source, self.interval(link));
-        let interval_ms = interval.map_or(0, |it| it.ms);
-        let (end, has_outlasted) = self.outlasting(link)?;
+        let (interval_ms, gap) = interval.map_or((0, 0), |it| (it.ms, it.gap));
+        // A source gets 503 once it is a window ahead of this sample, so stop one round earlier.
+        let window = ahead_ms_max(self.series, self.hold_window) - gap;
+        let end = self.stored.newest?.time().saturating_add(window);
+        let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
         let Source { is_live, is_denied, .. } = self.sources[owner];
         let due = self.due(link, interval);
         let wait = match has_outlasted {

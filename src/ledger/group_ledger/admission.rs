@@ -7,19 +7,24 @@
 //! |---|---|
 //! | [`Admission::Behind`] | it is the promoted source's, and would queue behind samples that await a retry |
 //! | [`Admission::Behind`] | its source is catching up and has many held requests, including the previous round |
-//! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series |
+//! | [`Admission::Ahead`] | it is more than `--hold-window` ahead of the oldest held sample of one of its series, and that series is blocked |
 //! | [`Admission::Ahead`] | it is a standby's and that far ahead of any held request, and the endpoints have accepted nothing for as long |
 //! | [`Admission::Full`] | the group has used its share of memory, and no held sample waits for the request |
 //!
 //! A request that held samples wait for is refused only while the endpoints are the bottleneck. So
-//! a catch-up is a merge of ordered streams, and two sources never wait for each other.
+//! a catch-up is a merge of ordered streams.
+//!
+//! A series is *blocked* unless the rule says that it waits only for a further sample or a deadline.
+//! A wait for a watermark looks about a window ahead, so a source that it needs can be refused only
+//! because of an older sample, and such refusals form no cycle. A further sample may be any distance
+//! ahead, so a series that waits for one refuses nobody.
 
 use super::{Admission, GroupLedger, Room, time_of};
 use crate::base::limits::{
     REPLAYS_IN_FLIGHT_MAX, SENDER_LAG_MAX, SENDER_RETRIES_WITHIN, THROTTLED_WAIT_MAX,
 };
 use crate::base::time::Millis;
-use crate::ledger::rule::{LedgerRole, ahead_ms_max};
+use crate::ledger::rule::{LedgerRole, Next, ahead_ms_max};
 use crate::ledger::state::held::{RetryCause, State};
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
@@ -34,7 +39,7 @@ const POSITION_PROBES: usize = 15;
 #[derive(Clone, Copy, Debug, Default)]
 struct Obstacles {
     refused: bool,
-    /// A held sample is more than a window older.
+    /// A blocked series holds a sample that is more than a window older.
     window: bool,
     /// The number of samples whose series already holds an earlier sample of the same source.
     own_samples: usize,
@@ -156,21 +161,31 @@ impl GroupLedger {
             met.gap |=
                 stored.value_time.zip(interval).is_some_and(|(last, it)| time > last + it.gap);
             met.overtaken_samples += usize::from(series.newest().any(|it| it.time() > time));
-            let Some(first) = series.held.some() else { continue };
-            let oldest = self.held[first].time;
+            let Some(oldest) = series.held.some().map(|link| self.held[link].time) else {
+                continue;
+            };
             met.refused |= series.flight.has_refused();
             // Only the promoted source's sample can show that backlog older than `tracked_since` is
             // covered.
             let is_awaited =
                 is_promoted && stored.newest.is_none() && oldest <= self.tracked_since.time;
-            // A counter's takeover needs the source's next sample, however long the gap before it.
-            met.window |= !is_awaited
-                && oldest.saturating_add(self.ahead_ms_max(series)) < time.min(position)
-                && !self.rule(index, stored).awaits_takeover(first, source);
+            let is_ahead = oldest.saturating_add(self.ahead_ms_max(series)) < time.min(position);
+            met.window = met.window || is_ahead && !is_awaited && self.is_blocked(index, now);
             met.unknown_interval |= interval.is_none();
             met.own_samples += usize::from(sent.is_some_and(|it| it.time() >= oldest));
         }
         met
+    }
+
+    /// Returns whether a series' held samples wait for the endpoints, the leader or a watermark.
+    fn is_blocked(&self, index: SeriesIndex, now: Millis) -> bool {
+        let series = &self.table[index];
+        let next = || self.rule(index, series.stored()).next(series.held, now);
+        self.role == LedgerRole::Follows
+            || self.backoff.is_failing()
+            || series.flight.is_in_flight()
+            || series.flight.has_refused()
+            || !matches!(next(), Next::Waits { awaited: None, .. })
     }
 
     /// Gives up this source's throttled request that blocks a series, if the sender got the 429.
