@@ -813,6 +813,16 @@ fn push_own_counters(scene: &mut Scene, source: SourceId, second: i64) -> bool {
     })
 }
 
+/// Both sources have sent counters of their own up to second 148, and `a` owns them.
+fn scene_with_own_counters() -> Scene {
+    let mut scene = Scene::empty();
+    for second in (0..=144).step_by(16) {
+        assert!(push_own_counters(&mut scene, A, second));
+        assert!(push_own_counters(&mut scene, B, second + 4));
+    }
+    scene
+}
+
 #[test]
 fn a_large_backlog_is_accepted_until_it_has_outlasted_the_owner_of_its_counters() {
     assert_backlog_takes_counters_over(|_| {});
@@ -840,11 +850,7 @@ fn a_fill_in_flight_for_another_seat_does_not_hold_up_a_backlog_that_is_awaited(
 
 #[test]
 fn a_counter_is_taken_over_though_its_next_sample_is_more_than_a_window_ahead() {
-    let mut scene = Scene::empty();
-    for second in (0..=144).step_by(16) {
-        assert!(push_own_counters(&mut scene, A, second));
-        assert!(push_own_counters(&mut scene, B, second + 4));
-    }
+    let mut scene = scene_with_own_counters();
     scene.elect([false, true]);
     // A backlog, in which the series has a gap.
     scene.now = Millis(1_000_000);
@@ -858,30 +864,43 @@ fn a_counter_is_taken_over_though_its_next_sample_is_more_than_a_window_ahead() 
     assert_eq!(scene.counts(B).stored, 3 * 100);
 }
 
-#[test]
-fn a_sample_that_waits_only_for_its_successor_gets_no_other_source_refused() {
-    let mut scene = Scene::empty();
-    for second in (0..=144).step_by(16) {
-        assert!(push_own_counters(&mut scene, A, second));
-        assert!(push_own_counters(&mut scene, B, second + 4));
-    }
-    // In both backlogs the counters pause, one round later in that of `b`.
+/// The counters of `b` at second 164 wait for their next samples, and for no watermark.
+fn scene_with_paused_counters() -> Scene {
+    let mut scene = scene_with_own_counters();
     scene.now = Millis(1_000_000);
     assert!(push_own_counters(&mut scene, B, 164));
     scene.drain_at(1_011);
     assert!(push_backlog(&mut scene, B, 300, &[200]));
+    scene
+}
+
+#[test]
+fn a_sample_that_waits_only_for_its_successor_gets_no_other_source_refused() {
+    let mut scene = scene_with_paused_counters();
     let stored = scene.counts(A).stored;
     assert!(push_own_counters(&mut scene, A, 304));
     scene.drain_at(2_000);
     assert_eq!(scene.counts(A).stored, stored + 100);
 }
 
-fn assert_backlog_takes_counters_over(before_backlog: impl FnOnce(&mut Scene)) {
-    let mut scene = Scene::empty();
-    for second in (0..=144).step_by(16) {
-        assert!(push_own_counters(&mut scene, A, second));
-        assert!(push_own_counters(&mut scene, B, second + 4));
+#[test]
+fn in_an_outage_and_on_a_follower_each_held_sample_limits_the_lead() {
+    let fail = |scene: &mut Scene| {
+        let admission = scene.ledger.on_request(A, &[sample(300, 160)], scene.now);
+        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
+        scene.answer(batch, FAILED);
+    };
+    let follow = |scene: &mut Scene| scene.ledger.set_role(LedgerRole::Follows, scene.now);
+    for change in [fail, follow] {
+        let mut scene = scene_with_paused_counters();
+        change(&mut scene);
+        let admission = scene.ledger.on_request(B, &[counter(900, 5_900.0)], scene.now);
+        assert!(matches!(admission, Admission::Ahead), "{admission:?}");
     }
+}
+
+fn assert_backlog_takes_counters_over(before_backlog: impl FnOnce(&mut Scene)) {
+    let mut scene = scene_with_own_counters();
     // `a` is lost, and the endpoints keep `b` from sending until second 1000.
     scene.elect([false, true]);
     scene.ledger.set_present(UnixMillis(1_000_000));

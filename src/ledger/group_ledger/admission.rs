@@ -14,10 +14,10 @@
 //! A request that held samples wait for is refused only while the endpoints are the bottleneck. So
 //! a catch-up is a merge of ordered streams.
 //!
-//! A series is *blocked* unless the rule says that it waits only for a further sample or a deadline.
-//! A wait for a watermark looks about a window ahead, so a source that it needs can be refused only
-//! because of an older sample, and such refusals form no cycle. A further sample may be any distance
-//! ahead, so a series that waits for one refuses nobody.
+//! A series is *blocked* while it waits for the endpoints, the leader or a source's watermark. The
+//! rule awaits a watermark about a window ahead at most, so the awaited source can still get there.
+//! A series' next sample, in contrast, may be any distance ahead. If a series that waits only for
+//! that sample caused refusals, two sources could wait for each other until a deadline.
 
 use super::{Admission, GroupLedger, Room, time_of};
 use crate::base::limits::{
