@@ -111,15 +111,39 @@ impl QueryApi {
         Ok(times)
     }
 
+    /// Returns the label names of a selector's series. Names with other characters than letters,
+    /// digits and `_` are left out, because older servers can't select by them.
+    pub fn label_names(
+        &self,
+        selector: &str,
+        span: &Range<i64>,
+    ) -> Result<Vec<String>, QueryError> {
+        let mut names = self.strings("labels", selector, span)?;
+        names.retain(|name| {
+            !name.starts_with(|it: char| it.is_ascii_digit())
+                && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+        });
+        Ok(names)
+    }
+
     pub fn label_values(
         &self,
         label: &str,
         selector: &str,
         span: &Range<i64>,
     ) -> Result<Vec<String>, QueryError> {
+        self.strings(&format!("label/{label}/values"), selector, span)
+    }
+
+    fn strings(
+        &self,
+        api: &str,
+        selector: &str,
+        span: &Range<i64>,
+    ) -> Result<Vec<String>, QueryError> {
         let fields =
             [("match[]", selector), ("start", &seconds(span.start)), ("end", &seconds(span.end))];
-        let data = self.ask(&format!("label/{label}/values"), &fields)?;
+        let data = self.ask(api, &fields)?;
         Ok(list(&data).iter().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 

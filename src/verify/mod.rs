@@ -24,16 +24,15 @@ use api::{Labels, QueryApi, QueryError, authorization};
 use rounds::{Compared, Sample};
 use tally::Tally;
 
+const NAME: &str = "__name__";
 const MINUTE_MS: i64 = 60_000;
 /// Length of the time window that is compared at once.
 const WINDOW_MS: i64 = 25 * MINUTE_MS;
 /// Samples are read so far beyond a window, so that each round in it has its neighbours. Prometheus shows a series
 /// with gaps if its interval is more than twice that.
 const MARGIN_MS: i64 = 5 * MINUTE_MS / 2;
-/// Smallest window. If a result is still too large, the query is split by each label of `SPLIT_BY`
-/// in turn.
+/// Smallest window. If a result is still too large, the query is split by a label.
 const WINDOW_MIN_MS: i64 = 4 * MINUTE_MS;
-const SPLIT_BY: [&str; 3] = ["instance", "namespace", "le"];
 /// Resolution of the range query that checks whether a replica was scraping at all.
 const LIVENESS_STEP_SECONDS: u64 = 5;
 /// Exit code for a comparison that could not be made.
@@ -135,7 +134,7 @@ impl Comparison<'_> {
     fn compare_all(&mut self, span: &Range<i64>) -> Result<(), QueryError> {
         let selector = self.options.selector.trim();
         let metrics = match selector.starts_with('{') {
-            true => self.split(selector, "__name__", span)?,
+            true => with_each(selector, NAME, &self.values(selector, NAME, span)?),
             false => vec![selector.to_owned()],
         };
         let starts = span.clone().step_by(WINDOW_MS as usize);
@@ -144,30 +143,73 @@ impl Comparison<'_> {
             self.window = start..span.end.min(start + WINDOW_MS);
             self.good_scrapes.clear();
             for metric in &metrics {
-                self.compare_in_parts(metric, self.window.clone(), &SPLIT_BY)?;
+                self.compare_in_parts(metric, self.window.clone(), &[NAME])?;
                 progress.advance(&self.tally);
             }
         }
         Ok(())
     }
 
-    /// Returns a selector for each value that a label has on any of the servers.
-    fn split(
+    /// Returns the values that a label has on any of the servers.
+    fn values(
         &self,
         selector: &str,
         label: &str,
         span: &Range<i64>,
-    ) -> Result<Vec<String>, QueryError> {
-        let mut values = BTreeSet::from_iter(self.storage.label_values(
-            label,
-            &self.for_storage(selector),
-            span,
-        )?);
+    ) -> Result<BTreeSet<String>, QueryError> {
+        let stored = self.storage.label_values(label, &self.for_storage(selector), span)?;
+        let mut values = BTreeSet::from_iter(stored);
         for replica in &self.replicas {
             values.extend(replica.label_values(label, selector, span)?);
         }
-        values.extend((label != "__name__").then(String::new));
-        Ok(values.iter().map(|value| with_matchers(selector, &matcher(label, value))).collect())
+        Ok(values)
+    }
+
+    /// Returns the label that divides a selector's series into the fewest parts, and its values.
+    fn label_to_split_by(
+        &self,
+        selector: &str,
+        span: &Range<i64>,
+        used: &[&str],
+    ) -> Result<Option<(String, BTreeSet<String>)>, QueryError> {
+        let mut labels = BTreeSet::new();
+        for replica in &self.replicas {
+            labels.extend(replica.label_names(selector, span)?);
+        }
+        labels.retain(|it| !used.contains(&it.as_str()) && !self.options.ignore_label.contains(it));
+        let mut candidates = Vec::new();
+        for label in labels {
+            let values = self.values(selector, &label, span)?;
+            candidates.extend((values.len() > 1).then_some((label, values)));
+        }
+        candidates.sort_by_key(|(_, values)| values.len());
+        for (label, mut values) in candidates {
+            if !self.is_external_too(selector, &label, span)? {
+                // The empty value selects the series that lack the label.
+                values.insert(String::new());
+                return Ok(Some((label, values)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether some series lack a label on a replica, but none does in the storage. The
+    /// replica then adds the label when it sends, and splitting by it would separate a series from
+    /// its stored copy.
+    fn is_external_too(
+        &self,
+        selector: &str,
+        label: &str,
+        span: &Range<i64>,
+    ) -> Result<bool, QueryError> {
+        let without = with_matchers(selector, &matcher(label, ""));
+        for replica in &self.replicas {
+            if !replica.label_values(NAME, &without, span)?.is_empty() {
+                let stored = self.storage.label_values(NAME, &self.for_storage(&without), span)?;
+                return Ok(stored.is_empty());
+            }
+        }
+        Ok(false)
     }
 
     fn for_storage(&self, selector: &str) -> String {
@@ -175,31 +217,34 @@ impl Comparison<'_> {
         more.map_or_else(|| selector.to_owned(), |more| with_matchers(selector, more))
     }
 
+    /// `used` has the labels that the selector has been split by already.
     fn compare_in_parts(
         &mut self,
         selector: &str,
         window: Range<i64>,
-        labels: &[&str],
+        used: &[&str],
     ) -> Result<(), QueryError> {
         let span = with_margins(&window);
         let read = self.storage.samples(&self.for_storage(selector), &span).and_then(|stored| {
             let replicas = self.replicas.iter().map(|it| it.samples(selector, &span));
             Ok((stored, replicas.collect::<Result<_, _>>()?))
         });
-        match (read, labels) {
-            (Ok((stored, replicas)), _) => self.compare(stored, replicas, &window),
-            (Err(QueryError::TooLarge(_)), _) if window.end - window.start > WINDOW_MIN_MS => {
+        match read {
+            Ok((stored, replicas)) => self.compare(stored, replicas, &window),
+            Err(QueryError::TooLarge(_)) if window.end - window.start > WINDOW_MIN_MS => {
                 let middle = window.start.midpoint(window.end);
-                self.compare_in_parts(selector, window.start..middle, labels)?;
-                self.compare_in_parts(selector, middle..window.end, labels)
+                self.compare_in_parts(selector, window.start..middle, used)?;
+                self.compare_in_parts(selector, middle..window.end, used)
             }
-            (Err(QueryError::TooLarge(_)), [label, others @ ..]) => {
-                let parts = self.split(selector, label, &span)?;
-                parts
+            Err(error @ QueryError::TooLarge(_)) => {
+                let (label, values) =
+                    self.label_to_split_by(selector, &span, used)?.ok_or(error)?;
+                let used = [used, &[&label]].concat();
+                with_each(selector, &label, &values)
                     .iter()
-                    .try_for_each(|part| self.compare_in_parts(part, window.clone(), others))
+                    .try_for_each(|part| self.compare_in_parts(part, window.clone(), &used))
             }
-            (Err(error), _) => Err(error),
+            Err(error) => Err(error),
         }
     }
 
@@ -297,6 +342,11 @@ fn with_margins(window: &Range<i64>) -> Range<i64> {
 /// Formats a label matcher. JSON string escapes are valid in PromQL too.
 fn matcher(label: &str, value: &str) -> String {
     format!("{label}={}", serde_json::Value::from(value))
+}
+
+/// Returns a selector for each value of a label.
+fn with_each(selector: &str, label: &str, values: &BTreeSet<String>) -> Vec<String> {
+    values.iter().map(|value| with_matchers(selector, &matcher(label, value))).collect()
 }
 
 fn with_matchers(selector: &str, more: &str) -> String {

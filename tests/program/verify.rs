@@ -1,5 +1,6 @@
 //! `highlander verify` before stand-ins: its logins, its bounds and its errors. `real/verify.rs` has real servers.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use highlander::wire::http::form;
@@ -15,30 +16,44 @@ fn field(got: &Got, name: &str) -> String {
     String::from_utf8(value.unwrap_or_default()).expect("a text")
 }
 
-/// Has `up` of two instances every 15 s, but at `hole`. Refuses a question for more than ten minutes, or for both.
+type Labels = BTreeMap<&'static str, &'static str>;
+
+fn up_with(labels: &[(&'static str, &'static str)]) -> Labels {
+    [("__name__", "up"), ("job", "j")].iter().chain(labels).copied().collect()
+}
+
+/// Has `up` of two instances.
 fn server(hole: i64) -> Endpoint {
+    server_of(["a", "b"].map(|it| up_with(&[("instance", it)])).into(), hole)
+}
+
+/// Has a sample of each series every 15 s, except at `hole`. Refuses a query for more than ten
+/// minutes, or for more than one series.
+fn server_of(series: Vec<Labels>, hole: i64) -> Endpoint {
     Endpoint::start(move |got| {
-        let query = field(got, "query");
-        let span = query
-            .split(['[', 's'])
-            .filter_map(|it| it.parse::<i64>().ok())
-            .next_back()
-            .unwrap_or(0);
-        let end = field(got, "time").parse::<f64>().unwrap_or_default() as i64;
-        let times = (end - span..=end).filter(|it| it % 15 == 0 && *it != hole);
-        let values: Value = times.map(|time| json!([time, "1"])).collect();
-        let named =
-            ["a", "b"].into_iter().filter(|it| query.contains(&format!("instance=\"{it}\"")));
-        let series = named.map(|it| json!({ "metric": { "__name__": "up", "job": "j", "instance": it }, "values": values }));
-        let (status, body) = match got.head.contains("/label/instance/values") {
-            true => (200, json!({ "status": "success", "data": ["a", "b"] })),
-            false if span > 600 || !query.contains("instance=") => {
-                (422, json!({ "error": "too many samples" }))
+        let query = field(got, "query") + &field(got, "match[]");
+        let matchers = query.split(['{', '}']).nth(1).unwrap_or_default().replace('"', "");
+        let is_selected = |labels: &&Labels| {
+            let mut matchers = matchers.split(',').filter_map(|it| it.split_once('='));
+            matchers.all(|(name, value)| labels.get(name).unwrap_or(&"") == &value)
+        };
+        let selected = Vec::from_iter(series.iter().filter(is_selected));
+        let span = query.split(['[', 's']).filter_map(|it| it.parse::<i64>().ok()).next_back();
+        let success = |data: Value| (200, json!({ "status": "success", "data": data }));
+        let path = got.head.split([' ', '?']).nth(1).unwrap_or_default();
+        let (status, body) = match (&Vec::from_iter(path.split('/').skip(4))[..], span) {
+            (["labels"], _) => success(selected.iter().flat_map(|it| it.keys()).copied().collect()),
+            (["label", name, "values"], _) => {
+                success(selected.iter().filter_map(|it| it.get(*name)).copied().collect())
             }
-            false => (
-                200,
-                json!({ "status": "success", "data": { "result": series.collect::<Value>() } }),
-            ),
+            (_, Some(span @ ..=600)) if selected.len() <= 1 => {
+                let end = field(got, "time").parse::<f64>().unwrap_or_default() as i64;
+                let times = (end - span..=end).filter(|it| it % 15 == 0 && *it != hole);
+                let values: Value = times.map(|time| json!([time, "1"])).collect();
+                let result = selected.iter().map(|it| json!({ "metric": it, "values": values }));
+                success(json!({ "result": result.collect::<Value>() }))
+            }
+            _ => (422, json!({ "error": "too many samples" })),
         };
         format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.to_string().len())
             .into_bytes()
@@ -102,6 +117,50 @@ fn it_asks_for_less_at_a_servers_limit_and_only_the_storage_gets_tenant_and_pass
     assert!(replica.got().iter().all(|it| has(it) == [false; 2]));
     let (code, out, _) = verify(&replica, &replica, &[]);
     assert!(code == Some(0) && out.starts_with("The storage has each round once."), "{out}");
+}
+
+/// Returns the exit code, and the number of stored samples or else the error.
+fn verify_series(stored: Vec<Labels>, scraped: Vec<Labels>, more: &[&str]) -> (Option<i32>, Value) {
+    let (storage, replica) = (server_of(stored, 0), server_of(scraped, 0));
+    let (code, out, error) = verify(&storage, &replica, &[more, &["--json"]].concat());
+    (
+        code,
+        serde_json::from_str(&out).map_or(error.into(), |it: Value| it["stored_samples"].clone()),
+    )
+}
+
+#[test]
+fn a_large_metric_of_one_instance_is_split_by_its_own_labels() {
+    let series = [&[("code", "200")][..], &[("code", "500")], &[]].into_iter().flat_map(|code| {
+        ["/a", "/b"].map(|path| up_with(&[code, &[("instance", "a"), ("path", path)]].concat()))
+    });
+    let series = Vec::from_iter(series);
+    assert_eq!(verify_series(series.clone(), series, &[]), (Some(0), json!(6 * 240)));
+}
+
+#[test]
+fn it_splits_by_no_label_that_differs_between_replica_and_storage() {
+    let series = |label, values: [&'static str; 3]| {
+        let mut all = Vec::new();
+        for (path, value) in ["/a", "/b", "/c"].into_iter().zip(values) {
+            all.push(up_with(&[("instance", "a"), ("path", path), (label, value)]));
+        }
+        all.iter_mut().for_each(|labels| labels.retain(|_, value| !value.is_empty()));
+        all
+    };
+    // The replica adds `namespace="x"` to a series that has no namespace.
+    let [stored, scraped] = [["x", "y", "x"], ["x", "y", ""]].map(|it| series("namespace", it));
+    assert_eq!(verify_series(stored, scraped, &[]), (Some(0), json!(3 * 240)));
+    let [stored, scraped] = [["", "", ""], ["x", "y", "x"]].map(|it| series("namespace", it));
+    let ignored = ["--ignore-label", "namespace"];
+    assert_eq!(verify_series(stored, scraped, &ignored), (Some(0), json!(3 * 240)));
+}
+
+#[test]
+fn series_that_no_label_can_split_are_an_error() {
+    let series = Vec::from(["a", "b"].map(|it| up_with(&[("../ x", it)])));
+    let (code, error) = verify_series(series.clone(), series, &[]);
+    assert!(code == Some(2) && error.to_string().contains("narrow --match"), "{error}");
 }
 
 #[test]
