@@ -106,8 +106,11 @@ struct Pair {
 
 impl Pair {
     fn new() -> Pair {
-        let settings =
-            LedgerSettings { hold_window: Millis(60_000), out_of_order: OutOfOrder::Refused };
+        let settings = LedgerSettings {
+            hold_window: Millis(60_000),
+            out_of_order: OutOfOrder::Refused,
+            uses_fast_path: true,
+        };
         let (mut ledger, labels) = (GroupLedger::new(settings), Arc::<LabelTable>::default());
         let ranked = |id| RankedSource {
             id: SourceId(id),

@@ -8,13 +8,13 @@ mod authorization;
 mod cluster;
 pub mod endpoint;
 mod etcd;
-mod faults;
+pub mod faults;
 pub mod file;
 mod forward_proxy;
 mod headers;
 pub mod issuer;
 mod keys;
-mod named_files;
+pub mod named_files;
 mod paths;
 pub mod queue;
 mod remote_write;
@@ -50,7 +50,7 @@ use endpoint::{EndpointSetting, TIMEOUT};
 use faults::Faults;
 use file::ConfigFile;
 use queue::Delivery;
-pub use tls::{TlsSetting, TlsSettingFault};
+pub use tls::TlsSettingFault;
 
 /// Listener for metrics, health checks and operator commands.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -308,7 +308,7 @@ fn tls_is_set_up_as_in_a_tls_config() {
     });
     let config = config.expect("all of it is good");
     let path = |name| file(name).map(PathBuf::from);
-    let expected = TlsSetting {
+    let expected = tls::TlsSetting {
         ca_file: path("certificate"),
         cert_file: path("certificate"),
         key_file: path("key"),

@@ -79,7 +79,8 @@ fn serve(cli: &Cli) -> ExitCode {
     // reload waits count as one.
     let (again, asked) = std::sync::mpsc::sync_channel::<()>(1);
     let reload = running.reload_callback();
-    std::thread::spawn(move || asked.iter().for_each(|()| reload("SIGHUP")));
+    // The result is logged.
+    std::thread::spawn(move || asked.iter().for_each(|()| _ = reload("SIGHUP")));
     for signal in signals.forever() {
         if signal != SIGHUP {
             break;

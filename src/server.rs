@@ -32,14 +32,12 @@ use crate::cluster::io::cluster_sync::ClusterSync;
 use crate::cluster::io::gossip;
 use crate::config::Config;
 use crate::election::group_state::{GroupRegistry, ReservedPromotions};
-use crate::election::group_view::Cause;
 use crate::election::io::state_file::StateFile;
 use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::journal::io::writer::WriterThread;
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::io::memory::HoldMemory;
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::ledger::io::searches::Searches;
@@ -51,7 +49,7 @@ use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
-use crate::runtime::metrics::{Counter, Counters};
+use crate::runtime::metrics::Counters;
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::remote_write::series::SeriesHasher;
 
@@ -70,8 +68,7 @@ pub struct RunningServer {
     gossip: Option<gossip::RunningGossip>,
     reporter: Option<ReporterThread>,
     admin: Option<admin::RunningAdmin>,
-    cluster_address: Option<SocketAddr>,
-    admin_state: Arc<AdminState>,
+    pub admin_state: Arc<AdminState>,
     workers: Vec<Worker>,
     /// Checks passwords; ends when the last core has ended.
     password_thread: Option<JoinHandle<()>>,
@@ -205,7 +202,6 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         state_file: state,
     };
     let ticker = ticker.start().map_err(StartError::Thread)?;
-    let cluster_address = cluster.as_ref().map(|cluster| cluster.address());
     let cluster_handle = cluster.is_some().then(Arc::<ClusterHandle>::default);
     let gossip =
         cluster.zip(cluster_handle.clone()).map(|(it, handle)| it.start(cluster_sync, handle));
@@ -260,7 +256,6 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         gossip,
         reporter,
         admin,
-        cluster_address,
         admin_state,
         workers,
         password_thread,
@@ -281,46 +276,12 @@ impl RunningServer {
         self.admin.as_ref().map(admin::RunningAdmin::address)
     }
 
-    /// Returns the address at which other nodes of the cluster reach this one.
-    pub fn cluster_address(&self) -> Option<SocketAddr> {
-        self.cluster_address
-    }
-
-    /// Returns the sum of a counter over all threads.
-    pub fn count(&self, counter: Counter) -> u64 {
-        self.admin_state.total(counter)
-    }
-
-    /// Counts the promotions of all groups.
-    pub fn promotions(&self) -> u64 {
-        Cause::ALL.iter().map(|cause| self.admin_state.groups.promotions(*cause)).sum()
-    }
-
-    /// Returns the latest hand-overs, oldest first.
-    pub fn history(&self) -> Vec<HandoverRecord> {
-        self.admin_state.ledgers.context.history.all()
-    }
-
-    /// Returns the number of connections on each core.
-    pub fn connections(&self) -> Vec<u64> {
-        let of = |worker: &Worker| {
-            worker.handle.load.connections.load(std::sync::atomic::Ordering::Relaxed)
-        };
-        self.workers.iter().map(of).collect()
-    }
-
-    /// Reloads the configuration for `who`, all of it or nothing. Returns the changes, or all
-    /// faults; both are logged, too.
-    pub fn reload(&self, who: &str) -> Result<String, Vec<String>> {
-        self.reloader.reload(who)
-    }
-
-    /// Returns a callback with which another thread can reload. It does not keep the server
-    /// running.
-    pub fn reload_callback(&self) -> impl Fn(&str) + Send + 'static {
+    /// Returns a callback with which any thread can reload the configuration, all of it or nothing.
+    /// Its argument says who asks. It returns the changes, or all faults, and logs them too. It does
+    /// not keep the server running.
+    pub fn reload_callback(&self) -> impl Fn(&str) -> Result<String, Vec<String>> + Send + 'static {
         let reloader = self.reloader.clone();
-        // The result is logged.
-        move |who| _ = reloader.reload(who)
+        move |who| reloader.reload(who)
     }
 
     /// Gives the lead of its groups to other nodes, which may take seconds, stops accepting, and

@@ -18,11 +18,9 @@ use std::path::Path;
 use highlander::base::limits::{HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX};
 use highlander::base::time::Millis;
 use highlander::config::endpoint::EndpointSetting;
-use highlander::config::file::parse;
 use highlander::config::queue::Delivery;
 use highlander::wire::http::head::{Framing, Head, header_room};
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
+use highlander_fuzz::support::config_file::parse;
 use libfuzzer_sys::fuzz_target;
 
 /// The content of every readable file.

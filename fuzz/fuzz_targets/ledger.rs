@@ -26,14 +26,18 @@ const BYTES_MAX: usize = 4000;
 
 fuzz_target!(|bytes: &[u8]| {
     let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
-    assert_eq!(run(GroupLedger::new, bytes), run(GroupLedger::without_fast_path, bytes));
+    assert_eq!(run(true, bytes), run(false, bytes));
 });
 
 /// Returns all that the ledger has done. Most choices are those of healthy replicas.
-fn run(new_ledger: fn(LedgerSettings) -> GroupLedger, bytes: &[u8]) -> Vec<String> {
+fn run(uses_fast_path: bool, bytes: &[u8]) -> Vec<String> {
     let choices = &mut Choices::of(bytes);
     let out_of_order = choices.one_of(&[OutOfOrder::Refused, OutOfOrder::Allowed]);
-    let mut ledger = new_ledger(LedgerSettings { hold_window: Millis(60_000), out_of_order });
+    let mut ledger = GroupLedger::new(LedgerSettings {
+        hold_window: Millis(60_000),
+        out_of_order,
+        uses_fast_path,
+    });
     let source =
         |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, defers_to_preferred: false };
     let mut ranked = [0, 1, 2].map(source);

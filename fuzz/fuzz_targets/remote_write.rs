@@ -14,11 +14,12 @@
 #![no_main]
 
 use highlander::wire::remote_write::error::BodyError;
+use highlander::wire::remote_write::identity::SYMBOL_BYTES;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::replica_labels::ReplicaLabels;
-use highlander::wire::remote_write::samples::{Reading, SYMBOL_BYTES, Sample, SampleReader};
+use highlander::wire::remote_write::samples::{Reading, Sample, SampleReader};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
 use highlander::wire::remote_write::snappy;
 use highlander_fuzz::choices::Choices;

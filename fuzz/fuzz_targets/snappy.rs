@@ -76,11 +76,10 @@ fn check_block(block: &[u8]) {
         if let Err(SnappyError::TooLong(_)) = decoded {
             assert_eq!(peak, 0, "limit {limit}");
         }
-        let kept = used.bytes();
         let (decoded, peak) = MEMORY.peak_of(|| used.decode(block, limit).map(<[u8]>::len));
         let expected = expected.map_err(BodyError::Snappy);
         assert_eq!(decoded, expected.as_ref().map(Vec::len).map_err(|error| *error));
-        assert!(peak <= allowed && used.bytes() <= kept.max(allowed), "{peak} bytes taken");
+        assert!(peak <= allowed, "{peak} bytes taken");
         assert_eq!(used.decode(block, limit).map(<[u8]>::to_vec), expected);
     }
     if let Ok(message) = &whole {

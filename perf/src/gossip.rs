@@ -159,7 +159,10 @@ fn ticks() -> Result<u64, Fault> {
 /// Datagrams and their bytes, of the node that has sent the most, and of all.
 fn sent(nodes: &[RunningServer]) -> Vec<(u64, u64)> {
     let of = |node: &RunningServer| {
-        (node.count(Counter::DatagramsSent), node.count(Counter::DatagramBytesSent))
+        (
+            node.admin_state.total(Counter::DatagramsSent),
+            node.admin_state.total(Counter::DatagramBytesSent),
+        )
     };
     nodes.iter().map(of).collect()
 }

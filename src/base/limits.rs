@@ -180,9 +180,6 @@ pub const PAUSE_HISTORY_WINDOW: Millis = Millis(300_000);
 /// Longest scrape interval that is tolerated as a normal gap between requests. Queries look back
 /// five minutes by default, so hardly anybody scrapes less often.
 pub const SCRAPE_INTERVAL_MAX: Millis = Millis(600_000);
-/// Longest gap between requests that is accepted as normal at first sight. A longer one may have
-/// been an outage, and must occur twice.
-pub const UNCONFIRMED_PAUSE_MAX: Millis = Millis(60_000);
 /// Time within which a sender that could not reach us retries: Prometheus' `remote_timeout`.
 pub const SENDER_RETRIES_WITHIN: Millis = Millis(30_000);
 /// Idle time after which many clients and balancers close a connection themselves: Prometheus after

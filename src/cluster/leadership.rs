@@ -166,8 +166,9 @@ impl Leadership {
         }
         let group = self.groups.entry(key).or_insert_with(|| KnownGroup::new(name.clone(), now));
         group.is_in_use = true;
-        if group.reported_leader != GroupLeader::Nobody {
-            let (lead, status) = (group.reported_leader, group.status.clone());
+        let lead = self.leader(name);
+        if lead != GroupLeader::Nobody {
+            let status = self.status(name).cloned();
             self.effects.push(LeadershipEffect::LeaderChanged(name.clone(), lead, status));
         }
         self.decide(key, now);
@@ -440,7 +441,7 @@ impl Leadership {
         self.led().filter_map(|(key, group)| Some((*key, group.status.as_ref()?.low_mark?)))
     }
 
-    /// Panics if a reported leader contradicts what this node knows. For simulations.
+    /// Panics if a reported leader contradicts what this node knows.
     pub fn assert_invariants(&self) {
         for group in self.groups.values() {
             let leader = group.status.as_ref().map(|it| it.leader);
@@ -471,6 +472,9 @@ impl Leadership {
         let keys: Vec<GroupKey> = self.groups.keys().copied().collect();
         for key in keys {
             self.decide(key, now);
+        }
+        if cfg!(debug_assertions) {
+            self.assert_invariants();
         }
     }
 

@@ -3,10 +3,10 @@
 use std::io::Read as _;
 use std::path::Path;
 
-use super::endpoint::{EndpointSetting, TIMEOUT};
+use super::endpoint::EndpointSetting;
 use super::faults::{Faults, plain_key};
 use super::keys::{self, REMOTE_WRITE, SOURCES};
-use super::named_files::{NamedFiles, ReadText, read_text};
+use super::named_files::{NamedFiles, read_text};
 use super::remote_write;
 use super::section::Section;
 use super::sources;
@@ -41,7 +41,8 @@ impl ConfigFile {
         }
     }
 
-    fn of_bytes(bytes: &[u8], named: NamedFiles, faults: &mut Faults) -> Option<ConfigFile> {
+    /// Like [`ConfigFile::open`], for the content of a file.
+    pub fn of_bytes(bytes: &[u8], named: NamedFiles, faults: &mut Faults) -> Option<ConfigFile> {
         match yaml::read(bytes) {
             Ok(root) => Some(ConfigFile { root, named }),
             Err(fault) => {
@@ -104,17 +105,4 @@ fn warn_of_variables(node: &YamlNode, faults: &mut Faults) {
         YamlValue::List(items) => items.iter().for_each(|it| warn_of_variables(it, faults)),
         YamlValue::Map(pairs) => pairs.iter().for_each(|(_, it)| warn_of_variables(it, faults)),
     }
-}
-
-/// Parses a file without touching the system: `read` reads the files that it names. Returns the
-/// endpoints, or every fault.
-pub fn parse(bytes: &[u8], read: ReadText) -> Result<Vec<EndpointSetting>, Vec<String>> {
-    let mut faults = Faults::of_file("highlander.yml");
-    let named = NamedFiles::in_file(Path::new("highlander.yml"), read);
-    let endpoints = ConfigFile::of_bytes(bytes, named, &mut faults).and_then(|file| {
-        file.fill(&mut Cli::default(), &mut faults);
-        file.source_rules(&mut faults);
-        file.endpoints(TIMEOUT, &mut faults)
-    });
-    if faults.are_none() { Ok(endpoints.unwrap_or_default()) } else { Err(faults.into_all()) }
 }

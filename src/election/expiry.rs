@@ -11,7 +11,7 @@
 
 use crate::base::limits::{
     PAUSE_HISTORY_WINDOW, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN, TICK_100MS,
-    UNCONFIRMED_PAUSE_MAX, UNUSUAL_PAUSE_MIN,
+    UNUSUAL_PAUSE_MIN,
 };
 use crate::base::time::Millis;
 use crate::election::rhythm::DurationHistogram;
@@ -208,12 +208,6 @@ impl PauseHistory {
         self.last_heard = self.last_heard.max(last_heard);
     }
 
-    /// Returns the longest pause, capped at [`UNCONFIRMED_PAUSE_MAX`] unless such a pause has recurred.
-    pub fn longest(&self) -> Millis {
-        let pauses = self.rhythm();
-        pauses.longest.min(UNCONFIRMED_PAUSE_MAX).max(pauses.usual())
-    }
-
     pub fn rhythm(&self) -> &DurationHistogram {
         &self.pauses
     }
@@ -405,7 +399,6 @@ mod tests {
         hear(&mut pauses, 0, 400_000, 1000);
         pauses.observe(Millis(485_000), Millis(485_000));
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
-        assert_eq!(pauses.longest(), UNCONFIRMED_PAUSE_MAX);
     }
 
     #[test]

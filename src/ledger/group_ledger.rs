@@ -58,6 +58,8 @@ pub struct LedgerSettings {
     /// The longest wait for another source, and the most that a source may be ahead of the stored samples.
     pub hold_window: Millis,
     pub out_of_order: OutOfOrder,
+    /// Changes only the speed. The program always sets it.
+    pub uses_fast_path: bool,
 }
 
 /// How much memory is left for a group, from most to least.
@@ -242,8 +244,6 @@ pub struct GroupLedger {
     catches_up_until: Millis,
     /// Number of parts that were swept since the start of the process.
     partitions_swept: u64,
-    /// Whether the fast path is enabled; see [`GroupLedger::without_fast_path`].
-    uses_fast_path: bool,
 }
 
 impl GroupLedger {
@@ -277,13 +277,7 @@ impl GroupLedger {
             refused: 0,
             catches_up_until: Millis(0),
             partitions_swept: 0,
-            uses_fast_path: true,
         }
-    }
-
-    /// Creates a ledger without the fast path, as a test oracle for the normal one.
-    pub fn without_fast_path(settings: LedgerSettings) -> GroupLedger {
-        GroupLedger { uses_fast_path: false, ..GroupLedger::new(settings) }
     }
 
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
@@ -349,7 +343,7 @@ impl GroupLedger {
     #[inline(always)]
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
         let GroupLedger { table, held, sources, gaps, targets, .. } = self;
-        let LedgerSettings { hold_window, out_of_order } = self.settings;
+        let LedgerSettings { hold_window, out_of_order, .. } = self.settings;
         Rule {
             series: &table[index],
             stored,

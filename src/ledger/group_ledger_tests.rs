@@ -58,7 +58,7 @@ impl Scene {
     }
 
     fn empty_with(out_of_order: OutOfOrder) -> Scene {
-        let settings = LedgerSettings { hold_window: WINDOW, out_of_order };
+        let settings = LedgerSettings { hold_window: WINDOW, out_of_order, uses_fast_path: true };
         let mut scene = Scene { ledger: GroupLedger::new(settings), now: Millis(0) };
         scene.elect([true, true]);
         scene

@@ -54,8 +54,11 @@ struct Pair {
 impl Pair {
     /// Plays the requests that `scrape` gives for a source, a round and its second.
     fn play(scrape: impl Fn(SourceId, i64, i64) -> Vec<Sample>) -> Pair {
-        let settings =
-            LedgerSettings { hold_window: Millis(120_000), out_of_order: OutOfOrder::Refused };
+        let settings = LedgerSettings {
+            hold_window: Millis(120_000),
+            out_of_order: OutOfOrder::Refused,
+            uses_fast_path: true,
+        };
         let (bodies, stored) = Default::default();
         let mut pair =
             Pair { ledger: GroupLedger::new(settings), now: Millis(0), bodies, stored, split: 0 };

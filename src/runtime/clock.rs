@@ -11,12 +11,12 @@
 //! the core. After a number of such reads, the connection yields until the core has run all others.
 
 use std::cell::{Cell, RefCell};
+use std::fmt::Debug;
 use std::future::{Future, poll_fn};
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -24,25 +24,40 @@ use crate::base::time::{Millis, Nanos, UnixMillis};
 
 /// A clock that all threads of one server share by copy.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock(Timer);
+pub struct Clock(&'static dyn TimeSource);
 
-#[derive(Clone, Copy, Debug)]
-enum Timer {
-    Since(Instant),
-    /// Nanoseconds, as a simulation sets them.
-    Simulated(&'static AtomicU64),
+/// Where a [`Clock`] reads the time.
+pub trait TimeSource: Debug + Sync {
+    /// Returns the time since the start. It never decreases.
+    fn uptime(&self) -> Nanos;
+
+    fn unix_now(&self) -> UnixMillis;
+}
+
+#[derive(Debug)]
+struct SystemClock {
+    start: Instant,
+}
+
+impl TimeSource for SystemClock {
+    fn uptime(&self) -> Nanos {
+        Nanos(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    fn unix_now(&self) -> UnixMillis {
+        unix_now()
+    }
 }
 
 impl Clock {
-    /// Starts the clock at 1, because zero stands for "never" in shared timestamps.
+    /// Starts the system's clock at 1, because zero stands for "never" in shared timestamps.
     pub fn start() -> Clock {
-        Clock(Timer::Since(Instant::now()))
+        Clock::new(Box::leak(Box::new(SystemClock { start: Instant::now() })))
     }
 
-    /// Creates a clock that a simulation controls. `nanos` is both the uptime and the wall-clock
-    /// time.
-    pub fn simulated(nanos: &'static AtomicU64) -> Clock {
-        Clock(Timer::Simulated(nanos))
+    /// The source lives as long as the process, so that the clock can be `Copy`.
+    pub fn new(source: &'static dyn TimeSource) -> Clock {
+        Clock(source)
     }
 
     pub fn now(&self) -> Millis {
@@ -50,13 +65,7 @@ impl Clock {
     }
 
     pub fn nanos(&self) -> Nanos {
-        match self.0 {
-            Timer::Since(start) => {
-                Nanos(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
-            }
-            // Relaxed: the timestamp guards no other data.
-            Timer::Simulated(nanos) => Nanos(nanos.load(Ordering::Relaxed)),
-        }
+        self.0.uptime()
     }
 
     /// Milliseconds and nanoseconds from one reading.
@@ -66,10 +75,7 @@ impl Clock {
     }
 
     pub fn unix_now(&self) -> UnixMillis {
-        match self.0 {
-            Timer::Since(_) => unix_now(),
-            Timer::Simulated(_) => UnixMillis((self.nanos().0 / 1_000_000) as i64),
-        }
+        self.0.unix_now()
     }
 }
 
@@ -357,9 +363,9 @@ impl LongestTurns {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::runtime::driver::{self, DriverChoice};
+    use crate::support::time::SimulatedTime;
 
     fn deadlines() -> Deadlines {
         Deadlines::new(UnixStream::pair().expect("a pair of sockets").0)
@@ -450,10 +456,10 @@ mod tests {
 
     #[test]
     fn tasks_that_are_ready_at_once_are_one_turn_and_a_pause_is_none() {
-        static NANOS: AtomicU64 = AtomicU64::new(0);
-        let pass = |nanos| _ = NANOS.fetch_add(nanos, Ordering::Relaxed);
+        static TIME: SimulatedTime = SimulatedTime::at(0);
+        let pass = |nanos| TIME.pass(nanos);
         let longest = driver::run(DriverChoice::Epoll, async |_| {
-            let turns = Turns::start(Clock::simulated(&NANOS));
+            let turns = Turns::start(Clock::new(&TIME));
             for tasks in [&[1, 2][..], &[3, 4, 5], &[6]] {
                 tasks.iter().for_each(|&nanos| turns.spawn(async move { pass(nanos) }));
                 monoio::spawn(async {}).await;
@@ -468,15 +474,15 @@ mod tests {
 
     #[test]
     fn a_turn_is_full_after_a_millisecond_and_the_next_one_is_not() {
-        static NANOS: AtomicU64 = AtomicU64::new(0);
+        static TIME: SimulatedTime = SimulatedTime::at(0);
         let seen = driver::run(DriverChoice::Epoll, async |_| {
-            let turns = Turns::start(Clock::simulated(&NANOS));
+            let turns = Turns::start(Clock::new(&TIME));
             let mut seen = Vec::new();
             for _ in 0..2 {
                 monoio::spawn(async {}).await;
                 turns.on_work();
                 for nanos in [999_999, 1] {
-                    NANOS.fetch_add(nanos, Ordering::Relaxed);
+                    TIME.pass(nanos);
                     seen.push(turns.is_turn_budget_spent());
                 }
             }

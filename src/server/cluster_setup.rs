@@ -89,11 +89,6 @@ pub fn cluster_setup(
 }
 
 impl ClusterSetup {
-    /// Returns the address at which other nodes reach this one.
-    pub fn address(&self) -> SocketAddr {
-        self.setting.me.address
-    }
-
     /// Returns the settings for relaying requests to other nodes.
     pub fn relaying(&self, tls: Option<ClientTls>) -> RelaySettings {
         let (node, mode) = (self.setting.me.address, self.mode);

@@ -154,12 +154,13 @@ mod tests {
     use crate::tls::fault::TlsFault;
     use crate::tls::session::TlsSession;
     use crate::tls::verify::TrustedClientVerifier;
+    use crate::wire::seal::ClusterKeys;
 
     fn node_certificate(keys: &[u8], name: &str) -> Arc<NodeCertificate> {
         use base64::Engine as _;
         let key = |byte: &u8| base64::prelude::BASE64_STANDARD.encode([*byte; 32]) + "\n";
         let file: String = keys.iter().map(key).collect();
-        NodeCertificate::new(&Seal::of_file(&file, name).expect("good keys"))
+        NodeCertificate::new(&Seal::with_keys(&ClusterKeys::parse(&file).expect("good keys"), name))
             .expect("a certificate")
     }
 

@@ -121,11 +121,6 @@ impl Seal {
         Seal { keys, context: context(name) }
     }
 
-    /// Makes the seal of the cluster `name` from its key file.
-    pub fn of_file(text: &str, name: &str) -> Result<Seal, KeyError> {
-        ClusterKeys::parse(text).map(|keys| Seal::with_keys(&keys, name))
-    }
-
     /// Makes the seal of a cluster without a key. It separates clusters of other names and
     /// versions, but keeps nobody out: for loopback, or where the operator allows it.
     pub fn without_key(name: &str) -> Seal {
@@ -202,7 +197,7 @@ mod tests {
     }
 
     fn seal(keys: &[u8], name: &str) -> Seal {
-        Seal::of_file(&file(keys), name).expect("good keys")
+        Seal::with_keys(&ClusterKeys::parse(&file(keys)).expect("good keys"), name)
     }
 
     #[test]
@@ -255,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_key_file_says_which_line_is_wrong() {
-        let read = |text: &str| Seal::of_file(text, "a").map(|seal| seal.keys.len());
+        let read = |text: &str| ClusterKeys::parse(text).map(|keys| keys.0.len());
         assert_eq!(read(&format!("# ours\n\n  {}\r\n", file(&[1]).trim())), Ok(1));
         assert_eq!(read("# none\n"), Err(KeyError::Empty));
         assert_eq!(read(&(file(&[1]) + "c2hvcnQ=\n")), Err(KeyError::Malformed(2)));

@@ -79,8 +79,8 @@ fn a_stanza_moves_as_it_is_with_a_line_for_the_senders_keys_and_one_for_a_variab
     assert!(lines[1].starts_with(
         "h.yml:4: remote_write[0].send_exemplars, queue_config, metadata_config: no effect"
     ));
-    let endpoints = highlander::config::file::parse(stanza.as_bytes(), |_| Ok(String::new()))
-        .expect("it is good");
+    let endpoints =
+        crate::config_file::parse(stanza.as_bytes(), |_| Ok(String::new())).expect("it is good");
     assert_eq!(
         endpoints[0].authorization.as_ref().map(|it| &*it.0),
         Some("Bearer geheim-${TOKEN}")
@@ -92,7 +92,7 @@ fn cut_or_changed_anywhere_a_file_is_read_or_refused_in_single_lines() {
     let mut count = 0;
     let mut parse = |bytes: &[u8]| {
         count += 1;
-        if let Err(faults) = highlander::config::file::parse(bytes, |_| Ok("geheim".to_owned())) {
+        if let Err(faults) = crate::config_file::parse(bytes, |_| Ok("geheim".to_owned())) {
             assert!(!faults.is_empty());
             for fault in faults {
                 assert!(fault.starts_with("highlander.yml:") && !fault.contains('\n'), "{fault}");

@@ -1,9 +1,13 @@
 //! The program as its users meet it: over sockets, as a process, from its package, with its page in
 //! a browser. Endpoints, sources and clients are threads of the tests.
 
+#[path = "../support/append.rs"]
+mod append;
 mod authority;
 mod browser;
 mod check;
+#[path = "../support/config_file.rs"]
+mod config_file;
 mod demo;
 mod dependencies;
 #[path = "../simulations/dice.rs"]

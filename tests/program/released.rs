@@ -8,7 +8,7 @@ use std::process::Command;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use highlander::cluster::message::ClusterMessage;
-use highlander::wire::seal::Seal;
+use highlander::wire::seal::{ClusterKeys, Seal};
 
 use crate::proxy::handover::stored;
 use crate::proxy::hold_dir::holding;
@@ -88,7 +88,7 @@ fn datagrams_of_each_release_are_understood_and_written_alike() {
     for release in releases("datagrams") {
         let text = fs::read_to_string(release.join("datagrams")).expect("it is there");
         let (key, datagrams) = text.split_once('\n').expect("a key, and then datagrams");
-        let seal = Seal::of_file(key, "highlander").expect("it is a key");
+        let seal = Seal::with_keys(&ClusterKeys::parse(key).expect("it is a key"), "highlander");
         let mut kinds = BTreeSet::new();
         for line in datagrams.lines() {
             let datagram = BASE64_STANDARD.decode(line).expect("it is base64");

@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use highlander::cli::Cli;
 use highlander::config::Config;
+use highlander::election::group_view::Cause;
+use highlander::ledger::io::history::HandoverRecord;
+use highlander::runtime::metrics::Counter;
 use highlander::server::{self, RunningServer};
 use highlander::wire::remote_write::encoding::Decoder;
 use highlander::wire::remote_write::points::Counts;
@@ -84,6 +87,27 @@ impl Proxy {
 
     pub fn connect(&self) -> Client {
         Client::connect(self.address)
+    }
+
+    /// Returns the sum of a counter over all threads.
+    pub fn count(&self, counter: Counter) -> u64 {
+        self.running.admin_state.total(counter)
+    }
+
+    /// Counts the promotions of all groups.
+    pub fn promotions(&self) -> u64 {
+        Cause::ALL.iter().map(|cause| self.running.admin_state.groups.promotions(*cause)).sum()
+    }
+
+    /// Returns the latest hand-overs, oldest first.
+    pub fn history(&self) -> Vec<HandoverRecord> {
+        self.running.admin_state.ledgers.context.history.all()
+    }
+
+    /// Returns the number of connections on each core.
+    pub fn connections(&self) -> Vec<u64> {
+        let cores = self.running.admin_state.cores.iter();
+        cores.map(|core| core.load.connections.load(Ordering::Relaxed)).collect()
     }
 }
 

@@ -2,6 +2,8 @@
 //! module says how to run a seed again.
 
 mod agenda;
+#[path = "../support/append.rs"]
+mod append;
 mod cluster;
 mod dice;
 #[path = "../judge/mod.rs"]
@@ -9,9 +11,11 @@ mod judge;
 mod ledger;
 mod queue;
 mod seeds;
+#[path = "../support/time.rs"]
+mod time;
+#[path = "../support/v2.rs"]
+mod v2;
 
 /// A tenth faster than the system's.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-#[path = "../support/v2.rs"]
-mod v2;

@@ -7,6 +7,7 @@ use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::journal::io::summaries::build_record;
 use crate::journal::record::RecordContent;
 use crate::queue::io::disk::LockedDir;
+use crate::support::time::SimulatedTime;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -23,7 +24,7 @@ fn folder(name: &str) -> PathBuf {
 
 impl Process {
     fn start(name: &str) -> Process {
-        static NANOS: AtomicU64 = AtomicU64::new(1);
+        static TIME: SimulatedTime = SimulatedTime::at(1);
         let groups = GroupRegistry::new(1, 10);
         let settings = HoldDirSettings {
             bytes_max: BYTES_MAX,
@@ -31,7 +32,7 @@ impl Process {
             replica_labels: Arc::default(),
         };
         let disk = LockedDir::open(&folder(name)).expect("a folder of its own");
-        let opened = recovery::open(disk, &settings, &groups, Clock::simulated(&NANOS));
+        let opened = recovery::open(disk, &settings, &groups, Clock::new(&TIME));
         Process { opened: opened.expect("it is readable"), groups }
     }
 

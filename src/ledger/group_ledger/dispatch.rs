@@ -20,8 +20,8 @@ impl GroupLedger {
     /// Returns the next batch of held samples. Call this after each input and tick, for as long as
     /// [`GroupLedger::has_due`] is true.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
-        let work_max = self.held.work_done() + POLLED_WORK_MAX;
-        while self.has_due(now) && self.held.work_done() < work_max {
+        let work_max = self.work_done() + POLLED_WORK_MAX;
+        while self.has_due(now) && self.work_done() < work_max {
             let index = self.held.poll_ready()?;
             let request = &mut self.held[index];
             if now < request.retry_deadline && self.sources[request.source].is_live {

@@ -6,7 +6,7 @@
 //!
 //! Each function here does the work of a general one, or tells its caller to use that one. The
 //! simulation and a fuzz target check that a ledger
-//! [without the fast path](GroupLedger::without_fast_path) behaves identically.
+//! [without the fast path](super::LedgerSettings::uses_fast_path) behaves identically.
 
 use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger};
 use crate::base::time::Millis;
@@ -60,7 +60,7 @@ impl GroupLedger {
     pub(super) fn fast_path(&self, request: RequestIndex) -> Option<FastPath> {
         let (source, oldest) = (self.held[request].source, self.held[request].oldest);
         let best = self.sources.preferred_source(source, oldest);
-        let is_fast_path = self.uses_fast_path
+        let is_fast_path = self.settings.uses_fast_path
             && self.role == LedgerRole::Leads
             && !self.is_closing
             && self.refused == 0

@@ -1,4 +1,4 @@
-//! Invariants that hold between calls to a ledger. Simulations and fuzzers check them.
+//! Invariants that hold between calls to a ledger. Debug builds, simulations and fuzzers check them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

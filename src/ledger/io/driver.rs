@@ -227,7 +227,8 @@ pub struct LedgerDriver {
     group: Arc<GroupState>,
     context: Arc<LedgerContext>,
     published: Arc<PublishedLedgerState>,
-    ledger: GroupLedger,
+    /// Others may only read it: the driver keeps the bodies of its requests.
+    pub ledger: GroupLedger,
     ranking: Ranking,
     /// The epochs of the views that the ranking was built from.
     epochs: Vec<(GroupId, Epoch)>,
@@ -271,8 +272,11 @@ impl LedgerDriver {
         context: Arc<LedgerContext>,
         published: Arc<PublishedLedgerState>,
     ) -> LedgerDriver {
-        let settings =
-            LedgerSettings { hold_window: HOLD_WINDOW, out_of_order: OutOfOrder::Refused };
+        let settings = LedgerSettings {
+            hold_window: HOLD_WINDOW,
+            out_of_order: OutOfOrder::Refused,
+            uses_fast_path: true,
+        };
         let mut ledger = GroupLedger::new(settings);
         // Records of an earlier process are replayed before the election is first consulted.
         ledger.set_role(LedgerRole::Follows, Millis(0));
@@ -601,7 +605,7 @@ impl LedgerDriver {
         self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
     }
 
-    /// Panics if the ledger, the bodies and their memory disagree. For simulations.
+    /// Panics if the ledger, the bodies and their memory disagree.
     pub fn assert_invariants(&self) {
         self.ledger.assert_invariants();
         let bodies = self.bodies.values().chain(&self.unread).map(HeldBody::bytes);
@@ -610,11 +614,6 @@ impl LedgerDriver {
         let has_body = |request| self.bodies.contains_key(request);
         assert!(self.in_flight.iter().all(has_body), "a batch keeps its body");
         assert!(self.in_flight.len() <= self.unanswered, "each batch awaits its answer");
-    }
-
-    /// See [`GroupLedger::work_done`].
-    pub fn work_done(&self) -> u64 {
-        self.ledger.work_done()
     }
 
     fn room(&self) -> Room {

@@ -57,7 +57,7 @@ pub struct QueueHandle {
     /// only under the engine's lock, so a core that holds both never waits for `progress`.
     core_access_lock: Arc<Mutex<()>>,
     depth: Arc<QueueDepth>,
-    speed: Arc<DiskSpeed>,
+    pub speed: Arc<DiskSpeed>,
     wake_sender: WakeCallback,
     skips: Sender<SkipRequest>,
 }
@@ -200,10 +200,6 @@ impl QueueHandle {
         replied.unwrap_or_else(|_| {
             Err("the queue's sender does not answer: see the status".to_owned())
         })
-    }
-
-    pub fn speed(&self) -> &DiskSpeed {
-        &self.speed
     }
 
     pub fn depth(&self) -> &QueueDepth {

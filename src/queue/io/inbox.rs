@@ -151,16 +151,6 @@ pub struct Append {
 }
 
 impl Append {
-    /// Builds an append and computes its digest. The source also serves as the group.
-    pub fn of(
-        request: WriteRequest,
-        source: SourceKey,
-        time: UnixMillis,
-        hash: Option<u128>,
-    ) -> Append {
-        Append { digest: request.digest(), request, source, group: source, time, hash }
-    }
-
     pub fn record_meta(&self, sequence: Sequence) -> RecordMeta {
         RecordMeta { sequence, time: self.time, source: self.source }
     }

@@ -101,10 +101,6 @@ impl Decoder {
         }
         &mut self.buffer[..bytes]
     }
-
-    pub fn bytes(&self) -> usize {
-        self.buffer.capacity()
-    }
 }
 
 #[cfg(test)]
@@ -146,7 +142,10 @@ mod tests {
                 let limit = giant as usize;
                 assert_eq!(decoder.decode(&body, limit), Ok(message.as_slice()));
                 assert_eq!(decode(&body, limit).as_ref(), Ok(&message));
-                assert!(decoder.bytes() <= message.len().max(DECODER_BYTES_KEPT_MAX) + (128 << 10));
+                assert!(
+                    decoder.buffer.capacity()
+                        <= message.len().max(DECODER_BYTES_KEPT_MAX) + (128 << 10)
+                );
                 for end in 0..body.len().min(300) {
                     assert!(decoder.decode(&body[..end], limit).is_err(), "cut at {end}");
                 }

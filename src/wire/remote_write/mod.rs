@@ -9,7 +9,7 @@ mod custom_buckets;
 pub mod edits;
 pub mod encoding;
 pub mod error;
-mod identity;
+pub mod identity;
 pub mod invalid_series;
 pub mod label_cache;
 pub mod labels;

@@ -54,10 +54,6 @@ impl Counts {
         self.samples + self.histograms
     }
 
-    pub fn is_empty(&self) -> bool {
-        *self == Counts::default()
-    }
-
     // A body is shorter than 4 GiB and a point takes at least two bytes, so no count overflows
     // within one body.
 

@@ -6,7 +6,7 @@
 
 use super::edits::Edit;
 use super::error::BodyError;
-pub use super::identity::{Alias, SYMBOL_BYTES};
+pub use super::identity::Alias;
 use super::identity::{Identified, Identifier, Scratch};
 use super::label_cache::LabelCache;
 use super::labels::{Label, LabelSet, SERIES_LABELS, text_bytes};

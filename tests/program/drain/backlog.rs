@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
-use highlander::queue::io::inbox::Append;
 use highlander::wire::remote_write::{snappy, v1};
 
+use crate::append::append_of;
 use crate::drain::child::{Process, Task};
 use crate::drain::rig::{Place, Plan, Rig, now_ms, written};
 use crate::drain::sink::Sink;
@@ -36,7 +36,7 @@ fn a_backlog_is_drained_in_little_memory() {
     let request = |number: u64| {
         let shard = number % SHARDS;
         let push = written(&format!("X-Id: {shard}/{number}\r\n"), &bodies[shard as usize]);
-        Append::of(push, SourceKey(1), UnixMillis(now_ms()), None)
+        append_of(push, SourceKey(1), UnixMillis(now_ms()), None)
     };
     let nowhere: SocketAddr = "127.0.0.1:9".parse().expect("an address");
     for in_flight in [1, 4] {

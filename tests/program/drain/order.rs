@@ -100,7 +100,7 @@ fn one_by_one_on_a_slow_disk_the_next_goes_when_the_mark_is_written() {
     let place = Place::new("slow-mark");
     let sink = Sink::start(|_, _| NO_CONTENT.to_vec());
     let rig = Rig::start(&place.0, &Plan::before(sink.address));
-    let speed = rig.queue.queue.speed();
+    let speed = &rig.queue.queue.speed;
     speed.measure(speed.now(), || std::thread::sleep(Duration::from_millis(20)));
     let ids: Vec<Id> = (0..600).map(|it| (1, it)).collect();
     rig.append(1, &ids, 50);

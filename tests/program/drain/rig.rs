@@ -34,6 +34,7 @@ use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::remote_write::{snappy, v1};
 use monoio::io::AsyncReadRent as _;
 
+use crate::append::append_of;
 use crate::drain::sink::Id;
 use crate::support::PATIENCE;
 
@@ -239,7 +240,7 @@ fn planned(dir: &Path, plan: &Plan) -> config::endpoint::EndpointSetting {
         plan.queue
     );
     let read = |path: &Path| std::fs::read_to_string(path);
-    config::file::parse(text.as_bytes(), read).expect("the plan is good").swap_remove(0)
+    crate::config_file::parse(text.as_bytes(), read).expect("the plan is good").swap_remove(0)
 }
 
 fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
@@ -284,7 +285,7 @@ pub fn append(source: u64, id: Id, body_bytes: usize) -> Append {
     // The process id shows at the sink whether the source or the queue has repeated a request.
     let life = std::process::id();
     let push = written(&format!("X-Id: {shard}/{number}\r\nX-Life: {life}\r\n"), &body);
-    Append::of(push, SourceKey(source), UnixMillis(now_ms()), None)
+    append_of(push, SourceKey(source), UnixMillis(now_ms()), None)
 }
 
 /// A request as it is written for all endpoints.

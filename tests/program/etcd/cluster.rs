@@ -62,11 +62,11 @@ impl TwoNodes {
     }
 
     fn relayed(&self, node: usize) -> u64 {
-        self.nodes[node].running.count(Counter::Relayed)
+        self.nodes[node].count(Counter::Relayed)
     }
 
     fn forwarded(&self, node: usize) -> u64 {
-        self.nodes[node].running.count(Counter::Forwarded)
+        self.nodes[node].count(Counter::Forwarded)
     }
 
     /// The leader: it forwards a request that is pushed to it directly.

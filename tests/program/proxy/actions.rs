@@ -137,7 +137,7 @@ fn a_pinned_source_takes_over_without_a_sample_lost_or_doubled() {
         let left_out = pushed.iter().filter(|at| **at > round && **at < from).count();
         assert_eq!(left_out, 0, "between {until} and {from}");
     }
-    let records = proxy.running.history();
+    let records = proxy.history();
     assert!(records.iter().all(|record| record.cost.lost == 0));
     let reasons: Vec<String> = records.iter().map(|record| record.cause.to_string()).collect();
     assert_eq!(reasons, ["order", "weight", "order"]);

@@ -72,7 +72,7 @@ fn two_clients_behind_one_balancer_are_two_sources_by_either_version_of_the_prox
             assert_eq!(shard.ask(&push(5, b"one's shard")).status, 204);
             assert_eq!(one.ask(&push(5, b"one again")).status, 204);
             assert_eq!(bodies(&endpoint), ["one", "one's shard", "one again"]);
-            assert_eq!(proxy.running.count(Counter::ProxyHeadersMalformed), 0);
+            assert_eq!(proxy.count(Counter::ProxyHeadersMalformed), 0);
         }
     });
 }
@@ -144,8 +144,8 @@ fn a_proxy_header_of_an_untrusted_client_is_a_malformed_request() {
                 assert_eq!(client.answer().status, 400);
                 client.assert_closed();
             }
-            assert_eq!(proxy.running.count(Counter::Malformed), 2);
-            assert_eq!(proxy.running.count(Counter::ProxyHeadersMalformed), 0);
+            assert_eq!(proxy.count(Counter::Malformed), 2);
+            assert_eq!(proxy.count(Counter::ProxyHeadersMalformed), 0);
         }
         assert!(endpoint.got().is_empty());
     });
@@ -171,8 +171,8 @@ fn a_malformed_header_of_a_trusted_proxy_is_refused_closed_and_counted() {
         let mut client = connect_from(BALANCER, proxy.address);
         client.send(&line("192.0.2.7", 1).repeat(2));
         assert_eq!(client.answer().status, 400);
-        assert_eq!(proxy.running.count(Counter::ProxyHeadersMalformed), 3);
-        assert_eq!(proxy.running.count(Counter::Malformed), 4);
+        assert_eq!(proxy.count(Counter::ProxyHeadersMalformed), 3);
+        assert_eq!(proxy.count(Counter::Malformed), 4);
     });
 }
 
@@ -305,7 +305,7 @@ fn a_weight_that_is_not_trusted_makes_nobody_heavier_and_no_two_sources() {
             b"POST /w?highlander_weight=x HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nfirst",
         );
         assert_eq!(bodies(&endpoint), ["first"; 3]);
-        assert_eq!(proxy.running.count(Counter::WeightsUnreadable), 0);
+        assert_eq!(proxy.count(Counter::WeightsUnreadable), 0);
     });
 }
 
@@ -338,11 +338,7 @@ fn rules_that_are_read_again_count_for_the_connections_that_are_there() {
         push(["a2", "b2"]);
         push(["a3", "b3"]);
         assert_eq!(bodies(&endpoint), ["a1", "a2", "b2", "b3"]);
-        assert_eq!(
-            rig.proxy.running.connections().iter().sum::<u64>(),
-            2,
-            "they are the same connections"
-        );
+        assert_eq!(rig.proxy.connections().iter().sum::<u64>(), 2, "they are the same connections");
         let faults = rig
             .reload(&with("trust_weight: false\nsource_identity: user\n"))
             .expect_err("it can't change");

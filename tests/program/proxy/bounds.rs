@@ -26,7 +26,7 @@ fn connections_beyond_the_limit_are_answered_503_and_others_are_not_disturbed() 
         assert_eq!(answer.status, 503);
         assert!(answer.head.contains("Retry-After: "));
         refused.assert_closed();
-        assert_eq!(proxy.running.count(Counter::ConnectionsRefused), 1);
+        assert_eq!(proxy.count(Counter::ConnectionsRefused), 1);
         good.pop();
         until("there is room again", || proxy.connect().ask(&push(1, b"x")).status == 204);
         assert!(good.iter_mut().all(|client| client.ask(&push(1, b"x")).status == 204));
@@ -40,11 +40,11 @@ fn eight_connections_are_never_spread_worse_than_five_to_three() {
         let proxy = Proxy::start(driver, endpoint.address);
         for round in 0..200 {
             let clients: Vec<Client> = (0..8).map(|_| proxy.connect()).collect();
-            until("all are taken", || proxy.running.connections().iter().sum::<u64>() == 8);
-            let most = proxy.running.connections().into_iter().max();
-            assert!(most <= Some(5), "round {round}: {:?}", proxy.running.connections());
+            until("all are taken", || proxy.connections().iter().sum::<u64>() == 8);
+            let most = proxy.connections().into_iter().max();
+            assert!(most <= Some(5), "round {round}: {:?}", proxy.connections());
             drop(clients);
-            until("all are gone", || proxy.running.connections().iter().sum::<u64>() == 0);
+            until("all are gone", || proxy.connections().iter().sum::<u64>() == 0);
         }
     });
 }
@@ -74,7 +74,7 @@ fn more_groups_or_sources_than_there_may_be_are_refused_and_counted() {
             for number in 1..groups - 1 {
                 assert_eq!(ask(format!("highlander_group={number}")).status, 204);
             }
-            let count = |counter| proxy.running.count(counter);
+            let count = |counter| proxy.count(counter);
             assert_eq!((count(Counter::SourcesRefused), count(Counter::GroupsRefused)), (1, 0));
             assert_eq!(ask("highlander_group=more".into()).status, 503);
             assert_eq!(ask("highlander_group=more".into()).status, 503);
@@ -177,18 +177,17 @@ fn requests_in_flight_are_finished_before_the_end_and_idle_connections_close_at_
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok");
             }
         });
-        let Proxy { running, address } = Proxy::start(driver, endpoint.address);
-        let mut idle = Client::connect(address);
-        let mut busy = Client::connect(address);
-        let mut half = Client::connect(address);
+        let proxy = Proxy::start(driver, endpoint.address);
+        let (mut idle, mut busy, mut half) = (proxy.connect(), proxy.connect(), proxy.connect());
+        let address = proxy.address;
         busy.send(&push(1, b"x"));
         let head = b"POST /api/v1/write?highlander_weight=1 HTTP/1.1\r\nHost: proxy:9091\r\n\
                      Expect: 100-continue\r\nContent-Length: 4\r\n\r\n";
         // The 100 shows that the head was read: otherwise the connection would count as idle.
         assert_eq!(half.ask(head).status, 100);
         half.send(b"ha");
-        until("it is promoted", || running.promotions() == 1);
-        let stopped = std::thread::spawn(move || running.stop());
+        until("it is promoted", || proxy.promotions() == 1);
+        let stopped = std::thread::spawn(move || proxy.running.stop());
         idle.assert_closed();
         half.send(b"lf");
         may_answer.store(true, Ordering::Relaxed);
@@ -214,7 +213,7 @@ fn the_shutdown_does_not_wait_longer_than_its_timeout() {
         });
         let mut busy = proxy.connect();
         busy.send(&push(1, b"x"));
-        until("it is promoted", || proxy.running.promotions() == 1);
+        until("it is promoted", || proxy.promotions() == 1);
         let start = Instant::now();
         proxy.running.stop();
         assert!(start.elapsed() >= Duration::from_millis(900));

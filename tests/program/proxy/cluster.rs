@@ -15,7 +15,7 @@ use highlander::election::group_view::Epoch;
 use highlander::election::source::{GroupName, SourceName, Weight};
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::seal::{Seal, Stamp};
+use highlander::wire::seal::{ClusterKeys, Seal, Stamp};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::proxy::handover::{
@@ -77,7 +77,7 @@ pub fn first_to_lead(ports: &[u16]) -> usize {
 }
 
 fn count(node: &Proxy, counter: Counter) -> u64 {
-    node.running.count(counter)
+    node.count(counter)
 }
 
 /// Sends a request until it is accepted: a node that has just started answers 503.
@@ -231,13 +231,12 @@ fn answers_of_the_endpoint_and_heads_of_any_length_pass_through_another_node() {
     }
 }
 
-/// Sends the node `count` messages, sealed with the right key.
-fn say(node: &Proxy, seal: &Seal, stamp: Stamp, notice: &ClusterMessage, count: usize) {
+/// Sends the node on this port `count` messages, sealed with the right key.
+fn say(port: u16, seal: &Seal, stamp: Stamp, notice: &ClusterMessage, count: usize) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    let to = node.running.cluster_address().expect("it is in a cluster");
     let datagram = seal.seal([7; 24], stamp, &notice.encode()).expect("a short notice");
     for _ in 0..count {
-        socket.send_to(&datagram, to).expect("a way on loopback");
+        socket.send_to(&datagram, ("127.0.0.1", port)).expect("a way on loopback");
     }
 }
 
@@ -263,8 +262,11 @@ fn a_datagram_that_comes_again_or_from_elsewhere_changes_nothing() {
         low_mark: None,
     }]);
     let stamp = Stamp { process: 1, sequence: 1 };
-    for seal in [Seal::without_key("another"), Seal::of_file(KEY, "highlander").expect("a key")] {
-        nodes.iter().for_each(|node| say(node, &seal, stamp, &claim, 10));
+    for seal in [
+        Seal::without_key("another"),
+        Seal::with_keys(&ClusterKeys::parse(KEY).expect("a key"), "highlander"),
+    ] {
+        ports.iter().for_each(|port| say(*port, &seal, stamp, &claim, 10));
     }
     for node in &nodes {
         until("they are counted", || count(node, Counter::DatagramsForeign) == 20);
@@ -272,7 +274,7 @@ fn a_datagram_that_comes_again_or_from_elsewhere_changes_nothing() {
     let ours = Seal::without_key("highlander");
     let ask_views =
         ClusterMessage::StatusRequest(Node::with_address(([127, 0, 0, 1], 1).into()), None);
-    say(&nodes[0], &ours, stamp, &ask_views, 10);
+    say(ports[0], &ours, stamp, &ask_views, 10);
     until("they are counted", || count(&nodes[0], Counter::DatagramsReplayed) == 9);
     assert_eq!(changes(), 1);
     for node in &nodes {
@@ -295,7 +297,7 @@ fn a_flood_of_datagrams_does_not_change_who_leads() {
         assert_eq!(ask(node, &write("a", 1, Protocol::V1, at, 1.0)).status, 204);
     }
     let targets: Vec<SocketAddr> =
-        nodes.iter().filter_map(|node| node.running.cluster_address()).collect();
+        ports.iter().map(|port| ([127, 0, 0, 1], *port).into()).collect();
     let flood = std::thread::spawn(move || {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         let begun = Instant::now();
@@ -437,7 +439,7 @@ fn a_relayed_source_is_idle_while_its_connection_is_open_and_lost_when_it_is_clo
     let follower = 1 - leader(&nodes);
     let mut source = nodes[follower].connect();
     let mut standby = nodes[follower].connect();
-    let promotions = || nodes.iter().map(|node| node.running.promotions()).sum::<u64>();
+    let promotions = || nodes.iter().map(|node| node.promotions()).sum::<u64>();
     until("the heavier one is promoted", || {
         let at = now_ms();
         assert_eq!(source.ask(&write("a", 9, Protocol::V1, at, 1.0)).status, 204);
@@ -471,7 +473,7 @@ fn a_relayed_source_whose_proxy_closes_each_connection_is_not_lost() {
     closing.splice(line_end..line_end, *b"Connection: close\r\n");
     assert_eq!(ask(&nodes[follower], &closing).status, 204);
     let standby = write("b", 1, Protocol::V1, at, 2.0);
-    let promotions = || nodes.iter().map(|node| node.running.promotions()).sum::<u64>();
+    let promotions = || nodes.iter().map(|node| node.promotions()).sum::<u64>();
     let before = promotions();
     // Three times the expiry of a source without a connection.
     for _ in 0..30 {

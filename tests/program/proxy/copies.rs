@@ -32,10 +32,10 @@ fn the_next_leader_sends_what_the_last_one_held_if_the_promoted_source_is_gone_t
                 [("a", 5), ("b", 1)].map(|it| ask(&leader, &empty(it.0, it.1)).status),
                 [204; 2]
             );
-            leader.running.count(Counter::CopiesSent) > 0
+            leader.count(Counter::CopiesSent) > 0
         });
         let _open = push_with_standby_ahead(&leader, start);
-        assert_eq!(leader.running.count(Counter::CopiesUnsent), 0);
+        assert_eq!(leader.count(Counter::CopiesUnsent), 0);
         leader.running.stop();
         assert_standby_takes_over(&other, &endpoint, start);
     });

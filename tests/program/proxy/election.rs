@@ -25,9 +25,9 @@ fn only_the_promoted_sources_data_goes_out_and_the_heavier_one_takes_over() {
         assert_eq!(light.ask(&push(10, &body(1_000_000))).status, 204);
         assert_eq!(light.ask(&push(10, b"light 4")).status, 204);
         assert_eq!(bodies(&endpoint), ["light 1", "light 2", "heavy 1", "heavy 2"]);
-        assert_eq!(proxy.running.count(Counter::Standby), 3);
-        assert_eq!(proxy.running.count(Counter::Forwarded), 4);
-        assert_eq!(proxy.running.promotions(), 2);
+        assert_eq!(proxy.count(Counter::Standby), 3);
+        assert_eq!(proxy.count(Counter::Forwarded), 4);
+        assert_eq!(proxy.promotions(), 2);
     });
 }
 
@@ -68,7 +68,7 @@ fn a_prometheus_with_fifty_shards_is_one_source() {
             }
         }
         assert_eq!(endpoint.got().len(), 150);
-        assert_eq!(proxy.running.promotions(), 1);
+        assert_eq!(proxy.promotions(), 1);
     });
 }
 
@@ -124,7 +124,7 @@ fn a_weight_that_is_no_number_counts_as_zero_and_is_counted() {
         odd.ask(
             b"POST /w?highlander_weight=heavy HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nodd",
         );
-        assert_eq!(proxy.running.count(Counter::WeightsUnreadable), 1);
+        assert_eq!(proxy.count(Counter::WeightsUnreadable), 1);
         proxy.connect().ask(&push(1, b"one"));
         assert_eq!(bodies(&endpoint), ["odd", "one"]);
     });
@@ -161,7 +161,7 @@ fn a_lost_source_is_replaced_by_the_heaviest_live_standby_without_waiting_for_it
         light.ask(&push(1, b"-"));
         heavy.ask(&push(9, b"-"));
         drop(promoted);
-        until("the promoted source changes", || proxy.running.promotions() == 2);
+        until("the promoted source changes", || proxy.promotions() == 2);
         // The light source pushes first, and is still only a standby.
         light.ask(&push(1, b"light"));
         heavy.ask(&push(9, b"heavy"));
@@ -204,7 +204,7 @@ fn idle_is_not_dead_where_a_balancer_sends_for_two_sources_on_one_connection() {
             std::thread::sleep(Duration::from_secs(1));
         }
         assert_eq!(endpoint.got().len(), 3);
-        assert_eq!(proxy.running.promotions(), 1);
+        assert_eq!(proxy.promotions(), 1);
     });
 }
 
@@ -236,7 +236,7 @@ fn a_source_behind_a_proxy_that_closes_each_connection_keeps_its_place() {
                 }
             }
             assert_eq!(bodies(&endpoint), ["from 50"; 3], "{version}");
-            assert_eq!(proxy.running.promotions(), 1);
+            assert_eq!(proxy.promotions(), 1);
         }
     });
 }

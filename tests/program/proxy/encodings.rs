@@ -89,7 +89,7 @@ fn a_standbys_zstd_is_held_filtered_and_sent_on_and_the_promoted_ones_goes_byte_
         for times in [&part[..], &all] {
             assert_eq!(b.ask(&write("b", 1, times, 2.0)).status, 204);
         }
-        assert_eq!(proxy.running.count(Counter::Held), 2);
+        assert_eq!(proxy.count(Counter::Held), 2);
         drop(a);
         await_hand_overs(&proxy, 1);
         let of_a = (0..6).map(|scrape| (start + scrape * 1000, 1.0));
@@ -116,7 +116,7 @@ fn an_endpoint_without_zstd_gets_snappy_and_the_source_does_not_notice() {
             assert_eq!(asked, [true, false, false, false, false], "it is asked once");
             let all: Vec<_> = (0..4).map(|scrape| (start + scrape * 1000, 1.0)).collect();
             assert_eq!(taken(&endpoint), all);
-            assert_eq!(proxy.running.count(Counter::Reencoded), 4);
+            assert_eq!(proxy.count(Counter::Reencoded), 4);
             let head = &endpoint.got()[1].head;
             assert!(head.contains("\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n"), "{head}");
             assert!(!head.contains("VictoriaMetrics"), "{head}");
@@ -192,14 +192,14 @@ fn remote_write_without_a_type_is_held_and_a_remote_read_is_not() {
         assert_eq!(a.ask(&write("a", 5, &[now_ms()], 1.0)).status, 204);
         let snappy = "Content-Encoding: snappy\r\n";
         assert_eq!(b.ask(&with_lines("b", 1, snappy, b"any")).status, 204);
-        assert_eq!(proxy.running.count(Counter::Held), 1);
+        assert_eq!(proxy.count(Counter::Held), 1);
         assert_eq!(b.ask(&with_lines("b", 1, "", b"")).status, 204, "a probe");
         let read = format!(
             "{snappy}Content-Type: application/x-protobuf\r\n\
              X-Prometheus-Remote-Read-Version: 0.1.0\r\n"
         );
         assert_eq!(b.ask(&with_lines("b", 1, &read, b"any")).status, 204);
-        let counted = [Counter::Held, Counter::Standby].map(|it| proxy.running.count(it));
+        let counted = [Counter::Held, Counter::Standby].map(|it| proxy.count(it));
         assert_eq!(counted, [1, 2]);
     });
 }
@@ -266,7 +266,7 @@ fn a_node_relays_zstd_as_it_came() {
             let node = &nodes[scrape as usize % 2];
             assert_eq!(ask(node, &sent[scrape as usize]).status, 204);
         }
-        assert!(nodes.iter().any(|node| node.running.count(Counter::Relayed) >= 2));
+        assert!(nodes.iter().any(|node| node.count(Counter::Relayed) >= 2));
         assert_eq!(endpoint.got().len(), 6);
         for (got, sent) in endpoint.got().iter().zip(&sent) {
             assert!(has_zstd(got) && sent.ends_with(&got.body), "{}", got.head);

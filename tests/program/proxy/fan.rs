@@ -147,8 +147,8 @@ fn each_endpoint_gets_the_same_body_behind_a_head_of_its_own() {
                 }
             }
         }
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 3, "each is used again");
-        assert_eq!(proxy.running.count(Counter::Forwarded), 11);
+        assert_eq!(proxy.count(Counter::EndpointConnections), 3, "each is used again");
+        assert_eq!(proxy.count(Counter::Forwarded), 11);
     });
 }
 
@@ -291,7 +291,7 @@ fn a_request_that_one_endpoint_stores_and_another_rejects_is_not_sent_again_in_a
         let of_b = (5..10).map(|scrape| (start + scrape * 1000 + 600, 2.0));
         let expected: Vec<_> = of_a.chain(of_b).collect();
         assert_eq!(stored(&stores), expected, "nothing comes twice");
-        let cost = proxy.running.history()[0].cost;
+        let cost = proxy.history()[0].cost;
         assert_eq!((cost.replayed, cost.lost), (0, 15), "one lacks all of them");
     });
 }
@@ -328,9 +328,9 @@ fn a_hand_over_sends_on_to_all_and_waits_for_all() {
         let (one, other) = (Endpoint::storage(), saying(&STATUS));
         let proxy = before_all(driver, &[&one, &other], quick);
         let (mut b, start) = leave_in_doubt(&proxy, &STATUS);
-        until("the other is promoted", || proxy.running.promotions() == 2);
+        until("the other is promoted", || proxy.promotions() == 2);
         std::thread::sleep(Duration::from_millis(1000));
-        assert_eq!(proxy.running.count(Counter::HandOvers), 0, "it is not certain of both");
+        assert_eq!(proxy.count(Counter::HandOvers), 0, "it is not certain of both");
         STATUS.store(204, Ordering::Relaxed);
         await_hand_overs(&proxy, 1);
         assert_eq!(b.ask(&write("b", 1, Protocol::V1, start + 6600, 2.0)).status, 204);
@@ -354,7 +354,7 @@ fn requests_that_are_forwarded_unread_go_to_all_endpoints() {
         let mut client = proxy.connect();
         let mut sent = Vec::new();
         let deadline = Instant::now() + PATIENCE;
-        while proxy.running.count(Counter::DeliveredDropped) < 4 {
+        while proxy.count(Counter::DeliveredDropped) < 4 {
             assert!(Instant::now() < deadline, "all of it is read");
             let number = sent.len();
             sent.push([&number.to_le_bytes()[..], &body(4_000_000)].concat());
@@ -384,8 +384,8 @@ fn a_connection_of_one_endpoint_that_dies_is_tried_once_more_and_the_others_do_n
         for number in 0..10 {
             assert_eq!(client.ask(&opaque(&body(number * 9000))).status, 204);
         }
-        assert_eq!(proxy.running.count(Counter::EndpointRetried), 9);
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 11);
+        assert_eq!(proxy.count(Counter::EndpointRetried), 9);
+        assert_eq!(proxy.count(Counter::EndpointConnections), 11);
         assert_eq!(keeps.got().len(), 10);
     });
 }
@@ -429,7 +429,7 @@ fn relayed_requests_get_the_same_heads() {
         assert_eq!(ask(node, &opaque(b"to all")).status, 204);
         assert_eq!(ask(node, &no_write(b"to the first")).status, 204);
     }
-    let relayed = nodes.iter().map(|node| node.running.count(Counter::Relayed));
+    let relayed = nodes.iter().map(|node| node.count(Counter::Relayed));
     assert_eq!(relayed.max(), Some(2), "one of them does not lead");
     for (endpoint, target, count) in [(&one, "/one?k=v", 4), (&other, "/api/v1/write", 2)] {
         let got = endpoint.got();

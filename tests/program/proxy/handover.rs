@@ -73,7 +73,7 @@ pub fn quick(cli: &mut highlander::cli::Cli) {
 /// Waits until `count` hand-overs have ended.
 pub fn await_hand_overs(proxy: &Proxy, count: u64) {
     let deadline = Instant::now() + Duration::from_secs(40);
-    while proxy.running.count(Counter::HandOvers) < count {
+    while proxy.count(Counter::HandOvers) < count {
         assert!(Instant::now() < deadline, "no hand-over");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -175,7 +175,7 @@ fn a_standbys_requests_are_sent_on_when_the_promoted_source_dies_and_nothing_twi
         let of_a = (0..6).map(|scrape| (start + scrape * 1000, 1.0));
         let of_b = (5..11).map(|scrape| (start + scrape * 1000 + 600, 2.0));
         assert_eq!(stored(&endpoint), of_a.chain(of_b).collect::<Vec<_>>());
-        let record = &proxy.running.history()[0];
+        let record = &proxy.history()[0];
         assert_eq!((record.from.as_str(), record.to.as_str()), ("a", "b"));
         assert_eq!((record.cost.replayed, record.cost.lost), (15, 0));
     });
@@ -198,7 +198,7 @@ fn a_held_request_of_version_2_is_answered_with_what_it_carries() {
         // written.
         let torn = b.ask(&remote_write("b", 1, "io.prometheus.write.v2.Request", b"torn"));
         assert_eq!(torn.undated(), "HTTP/1.1 204 No Content\r\n\r\n");
-        assert_eq!(proxy.running.count(Counter::Held), 2);
+        assert_eq!(proxy.count(Counter::Held), 2);
     });
 }
 
@@ -218,7 +218,7 @@ fn a_body_that_cannot_be_read_is_sent_as_it_is_live_and_in_a_hand_over() {
         let got = endpoint.got();
         let bodies: Vec<&[u8]> = got.iter().map(|got| got.body.as_slice()).collect();
         assert_eq!(bodies, [b"live".as_slice(), b"held"]);
-        assert_eq!(proxy.running.count(Counter::Unreadable), 2);
+        assert_eq!(proxy.count(Counter::Unreadable), 2);
     });
 }
 
@@ -245,7 +245,7 @@ fn a_standby_is_told_to_come_again_when_there_is_no_room_and_the_promoted_one_go
             }
         }
         assert!(refused > 50, "{refused}");
-        assert_eq!(proxy.running.count(Counter::HoldRefused), refused);
+        assert_eq!(proxy.count(Counter::HoldRefused), refused);
         assert_eq!(stored(&endpoint).len(), 200);
     });
 }
@@ -316,7 +316,7 @@ fn a_promoted_source_that_falls_behind_is_replaced_by_a_fresher_one() {
                     std::thread::sleep(Duration::from_millis(50));
                 }
             });
-            while proxy.running.history().is_empty() {
+            while proxy.history().is_empty() {
                 assert!(Instant::now() < deadline, "it stayed promoted");
                 // The source manages to send a tenth of each second.
                 let now = now_ms();
@@ -326,7 +326,7 @@ fn a_promoted_source_that_falls_behind_is_replaced_by_a_fresher_one() {
             }
             is_over.store(true, Ordering::Relaxed);
         });
-        let record = &proxy.running.history()[0];
+        let record = &proxy.history()[0];
         assert_eq!((record.to.as_str(), record.cause.to_string().as_str()), ("b", "lag"));
         let stored = stored(&endpoint);
         assert!(stored.is_sorted_by(|one, next| one.0 < next.0), "{stored:?}");
@@ -355,7 +355,7 @@ fn a_lone_source_is_forwarded_unread_and_the_backlog_of_a_new_standby_is_not_sto
             std::thread::sleep(Duration::from_millis(400));
             scrapes
         };
-        while proxy.running.count(Counter::DeliveredDropped) < 8 {
+        while proxy.count(Counter::DeliveredDropped) < 8 {
             assert!(push_a() < 100, "it is read for ever");
         }
         let (mut next, mut scrape) = (push_a(), 0);

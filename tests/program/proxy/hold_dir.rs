@@ -151,7 +151,7 @@ fn a_full_folder_refuses_the_standby_and_not_the_promoted_source() {
     let mut answers = (0..1000).map(|late| b.ask(&of_standby(start + late, OF_STANDBY)));
     let refused = answers.find(|it| it.status != 204).expect("they do not all fit");
     assert!(refused.status == 503 && find(&refused.body, b"--hold-dir").is_some(), "{refused:?}");
-    assert!(proxy.running.count(Counter::HoldDirUnwritten) > 0);
+    assert!(proxy.count(Counter::HoldDirUnwritten) > 0);
     assert_eq!(a.ask(&of_promoted(start, OF_PROMOTED)).status, 204);
     let bytes: u64 = files(&folder).iter().flat_map(fs::metadata).map(|it| it.len()).sum();
     assert!((32 << 10..=64 << 10).contains(&bytes), "{bytes}");

@@ -224,7 +224,7 @@ fn a_source_of_version_2_of_which_a_part_goes_is_told_the_counts_of_the_whole() 
     let answer = pair.send(0, "io.prometheus.write.v2.Request", &message.finish());
     assert!(answer.head.contains("Samples-Written: 3\r\n"), "{answer:?}");
     let part = Counts::of(Protocol::V2, &pair.messages()[3]).expect("it can be read");
-    assert_eq!((part.samples, pair.proxy.running.count(Counter::Filtered)), (1, 1));
+    assert_eq!((part.samples, pair.proxy.count(Counter::Filtered)), (1, 1));
 }
 
 /// Returns a message with an exemplar of the series `work`, in an entry without samples.

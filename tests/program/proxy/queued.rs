@@ -92,8 +92,8 @@ fn requests_queued_for_all_endpoints_are_accepted_and_there_after_the_shutdown()
                 assert_eq!(answer.undated(), "HTTP/1.1 204 No Content\r\n\r\n");
                 sent.push(body);
             }
-            assert_eq!(proxy.running.count(Counter::QueueStored), 20);
-            assert_eq!(proxy.running.count(Counter::Forwarded), 10);
+            assert_eq!(proxy.count(Counter::QueueStored), 20);
+            assert_eq!(proxy.count(Counter::Forwarded), 10);
             proxy.running.stop();
         }
         for place in [0, 1] {
@@ -145,8 +145,8 @@ fn a_queued_request_is_not_stored_again_while_another_endpoint_fails() {
         for _ in 0..20 {
             assert_eq!(client.ask(&opaque(b"again")).status, 503);
         }
-        assert_eq!(proxy.running.count(Counter::QueueStored), 1);
-        assert_eq!(proxy.running.count(Counter::QueueDuplicates), 19);
+        assert_eq!(proxy.count(Counter::QueueStored), 1);
+        assert_eq!(proxy.count(Counter::QueueDuplicates), 19);
         STATUS.store(204, Ordering::Relaxed);
         assert_eq!(client.ask(&opaque(b"again")).status, 204);
         // An acknowledged body may come once more, such as metadata.
@@ -174,8 +174,8 @@ fn a_request_that_a_balancer_numbers_anew_at_each_try_is_recognised() {
             let request = with_line(&opaque(b"again"), &format!("THANOS-TENANT: {tenant}"));
             assert_eq!(client.ask(&request).status, 503);
         }
-        assert_eq!(proxy.running.count(Counter::QueueStored), 3);
-        assert_eq!(proxy.running.count(Counter::QueueDuplicates), 19);
+        assert_eq!(proxy.count(Counter::QueueStored), 3);
+        assert_eq!(proxy.count(Counter::QueueDuplicates), 19);
         proxy.running.stop();
         assert_eq!(folder.records(1).len(), 3);
     });
@@ -205,7 +205,7 @@ fn a_full_queue_is_a_503_and_the_other_endpoints_get_the_request() {
             assert_eq!(answer.status, 503);
             assert!(answer.head.contains("Retry-After: "), "{answer:?}");
         }
-        assert_eq!(proxy.running.count(Counter::QueueRefused), 20 - taken as u64);
+        assert_eq!(proxy.count(Counter::QueueRefused), 20 - taken as u64);
         assert_eq!(bodies(&direct).len(), 20);
         proxy.running.stop();
         assert_eq!(folder.records(1).len(), taken);
@@ -249,7 +249,7 @@ fn a_hand_over_goes_through_the_queue_and_queues_nothing_twice() {
         let (folder, direct, nowhere) = (Folder::new(), saying(&STATUS), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&direct, &nowhere], &folder, &[1], quick));
         let (mut b, start) = leave_in_doubt(&proxy, &STATUS);
-        until("it is tried again", || proxy.running.count(Counter::QueueDuplicates) > 2);
+        until("it is tried again", || proxy.count(Counter::QueueDuplicates) > 2);
         STATUS.store(204, Ordering::Relaxed);
         await_hand_overs(&proxy, 1);
         assert_eq!(b.ask(&write("b", 1, Protocol::V1, start + 6600, 2.0)).status, 204);
@@ -284,7 +284,7 @@ fn a_busy_core_still_ticks_its_ledgers() {
         let mut client = proxy.connect();
         let deadline = Instant::now() + PATIENCE;
         let mut number = 0_u64;
-        while proxy.running.count(Counter::DeliveredDropped) == 0 {
+        while proxy.count(Counter::DeliveredDropped) == 0 {
             assert!(Instant::now() < deadline, "the lone source is read for ever");
             // The queue reports each of these requests as stored.
             let answer = client.ask(&opaque(&number.to_le_bytes()));
@@ -313,7 +313,7 @@ fn a_request_too_large_for_a_queue_does_not_stop_a_hand_over() {
         let text = String::from_utf8_lossy(&answer.body).into_owned();
         assert!(answer.status == 413 && text.contains("whole queue of an endpoint"), "{text}");
         drop(a);
-        until("the other is promoted", || proxy.running.promotions() == 2);
+        until("the other is promoted", || proxy.promotions() == 2);
         await_hand_overs(&proxy, 1);
         assert_eq!(b.ask(&write("b", 1, Protocol::V1, now_ms(), 2.0)).status, 204);
         proxy.running.stop();

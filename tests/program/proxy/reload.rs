@@ -66,7 +66,7 @@ impl Rig {
     /// Writes the configuration and reloads it.
     pub fn reload(&self, text: &str) -> Result<String, Vec<String>> {
         self.folder.write(text);
-        self.proxy.running.reload("the test")
+        self.proxy.running.reload_callback()("the test")
     }
 
     fn status(&self) -> Value {
@@ -248,7 +248,7 @@ fn limits_change_while_it_runs() {
     assert_eq!(rig.proxy.connect().ask(&of("s", "h")).status, 503, "one group more");
     assert_eq!(rig.proxy.connect().ask(&of("t", "g")).status, 503, "one source more");
     assert_eq!(first.ask(&of("s", "g")).status, 204);
-    until("they are gone", || rig.proxy.running.connections().iter().sum::<u64>() == 1);
+    until("they are gone", || rig.proxy.connections().iter().sum::<u64>() == 1);
     rig.reload(&format!("{text}{limits}max_connections: 1\n")).expect("all of them may change");
     assert_eq!(rig.proxy.connect().answer().status, 503, "one connection more");
     drop(first);
@@ -392,7 +392,7 @@ fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
         assert!(!of_other.is_empty() && of_other.len() < 16, "{of_other:?}");
         let last = heads(&constant).pop().expect("the last of them");
         assert!(last.starts_with("POST /y HTTP/1.1\r\n") && last.contains("of-bob"), "{last}");
-        assert_eq!(rig.proxy.running.history()[0].cost.lost, 0);
+        assert_eq!(rig.proxy.history()[0].cost.lost, 0);
         rig.proxy.running.stop();
     });
 }
@@ -600,7 +600,7 @@ fn a_queue_that_drains_is_sent_to_its_end_and_may_come_back_before() {
         sent.dedup();
         assert_eq!(sent, [b"1", b"3"], "in order");
         assert!(got[got.len() - 1].head.starts_with("POST /x HTTP/1.1\r\n"));
-        assert_eq!(rig.proxy.running.count(Counter::QueueSent), 2);
+        assert_eq!(rig.proxy.count(Counter::QueueSent), 2);
         rig.proxy.running.stop();
     });
 }

@@ -107,8 +107,8 @@ fn a_hundred_reloads_under_load_fail_nothing_and_lose_nothing() {
             rig.reload(&configs[reload % configs.len()])
                 .unwrap_or_else(|faults| panic!("{faults:?}"));
             // Each configuration gets its share of the load, however slow the machine is.
-            let before = rig.proxy.running.count(Counter::Forwarded);
-            until("requests pass", || rig.proxy.running.count(Counter::Forwarded) >= before + 6);
+            let before = rig.proxy.count(Counter::Forwarded);
+            until("requests pass", || rig.proxy.count(Counter::Forwarded) >= before + 6);
         }
         await_hand_overs(&rig.proxy, 1);
         // The sources push without reloads for a moment, so that the last samples arrive.
@@ -146,7 +146,7 @@ fn a_hundred_reloads_under_load_fail_nothing_and_lose_nothing() {
             thread::sleep(Duration::from_millis(20));
             rig.endpoints() == 1
         });
-        let count = |counter| rig.proxy.running.count(counter);
+        let count = |counter| rig.proxy.count(counter);
         assert_eq!(count(Counter::QueueSent), count(Counter::QueueStored));
         let queued = all_stored(behind);
         assert!(queued.len() > 50 && queued.len() as u64 == count(Counter::QueueStored));

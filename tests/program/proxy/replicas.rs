@@ -306,7 +306,7 @@ fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys()
                 &body(100_000),
             ));
         }
-        let refused = proxy.running.count(Counter::HoldRefused);
+        let refused = proxy.count(Counter::HoldRefused);
         at += 100;
         // Only a source that is ahead is refused.
         let both = write_at(Protocol::V1, [("k8s-0", at), ("k8s-1", at + 30)]);
@@ -315,7 +315,7 @@ fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys()
             assert!(Instant::now() < deadline, "its queue stands still");
             std::thread::sleep(Duration::from_millis(20));
         }
-        accepted += usize::from(proxy.running.count(Counter::HoldRefused) == refused + 1);
+        accepted += usize::from(proxy.count(Counter::HoldRefused) == refused + 1);
         assert!(Instant::now() < deadline, "there is always room");
         std::thread::sleep(Duration::from_millis(5));
     }

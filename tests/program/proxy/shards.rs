@@ -116,7 +116,7 @@ fn a_promoted_source_that_has_lost_its_targets_gives_way_and_nothing_of_the_othe
     let pod = |(name, targets)| Pod { name, targets, client: proxy.connect() };
     let mut pods: Vec<Pod> = [("a", 0..2), ("b", 0..9)].into_iter().map(pod).collect();
     let (start, mut rounds) = (now_ms(), 0);
-    while proxy.running.count(Counter::HandOvers) == 0 || rounds % 8 != 0 {
+    while proxy.count(Counter::HandOvers) == 0 || rounds % 8 != 0 {
         assert!(rounds < 120, "the standby is never promoted: {}", status(&proxy)["wrong"]);
         push_round(&mut pods, start, rounds);
         rounds += 1;

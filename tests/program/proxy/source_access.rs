@@ -17,7 +17,7 @@ use highlander::tls::files::{ClientTlsFiles, ServerVerification, client_config};
 use highlander::tls::server_name;
 use highlander::tls::versions::TlsVersions;
 use highlander::wire::remote_write::protocol::Protocol;
-use highlander::wire::seal::Seal;
+use highlander::wire::seal::{ClusterKeys, Seal};
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::authority::*;
@@ -155,7 +155,7 @@ fn a_certificate_is_wanted_and_only_a_good_one_lets_in() {
         let mut answer = Vec::new();
         let _ = plain.stream.read_to_end(&mut answer);
         assert!(!answer.starts_with(b"HTTP"), "without TLS there is no answer");
-        until("all are counted", || proxy.running.count(Counter::HandshakesFailed) == 6);
+        until("all are counted", || proxy.count(Counter::HandshakesFailed) == 6);
         assert_eq!(endpoint.got().len(), 1, "nothing of those came through");
         assert_eq!(status(&proxy, &files).ok(), Some(204), "and the good one is not disturbed");
         proxy.running.stop();
@@ -187,7 +187,7 @@ fn only_users_push_and_their_names_go_no_further_than_before() {
         assert_eq!(proxy.connect().ask(&twice).status, 401);
         assert_eq!(client.ask(&with_user(&request, "ann:Secret")).status, 401);
         assert_eq!(endpoint.got().len(), 3);
-        assert_eq!(proxy.running.count(Counter::Unauthorized), 5);
+        assert_eq!(proxy.count(Counter::Unauthorized), 5);
         proxy.running.stop();
     });
 }
@@ -408,7 +408,7 @@ fn nodes_relay_over_tls_to_one_another_whom_they_have_let_in() {
             });
         }
         assert_eq!(stored(&endpoint).len(), 20);
-        let relayed = nodes.iter().map(|node| node.running.count(Counter::Relayed));
+        let relayed = nodes.iter().map(|node| node.count(Counter::Relayed));
         let relayed: Vec<u64> = relayed.collect();
         assert!(relayed.contains(&0) && relayed.contains(&10), "{relayed:?}");
         // Every node asks an unknown client for its password.
@@ -420,7 +420,9 @@ fn nodes_relay_over_tls_to_one_another_whom_they_have_let_in() {
             let at = find(&forged, b"\r\n").expect("a line") + 2;
             let foreign = b"X-Highlander-Pass: AAAA\r\n";
             // A token from a node whose clock is slow, with a request that still has its password.
-            let seal = Seal::of_file(&key, "highlander").expect("a good key").for_relay_tokens();
+            let seal =
+                Seal::with_keys(&ClusterKeys::parse(&key).expect("a good key"), "highlander")
+                    .for_relay_tokens();
             let old = pass.seal(&seal, [1; 24], UnixMillis(now_ms() - 3_600_000)).expect("it fits");
             let mut late = connect(node, &files, "proxy.example").expect("a connection");
             let old = [b"X-Highlander-Pass: ", &old[..], b"\r\n"].concat();

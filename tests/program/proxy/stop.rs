@@ -43,7 +43,7 @@ fn a_request_that_still_waits_for_a_leader_at_the_end_of_the_shutdown_gets_503()
     });
     let mut source = proxy.connect();
     source.send(&request("a", 1, "", &scrape(&["up"], now_ms())));
-    until("the request waits", || proxy.running.count(Counter::Parked) == 1);
+    until("the request waits", || proxy.count(Counter::Parked) == 1);
     let stopping = begin_to_stop(proxy);
     let answer = source.answer();
     assert_eq!((answer.status, &answer.body[..]), (503, &b"highlander: shutting down\n"[..]));

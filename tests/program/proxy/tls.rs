@@ -39,7 +39,7 @@ fn requests_go_out_and_answers_come_back_over_tls() {
             assert!(got.head.starts_with("POST /prefix/api/v1/write HTTP/1.1\r\n"));
             assert!(got.head.contains(&format!("Host: 127.0.0.1:{}\r\n", secure.port())));
         }
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 1);
+        assert_eq!(proxy.count(Counter::EndpointConnections), 1);
     });
 }
 
@@ -77,7 +77,7 @@ fn answers_of_every_framing_come_back_over_tls() {
             let answer = client.answer_to("GET");
             assert!(answer.status == 200 && answer.body == long, "{path}");
         }
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 3);
+        assert_eq!(proxy.count(Counter::EndpointConnections), 3);
     });
 }
 
@@ -223,7 +223,7 @@ fn bytes_over_tls_on_an_idle_connection_are_not_taken_for_an_answer() {
             assert_eq!(client.answer_to("GET").body, format!("/{number}").into_bytes());
             std::thread::sleep(Duration::from_millis(60));
         }
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 6);
-        assert_eq!(proxy.running.count(Counter::EndpointRetried), 0, "none was written to again");
+        assert_eq!(proxy.count(Counter::EndpointConnections), 6);
+        assert_eq!(proxy.count(Counter::EndpointRetried), 0, "none was written to again");
     });
 }

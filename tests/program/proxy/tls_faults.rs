@@ -39,7 +39,7 @@ fn an_endpoint_that_does_not_prove_who_it_is_gets_nothing() {
             assert_eq!(asked_in_vain(&proxy), 502, "{case}");
             // In TLS 1.3 a refused client learns of it only after its handshake.
             let connections = if is_strict { 3 } else { 0 };
-            let counted = proxy.running.count(Counter::EndpointConnections);
+            let counted = proxy.count(Counter::EndpointConnections);
             assert_eq!(counted, connections, "{case}");
         }
     });
@@ -161,7 +161,7 @@ fn a_reused_connection_that_was_cut_is_tried_once_more_on_a_fresh_one() {
         for number in 0..6 {
             assert_eq!(client.ask(&push(1, &body(number * 40_000))).status, 204);
         }
-        assert_eq!(proxy.running.count(Counter::EndpointRetried), 5);
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 6);
+        assert_eq!(proxy.count(Counter::EndpointRetried), 5);
+        assert_eq!(proxy.count(Counter::EndpointConnections), 6);
     });
 }

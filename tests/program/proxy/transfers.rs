@@ -136,7 +136,7 @@ fn a_lost_source_is_not_promoted_again_because_a_node_has_left() {
     };
     // The tenant "other" loses its only source at about the same time, which is a hand-over too.
     let promoted = || -> Vec<String> {
-        let own = leader.running.history().into_iter().filter(|it| it.group.tenant.is_empty());
+        let own = leader.history().into_iter().filter(|it| it.group.tenant.is_empty());
         own.map(|it| it.to).collect()
     };
     until("the standby takes over", || {

@@ -33,7 +33,7 @@ fn an_endpoint_that_refuses_is_a_502_and_is_found_again() {
         });
         assert_eq!(client.ask(&push(1, &body(40_000))).status, 204);
         assert!(storage.join().expect("no panic").body == body(40_000));
-        assert_eq!(proxy.running.count(Counter::EndpointFailed), 3);
+        assert_eq!(proxy.count(Counter::EndpointFailed), 3);
     });
 }
 
@@ -149,7 +149,7 @@ fn an_endpoint_that_says_continue_without_end_and_reads_nothing_does_not_hold_up
         let request = push(1, &body(20_000_000));
         let mut writer = client.stream.try_clone().expect("a live socket");
         let sender = std::thread::spawn(move || writer.write_all(&request));
-        until("it is under way", || proxy.running.count(Counter::EndpointConnections) == 1);
+        until("it is under way", || proxy.count(Counter::EndpointConnections) == 1);
         assert_eq!(proxy.connect().ask(&push(1, b"other")).status, 204, "the core goes round");
         let status = client.answer().status;
         assert!(status == 502 || status == 504, "{status}");
@@ -177,7 +177,7 @@ fn a_connection_that_dies_in_the_head_of_an_answer_is_not_tried_again() {
         let mut client = proxy.connect();
         assert_eq!(client.ask(&push(1, b"first")).status, 204);
         assert_eq!(client.ask(&push(1, b"second")).status, 502, "it has begun to answer");
-        assert_eq!(proxy.running.count(Counter::EndpointRetried), 0);
+        assert_eq!(proxy.count(Counter::EndpointRetried), 0);
     });
 }
 
@@ -190,8 +190,8 @@ fn a_reused_connection_that_dies_is_tried_once_more_on_a_fresh_one() {
         for number in 0..10 {
             assert_eq!(client.ask(&push(1, &body(number * 9000))).status, 204);
         }
-        assert_eq!(proxy.running.count(Counter::EndpointRetried), 9);
-        assert_eq!(proxy.running.count(Counter::EndpointConnections), 10);
+        assert_eq!(proxy.count(Counter::EndpointRetried), 9);
+        assert_eq!(proxy.count(Counter::EndpointConnections), 10);
     });
 }
 
@@ -286,7 +286,7 @@ fn a_source_stays_promoted_while_an_endpoint_asks_it_to_wait() {
         while start.elapsed() < Duration::from_millis(1500) {
             standby.ask(&push(1, b"x"));
         }
-        assert_eq!(proxy.running.promotions(), 1);
+        assert_eq!(proxy.promotions(), 1);
     });
 }
 
@@ -341,9 +341,9 @@ fn a_source_whose_requests_are_in_flight_stays_promoted() {
         let mut standby = proxy.connect();
         let mut promoted = proxy.connect();
         promoted.send(&push(50, b"slow"));
-        until("it is promoted", || proxy.running.promotions() == 1);
+        until("it is promoted", || proxy.promotions() == 1);
         standby.ask(&push(1, b"standby"));
         assert_eq!(promoted.answer().status, 204);
-        assert_eq!(proxy.running.promotions(), 1);
+        assert_eq!(proxy.promotions(), 1);
     });
 }

@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use highlander::base::limits::{
@@ -42,6 +41,7 @@ use crate::cluster::record::{News, Told};
 use crate::cluster::requests::Requests;
 use crate::cluster::sender::Point;
 use crate::cluster::world::{At, is_traced};
+use crate::time::SimulatedTime;
 
 pub const EXPIRY: Expiry = Expiry { expiry: Millis(5_000), expiry_max: Millis(12_000) };
 pub const HOLD_WINDOW: Millis = Millis(30_000);
@@ -122,8 +122,7 @@ pub struct Node {
     cluster_sync: ClusterSync,
     ticker: Ticker,
     monitors: HashMap<GroupId, GroupMonitor>,
-    /// The time of day for [`Clock::simulated`].
-    wall_nanos: &'static AtomicU64,
+    wall_time: &'static SimulatedTime,
     born: u64,
     drift: i64,
     skew: i64,
@@ -159,8 +158,8 @@ impl Node {
             label_table: Arc::default(),
             log: log(),
         }));
-        let wall_nanos: &AtomicU64 = Box::leak(Box::default());
-        let clock = Clock::simulated(wall_nanos);
+        let wall_time: &SimulatedTime = Box::leak(Box::new(SimulatedTime::at(0)));
+        let clock = Clock::new(wall_time);
         let now = Millis(1);
         let leases = match (plan.leased, plan.mutation) {
             (Leased::Not, _) | (_, Mutation::LeadWithoutLease) => LeaseKind::None,
@@ -218,7 +217,7 @@ impl Node {
             groups,
             ledgers,
             monitors: HashMap::new(),
-            wall_nanos,
+            wall_time,
             born,
             drift: plan.drifts[place],
             skew: plan.skews[place],
@@ -250,12 +249,12 @@ impl Node {
     /// Sets the clocks before a step.
     pub fn enter(&mut self, world: u64) {
         self.world = world;
-        self.wall_nanos.fetch_max(self.unix_now().0.max(0) as u64 * 1_000_000, Ordering::Relaxed);
+        self.wall_time.advance_to(self.unix_now().0.max(0) as u64 * 1_000_000);
     }
 
     /// Keeps the records of one millisecond in order.
     pub fn pass_nanosecond(&self) {
-        self.wall_nanos.fetch_add(1, Ordering::Relaxed);
+        self.wall_time.pass(1);
     }
 
     pub fn clock(&self) -> Clock {
@@ -310,7 +309,7 @@ impl Node {
     pub fn steps(&self, group: Group) -> u64 {
         let all = self.ledgers.all();
         let own = all.values().filter(|it| Group::of(&it.group.name) == group);
-        own.map(|it| it.ledger.lock_blocking().work_done()).sum()
+        own.map(|it| it.ledger.lock_blocking().ledger.work_done()).sum()
     }
 
     /// The cluster has given the node the lead: it may have no group yet.

@@ -17,7 +17,6 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use highlander::ledger::group_ledger::GroupLedger;
 use highlander::ledger::reports::counts::SampleCounts;
 
 use crate::seeds::Seeds;
@@ -33,7 +32,7 @@ const SEEDS: u64 = 2_000;
 const LEDGER: Seeds = Seeds { prefix: "LEDGER", module: "ledger" };
 
 fn run(plan: Plan, mutation: Mutation) -> Result<Vec<Limit>, String> {
-    let (records, mut limits) = (World::run_all(GroupLedger::new, &plan, mutation)?, Vec::new());
+    let (records, mut limits) = (World::run_all(true, &plan, mutation)?, Vec::new());
     for (plan, record) in [&plan].into_iter().chain(plan.neighbour.as_deref()).zip(&records) {
         bounds::check(plan, record)?;
         limits.extend(verdict(plan, record)?);
@@ -256,8 +255,8 @@ fn the_shortcuts_change_nothing() {
             3 | 5 => Plan::with_changing_series(seed),
             _ => Plan::of(seed),
         };
-        let [plain, quick] = [GroupLedger::without_fast_path, GroupLedger::new].map(|new_ledger| {
-            let records = World::run_all(new_ledger, &plan, Mutation::None)?;
+        let [plain, quick] = [false, true].map(|uses_fast_path| {
+            let records = World::run_all(uses_fast_path, &plan, Mutation::None)?;
             Ok::<_, String>(Vec::from_iter(records.into_iter().map(|it| Record { steps: 0, ..it })))
         });
         let is_same = plain? == quick?;

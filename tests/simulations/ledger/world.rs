@@ -76,18 +76,18 @@ pub struct World<'p> {
 
 impl<'p> World<'p> {
     pub fn run(plan: &Plan, mutation: Mutation) -> Result<Record, String> {
-        Ok(World::run_all(GroupLedger::new, plan, mutation)?.swap_remove(0))
+        Ok(World::run_all(true, plan, mutation)?.swap_remove(0))
     }
 
     /// Returns the record of the group, and then that of its neighbour.
     pub fn run_all(
-        new_ledger: fn(LedgerSettings) -> GroupLedger,
+        uses_fast_path: bool,
         plan: &Plan,
         mutation: Mutation,
     ) -> Result<Vec<Record>, String> {
         let (memory, last_scrape) = (HoldMemory::new(plan.memory), plan.last_scrape());
         let plans = [plan].into_iter().chain(plan.neighbour.as_deref());
-        let new = |plan| World::new(new_ledger, plan, mutation, &memory, last_scrape);
+        let new = |plan| World::new(uses_fast_path, plan, mutation, &memory, last_scrape);
         let mut worlds: Vec<World<'_>> = plans.map(new).collect();
         for now in (0..LENGTH_TIMES_MAX * last_scrape).step_by(STEP as usize) {
             worlds.iter_mut().for_each(|world| world.step(now));
@@ -102,7 +102,7 @@ impl<'p> World<'p> {
     }
 
     fn new(
-        new_ledger: fn(LedgerSettings) -> GroupLedger,
+        uses_fast_path: bool,
         plan: &'p Plan,
         mutation: Mutation,
         memory: &'p HoldMemory,
@@ -129,9 +129,10 @@ impl<'p> World<'p> {
             ranked: Vec::new(),
             heard: vec![None; plan.senders.len()],
             elects_at: 0,
-            ledger: new_ledger(LedgerSettings {
+            ledger: GroupLedger::new(LedgerSettings {
                 hold_window,
                 out_of_order: mutation.out_of_order(plan),
+                uses_fast_path,
             }),
             bodies: BTreeMap::new(),
             record: Record::new(plan),

@@ -27,6 +27,7 @@ use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use mutation::Mutation;
 
+use crate::append::append_of;
 use crate::seeds::Seeds;
 
 /// Seeds without `QUEUE_SEEDS`: all must pass.
@@ -54,7 +55,7 @@ fn request(hash: Option<u128>) -> Append {
 
 fn request_of(bytes: usize, hash: Option<u128>) -> Append {
     let push = WriteRequest::new(vec![b'x'; bytes], 10, Protocol::V1);
-    Append::of(push, SourceKey(1), UnixMillis(0), hash)
+    append_of(push, SourceKey(1), UnixMillis(0), hash)
 }
 
 fn open(disk: &disk::SimDisk) -> DiskQueue<disk::SimDisk> {

@@ -19,6 +19,7 @@ use highlander::queue::settings::{OnFull, StoreSettings, Sync};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
+use crate::append::append_of;
 use crate::dice::Dice;
 
 const HEAD: &str = "POST /api/v1/write HTTP/1.1\r\nUser-Agent: Prometheus/3.5.0\r\nContent-Encoding: \
@@ -62,7 +63,7 @@ fn append(number: u64, body_bytes: usize) -> Append {
     bytes.extend_from_slice(&number.to_le_bytes());
     bytes.extend((1..body_bytes / 8).flat_map(|_| dice.next().to_le_bytes()));
     let push = WriteRequest::new(bytes, HEAD.len(), Protocol::V1);
-    Append::of(push, SourceKey(1), UnixMillis(0), Some(number.into()))
+    append_of(push, SourceKey(1), UnixMillis(0), Some(number.into()))
 }
 
 fn number(push: &WriteRequest) -> u64 {
@@ -320,7 +321,7 @@ fn slows_down(name: &str) -> Option<()> {
         running.stop();
         return None;
     }
-    let speed = queue.speed();
+    let speed = &queue.speed;
     speed.measure(speed.now(), || std::thread::sleep(Duration::from_millis(20)));
     assert!(queue.append_now(&append(3, 100), || false).is_none());
     // The sender was woken for the records that were given out, and is woken for the mark.

@@ -14,6 +14,7 @@ use highlander::queue::settings::{OnFull, StoreSettings, Sync};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
+use crate::append::append_of;
 use crate::dice::Dice;
 use crate::queue::disk::SimDisk;
 use crate::queue::list::{Id, List, Outage};
@@ -327,7 +328,7 @@ impl World {
         let is_known = self.mutation != Mutation::ForgetBodies;
         let push = WriteRequest::new([HEAD.as_bytes(), &body].concat(), HEAD.len(), Protocol::V1);
         let hash = is_known.then(|| u128::from(id.1));
-        Append::of(push, SourceKey(id.0), UnixMillis(id.1 as i64), hash)
+        append_of(push, SourceKey(id.0), UnixMillis(id.1 as i64), hash)
     }
 
     fn send(&mut self) -> Result<(), String> {

@@ -22,6 +22,10 @@ use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::runtime::metrics::{Counter, Counters};
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 
+/// A debug build checks the invariants of a ledger that holds at most this much. The check visits
+/// every held sample, and would stall the core in a large ledger.
+const CHECKED_BYTES_MAX: usize = 1 << 20;
+
 impl LedgerDriver {
     /// Called on every 100 ms tick by the group's home core.
     pub fn on_tick(&mut self, counters: &Counters, at: Moment) {
@@ -37,6 +41,9 @@ impl LedgerDriver {
         if at.now >= self.next_second {
             self.next_second = at.now.after(Millis(1_000));
             self.once_a_second(at);
+            if cfg!(debug_assertions) && self.body_bytes <= CHECKED_BYTES_MAX {
+                self.assert_invariants();
+            }
         }
         self.release();
         let unsent =
@@ -84,7 +91,11 @@ impl LedgerDriver {
             true => OutOfOrder::Allowed,
             false => OutOfOrder::Refused,
         };
-        self.ledger.settings = LedgerSettings { hold_window: settings.hold_window, out_of_order };
+        self.ledger.settings = LedgerSettings {
+            hold_window: settings.hold_window,
+            out_of_order,
+            uses_fast_path: true,
+        };
         self.ledger.set_present(at.unix_now);
         self.ledger.set_room(self.room());
         self.ledger.set_keeps_ended(self.context.memory.has_room_for_ended_series());
