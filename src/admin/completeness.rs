@@ -82,6 +82,7 @@ pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
     findings(seat, ledger).into_iter().filter(|it| it.is_fault).map(sentence).collect()
 }
 
+/// Renders the targets that one replica lacks and another has.
 pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
     let target = |it: &&ProblemTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED_TARGET), "why": reason(it.lack), "since": it.since });
     let one = |it: &Finding<'_>| json!({ "text": it.text, "targets": it.worst.iter().map(target).collect::<Value>() });

@@ -148,8 +148,8 @@ impl PauseHistory {
         PauseHistory { first_heard: now, last_heard: now, span_start: now, ..Default::default() }
     }
 
-    /// Updates the history and returns `presence` as `adjust_for_connection_habit` adjusts it. Call every
-    /// 100 ms.
+    /// Records a source's activity; call this every 100 ms. Returns `presence` corrected for a
+    /// source that closes its connections although it is healthy.
     pub fn on_presence(&mut self, now: Millis, presence: Presence) -> Presence {
         match presence.refused {
             // The pauses between retries say nothing about the scrape interval.

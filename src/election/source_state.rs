@@ -392,7 +392,8 @@ impl SourceState {
         self.inherited.store(None);
     }
 
-    /// Returns whether a summary was inherited within `span`, or within its own silence timeout.
+    /// Returns whether another leader or an earlier process has reported this source recently:
+    /// within `span`, or within the time for which the source may be silent, if that is longer.
     pub fn was_inherited_within(&self, span: Millis, now: Millis) -> bool {
         let inherited = self.inherited.load();
         inherited

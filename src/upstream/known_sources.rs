@@ -43,8 +43,9 @@ pub struct SourceNames {
 pub struct KnownSource {
     key: SourceKey,
     pub names: SourceNames,
-    /// Empty if there are none, or if they are too long to keep.
+    /// The source's newest credentials; empty if it has none, or if they are too long to keep.
     newest: Credentials,
+    /// When the source first sent its newest credentials.
     newest_since: Millis,
     /// Digests of earlier credentials, most recent first.
     replaced: Vec<u64>,

@@ -148,8 +148,8 @@ impl GroupLedger {
                     goes = true;
                 }
                 (Next::Goes(link, _), _) => break self.held.set_ready(link.request),
-                // The response may change this decision, so keep the sample, but do not let it
-                // block the rest of the request.
+                // The rule skips this sample on the assumption that the batch will be stored. The
+                // storage may refuse the batch, so keep the sample, and go on to the next one.
                 (Next::Passed { link, ends }, _) if goes => {
                     let rule = self.rule(index, stored);
                     if ends.is_some()

@@ -28,7 +28,8 @@ const UNSORTED_SAMPLES_MAX: usize = 8192;
 const OVERLAP_WHOLE_MAX: usize = 500;
 const OVERLAP_SAMPLE_STRIDE: u32 = 16;
 
-/// The samples of a request with their series' entries, before they are linked.
+/// The samples of a request after their series have been looked up in the table, and before they
+/// are added to each series' list of held samples.
 struct FoundSamples {
     samples: Vec<HeldSample>,
     /// The indices of the samples whose series did not fit in the table.

@@ -241,6 +241,7 @@ pub struct LedgerDriver {
     reports: Reports,
     jobs: Jobs,
     bodies: BTreeMap<RequestId, HeldBody>,
+    /// Exemplars that wait until their samples are stored.
     exemplars: Exemplars,
     unread: VecDeque<HeldBody>,
     /// When the first unparsable body is next tried; the maximum while it is in flight.

@@ -69,8 +69,9 @@ impl HoldMemory {
         self.taken() / HELD_TO_FREE_RATIO_MAX >= self.budget().saturating_sub(self.taken())
     }
 
-    /// Returns whether copies from other leaders fit. They may exceed a leader's share, so that all
-    /// of them fit; the rest is reserved for the groups that this node leads.
+    /// Returns whether there is room for copies of the requests that other leaders hold. Copies may
+    /// fill 16/17 of the budget, more than the 4/5 that one group may hold on its leader. The
+    /// remainder is reserved for the groups that this node leads.
     pub fn has_room_for_copies(&self) -> bool {
         self.taken() / (4 * HELD_TO_FREE_RATIO_MAX) < self.budget().saturating_sub(self.taken())
     }

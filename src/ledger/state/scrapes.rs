@@ -207,7 +207,8 @@ impl Scrapes {
                     Some(_) | None => Presence::Unknown(question.sample.source(), known_at),
                 }
             }
-            // Without an `up`, any shard may still deliver a value that closes the gap.
+            // Without an `up`, nothing shows that the better source has missed the round. Its sample
+            // may still be on its way in another request, so wait one interval.
             _ if self.up == SeriesIndex::NONE && !is_taken_over => {
                 Presence::Unknown(question.better, time + interval.ms)
             }

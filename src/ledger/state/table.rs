@@ -236,8 +236,9 @@ const SKIPPED_MAX: usize = 3;
 /// index look-up costs a cache miss, and would be needed for every fifth sample.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EntryPredictor {
-    /// The index after the last series found (`next`), and the same for the previous run (`left`).
+    /// The index after the last series found.
     next: usize,
+    /// The value of `next` before the last jump to another part of the table.
     left: usize,
 }
 

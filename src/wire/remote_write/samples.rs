@@ -315,8 +315,8 @@ impl<'b> RequestParser<'_, 'b> {
         Ok(())
     }
 
-    /// Appends a sample without its identity, because more labels may follow it. Every zero counts as
-    /// [`Kind::Down`] until the role is known.
+    /// Appends a sample without its series id, because more labels may follow it. A zero is marked
+    /// as [`Kind::Down`], which is undone later unless the series turns out to be `up`.
     fn read_point(&mut self, point: Point, message: &[u8]) -> Result<(), BodyError> {
         self.reading.counts.add_some(point, 1);
         if point == Point::Exemplar {

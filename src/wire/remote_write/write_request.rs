@@ -83,7 +83,8 @@ pub fn digest_of(body: &[u8]) -> u128 {
 /// Memory besides the bytes: two reference counts, and the three words of the vector.
 const OVERHEAD_BYTES: usize = 2 * size_of::<usize>() + size_of::<Vec<u8>>();
 
-/// Larger blocks share pages of [`PAGE_BYTES`].
+/// Largest allocation that costs only its own size. The allocator packs larger ones into pages of
+/// [`PAGE_BYTES`], and the unused end of such a page counts too.
 const SMALL_BLOCK_BYTES_MAX: usize = 64 * 1024;
 const PAGE_BYTES: usize = 512 * 1024;
 
