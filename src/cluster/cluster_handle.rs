@@ -11,8 +11,10 @@ use crate::base::limits::{LEAD_TRANSFERS_MAX, REPORTS_WAITING_MAX};
 use crate::cluster::node::NodeAddresses;
 use crate::election::source::GroupName;
 
+/// The cluster state that the gossip thread shares with the admin threads.
 #[derive(Debug)]
 pub struct ClusterHandle {
+    /// This node knows the state of all groups, and is ready to take part in a failover.
     settled: AtomicBool,
     other_nodes: ArcSwap<Vec<SocketAddr>>,
     addresses: ArcSwap<Vec<NodeAddresses>>,
@@ -56,7 +58,7 @@ impl ClusterHandle {
         self.addresses.load_full()
     }
 
-    /// Called by the cluster thread only.
+    /// Publishes the other nodes' listener addresses. Only the gossip thread calls this.
     pub fn set_addresses(&self, addresses: Vec<NodeAddresses>) {
         self.addresses.store(Arc::new(addresses));
     }
@@ -72,7 +74,7 @@ impl ClusterHandle {
         self.lead_transfers.pop()
     }
 
-    /// Called by the cluster thread only.
+    /// Publishes this node's readiness and the other live nodes. Only the gossip thread calls this.
     pub fn publish(&self, settled: bool, others: impl Iterator<Item = SocketAddr>) {
         self.settled.store(settled, Ordering::Relaxed);
         let known = self.other_nodes.load();

@@ -26,10 +26,13 @@ struct KnownNode {
     node: Node,
     /// When the node starts to count as an older release; `None` once it has announced itself.
     counts_as_older_from: Option<Millis>,
+    /// When the node was last seen as a member, or last sent a message.
     last_noted_at: Millis,
 }
 
 impl OlderReleaseNodes {
+    /// Records that `node` has announced the newer tenant naming, and so is not of an older
+    /// release.
     pub fn on_announcement(&mut self, node: Node, now: Millis) {
         self.0.insert(
             node.address,
@@ -49,11 +52,14 @@ impl OlderReleaseNodes {
         self.0.retain(|_, known| now.since(known.last_noted_at) < ANNOUNCEMENT_TIMEOUT);
     }
 
+    /// Returns whether any of these members runs an older release.
     pub fn is_any_among(&self, members: &BTreeSet<Node>, now: Millis) -> bool {
         let mut known = members.iter().filter_map(|node| self.0.get(&node.address));
         known.any(|known| known.counts_as_older_from.is_some_and(|from| from <= now))
     }
 
+    /// Records a sign of life from `node`. Unless it announces itself, it counts as an older
+    /// release from the given time.
     fn note(&mut self, node: Node, counts_as_older_from: Millis, now: Millis) {
         let new = KnownNode {
             node,

@@ -13,10 +13,12 @@ use serde_json::{Value, json};
 use crate::base::limits::LEASE_ENTRIES_PER_PAGE;
 use crate::cluster::group_status::GroupKey;
 
+/// Creates a lease.
 pub const GRANT_PATH: &str = "/v3/lease/grant";
 pub const RENEW_PATH: &str = "/v3/lease/keepalive";
 /// Revokes a lease, which deletes all of its keys.
 pub const REVOKE_PATH: &str = "/v3/lease/revoke";
+/// Reads a range of keys.
 pub const RANGE_PATH: &str = "/v3/kv/range";
 pub const TRANSACTION_PATH: &str = "/v3/kv/txn";
 /// Turns a user and a password into a token.
@@ -50,11 +52,13 @@ pub struct GrantedLease {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RenewedLease {
+    /// The etcd member that answered.
     pub origin: EtcdMember,
     /// The remaining TTL; zero if the lease has expired.
     pub ttl_seconds: u64,
 }
 
+/// A group's key in etcd. The node that holds it may lead the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldKey {
     pub key: GroupKey,
@@ -68,11 +72,13 @@ pub struct HeldKey {
 /// All held keys of a cluster at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldKeys {
+    /// The etcd member that answered.
     pub origin: EtcdMember,
-    /// Every other key is free.
+    /// The keys that some node holds. A key that is not listed is free.
     pub keys: Vec<HeldKey>,
 }
 
+/// One page of the response to a range request for the cluster's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPage {
     pub held: HeldKeys,
@@ -101,7 +107,7 @@ pub enum EtcdError {
     LeaseGone,
     /// etcd's status and message.
     Refused(u16, String),
-    /// The request failed for another reason, or for a reason on each member.
+    /// Any other failure, such as an I/O error, or the combined errors of all etcd members.
     Failed(String),
 }
 
@@ -195,6 +201,7 @@ impl KeyNames {
     }
 }
 
+/// Builds the JSON body that asks etcd for a new lease.
 pub fn grant_request(ttl_seconds: u64) -> Vec<u8> {
     to_bytes(&json!({"TTL": ttl_seconds.to_string()}))
 }
@@ -275,7 +282,7 @@ impl EtcdResponse {
             }
             last = Some(name);
         }
-        // Held keys would look free if some pages were missing.
+        // Fail if more pages follow but can't be requested: the keys on them would look free.
         let next = match (self.0.get("more"), last) {
             (None | Some(Value::Bool(false)), _) => None,
             (Some(Value::Bool(true)), Some(after)) => {
@@ -332,6 +339,7 @@ fn read_error(status: u16, fault: &Value) -> EtcdError {
     EtcdError::Refused(status, text.chars().take(MESSAGE_CHARS_MAX).map(shown).collect())
 }
 
+/// Reads from a response's header which etcd member answered, and in which Raft term.
 fn read_origin(value: &Value) -> Result<EtcdMember, EtcdError> {
     let header = value.get("header").ok_or(EtcdError::Malformed("no header"))?;
     let origin =

@@ -41,7 +41,7 @@ pub enum LeaseStep {
     Wait(Millis),
 }
 
-/// An event for the owner of the lease.
+/// A change in this node's etcd keys, reported to the code that leads the groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseEvent {
     /// This node holds the key, and no other node does before `until`. Each renewal repeats the
@@ -75,6 +75,7 @@ pub enum LeaseEvent {
     ReachableAgain,
 }
 
+/// A state machine for this node's etcd lease, and for the group keys attached to it.
 #[derive(Debug, Default)]
 pub struct EtcdLease {
     /// This node's identity, stored in the keys that it holds.
@@ -85,23 +86,28 @@ pub struct EtcdLease {
     /// This node's keys that are to be deleted. The deletion may be in flight until a range shows
     /// the key gone. Retaking the key before then would let it be deleted unnoticed.
     keys_to_release: BTreeMap<GroupKey, Revision>,
-    /// Time and answer of a renewal that no range has confirmed yet.
+    /// The send time and the response of a renewal that no subsequent read of the keys has
+    /// confirmed yet.
     renewal: Option<(Millis, RenewedLease)>,
-    /// The member that answered the last range.
+    /// The etcd member that answered the last read of the keys.
     origin: Option<EtcdMember>,
+    /// The cluster's keys must be read from etcd again.
     read_due: bool,
     /// After a failure, read the keys before renewing: a lease whose keys are unreadable must
     /// expire.
     must_read_before_renewal: bool,
     keys_to_acquire: Vec<GroupKey>,
+    /// The keys that the next transactions delete, each with its creation revision.
     to_delete: Vec<(GroupKey, Revision)>,
-    /// A transaction was already tried for the last range; do not retry before the next renewal.
+    /// A transaction has already acted on the last read of the keys, so none is retried before the
+    /// next renewal.
     was_transaction_tried: bool,
     backoff_until: Millis,
     reachable: bool,
     events: VecDeque<LeaseEvent>,
 }
 
+/// The lease that etcd has granted to this node.
 #[derive(Clone, Copy, Debug)]
 struct LiveLease {
     id: LeaseId,
@@ -110,11 +116,15 @@ struct LiveLease {
     renew_at: Millis,
 }
 
+/// The holder of a key that this node wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KeyState {
+    /// No usable holder is known: the key is free, not read yet, or about to be deleted.
     Open,
+    /// The node with this identity holds the key.
     Theirs(Vec<u8>),
-    /// The key's creation revision, and the expiry last announced to the owner.
+    /// This node holds the key: its creation revision, and the expiry last reported in a `Granted`
+    /// event.
     Ours(Revision, Millis),
 }
 
@@ -292,6 +302,7 @@ impl EtcdLease {
         self.clear_planned();
     }
 
+    /// Discards the keys that were to be taken or deleted by the next transactions.
     fn clear_planned(&mut self) {
         self.keys_to_acquire.clear();
         self.to_delete.clear();
@@ -307,7 +318,8 @@ impl EtcdLease {
             lease.until = lease.until.max(promised_until(sent, renewed.ttl_seconds));
             lease.renew_at = sent.after(LEASE_RENEW_EVERY);
         } else {
-            // This range is the first of the two around the next renewal.
+            // The etcd member or its term has changed, so the renewal does not count. Renew again
+            // soon, with this read as the reference.
             lease.renew_at = now.after(LEASE_RETRY);
         }
     }

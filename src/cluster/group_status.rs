@@ -51,8 +51,8 @@ impl GroupKey {
     }
 }
 
-/// 64 bits are enough: the names are not hostile, and a collision only makes two groups share a
-/// leader.
+/// Hashes to 64 bits, which is enough: group names are not chosen by attackers, and a collision
+/// only makes two groups share a leader.
 fn hash(bytes: &[u8]) -> u64 {
     XxHash3_128::oneshot(bytes) as u64
 }
@@ -60,17 +60,19 @@ fn hash(bytes: &[u8]) -> u64 {
 /// The state of a source that another node needs in order to take over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceStatus {
-    /// A name, because source ids are local to a node.
+    /// The source's name. Its ID would mean nothing to another node.
     pub name: SourceName,
     /// For a promoted source, its weight at the time of promotion.
     pub weight: Weight,
     /// Last known address, for the log.
     pub address: SocketAddr,
+    /// Whether the source sends remote write, or other requests.
     pub payload: Payload,
     /// Silence after which the source counts as lost.
     pub silence_max: Millis,
 }
 
+/// A leader's announcement about its group, from which the next leader can resume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     pub group: GroupName,
@@ -81,17 +83,18 @@ pub struct GroupStatus {
     /// Epoch of the group's view at its leader.
     pub epoch: Epoch,
     pub promoted: Option<SourceStatus>,
-    /// Everything older has been delivered.
+    /// All samples older than this time have been delivered.
     pub low_mark: Option<UnixMillis>,
 }
 
 /// One seat of a group whose sources do not all send the same series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeatStatus {
-    /// 1 for the group itself.
+    /// The seat's number. The group's first seat is 1.
     pub number: u16,
+    /// The version of the seat's view at the leader.
     pub epoch: Epoch,
-    /// Everything older has been delivered.
+    /// All samples older than this time have been delivered.
     pub low_mark: Option<UnixMillis>,
     /// The promoted source first, then the seat's other sources.
     pub sources: Vec<SourceStatus>,

@@ -22,16 +22,18 @@ use crate::election::group_view::Epoch;
 use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
 
+/// A group that this node leads, and for how long it may do so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedGroup<'a> {
     pub group: &'a GroupName,
     /// When the leadership ends, unless the lease is renewed first.
     pub until: Millis,
-    /// Until this time the node is surely not partitioned. Later it may be missing relayed
-    /// requests.
+    /// Until this time, a recent lease renewal rules out a network partition. Afterwards this node
+    /// may be missing relayed requests.
     pub lead_certain_until: Millis,
 }
 
+/// Whether a node needs a lease in order to lead a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseRequirement {
     Required,
@@ -53,6 +55,7 @@ pub enum LeadershipEffect {
     ReleaseLease(GroupKey),
 }
 
+/// A state machine that decides which node leads each group.
 #[derive(Debug)]
 pub struct Leadership {
     me: Node,
@@ -60,7 +63,9 @@ pub struct Leadership {
     lease_requirement: LeaseRequirement,
     others: BTreeSet<Node>,
     groups: BTreeMap<GroupKey, KnownGroup>,
+    /// This node has collected the groups' statuses from its peers, and may therefore lead.
     is_settled: bool,
+    /// This node is shutting down, and offers its groups to other nodes.
     is_leaving: bool,
     next_cleanup_at: Millis,
     /// The group that [`Leadership::next_vacant`] returned last.
@@ -121,8 +126,9 @@ impl Leadership {
         if self.lease_requirement == LeaseRequirement::Required {
             return;
         }
-        // Lower-ranked candidates may be about to time out and claim. During the wait, either they
-        // receive this message or their claim arrives here.
+        // Lower-ranked candidates may be about to claim a leaderless group. Tell them that this
+        // node has settled. While this node waits to claim, either they get the message and hold
+        // back, or their claim arrives here first.
         let later = self.vacant_groups().flat_map(|key| self.candidates_after(key, self.me));
         for node in later.collect::<BTreeSet<Node>>() {
             let settled = ClusterMessage::Settled(self.me);
@@ -130,8 +136,8 @@ impl Leadership {
         }
     }
 
-    /// Handles a node that has just settled: restarts the claim timeout wherever that node ranks
-    /// higher.
+    /// Handles the news that `from` is ready to lead. For each leaderless group where `from`
+    /// outranks this node, restarts this node's wait before claiming.
     pub fn on_settled(&mut self, from: Node, now: Millis) {
         let is_later = |key: &GroupKey| self.candidates_after(*key, from).any(|it| it == self.me);
         for key in self.vacant_groups().filter(is_later).collect::<Vec<GroupKey>>() {
@@ -139,10 +145,12 @@ impl Leadership {
         }
     }
 
+    /// Returns the groups that have no leader.
     fn vacant_groups(&self) -> impl Iterator<Item = GroupKey> {
         self.groups.iter().filter(|(_, it)| it.vacant_since.is_some()).map(|(key, _)| *key)
     }
 
+    /// Returns the nodes that rank below `node` as leader of the group.
     fn candidates_after(&self, key: GroupKey, node: Node) -> impl Iterator<Item = Node> {
         self.candidates(key).into_iter().skip_while(move |it| *it != node).skip(1)
     }
@@ -192,7 +200,8 @@ impl Leadership {
                 }
             }
             Some(known) if known.overrules(&status) => {
-                // The sender has not heard of this leader yet.
+                // The received status is outdated. If this node leads, send the current one to the
+                // node that it names as leader.
                 if known.leader == self.me
                     && group.offered_to.is_none()
                     && now >= group.next_request
@@ -217,6 +226,7 @@ impl Leadership {
         self.decide(key, now);
     }
 
+    /// Stores the low mark that `from` announces, if that node leads the group.
     pub fn on_low_mark(&mut self, from: Node, key: GroupKey, low: UnixMillis, now: Millis) {
         let Some(group) = self.groups.get_mut(&key).filter(|group| group.is_led_by(from)) else {
             return;
@@ -241,6 +251,7 @@ impl Leadership {
         self.groups.get(&GroupKey::of(name))?.progress
     }
 
+    /// Stores the status of a seat that `from` announces, if that node leads the group.
     pub fn on_seat(&mut self, from: Node, key: GroupKey, seat: SeatStatus, now: Millis) {
         let Some(group) = self.groups.get_mut(&key).filter(|group| group.is_led_by(from)) else {
             return;
@@ -362,7 +373,8 @@ impl Leadership {
                 stays
             });
         }
-        // Only these groups depend on the time; the others change only with a message.
+        // Time affects only leaderless groups, and those that this node leads under a lease. The
+        // others change only when a message arrives.
         let waits = |group: &KnownGroup| match group.reported_leader {
             GroupLeader::Nobody => true,
             GroupLeader::ThisNode => self.lease_requirement == LeaseRequirement::Required,
@@ -464,10 +476,12 @@ impl Leadership {
         std::mem::take(&mut self.effects)
     }
 
+    /// Returns the groups that this node currently leads.
     fn led(&self) -> impl Iterator<Item = (&GroupKey, &KnownGroup)> {
         self.groups.iter().filter(|(_, group)| group.reported_leader == GroupLeader::ThisNode)
     }
 
+    /// Re-evaluates the leader of every group.
     fn decide_all(&mut self, now: Millis) {
         let keys: Vec<GroupKey> = self.groups.keys().copied().collect();
         for key in keys {
@@ -478,6 +492,8 @@ impl Leadership {
         }
     }
 
+    /// Re-evaluates a group's leader: keeps the current one, claims the group, or offers it to
+    /// another node.
     fn decide(&mut self, key: GroupKey, now: Millis) {
         let Some(group) = self.groups.get(&key) else { return };
         let leader = group.status.as_ref().map(|status| (status.leader, status.listen));
@@ -492,7 +508,8 @@ impl Leadership {
             {
                 return self.offer_lead(key, now);
             }
-            // Only a new term withdraws an offer, which the other node may still take.
+            // The other node may still accept the earlier offer, so withdraw it by claiming the
+            // group in a new term.
             Some((leader, _)) if leader == self.me && has_lease && group.offered_to.is_some() => {
                 return self.claim(key, now);
             }
@@ -582,6 +599,7 @@ impl Leadership {
         nodes
     }
 
+    /// Makes this node the group's leader in a new term, and broadcasts that.
     fn claim(&mut self, key: GroupKey, now: Millis) {
         let (me, listen) = (self.me, self.listen);
         let Some(group) = self.groups.get_mut(&key) else { return };
@@ -645,6 +663,7 @@ impl Leadership {
         }
     }
 
+    /// Emits a `LeaderChanged` effect, if `lead` differs from the leader last reported.
     fn report_leader(&mut self, key: GroupKey, lead: GroupLeader) {
         let Some(group) = self.groups.get_mut(&key).filter(|group| group.reported_leader != lead)
         else {
@@ -761,6 +780,7 @@ impl Leadership {
 struct KnownGroup {
     name: GroupName,
     status: Option<GroupStatus>,
+    /// How far the group's delivery has come, as its leader last announced.
     progress: Option<GroupProgress>,
     /// The seats by number, each with the time it was last announced.
     seats: BTreeMap<u16, (SeatStatus, Millis)>,
@@ -776,6 +796,7 @@ struct KnownGroup {
     lease_until: Millis,
     /// Until this time the last lease renewal is recent enough to rule out a partition.
     lead_certain_until: Millis,
+    /// Since when the group has had no leader.
     vacant_since: Option<Millis>,
     /// Since when this node has been the group's leader without a lease.
     unleased_since: Option<Millis>,

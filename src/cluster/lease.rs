@@ -13,7 +13,7 @@ use crate::base::limits::{LEASE, LEASE_DRIFT};
 use crate::base::time::Millis;
 use crate::cluster::group_status::GroupKey;
 
-/// Promises that this node has given to others and to itself.
+/// The votes for majority leases that this node has given, to other nodes and to itself.
 #[derive(Debug)]
 pub struct LeasePromises {
     promises: BTreeMap<GroupKey, LeasePromise>,
@@ -21,6 +21,8 @@ pub struct LeasePromises {
     no_promises_until: Millis,
 }
 
+/// This node's vote for a majority lease: until it expires, only `holder` gets its vote for the
+/// group.
 #[derive(Clone, Copy, Debug)]
 struct LeasePromise {
     holder: SocketAddr,
@@ -79,10 +81,12 @@ impl LeasePromises {
     }
 }
 
-/// The promises that this node has received.
+/// The votes for majority leases that this node has received.
 #[derive(Debug)]
 pub struct HeldPromises {
+    /// The number of nodes that form a majority.
     promises_needed: usize,
+    /// For each group, the nodes that have promised it to this node, and until when.
     held: BTreeMap<GroupKey, BTreeMap<SocketAddr, Millis>>,
     requested_at: BTreeMap<LeaseRequestId, Millis>,
     last_request: LeaseRequestId,
@@ -130,7 +134,7 @@ impl HeldPromises {
     /// Gives up the lease of a group. Promises up to the returned request may be given back.
     pub fn release_promises(&mut self, key: GroupKey) -> LeaseRequestId {
         self.held.remove(&key);
-        // A late answer must not count any more.
+        // Forget the open requests, so that a grant that arrives late does not revive the lease.
         self.requested_at.clear();
         self.last_request
     }

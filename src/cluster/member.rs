@@ -68,28 +68,37 @@ pub enum MemberEffect {
     LeaseReleased(GroupKey),
 }
 
+/// This node's cluster state machine: membership, leadership and leases, without any I/O.
 #[derive(Debug)]
 pub struct ClusterMember {
     settings: MemberSettings,
+    /// The SWIM membership protocol, which detects live and dead nodes.
     swim: Swim,
     me: Node,
     others: BTreeSet<Node>,
     /// Addresses at which other nodes accept journal copies. Older releases accept none.
     journal_copy_addresses: BTreeMap<Node, SocketAddr>,
+    /// The nodes that have announced that they accept ledger transfers.
     transfer_peers: BTreeMap<Node, Peer>,
     /// Other nodes' reports of the sources that they hear, until `take_heard_sources` drains them.
     heard_sources: Vec<(Node, Vec<(SourceKey, Millis)>)>,
     addresses: BTreeMap<Node, NodeAddresses>,
+    /// Chunks of other nodes' status page data, until `take_reports` drains them.
     reports: Vec<(Node, Vec<u8>)>,
+    /// Tracks which other nodes run an older release.
     earlier_nodes: OlderReleaseNodes,
     /// The last node that was asked for a leader.
     last_asked: Node,
     peers: Vec<SocketAddr>,
     unresolved_peers: usize,
+    /// Rejects datagrams that have been received before.
     replays: ReplayProtection,
     leadership: Leadership,
+    /// The votes for majority leases that this node has given.
     promises: LeasePromises,
+    /// The votes that this node has received. `None` unless majority leases are used.
     majority_promises: Option<HeldPromises>,
+    /// Set while this node is still collecting the groups' statuses from its peers.
     settling: Option<Settling>,
     last_tick_at: Millis,
     next_lease_request: Millis,
@@ -221,7 +230,8 @@ impl ClusterMember {
                 self.addresses.retain(|node, _| self.others.contains(node));
             }
             ClusterMessage::ReadsUrlTenants(from) => self.earlier_nodes.on_announcement(from, now),
-            // A node that still needs a leader asks again.
+            // A failure at the limit on groups is ignored: a node that still needs a leader asks
+            // again.
             ClusterMessage::LeaderWanted(group) => _ = self.leadership.on_group_added(&group, now),
             // A configured peer may be this node itself under another address.
             ClusterMessage::StatusRequest(from, _) | ClusterMessage::StatusReply(from, ..)
@@ -349,6 +359,7 @@ impl ClusterMember {
         self.apply_leadership();
     }
 
+    /// Returns the groups that this node leads or wants to lead, and so needs leases for.
     pub fn leases_wanted(&self, now: Millis) -> Vec<GroupKey> {
         self.leadership.leases_wanted(now).into_iter().map(|(key, _)| key).collect()
     }
@@ -411,6 +422,7 @@ impl ClusterMember {
         self.broadcast(&ClusterMessage::Report(self.me, bytes));
     }
 
+    /// Takes the chunks of status page data that other nodes have sent.
     pub fn take_reports(&mut self) -> Vec<(Node, Vec<u8>)> {
         std::mem::take(&mut self.reports)
     }
@@ -494,7 +506,7 @@ impl ClusterMember {
     /// Answers with the statuses of the groups after `after`.
     fn on_status_request(&mut self, from: Node, after: Option<GroupKey>) {
         let statuses = self.leadership.statuses(after).take(GROUP_STATUSES_MAX);
-        // More would never fit: the shortest status takes over thirty bytes.
+        // More statuses would never fit into one datagram: the shortest takes over thirty bytes.
         let mut statuses: Vec<GroupStatus> = statuses.take(KEYS_PER_MESSAGE_MAX).cloned().collect();
         let is_full = statuses.len() == KEYS_PER_MESSAGE_MAX;
         let some = take_fitting(&mut statuses);
@@ -536,6 +548,8 @@ impl ClusterMember {
         }
     }
 
+    /// Votes for `from` as leader of each requested group, unless the group is promised to another
+    /// node or `from` knows only an outdated term.
     fn on_lease_request(
         &mut self,
         from: Node,
@@ -588,6 +602,7 @@ impl ClusterMember {
         }
     }
 
+    /// Stops leading, and starts collecting all groups' statuses from the peers.
     fn start_settling(&mut self, now: Millis) {
         let mut settling = Settling::new(now, self.settings.settle_max);
         settling.set_unresolved_peers(self.unresolved_peers);

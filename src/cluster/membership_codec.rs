@@ -6,6 +6,7 @@ use foca::{Header, Member, Message, State};
 use crate::cluster::node::Node;
 use crate::election::codec::{CodecError, put_address, read_address, read_u8};
 
+/// Encodes and decodes the SWIM messages of the foca crate.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MembershipCodec;
 

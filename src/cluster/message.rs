@@ -22,10 +22,12 @@ use crate::election::progress::GroupProgress;
 use crate::election::source::{GroupName, Payload, Weight};
 use crate::wire::seal::PAYLOAD_BYTES_MAX;
 
+/// The payload of a UDP datagram between two nodes. A leading `Node` field is usually the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterMessage {
     /// Bytes of the SWIM protocol, see [`crate::cluster::swim`].
     Membership(Vec<u8>),
+    /// The leader, promoted source and low mark of some groups.
     GroupStatuses(Vec<GroupStatus>),
     /// Low marks of groups that the sender leads.
     LowMarks(Node, Vec<(GroupKey, UnixMillis)>),
@@ -38,15 +40,18 @@ pub enum ClusterMessage {
     StatusReply(Node, Option<GroupKey>, Vec<GroupStatus>, MoreFollows),
     /// Asks for the leases of these groups, each with the last term that the sender knows.
     LeaseRequest(Node, LeaseRequestId, Vec<(GroupKey, Term)>),
-    /// Promises these groups to the receiver.
+    /// The sender's vote for a majority lease: for a while, it promises these groups to no node but
+    /// the receiver.
     LeaseGrant(Node, LeaseRequestId, Vec<GroupKey>),
-    /// Gives back the promises up to this request.
+    /// Releases the lease promises for these groups that the sender obtained with this request or
+    /// earlier ones.
     LeaseReturn(Node, LeaseRequestId, Vec<GroupKey>),
     /// Offers the lead of a group to the node at this address.
     LeadOffer(SocketAddr, GroupStatus),
     /// Informs a restarted node that it was previously known under a higher generation.
     NewerGeneration(Node),
-    /// Progress of groups that the sender leads.
+    /// For each group that the sender leads: the time of the newest sample sent, the largest normal
+    /// distance between samples, and the number of live sources.
     Progress(Node, Vec<(GroupKey, GroupProgress)>),
     /// One seat of a multi-seat group that the sender leads.
     Seat(Node, GroupKey, SeatStatus),
@@ -61,19 +66,21 @@ pub enum ClusterMessage {
     AcceptsTransfers(Node, SocketAddr),
     /// The sources that push to the sender, and how long each has been silent.
     HeardSources(Node, Vec<(SourceKey, Millis)>),
-    /// The sender has just settled, and is about to claim the groups for which it comes first.
+    /// The sender has just finished collecting the groups' statuses, and is about to claim the
+    /// leaderless groups for which it ranks first.
     Settled(Node),
     /// A chunk of the sender's status for other nodes' status pages. Opaque to the cluster code.
     Report(Node, Vec<u8>),
 }
 
+/// Whether a status reply is followed by further pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoreFollows {
     Yes,
     No,
 }
 
-/// Bytes added to a membership message.
+/// The size of the tag that precedes a SWIM message in a datagram.
 pub const MESSAGE_TAG_BYTES: usize = 1;
 /// Number of keys, each with a low mark or term, that fit into one message.
 pub const KEYS_PER_MESSAGE_MAX: usize = 64;
@@ -85,8 +92,8 @@ pub const REPORT_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - LIST_HEAD_BYTES;
 const LIST_HEAD_BYTES: usize = 64;
 
 impl ClusterMessage {
-    /// At most [`PAYLOAD_BYTES_MAX`] bytes, if lists were cut with [`take_fitting`] and
-    /// [`KEYS_PER_MESSAGE_MAX`].
+    /// Encodes the message. The result has at most [`PAYLOAD_BYTES_MAX`] bytes, provided that its
+    /// lists were limited with [`take_fitting`] or [`KEYS_PER_MESSAGE_MAX`].
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(128);
         let buf = &mut bytes;

@@ -12,8 +12,8 @@ pub struct Node {
     pub generation: u64,
 }
 
-/// Generations that count as the same process. Each rejoin uses one, and a process never rejoins
-/// this often between two changes of a group's leader.
+/// Two generations that differ by less than this belong to the same process. Each rejoin adds one,
+/// and a process never rejoins this often between two changes of a group's leader.
 const GENERATIONS_PER_PROCESS: u64 = 1000;
 
 impl Node {
@@ -22,7 +22,7 @@ impl Node {
         Node { address, generation: 0 }
     }
 
-    /// The first generation of a process that follows this one.
+    /// Returns this node with a generation high enough to count as a restarted process.
     pub fn next_process_after(self) -> Node {
         Node { generation: self.generation.saturating_add(GENERATIONS_PER_PROCESS), ..self }
     }

@@ -18,21 +18,24 @@ use crate::election::codec::{
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::wire::seal::{Nonce, Seal, Stamp};
 
+/// The identity of a relayed request's source, which the relaying node encrypts into a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayToken {
     /// The relaying node.
     pub node: SocketAddr,
+    /// The address from which the source connected to the relaying node.
     pub client: SocketAddr,
     pub group: GroupName,
     pub source: SourceName,
     pub weight: Weight,
 }
 
-/// Why a token was rejected. The request is then attributed to its direct sender.
+/// Why a relay token was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RelayTokenError {
     /// The token is not base64, or was sealed with another key or for another cluster.
     Foreign,
+    /// The token is authentic, but its content can't be decoded.
     Unreadable,
     /// The token is older than [`RELAY_TOKEN_AGE_MAX`], or from as far in the future.
     Stale,
@@ -50,7 +53,8 @@ impl RelayToken {
         *self == RelayToken::for_copies(self.node)
     }
 
-    /// Returns the header's value, made at `now`. `None`: the names are too long for it.
+    /// Encrypts the token with `now` as its creation time, and returns the base64 header value.
+    /// Returns `None` if the names are too long.
     pub fn seal(&self, seal: &Seal, nonce: Nonce, now: UnixMillis) -> Option<Vec<u8>> {
         let mut bytes = Vec::with_capacity(128);
         put_address(self.node, &mut bytes);

@@ -11,17 +11,21 @@ use crate::wire::seal::Stamp;
 /// How far out of order a datagram may arrive and still be accepted.
 const WINDOW_DATAGRAMS: u64 = 64;
 
+/// Remembers each sender's recent sequence numbers, to reject datagrams that arrive twice.
 #[derive(Debug, Default)]
 pub struct ReplayProtection {
     /// One window per sending process, most recently heard last.
     windows: VecDeque<SenderWindow>,
 }
 
+/// A sliding window over the sequence numbers received from one process.
 #[derive(Clone, Copy, Debug)]
 struct SenderWindow {
+    /// The sending process's random ID.
     process: u64,
+    /// The highest sequence number received.
     newest: u64,
-    /// Bit `n` stands for the datagram `n` before the newest.
+    /// Bit `n` is set if the datagram with sequence number `newest - n` has been received.
     seen: u64,
 }
 

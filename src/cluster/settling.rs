@@ -11,6 +11,7 @@ use crate::base::time::Millis;
 use crate::cluster::group_status::GroupKey;
 use crate::cluster::message::MoreFollows;
 
+/// The progress of collecting all groups' statuses from the peers, before this node may lead.
 #[derive(Debug)]
 pub struct Settling {
     since: Millis,
@@ -24,6 +25,7 @@ pub struct Settling {
     first_full_reply_at: Option<Millis>,
 }
 
+/// How many of its group statuses a peer has sent so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PeerProgress {
     /// The peer has been asked for the groups after this one.
@@ -32,7 +34,7 @@ enum PeerProgress {
 }
 
 impl Settling {
-    /// Gives up after `wait_max`.
+    /// Starts collecting statuses. After `wait_max`, settling ends even without replies.
     pub fn new(now: Millis, wait_max: Millis) -> Settling {
         Settling {
             since: now,

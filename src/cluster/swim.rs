@@ -48,16 +48,19 @@ pub struct OutgoingDatagram {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnreadableMessage;
 
+/// This node's instance of the SWIM membership protocol, which detects live and dead nodes.
 pub struct Swim {
     foca: Foca<Node, MembershipCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
     runtime: FocaRuntime,
     peers: Vec<SocketAddr>,
+    /// When this node next announces itself to its configured peers.
     announce_due: Millis,
     /// Members as of the last [`Swim::take_changes`].
     reported_members: BTreeSet<Node>,
     /// Suspected members with their incarnation, and since when, as of the last probe.
     suspects: BTreeMap<(Node, u16), Millis>,
-    /// The higher generations known of nodes that now send under a lower one.
+    /// Peers that have restarted with a lower generation than before, because their clock went
+    /// back. Each entry has the old, higher generation, which that peer must be told to exceed.
     newer_generations: Vec<Node>,
 }
 
@@ -72,6 +75,7 @@ impl fmt::Debug for Swim {
 struct FocaRuntime {
     now: Millis,
     timers: BTreeMap<(Millis, u64), Timer<Node>>,
+    /// A serial number that distinguishes timers with the same due time.
     next_timer: u64,
     /// Members, with their incarnation, for which foca has just started a suspicion timer.
     suspected: Vec<(Node, u16)>,
@@ -80,7 +84,7 @@ struct FocaRuntime {
 
 impl Runtime<Node> for &mut FocaRuntime {
     fn notify(&mut self, _: Notification<'_, Node>) {
-        // [`Swim::members`] is read instead.
+        // Notifications are ignored: callers poll [`Swim::members`] instead.
     }
 
     fn send_to(&mut self, to: Node, data: &[u8]) {
@@ -121,7 +125,7 @@ fn foca_config() -> Config {
 }
 
 impl Swim {
-    /// `seed` decides the random choices.
+    /// Creates the protocol state. `seed` seeds its random choices, such as the member to probe.
     pub fn new(me: Node, seed: u64, now: Millis) -> Swim {
         Swim {
             foca: Foca::new(
@@ -170,8 +174,8 @@ impl Swim {
         self.newer_generations.extend(later);
     }
 
-    /// Returns the higher generations of nodes that now send under a lower one, so they can be
-    /// notified.
+    /// Takes the peers that have restarted with a lower generation than before. Each has its old,
+    /// higher generation, which the caller sends to that peer.
     pub fn take_newer_generations(&mut self) -> Vec<Node> {
         std::mem::take(&mut self.newer_generations)
     }
@@ -186,6 +190,7 @@ impl Swim {
         }
     }
 
+    /// Fires the timers that are due, and periodically announces this node to its peers.
     pub fn on_time(&mut self, now: Millis) {
         self.runtime.now = now;
         // A timer may schedule another, but never one that is due immediately, so this loop ends.

@@ -40,12 +40,14 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     // Like std, allow binding a port whose previous connections are still in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
-    // 50 shards of many Prometheus servers reconnect at once after a restart.
+    // A large backlog: after a restart, many Prometheus servers reconnect at once, with up to 50
+    // shards each.
     socket.listen(4096)?;
     socket.set_nonblocking(true)?;
     Ok(socket.into())
 }
 
+/// The state of the thread that accepts connections and assigns them to cores.
 pub struct Acceptor {
     pub listeners: Vec<TcpListener>,
     /// Each core, and whether its I/O driver needs non-blocking sockets.
@@ -59,6 +61,7 @@ pub struct Acceptor {
     pub log: Log,
 }
 
+/// A handle to stop the running acceptor thread.
 pub struct AcceptorThread {
     stop: UnixStream,
     thread: JoinHandle<()>,
@@ -157,6 +160,8 @@ impl Acceptor {
             .map(|accepted| accepted.stream)
     }
 
+    /// Responds with 503 to a connection over the limit, and keeps it in `lingering` so that the
+    /// client can read the response.
     fn refuse(&self, mut stream: TcpStream, lingering: &mut VecDeque<(Instant, TcpStream)>) {
         self.counters.add(Counter::ConnectionsRefused, 1);
         self.groups.refusals.on_refused(Refusal::TooManyConnections, self.clock.now());

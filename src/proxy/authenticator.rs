@@ -46,6 +46,7 @@ impl Authenticator {
         &self.rules
     }
 
+    /// Takes the client's name from its TLS certificate, if it has sent one.
     pub fn on_handshake(&mut self, stream: &SourceStream) {
         self.login.certificate = stream.peer_certificates().first().and_then(|own| name_of(own));
     }
@@ -61,8 +62,8 @@ impl Authenticator {
         stream: &SourceStream,
     ) -> Result<AuthDecision, Refusal> {
         if !Arc::ptr_eq(&self.password_checker.rules(), &self.rules) && !self.on_new_rules(stream) {
-            // No part of the request was accepted, so a source that is still authorized retries it
-            // on a new connection.
+            // Closing loses nothing: the request was not acknowledged, so a source that is still
+            // authorized retries it on a new connection.
             return Ok(AuthDecision::Close);
         }
         let users = &self.rules.users;

@@ -51,11 +51,13 @@ use crate::wire::remote_write::write_request::{WriteRequest, buffer_capacity};
 /// The state of one connection from a source.
 struct SourceConn {
     core: Rc<Core>,
+    /// The connection's timer, which enforces the deadline of the current read or write.
     slot: Rc<DeadlineSlot>,
     stream: SourceStream,
     /// `None` if the listeners require neither a login nor TLS.
     authenticator: Option<Authenticator>,
     buffer: ReadBuffer,
+    /// Identifies the source and group behind this connection.
     resolver: SourceResolver,
     /// The head for the endpoint, written as soon as the source's is read.
     endpoint_head: Vec<u8>,
@@ -74,17 +76,22 @@ struct InboundRequest {
     framing: Framing,
     method: RequestMethod,
     version: Version,
+    /// Whether the connection stays open after the response.
     persistence: Persistence,
     expects_continue: bool,
+    /// Whether the body is kept in memory, or only read and discarded.
     body_use: BodyUse,
     /// Whether `endpoint_head` was written for a specific endpoint, or in the common form.
     form: HeadForm,
     /// The request will probably go to the leader unchanged, from the read buffer.
     is_likely_relayed: bool,
+    /// The kind of body that the headers announce: a version of remote write, or something else.
     announcement: BodyKind,
+    /// When the head was parsed, for the request duration histogram.
     began: Nanos,
 }
 
+/// The result of trying to parse a request head from the bytes received so far.
 enum HeadProgress {
     Partial,
     /// The head is complete, but its password must be verified first.
@@ -111,6 +118,7 @@ fn payload_kind(protocol: Option<Protocol>, merge: MergeMode) -> Payload {
     }
 }
 
+/// Returns the remote write version that the headers announce, if it is one that we can decode.
 fn announced_protocol(announcement: BodyKind) -> Option<Protocol> {
     match announcement {
         BodyKind::Write(protocol) => Some(protocol),
@@ -127,10 +135,13 @@ struct ReceivedBody {
     separate_buffer: Option<Vec<u8>>,
     /// `separate_buffer` starts with the endpoint's head, so it can become a request without a copy.
     starts_with_head: bool,
+    /// The body's reservation in the memory budget for large bodies.
     share: Option<BudgetShare>,
-    /// See [`WriteRequest::with_replica_labels`].
+    /// Replica labels that must still be removed from the body. See
+    /// [`WriteRequest::with_replica_labels`].
     replica_labels: Option<Arc<ReplicaLabels>>,
-    /// See [`WriteRequest::received_digest`].
+    /// The digest of the original body, if this one was re-encoded. See
+    /// [`WriteRequest::received_digest`].
     digest: Option<u64>,
     /// The body without its sender's replica labels, if it has been decoded already.
     opened: Option<DecodedBody>,
@@ -232,6 +243,7 @@ impl SourceConn {
         }
     }
 
+    /// Applies a batch of journal records from another node, and acknowledges it.
     async fn receive_journal_copies(
         &mut self,
         request: &InboundRequest,
@@ -304,7 +316,8 @@ impl SourceConn {
         }
     }
 
-    /// Reads once. A timeout is refused only if the head has begun, which makes the wait `Busy`.
+    /// Reads more of a request head. A timeout gets an error response if the head has begun (`wait`
+    /// is `Busy`), and otherwise just closes the connection.
     async fn read_more_of_head(
         &mut self,
         due: Millis,
@@ -421,7 +434,8 @@ impl SourceConn {
         // Small bodies are copied instead: keeping their buffer would also keep the original head
         // and the headroom.
         let kept = length.filter(|bytes| is_kept && *bytes >= ZERO_COPY_BODY_BYTES_MIN);
-        // If a large body began in a pooled buffer, most of it would have to be moved.
+        // Size the next buffer for large bodies too: in a pooled buffer, most of such a body would
+        // have to be moved.
         let large = length.filter(|bytes| *bytes >= BUFFER_BYTES);
         self.expected_bytes = kept.or(large).map(|bytes| request.head_bytes + bytes);
         let apart = kept.filter(|bytes| !self.buffer.has_room(*bytes));
@@ -671,7 +685,7 @@ impl SourceConn {
     fn body_with_head(&mut self, body: &ReceivedBody) -> (usize, Vec<u8>) {
         let head = &self.endpoint_head;
         if let (Some(_), None) = (self.expected_bytes, &body.separate_buffer)
-            // See `lend`.
+            // The head may not fit before the body, for the reasons given in `lend`.
             && self.buffer.used_bytes() >= head.len() + body.bytes
             && let Some((mut bytes, body_start)) = self.buffer.take_buffer_with_body(body.bytes)
         {

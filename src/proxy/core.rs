@@ -65,6 +65,7 @@ use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
 use crate::wire::seal::Seal;
 
+/// The state of one event loop thread, shared by all its connections and tasks.
 pub struct Core {
     /// The part that other threads may touch.
     pub handle: Arc<CoreHandle>,
@@ -73,6 +74,7 @@ pub struct Core {
     pub driver: DriverKind,
     pub clock: Clock,
     pub log: Log,
+    /// The timeouts of this core's tasks.
     pub deadlines: Deadlines,
     pub conn_pool: ConnPool,
     /// The name of the core's thread in log lines.
@@ -84,18 +86,24 @@ pub struct Core {
     pub drained_cores: Arc<AtomicUsize>,
     /// Number of held requests that this core is sending.
     pub replays: Cell<usize>,
-    /// The tasks that run for the ledgers whose home is this core.
+    /// The background tasks now running for the ledgers that are assigned to this core.
     pub ledger_tasks: RefCell<BTreeSet<(GroupId, LedgerTask)>>,
+    /// Spawns tasks, and measures for how long their work keeps new requests waiting.
     pub turns: Rc<Turns>,
+    /// Tasks that wait for the core's next wake-up, for example for a leader or a lock.
     pub parked: ParkedTasks,
     pub journal: CoreJournal,
+    /// Requests that wait for a queue thread to write them to disk.
     pub appends: PendingAppends,
+    /// Each source's name and newest credentials, shared by all cores.
     pub known_sources: Arc<KnownSources>,
+    /// Retry state for held requests that an endpoint has not accepted yet.
     pub failed_replays: FailedReplays,
     /// The queue senders that run on this core.
     pub senders: CoreSenders,
     /// `None` if the listeners require neither a login nor TLS.
     pub password_checker: Option<Arc<PasswordChecker>>,
+    /// Logins that wait for the password thread to verify them.
     pub password_checks: PendingChecks,
     /// When each kind of TLS handshake error was last logged.
     pub tls_faults_logged: RefCell<HashMap<Discriminant<TlsFault>, Millis>>,
@@ -103,10 +111,12 @@ pub struct Core {
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
     /// The decoder and encoder for bodies that the event loop handles itself.
     pub body_scratch: RefCell<BodyReader>,
+    /// A helper thread that decodes and encodes large bodies, so that the event loop is not
+    /// blocked.
     pub side_reader: SideReader,
     /// The core is shutting down, and only finishes requests in flight.
     pub draining: Cell<bool>,
-    /// See [`Core::cached_now`].
+    /// The most recent reading of the clock, see [`Core::cached_now`].
     pub last_clock_reading: Cell<Millis>,
     /// The `Date` header for responses, refreshed every 100 ms.
     pub date: Cell<HttpDate>,
@@ -140,20 +150,26 @@ impl ReaderPlace {
 pub enum LedgerTask {
     /// A tick that is waiting for the ledger's lock.
     Tick,
+    /// Runs the ledger's pending decode and encode jobs.
     Jobs,
+    /// Sends the held samples that have become due.
     Sending,
 }
 
 /// One core's part of the journal, see [`journaling`](crate::proxy::journaling).
 #[derive(Default)]
 pub struct CoreJournal {
+    /// The journal writer for `--hold-dir`, if that flag is set.
     pub hold_dir: Option<Arc<HoldDirWriter>>,
     /// The cluster mode, or `None` if no journal copies are sent to other nodes.
     pub copies: Option<ClusterMode>,
+    /// Journal copies that wait to be sent, by destination node.
     pub outboxes: RefCell<HashMap<SocketAddr, Outbox>>,
+    /// Requests that wait for another node to confirm their journal copy.
     pub copied: PendingReplies<()>,
     /// Start time of the last batch of copies that timed out.
     pub unanswered_since: Cell<Option<Millis>>,
+    /// The cached relay token that authenticates journal copies.
     pub token: LastRelayToken,
     /// Number of groups whose transfers this core is sending.
     pub transfers: Cell<usize>,
@@ -230,6 +246,8 @@ impl Core {
         .await
     }
 
+    /// Borrows everything that sending a request upstream needs: endpoints, connection pool,
+    /// counters.
     pub fn send_context<'o>(&'o self, config: &'o ConfigSnapshot) -> SendContext<'o> {
         let listeners_speak_tls =
             || self.password_checker.as_ref().is_some_and(|it| it.rules().tls.is_some());
@@ -256,6 +274,7 @@ impl Core {
         self.cached_now()
     }
 
+    /// Reads both the monotonic clock and the wall clock.
     pub fn moment(&self) -> Moment {
         Moment { now: self.now(), unix_now: self.clock.unix_now() }
     }
@@ -352,6 +371,8 @@ pub struct AcceptedConnection {
     pub number: u64,
 }
 
+/// The part of a core that other threads use: to pass it connections and settings, to wake or stop
+/// it, and to read its metrics.
 #[derive(Debug)]
 pub struct CoreHandle {
     pub index: usize,
@@ -359,7 +380,9 @@ pub struct CoreHandle {
     pub counters: Counters,
     pub waker: Arc<CoreWaker>,
     pub hold_dir_error: LastError,
+    /// The latest failure to send journal copies or held requests to another node.
     pub copies_error: LastError,
+    /// Accepted connections that the core has not picked up yet.
     inbox: ArrayQueue<AcceptedConnection>,
     changes: SegQueue<ConfigChange>,
     stopping: AtomicBool,
@@ -436,6 +459,7 @@ impl CoreHandle {
     }
 }
 
+/// The immutable settings that all cores serve requests with. A reload replaces them.
 #[derive(Debug)]
 pub struct CoreSettings {
     /// Never empty.
@@ -450,6 +474,7 @@ pub struct CoreSettings {
     /// The route for heads in the common form, which is not yet specific to an endpoint.
     pub common_route: Route,
     pub identity_config: Arc<IdentityConfig>,
+    /// The `--merge` setting: how standbys' samples are used to fill gaps.
     pub merge: MergeMode,
     pub body_bytes_max: usize,
     /// Memory for large bodies, over all cores.
@@ -460,8 +485,9 @@ pub struct CoreSettings {
     pub relay: Option<Arc<RelaySettings>>,
 }
 
-/// Every route that a head has been written for, by ID. The table is process-wide and only grows,
-/// because a core may get a request that another core wrote under settings it has not applied yet.
+/// All routes (rules that rewrite a request head for an endpoint) ever used, by ID. The table is
+/// process-wide and only grows: during a reload, a core may get a request whose head another core
+/// wrote under newer settings.
 #[derive(Clone, Debug)]
 pub struct RouteTable(Arc<[OnceLock<Arc<Route>>]>);
 
@@ -511,9 +537,9 @@ impl CoreSettings {
         self.first.filter(|_| self.direct.len() == 1 && self.queued.is_empty())
     }
 
-    /// Chooses the form for a newly read head: the endpoint's own, if only one endpoint gets the
-    /// request. Remote write may outlive these settings, so it gets that form only if the head can
-    /// be converted back without loss.
+    /// Decides whether a newly read head is rewritten for its endpoint at once, or kept
+    /// endpoint-independent. Rewriting needs a single destination. Remote write may be held across
+    /// a reload, so its head is rewritten only if that can be undone without loss.
     pub fn head_form(&self, head: &Head<'_>, protocol: Option<Protocol>) -> HeadForm {
         let route = match protocol {
             Some(_) => {
@@ -540,6 +566,7 @@ impl CoreSettings {
         })
     }
 
+    /// Returns the request's head in the form that is not specific to any endpoint.
     pub fn common_head<'r>(&self, request: &'r WriteRequest) -> Result<Cow<'r, [u8]>, HeadError> {
         match request.form() {
             HeadForm::Common => Ok(Cow::Borrowed(request.head())),

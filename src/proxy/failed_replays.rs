@@ -19,6 +19,7 @@ const FORGOTTEN_AFTER: Millis = Millis(2 * RETRY_AFTER_MAX.0);
 #[derive(Default)]
 pub struct FailedReplays(RefCell<HashMap<GroupId, FailedReplay>>);
 
+/// One group's retry state for held requests that an endpoint has not accepted yet.
 #[derive(Default)]
 pub struct FailedReplay {
     last_try: Millis,
@@ -58,7 +59,8 @@ impl FailedReplay {
         sources.try_fold(Millis(0), |since, it| Some(since.max(self.denied.get(&it)?.0)))
     }
 
-    /// Denials during an earlier hand-over say nothing about the current one.
+    /// Forgets denials that have not recurred lately, so that those of an earlier hand-over do not
+    /// count for the current one.
     fn forget_old_denials(&mut self, now: Millis) {
         self.denied.retain(|_, (_, latest)| now.since(*latest) < REPLAY_DENIED_MAX);
     }
@@ -69,6 +71,7 @@ impl FailedReplays {
         self.0.borrow_mut().retain(|_, replay| now.since(replay.last_try) < FORGOTTEN_AFTER);
     }
 
+    /// Runs `change` on the group's retry state, and records `now` as the time of its last attempt.
     pub fn change<T>(
         &self,
         group: GroupId,

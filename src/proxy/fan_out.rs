@@ -30,8 +30,11 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::HeadForm;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// The combined result of sending one request to all endpoints.
 pub struct FanOutResult {
+    /// The response to give the source.
     pub answer: SourceAnswer,
+    /// The result to report to the ledger.
     pub outcome: Answer,
 }
 
@@ -49,6 +52,7 @@ pub enum RetryOwner {
     Ledger,
 }
 
+/// A boxed future that need not be `Send`.
 pub type Boxed<'s, T> = Pin<Box<dyn Future<Output = T> + 's>>;
 
 /// Sends a request to every endpoint, as long as this node leads the group. If `recorded_for` is
@@ -87,6 +91,7 @@ pub async fn send(
     result
 }
 
+/// Sends a request to all direct endpoints and all queues concurrently, and combines the results.
 async fn send_to_each(
     core: &Core,
     config: &ConfigSnapshot,
@@ -229,6 +234,7 @@ pub fn refusal_for_send_error(error: SendError) -> Refusal {
 /// The result at one endpoint, or at its queue.
 pub struct EndpointResult {
     answer: SourceAnswer,
+    /// The number of samples that were dropped because the endpoint rejects them as invalid.
     invalid_samples: u64,
     /// The Retry-After of a 429 or 5xx.
     retry_after: Option<Millis>,
@@ -300,6 +306,7 @@ impl EndpointResult {
         FanOutResult { outcome: self.outcome(), answer: self.answer }
     }
 
+    /// Classifies this result for the ledger: stored, rejected, denied, throttled or failed.
     pub fn outcome(&self) -> Answer {
         let retry_after = self.retry_after;
         let is_unsupported = match &self.answer {
@@ -322,6 +329,7 @@ impl EndpointResult {
         }
     }
 
+    /// Ranks this result, so that the worst one among the endpoints can be chosen.
     fn grade(&self) -> AnswerSeverity {
         match &self.answer {
             Ok(None) => AnswerSeverity::Stored,

@@ -17,16 +17,21 @@ use crate::election::source_state::SourceState;
 #[derive(Debug, Default)]
 pub struct GroupMonitor {
     histories: BTreeMap<SourceId, Box<SourceHistory>>,
+    /// The group's sources as the election sees them, as of the last update.
     candidates: Vec<Candidate>,
     is_lead_certain: bool,
     /// The promoted source at the previous 100 ms tick.
     promoted: Option<SourceId>,
+    /// Tracks the live sources, to detect that the group has lost its last standby.
     standby_tracker: StandbyTracker,
 }
 
+/// What the ticker has observed about one source: its push pattern and its clock.
 #[derive(Clone, Copy, Debug)]
 struct SourceHistory {
+    /// The gaps between the source's requests, from which its silence timeout is learned.
     pauses: PauseHistory,
+    /// How far the source's sample timestamps are ahead of this node's clock.
     clock: ClockOffset,
     /// A warning about this source's clock has been logged.
     is_skew_logged: bool,

@@ -22,6 +22,7 @@ use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// A source, preceded by the state of the seat that it belongs to.
 type Seated<'s> = (&'s Arc<GroupState>, &'s Arc<SourceState>);
 
 /// A batch of records from another node. Each record is decoded first, and then applied while its
@@ -30,11 +31,16 @@ pub struct InheritedBatch<'b> {
     ledgers: &'b LedgerRegistry,
     labels: &'b Arc<ReplicaLabels>,
     records: Records<'b>,
+    /// There is enough memory to hold this batch's requests.
     has_room: bool,
+    /// The batch is part of a ledger that the leader transfers to this node, not routine journal
+    /// copies.
     is_transfer: bool,
+    /// Maps the sending node's ledger slots to this node's source IDs.
     slots: Vec<(Slot, SourceId)>,
 }
 
+/// A decoded journal record with its seat and source, ready to be applied to the ledger.
 pub struct ReadRecord<'b> {
     record: Record<'b>,
     seat: Arc<GroupState>,
@@ -73,8 +79,8 @@ impl<'b> InheritedBatch<'b> {
                     let slot = u16::try_from(record.content.id);
                     self.slots.extend(slot.map(|slot| (Slot(slot), source.id)));
                 }
-                // Without room, skip only held requests: the others cover held samples and so free
-                // memory.
+                // When memory is short, skip only the records of held requests. Records of sent or
+                // answered requests cover held samples, and so free memory.
                 (_, Some(Inherited::Held(_))) if !self.has_room => {}
                 (_, inherited) => {
                     let shared = self.ledgers.of(&seat);

@@ -40,6 +40,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The connection number reserved for journal copies. No source connection has it.
 const COPIES_CONNECTION: u64 = u64::MAX;
+/// The reason that is logged when a request to another node times out.
 const NO_ANSWER: &str = "it does not answer in time";
 
 /// Completes when the other node has received the copy, or sending has failed.
@@ -86,6 +87,7 @@ pub struct PendingAnswerRecord {
     content: RecordContent<'static>,
 }
 
+/// Journals a held request: starts writing it to `--hold-dir`, and copying it to the next leader.
 pub fn on_held<'c>(
     core: &'c Rc<Core>,
     seat: &Arc<GroupState>,
@@ -118,7 +120,8 @@ pub async fn record_sending(
     let own = || core.groups.seats_of(group).into_iter().find(|seat| source.is_in_seat(seat.id));
     let seat = if source.is_in_seat(group.id) { None } else { own() };
     let seat = seat.unwrap_or_else(|| group.clone());
-    // The block keeps the record out of the future, which is part of every request's.
+    // The block drops the record before the next `await`. Otherwise it would enlarge the future of
+    // every request.
     let (written, copied, content) = {
         let Ok(head) = core.config().common_head(request) else { return Ok(None) };
         let content = RecordContent::sent(request, &head);
@@ -131,8 +134,8 @@ pub async fn record_sending(
     if let Some(copied) = copied {
         let began = core.now();
         copied.received().await;
-        // After a short wait the request counts as in flight, and a leader that is giving up its
-        // group still completes those.
+        // Check the lead again only after a long wait. After a short one the request counts as in
+        // flight, and a leader that is giving up its group still completes requests in flight.
         let has_waited_long = core.now().since(began).times(2) >= COPIES_DEADLINE;
         if has_waited_long && !group.may_send(|| core.now()) {
             return Err(Refusal::NoLeader);
@@ -236,6 +239,8 @@ fn append(
     }))
 }
 
+/// Queues a journal record for the group's next leader. Returns a handle if the caller should wait
+/// for its receipt.
 fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> PendingCopy<'c> {
     let to = core.journal.copies.and_then(|_| seat.next_leader())?;
     let (pending, mut outboxes) = (core.journal.copied.open(), core.journal.outboxes.borrow_mut());
@@ -293,6 +298,7 @@ async fn send_batch(
     whole.within(due, BusyOrIdleWait::Busy, post(core, &slot, to, bytes)).await.ok()
 }
 
+/// Sends a batch of journal records to the node at `to` in one HTTP request.
 async fn post(
     core: &Core,
     slot: &DeadlineSlot,

@@ -24,12 +24,13 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// Completes when a queue has stored or refused the request.
 pub type PendingAppend<'s> = Pin<Box<dyn Future<Output = Result<(), Refusal>> + 's>>;
 
+/// The origin of a request that is appended to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appender {
     /// A live request, which its source retries if the queue refuses it.
     Source,
-    /// A held request. It is exempt from a denied source's limit in the queue, because all sources
-    /// of the group wait for the replay.
+    /// A held request that has become due. The queue's limit for a source whose credentials are
+    /// denied does not apply, because the whole group waits for this request.
     Replay,
 }
 
@@ -38,14 +39,17 @@ pub struct Queueing<'s> {
     core: &'s Core,
     config: &'s CoreSettings,
     request: &'s WriteRequest,
+    /// A hash of the request's tenant and group.
     group: SourceKey,
-    /// `digest` and `hash` are zero if there are no queues.
+    /// The digest of the body. Like `hash`, it is zero if there are no queues.
     digest: u128,
+    /// A hash of the body and the identifying headers, by which a queue recognises a retry.
     hash: u128,
 }
 
 impl<'s> Queueing<'s> {
-    /// `request` has the common head. The head for an endpoint is written when its queue sends it.
+    /// Prepares a request for queueing. Its head must be endpoint-independent: each queue rewrites
+    /// the head when it sends the request.
     pub fn of(
         core: &'s Core,
         config: &'s CoreSettings,

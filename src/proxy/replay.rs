@@ -24,6 +24,7 @@ use crate::upstream::redelivery::{FailedAttempt, Redelivery};
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// Ticks every ledger that is assigned to this core. A locked ledger is ticked once it is free.
 pub fn on_tick_100ms(core: &Rc<Core>) {
     for shared in core.ledgers.all().values().filter(|it| is_ledger_home_core(core, it)) {
         match shared.ledger.try_lock() {
@@ -36,6 +37,7 @@ pub fn on_tick_100ms(core: &Rc<Core>) {
     }
 }
 
+/// Advances one ledger's time, then starts sending due samples, running jobs and any transfer.
 fn tick(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     // If the journal is on disk, the next process continues to hold the samples.
     if core.draining.get() && !journaling::is_held_on_disk(core) {
@@ -54,7 +56,7 @@ fn tick(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) 
 
 /// Returns whether a stopping core has sent everything that would be lost when the process exits.
 pub fn is_done(core: &Core) -> bool {
-    // Acquire: until it has drained, another core may add to these ledgers.
+    // Acquire: a core that still serves connections may add requests to these ledgers.
     let are_drained = core.drained_cores.load(Ordering::Acquire) == core.cores;
     let (is_on_disk, is_alone) = (journaling::is_held_on_disk(core), core.config().relay.is_none());
     let is_sent = |shared: &Arc<LedgerHandle>| {
@@ -68,6 +70,7 @@ pub fn is_done(core: &Core) -> bool {
             || own.values().filter(|it| is_ledger_home_core(core, it)).all(is_sent))
 }
 
+/// Returns whether this core is the one that ticks the ledger and sends its held samples.
 fn is_ledger_home_core(core: &Core, ledger: &LedgerHandle) -> bool {
     ledger.home_core(core.cores) == core.handle.index
 }
@@ -76,6 +79,7 @@ fn is_running(core: &Core, shared: &LedgerHandle, task: LedgerTask) -> bool {
     core.ledger_tasks.borrow().contains(&(shared.group.id, task))
 }
 
+/// Spawns `work` for a ledger, and marks the `task` as running until it ends.
 fn start(
     core: &Rc<Core>,
     shared: &Arc<LedgerHandle>,
@@ -90,7 +94,7 @@ fn start(
     });
 }
 
-/// Runs the ledger's [jobs](crate::ledger::io::jobs), one in each turn of the core.
+/// Runs the ledger's [jobs](crate::ledger::io::jobs), and yields to the event loop before each.
 fn run_jobs(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     let is_free = !is_running(core, shared, LedgerTask::Jobs);
     let mut next @ Some(_) = is_free.then(|| ledger.poll_job(core.now())).flatten() else { return };
@@ -106,7 +110,8 @@ fn run_jobs(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriv
     });
 }
 
-/// Sends what is due, one request in each turn of the core: a backlog must not hold up other groups.
+/// Sends the held samples that are due. Yields to the event loop after each request, so that a
+/// backlog does not delay other groups.
 fn send_due(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDriver) {
     if is_running(core, shared, LedgerTask::Sending) || !send_next(core, shared, ledger) {
         return;
@@ -225,7 +230,8 @@ async fn send_to_one(
             } else {
                 LimitKind::Rate
             };
-            // At a series limit the ledger may give the request up, which would leak this entry.
+            // Keep the unsent pieces for the retry, except after a 429 for a series limit: the
+            // ledger may then drop the request, which would leak the entry.
             if quota != LimitKind::Series {
                 core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
             }

@@ -22,15 +22,18 @@ use crate::wire::remote_write::encoding::Decoder;
 /// The thread frees its memory after this time without a job.
 const IDLE: Duration = Duration::from_secs(1);
 
+/// A callback that wakes the core's event loop.
 type Wake = dyn Fn() + Send + Sync;
 type Job = Box<dyn FnOnce(&mut BodyReader) + Send>;
 
+/// A core's handle to its helper thread for decoding and encoding large bodies.
 pub struct SideReader {
     context: Arc<LedgerContext>,
     wake: Arc<Wake>,
     /// The thread's inbox, created with the first large body. `None` if spawning has failed.
     jobs: OnceCell<Option<Sender<Job>>>,
     is_busy: Cell<bool>,
+    /// Tasks that wait for the thread to become free, or for their job's result.
     waiting: RefCell<Vec<Waker>>,
 }
 
@@ -56,7 +59,7 @@ impl SideReader {
         let (limit, (done, result)) = (own.borrow().decoded_bytes_max, bounded(1));
         let job = move |reader: &mut BodyReader| {
             reader.decoded_bytes_max = limit;
-            // The task is gone only if its core has ended.
+            // Sending fails only if the core has ended, and the waiting task with it.
             let _ = done.send(work(reader));
         };
         jobs.send(Box::new(job)).expect("the thread runs for as long as it can get jobs");
@@ -68,6 +71,7 @@ impl SideReader {
         self.waiting.take().into_iter().for_each(Waker::wake);
     }
 
+    /// Calls `found` after each wake-up of the core until it returns a value.
     async fn wait_for<T>(&self, found: impl Fn() -> Option<T>) -> T {
         poll_fn(|context| {
             let found = found().map_or(Poll::Pending, Poll::Ready);
@@ -85,6 +89,7 @@ impl Drop for Turn<'_> {
     }
 }
 
+/// Spawns the helper thread and returns its job queue, or `None` if spawning fails.
 fn start(wake: Arc<Wake>, context: Arc<LedgerContext>) -> Option<Sender<Job>> {
     // Unbounded is safe: a job is sent only after the previous one has finished.
     let (jobs, inbox) = unbounded();
@@ -93,7 +98,8 @@ fn start(wake: Arc<Wake>, context: Arc<LedgerContext>) -> Option<Sender<Job>> {
 }
 
 fn run(inbox: &Receiver<Job>, wake: &Wake, context: &LedgerContext) {
-    // The core's own decoder is of generation 0.
+    // Each new decoder gets a new generation, so that its messages are not mistaken for another
+    // decoder's. Generation 0 is the core's own.
     for (generation, first) in (1..).zip(inbox) {
         let mut reader = context.body_reader(0);
         reader.decoder = Decoder::of_generation(generation);

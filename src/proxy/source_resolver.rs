@@ -39,28 +39,34 @@ pub struct SourceResolver {
     core: Rc<Core>,
     /// The peer's address, or the client that a trusted proxy has named in its PROXY header.
     peer: SocketAddr,
+    /// The connection's serial number within this process.
     connection: u64,
-    /// The identifying parts of the previous head, to compare with the next head.
+    /// The previous request's URL path and query, to detect whether the next request names the same
+    /// source.
     target: Vec<u8>,
+    /// The previous head's tenant header lines, concatenated.
     tenant_lines: Vec<u8>,
     relay_token: Vec<u8>,
+    /// The client address that a trusted proxy named in the previous request's headers.
     forwarded: Option<SocketAddr>,
     /// A trusted proxy has sent a PROXY header without a client.
     is_unnamed: bool,
     /// The peer is a trusted proxy, whose headers may name the client.
     is_trusted_proxy: bool,
+    /// When the previous request's relay token was created. `None` if it had no valid token.
     relay_token_made: Option<UnixMillis>,
     /// The 100 ms tick at which the relay token's age was last checked.
     token_checked_at: Millis,
     /// The identity rules from which `claimed` was derived.
     identity_config: Arc<IdentityConfig>,
-    /// `claimed` names the tenant as an earlier release does, because such a node is in the
-    /// cluster.
+    /// A node of an earlier release is in the cluster, so `claimed` uses that release's tenant
+    /// names.
     has_earlier_node: bool,
+    /// The group and source that the current request claims to be from.
     claimed: Option<ClaimedIdentity>,
-    /// Only with replica labels: the identity from the head alone. `replica` is the sender of the
-    /// previous request.
+    /// The identity derived from the request head alone. Set only if replica labels are configured.
     identity_from_head: Option<ClaimedIdentity>,
+    /// The replica that sent the previous request, as identified by its replica labels.
     replica: Option<Sender>,
     /// The replica label value of the previous request's sender. Cleared when the head names
     /// another client.
@@ -71,8 +77,9 @@ pub struct SourceResolver {
     credentials: CredentialReader,
     /// The connection has carried requests of several sources, so it belongs to a load balancer.
     is_shared_connection: bool,
-    /// `--cluster-mode mirror`.
+    /// This node runs with `--cluster-mode mirror`.
     is_mirror: bool,
+    /// The registered group and source for `claimed`, set once a request is complete.
     resolved: Option<ResolvedSource>,
     /// The token for requests that this node relays.
     own_relay_token: LastRelayToken,
@@ -82,7 +89,9 @@ pub struct SourceResolver {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hop {
     FromSource,
+    /// Another node has relayed a source's request.
     FromNode,
+    /// Another node sends journal copies.
     CopiesOfNode,
 }
 
@@ -91,10 +100,12 @@ enum Hop {
 struct ClaimedIdentity {
     group: GroupName,
     name: SourceName,
-    /// See [`SourceIdentity::login_of_unnamed`].
+    /// Set if the source has no name of its own, so that replica labels may name it. See
+    /// [`SourceIdentity::login_of_unnamed`].
     login_of_unnamed: Option<String>,
     weight: Weight,
     address: SocketAddr,
+    /// Whether the request came from the source itself or from another node.
     hop: Hop,
 }
 
@@ -222,6 +233,7 @@ impl SourceResolver {
         self.connection
     }
 
+    /// Records the connection's authenticated user and certificate name.
     pub fn on_login(&mut self, login: &VerifiedIdentity) {
         if self.login != *login {
             self.login = login.clone();
@@ -250,7 +262,7 @@ impl SourceResolver {
             return false;
         };
         if self.relay_token_made.is_some() && self.relay_token == token {
-            // `identify` checks its age.
+            // This token was verified for an earlier request, and `identify` checks its age.
             return true;
         }
         match RelayToken::open(&relay.seal, token, self.core.clock.unix_now()) {
@@ -277,7 +289,8 @@ impl SourceResolver {
             self.identity_config = config.identity_config.clone();
             self.is_trusted_proxy = !self.is_unnamed && self.identity_config.trusts(self.peer.ip());
         }
-        // In `User` mode the operator has declared that users identify sources, not tenants.
+        // Track the source's credentials, except in `User` mode, where different users are
+        // different sources of one tenant.
         if self.identity_config.identity != IdentityMode::User {
             self.credentials.on_head(head);
         }
@@ -291,7 +304,8 @@ impl SourceResolver {
             return Ok(());
         }
         let (claimed, made) = match self.claimed_by_node(token)? {
-            // Copies with an unknown key must not reach the endpoint as a source's request.
+            // Journal copies whose token is missing or sealed with an unknown key must not be
+            // forwarded to the endpoint like a source's request.
             None if head.expects_copies() => return Err(Refusal::RelayTokenForeign),
             Some((claimed, made)) => (claimed, Some(made)),
             None => (self.claimed_by_head(head, forwarded.unwrap_or(self.peer))?, None),
@@ -411,7 +425,7 @@ impl SourceResolver {
     /// Checks the age of the cached relay token once per 100 ms tick, to save a clock read per
     /// request.
     fn is_token_fresh(&mut self) -> bool {
-        // Relaxed: this thread writes it.
+        // Relaxed: only this thread writes `last_tick`.
         let last_tick = Millis(self.core.handle.load.last_tick.load(Ordering::Relaxed));
         match self.relay_token_made {
             Some(made) if self.token_checked_at != last_tick => {
@@ -582,6 +596,8 @@ impl SourceResolver {
         }
     }
 
+    /// Reports this source to the group's election as a candidate, then returns the request's
+    /// route.
     fn elect(&self, payload: Payload) -> Result<RouteDecision, Refusal> {
         let ResolvedSource { group, source, weight, .. } = self.resolved();
         if payload == Payload::RemoteWrite
@@ -595,8 +611,8 @@ impl SourceResolver {
         Ok(self.judge(payload))
     }
 
-    /// Remembers the credentials in a common head as the source's newest, and returns its
-    /// [key](source_key).
+    /// Remembers the credentials in an endpoint-independent request head as the source's newest,
+    /// and returns the source's [key](source_key).
     pub fn on_common_head(&self, head: &[u8]) -> SourceKey {
         let (seat, source, credentials) =
             (self.group(), &self.source().name, Credentials::of(head));
@@ -644,6 +660,8 @@ impl SourceResolver {
         InFlightGuard { source, core }
     }
 
+    /// Records that the source got a response, and how it is expected to react, for example by
+    /// retrying.
     pub fn on_answered(&self, effect: SenderReaction) {
         if let Some(resolved) = &self.resolved {
             resolved.source.on_answered(self.core.handle.index, self.core.now(), effect);
@@ -673,8 +691,8 @@ impl SourceResolver {
         }
     }
 
-    /// A request was refused before it was read to its end. The source is alive, but the election
-    /// does not hear of it: it may never have sent a whole request.
+    /// Records that a request was refused before it was fully read. The source counts as alive, but
+    /// is not reported to the election, since it may never have sent a complete request.
     pub fn on_refused_unread(&self) {
         if let Some(resolved) = &self.resolved {
             let (core, now) = (self.core.handle.index, self.core.now());

@@ -32,6 +32,7 @@ use crate::upstream::conn::write_sealed;
 use crate::wire::http::body::{ChunkError, Chunks};
 use crate::wire::remote_write::write_request::buffer_capacity;
 
+/// A source's TCP connection, with or without TLS.
 pub struct SourceStream {
     stream: TcpStream,
     tls: Option<Box<TlsState>>,
@@ -39,8 +40,11 @@ pub struct SourceStream {
     captured: Option<Box<CapturedAnswer>>,
 }
 
+/// A response that is buffered instead of sent, so that the responses to a split request can be
+/// combined.
 struct CapturedAnswer {
     bytes: Vec<u8>,
+    /// The number of bytes that may still be appended.
     room: usize,
 }
 
@@ -62,7 +66,9 @@ struct TlsState {
     session: TlsSession,
     /// Received ciphertext. The bytes from `opened` on have not been decrypted yet.
     ciphertext: Vec<u8>,
+    /// The number of bytes of `ciphertext` that have been decrypted.
     opened: usize,
+    /// The peer has sent at least one byte.
     has_received: bool,
 }
 
@@ -259,6 +265,7 @@ pub enum ReadError {
     TooLarge,
     /// No memory is left for large bodies.
     NoRoom,
+    /// The chunked transfer encoding is malformed.
     Chunks(ChunkError),
 }
 
@@ -276,12 +283,14 @@ pub enum BufferSize {
 /// A reassembled chunked body.
 #[derive(Debug)]
 pub struct ChunkedBody {
-    /// Headroom, then the data if it was to be kept.
+    /// Free space for a head, followed by the body's data unless the body was skipped.
     pub buffer: Vec<u8>,
     pub data_bytes: usize,
+    /// The body's reservation in the memory budget for large bodies.
     pub share: Option<BudgetShare>,
 }
 
+/// Whether a request's body is kept in memory, or only read and discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyUse {
     Keep,
@@ -289,12 +298,14 @@ pub enum BodyUse {
     Skip,
 }
 
+/// A connection's buffer for incoming requests, with free space in front for a rewritten head.
 pub struct ReadBuffer {
     core: Rc<Core>,
     pool: Rc<ReadPool>,
     /// Headroom, then consumed bytes, then unconsumed bytes from `start` on.
     buffer: Vec<u8>,
     start: usize,
+    /// The buffer's reservation in the memory budget, if it is larger than a pooled buffer.
     share: Option<BudgetShare>,
 }
 
@@ -377,9 +388,9 @@ impl ReadBuffer {
         }
     }
 
-    /// Reads a body of `length` bytes to its end. It begins where [`ReadBuffer::bytes`] begins,
-    /// with room for a head of `front` bytes before it. Up to `at_once` bytes get their memory
-    /// before they arrive.
+    /// Reads a body of `length` bytes, which begins where [`ReadBuffer::bytes`] begins. `front`
+    /// bytes are left free before it for a head. At most `at_once` bytes are allocated before they
+    /// arrive.
     pub async fn read_body(
         &mut self,
         stream: &mut SourceStream,
@@ -574,6 +585,7 @@ impl ReadBuffer {
         self.switch_to(other);
     }
 
+    /// Moves the unconsumed bytes to `other`, and returns the old buffer to the pool.
     fn switch_to(&mut self, mut other: Vec<u8>) {
         let start = other.len();
         other.extend_from_slice(self.bytes());
@@ -601,6 +613,8 @@ impl Drop for ReadBuffer {
 #[derive(Debug)]
 pub struct ReadPool {
     idle: RefCell<Vec<Vec<u8>>>,
+    /// Free bytes at the front of each buffer, so that a longer head can be written before the
+    /// body.
     headroom: usize,
 }
 
@@ -637,6 +651,7 @@ impl ReadPool {
 struct BodyDeadline {
     due: Millis,
     next_extension_at_bytes: usize,
+    /// The number of bytes that must arrive for the deadline to be extended.
     step: usize,
 }
 

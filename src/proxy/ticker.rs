@@ -28,6 +28,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 
+/// The timer thread's state. The thread wakes the cores and runs the election for every group.
 pub struct Ticker {
     pub cores: Vec<Arc<CoreHandle>>,
     pub groups: Arc<GroupRegistry>,
@@ -41,6 +42,7 @@ pub struct Ticker {
     pub state_file: Option<StateFileThread>,
 }
 
+/// A handle to stop the running timer thread.
 pub struct TickerThread {
     stop: Sender<()>,
     thread: JoinHandle<()>,
@@ -153,6 +155,7 @@ impl Ticker {
         }
     }
 
+    /// Logs each source whose clock has become skewed, or is correct again.
     fn log_clocks(&self, group: &GroupState, monitor: &mut GroupMonitor) {
         for (source, fault) in monitor.take_clock_changes() {
             let Some(name) = group.source_name(source) else { continue };
@@ -163,13 +166,15 @@ impl Ticker {
         }
     }
 
+    /// Replaces the promoted source if another should take over or, on a health tick, if it is
+    /// silent.
     fn elect(&self, group: &Arc<GroupState>, monitor: &GroupMonitor, now: Millis, is_tick: bool) {
         let wanted = self.wanted_source(group, now);
         let snapshot = |view| monitor.snapshot(view, wanted, now, self.clock.unix_now());
         let event = snapshot(**group.view())
             .check_replacement(&self.settings.expiry, self.settings.lag_max);
         self.publish(group, event.map(|event| (event, Millis(0))));
-        // Clear an operator's request at once if it has just been fulfilled.
+        // This call clears an operator's promotion request, if the event above has fulfilled it.
         self.wanted_source(group, now);
         if is_tick {
             let event = snapshot(**group.view()).check_silence(&self.settings.expiry);
@@ -202,6 +207,8 @@ impl Ticker {
         Some(wanted)
     }
 
+    /// Applies an election event, if any, to the group's view. The `Millis` is how long the
+    /// promoted source was silent.
     fn publish(&self, group: &Arc<GroupState>, event: Option<(Event, Millis)>) {
         let Some((event, silence)) = event else { return };
         publish(&self.groups, &self.log, group, event, silence);

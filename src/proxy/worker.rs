@@ -37,13 +37,16 @@ use crate::upstream::conn::ConnPool;
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 
+/// The settings and shared state with which a core's thread starts.
 #[derive(Clone)]
 pub struct WorkerSettings {
     pub settings: Arc<CoreSettings>,
     pub groups: Arc<GroupRegistry>,
+    /// Each source's name and newest credentials, shared by all cores.
     pub known_sources: Arc<KnownSources>,
     pub clock: Clock,
     pub log: Log,
+    /// The I/O driver to use, such as io_uring.
     pub driver: DriverChoice,
     /// Free bytes in front of every request buffer.
     pub headroom: usize,
@@ -56,8 +59,9 @@ pub struct WorkerSettings {
     pub password_checker: Option<Arc<PasswordChecker>>,
     /// The CPU to pin the core's thread to, if any.
     pub cpu: Option<usize>,
-    /// See [`CoreJournal::copies`].
+    /// The cluster mode, or `None` if no journal copies are sent. See [`CoreJournal::copies`].
     pub copies: Option<ClusterMode>,
+    /// The journal writer for `--hold-dir`, if that flag is set.
     pub hold_dir: Option<Arc<HoldDirWriter>>,
 }
 
@@ -192,7 +196,7 @@ async fn run(
             match change {
                 ConfigChange::Settings(settings, taken) => {
                     core.on_config(settings);
-                    // The other end may have given up waiting.
+                    // The reloading thread may have stopped waiting for this confirmation.
                     let _ = taken.try_send(());
                 }
                 ConfigChange::Queue(sender) => start_sender(&core, *sender),
@@ -291,6 +295,7 @@ pub fn cpus() -> Vec<usize> {
     (0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect()
 }
 
+/// Pins the current thread to `cpu`, if one is given.
 fn pin(cpu: Option<usize>) {
     if let Some(cpu) = cpu {
         let mut set = rustix::thread::CpuSet::new();

@@ -42,6 +42,7 @@ pub enum ClusterMode {
     Mirror,
 }
 
+/// Applies the cluster's leadership decisions to this node's groups, and reports their state back.
 pub struct ClusterSync {
     pub groups: Arc<GroupRegistry>,
     pub mode: ClusterMode,
@@ -54,12 +55,14 @@ pub struct ClusterSync {
     pub counters: Arc<Counters>,
     /// Groups as of the last [`ClusterSync::sync_groups`].
     pub known_groups: Arc<GroupMap>,
-    /// Groups that the member had no room for.
+    /// Groups that could not be registered with the cluster member because of its limit on groups.
     pub unregistered: Vec<GroupName>,
     /// Groups that have lost their leader, each with the time until which requests are held for the
     /// next.
     pub leaderless_groups: Vec<(Arc<GroupState>, Millis)>,
+    /// The groups that this node is handing to other nodes.
     pub transfers: LeadTransfers,
+    /// Detects sources that reach this node but not the leader, in mirror mode.
     pub mirrors: MirrorWatch,
 }
 
@@ -81,7 +84,8 @@ impl ClusterSync {
             .collect();
         for group in groups.values().filter(|group| !group.seats.is_empty()) {
             self.align_seats(group);
-            // An overlap count may have opened a seat while leadership moved to another node.
+            // A comparison of the sources' series may have opened a seat while the leadership moved
+            // to another node.
             if matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror) {
                 self.close_seats(group);
             }
@@ -107,6 +111,8 @@ impl ClusterSync {
         }
     }
 
+    /// Updates a group's view after its leader has changed. If this node now leads, it resumes from
+    /// `status` or from the journal.
     pub fn on_leader_changed(
         &mut self,
         member: &ClusterMember,
@@ -199,6 +205,8 @@ impl ClusterSync {
         }
     }
 
+    /// Takes what a previous process's or leader's journal says about the group's seats and
+    /// sources, so that this node can resume from it.
     fn take_inheritance(&self, group: &GroupState, now: Millis) -> Inheritance {
         Inheritance::take(
             group,
@@ -271,6 +279,7 @@ impl ClusterSync {
         prior_lead(led_last, status.epoch, promoted.map(|(.., heard)| heard))
     }
 
+    /// Adopts another leader's low mark: samples older than that count as delivered.
     fn inherit_low_mark(&self, group: &GroupState, low: Option<UnixMillis>) {
         if let Some(low) = low {
             // Allow some slack: a slow scrape is stamped with its start time.
@@ -360,6 +369,7 @@ impl ClusterSync {
         }
     }
 
+    /// Moves a source to `seat`, unless it is there already.
     fn place(&self, source: &Arc<SourceState>, from: &Arc<GroupState>, seat: &Arc<GroupState>) {
         if from.id != seat.id {
             self.groups.move_source(source, from, seat);
@@ -439,12 +449,14 @@ fn set_lease(group: &GroupState, led: Option<LedGroup<'_>>) {
     group.set_lead_certain_until(led.map_or(Millis(0), |led| led.lead_certain_until));
 }
 
+/// Tells the group which other node leads it, if that node accepts ledger transfers.
 fn set_other_leader(member: &ClusterMember, group: &GroupState) {
     let status = member.leadership().status(&group.name);
     group.set_other_leader(status.and_then(|status| member.peer(status.leader)));
 }
 
-/// `led_last`: the last leader was this node.
+/// Builds the state from which a new leader resumes. `led_last` means that this node was also the
+/// previous leader.
 fn prior_lead(led_last: bool, epoch: Epoch, promoted: Option<HeardSource>) -> PriorLead {
     match led_last {
         true => PriorLead::Own(epoch, promoted),

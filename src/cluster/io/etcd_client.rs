@@ -50,12 +50,14 @@ impl fmt::Debug for EtcdLogin {
     }
 }
 
+/// The result of logging in to etcd.
 enum EtcdSession {
     Token(String),
     /// etcd asks for no login. Its own clients go on without one, too.
     Open,
 }
 
+/// One etcd member's address, with a connection kept for reuse.
 struct EtcdHost {
     address: String,
     tls: Option<ClientTls>,

@@ -26,6 +26,7 @@ use crate::cluster::io::etcd_client::{EtcdClient, EtcdConfig};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 
+/// A request to the etcd thread to acquire or release groups' keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseCommand {
     /// Adds wanted keys.
@@ -40,6 +41,7 @@ pub struct EtcdThread {
     commands: Sender<LeaseCommand>,
     events: Receiver<LeaseEvent>,
     stopping: Arc<AtomicBool>,
+    /// Signals that the thread has finished.
     ended: Receiver<()>,
 }
 
@@ -99,6 +101,7 @@ impl EtcdThread {
     }
 }
 
+/// The state of the etcd thread, which makes the requests that `EtcdLease` asks for.
 struct EtcdWorker {
     client: EtcdClient,
     names: KeyNames,
@@ -174,6 +177,7 @@ impl EtcdWorker {
         self.stopping.load(Ordering::Acquire)
     }
 
+    /// Obtains a new lease from etcd.
     fn grant(&mut self) -> Result<(), EtcdError> {
         let (sent, answer) =
             self.ask(etcd_api::GRANT_PATH, &etcd_api::grant_request(LEASE_TTL.0 / 1_000))?;
@@ -210,6 +214,7 @@ impl EtcdWorker {
         Ok(())
     }
 
+    /// Posts a request to etcd, trying each member in turn. Returns the send time and the response.
     fn ask(
         &mut self,
         path: &str,

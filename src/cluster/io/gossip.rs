@@ -33,11 +33,13 @@ use crate::wire::seal::{DATAGRAM_BYTES_MAX, Nonce, Seal, Stamp};
 /// Everything needed to start the gossip thread.
 pub struct GossipThread {
     pub socket: UdpSocket,
+    /// Encrypts and authenticates datagrams with the cluster's keys.
     pub seal: Seal,
     pub settings: MemberSettings,
     pub peers: Vec<ResolvedAddresses>,
+    /// Applies changes of leadership to this node's groups, and reports their state.
     pub sync: ClusterSync,
-    /// `--cluster-copies`.
+    /// This node exchanges journal copies with other nodes (`--cluster-copies`).
     pub has_copies: bool,
     /// Leases from etcd, if configured.
     pub lease_sync: Option<LeaseSync>,
@@ -49,9 +51,11 @@ pub struct GossipThread {
     pub handle: Arc<ClusterHandle>,
 }
 
+/// A handle to the running gossip thread, to leave the cluster and to stop the thread.
 pub struct RunningGossip {
     leave_requested: Arc<AtomicBool>,
     stop_requested: Arc<AtomicBool>,
+    /// Signals that this node has finished handing over its groups.
     left: Receiver<()>,
     thread: JoinHandle<()>,
 }
@@ -75,9 +79,12 @@ impl RunningGossip {
     }
 }
 
+/// A UDP socket that encrypts outgoing datagrams and authenticates incoming ones.
 struct GossipSocket {
     socket: UdpSocket,
+    /// Encrypts and authenticates datagrams with the cluster's keys.
     seal: Seal,
+    /// This process's ID and last sequence number, by which receivers detect replayed datagrams.
     stamp: Stamp,
     counters: Arc<Counters>,
 }
@@ -191,6 +198,7 @@ impl GossipThread {
     }
 }
 
+/// Broadcasts this node's status page data, and passes the other nodes' data to the admin threads.
 fn exchange_reports(member: &mut ClusterMember, handle: &ClusterHandle) {
     std::iter::from_fn(|| handle.own_reports.pop()).for_each(|bytes| member.report(bytes));
     for (node, bytes) in member.take_reports() {
@@ -216,7 +224,7 @@ fn apply_effects(
             MemberEffect::LeaseReleased(key) => released.push(key),
         }
     }
-    // One command for all keys: each command costs a range over every key.
+    // Release all keys in one command, because each command makes the etcd thread read all keys.
     if let Some(lease_sync) = lease_sync {
         lease_sync.release_keys(&released);
     }

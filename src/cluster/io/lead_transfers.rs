@@ -21,14 +21,18 @@ use crate::election::group_state::{GroupState, LeadTransfer};
 use crate::election::source::GroupName;
 use crate::ledger::io::registry::LedgerRegistry;
 
+/// The groups whose leadership this node is handing to other nodes.
 #[derive(Debug, Default)]
 pub struct LeadTransfers {
     moves: BTreeMap<GroupName, PendingTransfer>,
+    /// The progress of this node's shutdown. `None` unless it is shutting down.
     leaving: Option<LeavePhase>,
 }
 
+/// How far a stopping node has come in handing over its groups, and since when.
 #[derive(Clone, Copy, Debug)]
 enum LeavePhase {
+    /// Each group's ledger is being transferred to another node.
     TransfersSince(Millis),
     /// The remaining groups are offered without their ledgers.
     OffersSince(Millis),
@@ -38,16 +42,21 @@ enum LeavePhase {
 #[derive(Debug)]
 struct PendingTransfer {
     began: Millis,
+    /// The nodes that have already been tried as the next leader.
     tried: Vec<Node>,
     stage: TransferStage,
     /// Why the last attempt failed.
     failure: Option<String>,
 }
 
+/// The progress of moving one group to another node.
 #[derive(Debug)]
 enum TransferStage {
+    /// No node is being tried at the moment.
     Waiting,
+    /// The ledger is being sent to this node.
     Sending(Node, Arc<LeadTransfer>),
+    /// This node has been offered the leadership, and may take it until this time.
     OfferedUntil(Node, Millis),
     GivenUp,
 }
@@ -76,6 +85,8 @@ impl LeadTransfers {
         member.leadership().has_left() || now.since(since) >= LEAVE_MAX
     }
 
+    /// Advances every pending transfer. During a shutdown, first starts one for each group led
+    /// here.
     pub fn on_time(&mut self, member: &mut ClusterMember, ledgers: &LedgerRegistry, now: Millis) {
         if let Some(LeavePhase::TransfersSince(since)) = self.leaving {
             ledgers.context.groups.set_leaving();
@@ -112,6 +123,7 @@ impl LeadTransfers {
 }
 
 impl PendingTransfer {
+    /// Advances the transfer by one stage, or moves on to the next node after a failure.
     fn step(
         &mut self,
         (name, group): (&GroupName, Option<&Arc<GroupState>>),
@@ -177,6 +189,7 @@ impl PendingTransfer {
         }
     }
 
+    /// Offers the group's leadership to the node `to`.
     fn offer(&mut self, name: &GroupName, to: Node, member: &mut ClusterMember, now: Millis) {
         // If the datagrams that return the lease are lost, it has to expire first.
         let until = now.after(LEAVE_MAX).after(LEASE);

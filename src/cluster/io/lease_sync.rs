@@ -10,8 +10,10 @@ use crate::cluster::group_status::GroupKey;
 use crate::cluster::io::etcd_thread::{EtcdThread, LeaseCommand};
 use crate::cluster::member::ClusterMember;
 
+/// Passes the cluster member's lease requests to the etcd thread, and the grants back.
 pub struct LeaseSync {
     etcd: EtcdThread,
+    /// The groups whose keys the etcd thread has been asked to hold.
     wanted: BTreeSet<GroupKey>,
     /// Number of unconfirmed releases of each key. A grant that arrives meanwhile predates the
     /// release.

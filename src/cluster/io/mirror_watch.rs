@@ -17,15 +17,18 @@ use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{Payload, SourceId};
 use crate::ledger::io::registry::LedgerRegistry;
 
+/// In mirror mode, detects sources whose requests reach this node but not their group's leader.
 #[derive(Debug, Default)]
 pub struct MirrorWatch {
     /// When another node last heard a source, and when it last reported that.
     heard_elsewhere: BTreeMap<(Node, SourceKey), (Millis, Millis)>,
-    /// Since when each leader has not confirmed a source's requests.
+    /// For each leader and source: since when this node has had requests from the source that the
+    /// leader has not reported receiving too.
     unconfirmed: BTreeMap<(Node, SourceId), Millis>,
 }
 
 impl MirrorWatch {
+    /// Records other nodes' reports of how long each of their sources has been silent.
     pub fn on_reports(&mut self, reports: Vec<(Node, Vec<(SourceKey, Millis)>)>, now: Millis) {
         for (node, sources) in reports {
             let heard = |(key, silence)| ((node, key), (now.since(silence), now));

@@ -24,8 +24,10 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// The request counter, the byte counter, and the label for the duration histogram.
 pub(super) type RequestCounters = (Counter, Counter, RequestOutcome);
 
+/// The metrics under which a request sent to an endpoint is counted.
 pub(super) const FORWARDED: RequestCounters =
     (Counter::Forwarded, Counter::ForwardedBytes, RequestOutcome::Forwarded);
+/// The metrics under which a request relayed to the leader is counted.
 pub(super) const RELAYED: RequestCounters =
     (Counter::Relayed, Counter::RelayedBytes, RequestOutcome::Relayed);
 
@@ -144,6 +146,8 @@ impl SourceConn {
         written.map_err(|_| RequestError::Gone)
     }
 
+    /// Streams the upstream response to the source, then returns the connection to the pool if it
+    /// is reusable.
     async fn copy_answer(
         &mut self,
         answer: &AnswerHead,
@@ -168,6 +172,8 @@ impl SourceConn {
         Ok(())
     }
 
+    /// Streams a response that has a `Content-Length` to the source. Returns the number of surplus
+    /// bytes read after it.
     async fn copy_fixed_length_body(
         &mut self,
         upstream: &mut UpstreamConn,
@@ -187,6 +193,8 @@ impl SourceConn {
         }
     }
 
+    /// Streams a chunked response to the source, dechunked for HTTP/1.0. Returns the number of
+    /// surplus bytes read after it.
     async fn copy_chunks(
         &mut self,
         upstream: &mut UpstreamConn,
@@ -216,6 +224,7 @@ impl SourceConn {
         }
     }
 
+    /// Streams a response to the source until the upstream server closes the connection.
     async fn copy_until_close(
         &mut self,
         upstream: &mut UpstreamConn,
@@ -256,6 +265,7 @@ impl SourceConn {
         }
     }
 
+    /// Returns the deadline for the next read of an upstream response.
     fn answer_due(&self, upstream: &UpstreamConn) -> Millis {
         let config = self.core.config();
         let timeout = self.core.send_context(&config).remote_timeout(upstream.destination);

@@ -36,6 +36,7 @@ pub(super) struct LentBuffer {
     /// Whether this is the connection's read buffer, which is given back. A body's separate buffer
     /// is freed.
     is_read_buffer: bool,
+    /// Keeps the body's memory reserved in the budget for large bodies.
     _share: Option<BudgetShare>,
 }
 
@@ -60,7 +61,8 @@ impl SourceConn {
         let body_bytes = body.bytes;
         let framing = match request.form {
             HeadForm::Own(_) => request.framing,
-            // The head is in the common form because the request might have been relayed.
+            // The head was left endpoint-independent in case the request had to be relayed, so
+            // rewrite it for the endpoint now.
             HeadForm::Common => self.write_own_head(request, body_bytes, first)?,
         };
         let (sent, lent) = self.send(request, framing, body, first).await;
@@ -106,7 +108,8 @@ impl SourceConn {
     }
 
     /// Returns the only endpoint, if the request can go there straight from the read buffer. A copy
-    /// is needed to remove labels, to convert from zstd or from 2.0, and for an operator's search.
+    /// is needed to remove labels, to convert from zstd or from 2.0, and while `ctl explain` is
+    /// searching requests.
     fn endpoint_for_zero_copy(
         &self,
         request: &InboundRequest,
@@ -126,6 +129,8 @@ impl SourceConn {
         goes_unchanged.then_some(id)
     }
 
+    /// Sends remote write to the only endpoint straight from the read buffer, and responds to the
+    /// source.
     async fn send_zero_copy(
         &mut self,
         request: &InboundRequest,
@@ -191,6 +196,8 @@ impl SourceConn {
         Ok(Framing::Length(body_bytes as u64))
     }
 
+    /// Sends the request to endpoint `id` from the buffer that it was read into. Pass the returned
+    /// buffer to `take_back`.
     async fn send(
         &mut self,
         request: &InboundRequest,

@@ -35,6 +35,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// A request on its way to the ledger, in a form that the [side reader](crate::proxy::side_reader) can take.
 struct Arrival {
     request: WriteRequest,
+    /// Whether a mirror node has relayed the request. This is not the URL path.
     path: Path,
     /// The decoded body. `None` if decoding has failed or has not been tried yet.
     opened: Option<DecodedBody>,
@@ -44,6 +45,7 @@ struct Arrival {
     /// [series that need them](crate::ledger::io::shard_series).
     shard_label: Option<Arc<ReplicaLabels>>,
     ledger: Arc<LedgerHandle>,
+    /// The state of the seat that the source belongs to.
     seat: Arc<GroupState>,
     source: Arc<SourceState>,
     core: Arc<CoreHandle>,
@@ -54,6 +56,7 @@ struct Arrival {
 /// The ledger's reply to an [`Arrival`].
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
 enum LedgerReply {
+    /// The ledger's decision, and the request's item counts if it could be decoded.
     IntakeOutcome(IntakeOutcome, Option<Counts>),
     /// The series of the samples at these indices must first get the replica label with this value.
     NeedsLabel(Vec<u32>, String),
@@ -63,7 +66,9 @@ enum LedgerReply {
 struct LedgerAdmission {
     /// The samples to send now, and the request that contains them.
     to_send: Option<(Outgoing, WriteRequest)>,
+    /// The ledger holds some of the request's samples for a later decision.
     is_held: bool,
+    /// The request's numbers of samples, histograms and exemplars, for a 2.0 response.
     counts: Option<Counts>,
     /// The whole request as the ledger stores it. Some series may have had a label restored.
     request: WriteRequest,
@@ -80,7 +85,7 @@ impl SourceConn {
         let write = self.write_request(inbound, body, protocol);
         let (core, in_flight) = (self.core.clone(), self.resolver.in_flight());
         let path = self.resolver.path();
-        // An already decoded body has waited for its turn before.
+        // If the body is already decoded, `wait_to_decode` was called for it earlier.
         if body.opened.is_none() {
             self.wait_to_decode().await;
         }
@@ -195,6 +200,7 @@ impl SourceConn {
 }
 
 impl Arrival {
+    /// Decodes the body and extracts its samples into `opened`.
     fn read(mut self, reader: &mut BodyReader) -> Arrival {
         let (request, opened, aliases) = (&self.request, self.opened.take(), self.ledger.aliases());
         self.opened = reader
@@ -203,11 +209,14 @@ impl Arrival {
         self
     }
 
+    /// Encodes the whole outgoing request in advance, while another thread has the ledger locked.
     fn encode_ahead(&mut self, reader: &mut BodyReader) {
         let message = self.opened.as_ref().map(|it| &it.message);
         self.written = reader.write(&self.request, message, &OutgoingContent::Whole).ok();
     }
 
+    /// Submits the decoded samples to the ledger, unless some series first need their replica label
+    /// restored.
     fn ask(mut self, ledger: &mut LedgerDriver) -> (Arrival, LedgerReply) {
         let Arrival { request, seat, source, core, opened, shard_label, path, clock, .. } =
             &mut self;
@@ -231,6 +240,8 @@ impl Arrival {
         (self, LedgerReply::IntakeOutcome(intake, counts))
     }
 
+    /// Turns the ledger's decision into an encoded request with the samples to send, or into a
+    /// refusal.
     fn on_intake(
         self,
         intake: IntakeOutcome,

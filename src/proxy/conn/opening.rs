@@ -22,6 +22,7 @@ impl SourceConn {
         }
     }
 
+    /// Reads a trusted proxy's PROXY protocol header, if any, and records the client that it names.
     async fn read_trusted_header(&mut self) -> Result<(), RequestError> {
         self.buffer.rewind(self.next_buffer_size());
         let due = self.core.now().after(HEAD_DEADLINE);

@@ -25,6 +25,7 @@ const EXPECTATION_FAILED: u16 = 417;
 
 /// The result of relaying a request.
 enum LeaderAnswer {
+    /// The leader has responded: the connection, and the head of its response.
     Answered(UpstreamConn, AnswerHead),
     /// The node does not respond, or does not lead. The request may or may not have taken effect.
     Elsewhere,
@@ -65,8 +66,9 @@ impl SourceConn {
         }
     }
 
-    /// Returns the body's encoding, if remote write can go to `to` straight from the read buffer. A
-    /// copy is needed to remove labels, to convert from zstd, and for an operator's search.
+    /// Returns the body's encoding if the request can be relayed to `to` straight from the read
+    /// buffer. A copy is needed to remove labels, to convert from zstd, and while `ctl explain` is
+    /// searching requests.
     fn encoding_in_place(
         &self,
         request: &InboundRequest,
@@ -92,7 +94,8 @@ impl SourceConn {
         (to, token): (SocketAddr, &[u8]),
         encoding: Encoding,
     ) -> LeaderAnswer {
-        // This node may have led before, and still have requests of the source in its queues.
+        // Record the source's newest credentials. This node may have been the leader before, and
+        // may still have requests of this source in its queues.
         self.resolver.on_common_head(&self.endpoint_head);
         let relayed = relayed_head(&self.endpoint_head, request, token, encoding);
         let common = std::mem::replace(&mut self.endpoint_head, relayed);
@@ -198,14 +201,15 @@ impl SourceConn {
     }
 }
 
-/// Copies a complete common head, and adds the lines for the leader.
+/// Copies an endpoint-independent request head, and adds the headers for the leader: the relay
+/// token, and `Expect` for a zstd body.
 fn relayed_head(
     common: &[u8],
     request: &InboundRequest,
     token: &[u8],
     encoding: Encoding,
 ) -> Vec<u8> {
-    // The token's name, `Connection` and `Expect`.
+    // Room for the name of the token's header, and for the `Connection` and `Expect` headers.
     const OTHER_BYTES_MAX: usize = 64;
     let mut head = Vec::with_capacity(common.len() + token.len() + OTHER_BYTES_MAX);
     head.extend_from_slice(common);

@@ -23,13 +23,15 @@ use crate::wire::remote_write::write_request::{digest_of, head_for_block};
 
 /// A request after its senders have been identified.
 enum SplitRequest {
-    /// All replica labels are the sender's. A request without series has no sender.
+    /// The body needs no splitting: all its replica labels name one sender. `sender` is `None` for
+    /// a request without series.
     Whole { sender: Option<Sender>, opened: DecodedBody, has_labels: bool },
     /// The request was re-encoded, because a label must stay or there are several senders. The
     /// counts are those of the whole request.
     Rewritten(Vec<ReplicaBody>, Counts),
 }
 
+/// A protobuf message, and the same message compressed with snappy.
 type MessageAndBlock = [Vec<u8>; 2];
 
 /// One sender's part of a request, ready to be routed.
@@ -105,15 +107,16 @@ impl SourceConn {
             }
         }
         drop(share);
-        // A standby's part may be dropped if the same group's promoted part was just stored, which
-        // covers all but one scrape at most. Having the whole request retried until there is room
-        // would stall the promoted replica's data, which has no other way in.
+        // A standby's part that could not be held may be dropped if the promoted replica's part for
+        // the same group was just stored: at most one scrape is then uncovered. Refusing the whole
+        // request until there is room would also block the promoted replica's data.
         if !without_room.iter().all(|group| stored.contains(group)) {
             return Err(Refusal::HoldFull.into());
         }
         let answer = match worst {
             Some((300.., answer)) => answer,
-            // With the counts of one part, the rest of a 2.0 request would look unwritten.
+            // Respond with the sample counts of the whole request. With the counts of only one
+            // part, a 2.0 sender would consider the rest unwritten.
             _ => {
                 let counts = (protocol == Protocol::V2).then_some(counts);
                 self.accepted_text(request.version, persistence, counts)
@@ -123,6 +126,8 @@ impl SourceConn {
         Ok(persistence)
     }
 
+    /// Decodes a body, identifies the sending replicas by their labels, and splits it if there are
+    /// several.
     async fn split_by_sender(
         &mut self,
         request: &InboundRequest,
@@ -164,6 +169,7 @@ impl SourceConn {
         Ok(SplitRequest::Rewritten(parts.collect(), counts))
     }
 
+    /// Routes one replica's part of a split request as if it were a request of its own.
     async fn route_replica_body(
         &mut self,
         request: &InboundRequest,
