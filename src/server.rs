@@ -65,7 +65,9 @@ pub struct RunningServer {
     addresses: Vec<SocketAddr>,
     acceptor: acceptor::AcceptorThread,
     ticker: ticker::TickerThread,
+    /// The thread that exchanges datagrams with the other nodes. `None` outside a cluster.
     gossip: Option<gossip::RunningGossip>,
+    /// The thread that exchanges status reports with the other nodes. `None` outside a cluster.
     reporter: Option<ReporterThread>,
     admin: Option<admin::RunningAdmin>,
     pub admin_state: Arc<AdminState>,
@@ -73,6 +75,7 @@ pub struct RunningServer {
     /// Checks passwords; ends when the last core has ended.
     password_thread: Option<JoinHandle<()>>,
     reloader: Arc<Reloader>,
+    /// The thread that writes the journal to `--hold-dir`.
     hold_dir: Option<WriterThread>,
     loss_file: Option<loss_file::LossFileThread>,
 }
@@ -138,7 +141,8 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
         let at = Moment { now: clock.now(), unix_now: time };
         inheriting::inherit_at_startup(&ledgers, &mut reader, (&seat, &source), record, at);
     }
-    // Only now do the groups know which files they still need.
+    // Start the writer only after the records are applied: until then it is unknown which journal
+    // files are still needed.
     let hold_dir = hold_dir.map(|dir| WriterThread::start(dir, clock));
     let hold_dir = hold_dir.transpose().map_err(StartError::Thread)?;
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
@@ -335,7 +339,7 @@ fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
     Ok((listener, bound))
 }
 
-/// Returns the first lines of the log, as the original program wrote them.
+/// Returns the startup log lines, in the same wording as the original Highlander.
 pub fn opening_lines(config: &Config, addresses: &[SocketAddr]) -> Vec<String> {
     let binding = addresses.iter().map(|address| format!("binding address: {address}"));
     let remotes = config.remotes().map(|remote| format!("remote address: {remote}"));
@@ -377,6 +381,8 @@ fn open_hold_dir(
     Ok(Some(opened))
 }
 
+/// Reserves each group for its previously promoted source, from the state file, for a grace period
+/// after a restart.
 fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedPromotions {
     let Some(state) = state else { return ReservedPromotions::default() };
     let groups = state.written().iter();
@@ -414,7 +420,8 @@ fn start_cores(
     worker_settings: &WorkerSettings,
     clock: Clock,
 ) -> Result<Vec<Worker>, StartError> {
-    // Two processes with one core each should not share the first processor.
+    // Offset the CPUs by the process ID, so that several processes with few cores do not all pin to
+    // the first CPU.
     let first = if cores < cpus.len() { std::process::id() as usize } else { 0 };
     let mut workers: Vec<Worker> = Vec::with_capacity(cores);
     for index in 0..cores {

@@ -39,6 +39,7 @@ pub struct PasswordChecker {
 struct PasswordCheck {
     login: UnverifiedLogin,
     rules: Arc<AccessRules>,
+    /// The ID by which the requesting core matches the reply.
     number: u64,
     reply: Arc<ReplyChannel>,
     /// After this time the request has been answered, and the check is skipped.
@@ -51,7 +52,8 @@ struct ReplyChannel {
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Lower priority than the cores, but still a tenth of a busy processor.
+/// The password thread's nice value: lower priority than the cores, but still a tenth of a busy
+/// CPU.
 const NICE: i32 = 10;
 
 impl PasswordChecker {

@@ -18,6 +18,7 @@ use crate::tls::server::ServerTls;
 /// Interval at which the files are checked for changes.
 pub(super) const FILE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
+/// A listener's TLS settings and users, as read from its web config file.
 #[derive(Debug)]
 pub struct AccessRules {
     /// `None` means plain HTTP.
@@ -77,7 +78,8 @@ impl ListenerAccess {
         log: &Log,
     ) -> Result<ListenerAccess, Vec<String>> {
         let rules = read()?;
-        // The list of files was unknown before this read, so they are read once more.
+        // The files' modification times could not be taken before this read, because their names
+        // were unknown. So the first check reads them again.
         let (at, faults) = (Instant::now(), Vec::new());
         let file_check = Mutex::new(FileCheck {
             at,

@@ -23,6 +23,7 @@ pub struct Users {
     hashes: HashMap<String, String>,
     /// Dummy hash for unknown names, so that response time does not reveal whether a user exists.
     unknown_user_hash: String,
+    /// A random key for the HMAC tags by which passwords that were already checked are recognised.
     key: hmac::Key,
     /// Tag of each user's right password.
     right_passwords: ArcSwap<HashMap<String, hmac::Tag>>,
@@ -84,7 +85,7 @@ impl Users {
             return Ok(Login::Anonymous);
         }
         let (name, password) = authorization.and_then(decode_basic).ok_or(None)?;
-        // The name's length is part of it, so that no other pair gives the same digest.
+        // Hash the name's length too, so that no other name and password give the same input.
         let digest = [&name.len().to_le_bytes()[..], name.as_bytes(), password.as_bytes()].concat();
         let digest = digest::digest(&digest::SHA256, &digest);
         match self.was_right(&name, &digest) {
@@ -93,6 +94,7 @@ impl Users {
         }
     }
 
+    /// Returns whether this user's password has passed the bcrypt check before.
     fn was_right(&self, name: &str, digest: &digest::Digest) -> bool {
         let is_right =
             |tag: &hmac::Tag| hmac::verify(&self.key, digest.as_ref(), tag.as_ref()).is_ok();
@@ -105,8 +107,8 @@ impl Users {
         UnverifiedLogin { name, password, digest }: UnverifiedLogin,
     ) -> Option<Login> {
         let _lock = self.check_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        // Many connections of one user come at once. The first one has checked the password for
-        // all.
+        // A user's connections often arrive together, so another one may have verified this
+        // password while we waited for the lock.
         if self.was_right(&name, &digest) {
             return Some(Login::User(name));
         }
@@ -133,6 +135,7 @@ impl Users {
         Some(Login::User(name))
     }
 
+    /// Returns whether this name and password have recently failed the bcrypt check.
     fn was_wrong(&self, tag: &hmac::Tag) -> bool {
         let mut wrong = self.wrong_passwords.lock().unwrap_or_else(PoisonError::into_inner);
         let lasts = Duration::from(WRONG_PASSWORD_REMEMBERED);

@@ -23,6 +23,7 @@ use crate::queue::io::handle::SkipScope;
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
 
+/// An operation that an operator requests with a POST to the admin listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Promote,
@@ -57,7 +58,8 @@ impl Action {
 /// Reloads the configuration on behalf of the named operator. Returns the changes, or all errors.
 pub type ReloadConfig = Box<dyn Fn(&str) -> Result<String, Vec<String>> + Send + Sync>;
 
-/// `who` is the operator, for the log.
+/// Runs an operator's action with the arguments in the URL `target`, and returns a JSON response.
+/// `who` names the operator in the log.
 pub fn run_action(
     action: Action,
     target: &[u8],
@@ -89,8 +91,10 @@ pub fn run_action(
     Page { status, ..Page::ok("application/json", format!("{document}\n")) }
 }
 
+/// The HTTP status and the message with which an action is refused.
 struct ActionError(PageStatus, String);
 
+/// The HTTP status and the message for the operator, on success as on failure.
 type ActionResult = Result<(PageStatus, String), ActionError>;
 
 fn refuse<T>(status: PageStatus, why: impl Into<String>) -> Result<T, ActionError> {
@@ -104,6 +108,7 @@ struct ActionArguments<'t> {
     group: Option<Cow<'t, [u8]>>,
     source: Option<Cow<'t, [u8]>>,
     endpoint: Option<Cow<'t, [u8]>>,
+    /// For `skip`: `true` drops all matching requests, not only the first.
     all: Option<Cow<'t, [u8]>>,
 }
 
@@ -263,6 +268,8 @@ impl ActionGroup {
     }
 }
 
+/// Asks for the named source to be promoted. Refuses if a pin or a higher weight would prevent or
+/// undo that.
 fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     let led = ActionGroup::of(arguments.find_group(state)?, state.clock.now())?;
     let source = led.source(&arguments.source()?)?;
@@ -292,6 +299,8 @@ fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Ac
     Ok((PageStatus::Accepted, format!("source '{called}' is being promoted")))
 }
 
+/// Promotes the named source, or keeps the promoted one, regardless of weights until it is
+/// unpinned.
 fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     let led = ActionGroup::of(arguments.find_group(state)?, state.clock.now())?;
     let source = match &arguments.source {
@@ -317,6 +326,7 @@ fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Action
     Ok((PageStatus::Accepted, message))
 }
 
+/// Removes the pin, so that a source with a higher weight may take over again.
 fn unpin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     let led = ActionGroup::of(arguments.find_group(state)?, state.clock.now())?;
     let source = promoted_source(&led)?;

@@ -15,11 +15,14 @@ use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::upstream::loss_list::{Loss, LossCause};
 
+/// How serious a status message is, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
+    /// Nothing is wrong.
     Well,
     /// Worth knowing, and no fault.
     Note,
+    /// A fault that needs attention.
     Wrong,
     /// Samples do not reach the storage.
     Missing,
@@ -39,6 +42,7 @@ impl Severity {
     }
 }
 
+/// A short label in a group's row of the status page, with its severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Badge(Severity, &'static str);
 

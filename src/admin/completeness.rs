@@ -18,10 +18,14 @@ pub const UNNAMED_TARGET: &str = "a target that is named with its next scrape";
 /// Targets that another replica has, but one source lacks or scrapes only intermittently.
 struct Finding<'s> {
     text: String,
+    /// The most affected targets, as examples.
     worst: Vec<&'s ProblemTarget>,
+    /// The finding is reported as a fault. False if the replicas seem to shard their targets on
+    /// purpose.
     is_fault: bool,
 }
 
+/// Lists, for each source, the scrape targets that it lacks or misses although a replica has them.
 fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>> {
     let name = |id| seat.source_name(id).map(|it| source_name(&it).escape_debug().to_string());
     let targets =
@@ -60,6 +64,7 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
     all
 }
 
+/// Returns the words with which the status describes a target's problem.
 fn reason(lack: TargetProblem) -> &'static str {
     match lack {
         TargetProblem::Unreachable => "unreachable",
@@ -68,6 +73,7 @@ fn reason(lack: TargetProblem) -> &'static str {
     }
 }
 
+/// Returns a fault message for each source that lacks targets, or keeps missing their scrapes.
 pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
     let target = |it: &&ProblemTarget| {
         let (name, since) =
@@ -82,7 +88,8 @@ pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
     findings(seat, ledger).into_iter().filter(|it| it.is_fault).map(sentence).collect()
 }
 
-/// Renders the targets that one replica lacks and another has.
+/// Renders as JSON, for the status, the scrape targets that one replica lacks or misses and another
+/// has.
 pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
     let target = |it: &&ProblemTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED_TARGET), "why": reason(it.lack), "since": it.since });
     let one = |it: &Finding<'_>| json!({ "text": it.text, "targets": it.worst.iter().map(target).collect::<Value>() });

@@ -31,6 +31,7 @@ use crate::wire::remote_write::selector::Selector;
 /// thread.
 const LOCK_RETRIES_MAX: u32 = 200;
 
+/// Serves `/api/v1/explain` for the request URL `target`.
 pub fn page(target: &[u8], state: &AdminState) -> Page {
     let (status, document) = match read_question(target).map(|question| answer(&question, state)) {
         Ok(Some(document)) => (PageStatus::Ok, document),
@@ -42,6 +43,7 @@ pub fn page(target: &[u8], state: &AdminState) -> Page {
     Page { status, ..Page::ok("application/json", json_text(&document)) }
 }
 
+/// Parses the series selector, tenant and group from the URL's query.
 fn read_question(target: &[u8]) -> Result<Question, String> {
     let (mut series, mut tenant, mut group) = (None, None, None);
     for (key, value) in query_pairs(target) {
@@ -60,6 +62,8 @@ fn read_question(target: &[u8]) -> Result<Question, String> {
     })
 }
 
+/// Builds the JSON response: one explanation for each matching series. Returns `None` if too many
+/// searches are running.
 fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     let (now, context) = (state.clock.now(), &state.ledgers.context);
     let (found, goes_on) = context.searches.ask(question, now)?;
@@ -86,8 +90,8 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
         let facts = ledgers.get(&group.id).and_then(|ledger| facts_of(ledger, &it.labels));
         all.push(SeriesExplainer { state, group }.json(&it.labels, facts, Some(it)));
     }
-    // A selector with all of a series' labels finds it at once, even if no source sends it any
-    // more.
+    // Also look the selector up as a complete label set. That finds its series at once, even if no
+    // source sends it any more.
     let whole = question.selector.as_series();
     for ledger in ledgers.values().filter(|it| question.matches_group(&it.group.name)) {
         let is_new = found.iter().all(|it| it.labels != whole || it.group != ledger.group.name);
@@ -116,6 +120,7 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     Some(json!({ "searching": goes_on, "message": message, "series": all }))
 }
 
+/// Describes for an operator who sends a series of one group, and what is stored or held.
 struct SeriesExplainer<'e> {
     state: &'e AdminState,
     group: &'e Arc<GroupState>,
@@ -153,6 +158,7 @@ impl SeriesExplainer<'_> {
         })
     }
 
+    /// Turns the ledger's facts about a series into sentences for the operator.
     fn lines(
         &self,
         SeriesFacts { interval_ms, sent, stored, waiting, awaited }: &SeriesFacts,
@@ -202,6 +208,7 @@ impl SeriesExplainer<'_> {
         name.map_or("a source that is gone".into(), |name| source_name(&name))
     }
 
+    /// Formats a timestamp relative to now, as in "5s ago".
     fn ago(&self, time: UnixMillis) -> String {
         let now = self.state.clock.unix_now();
         let span = Millis(now.0.abs_diff(time.0) / 100 * 100);

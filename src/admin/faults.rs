@@ -22,6 +22,7 @@ use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::rewrite::EndpointPath;
 
+/// A current problem of the node or a group, as the status reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
@@ -33,7 +34,9 @@ pub struct Fault {
 /// Kinds of faults, which alerts can select by label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
+    /// A core's event loop has stopped making progress.
     CoreStuck,
+    /// The node is shutting down.
     Ending,
     /// The node does not know its cluster yet.
     Unsettled,
@@ -47,6 +50,7 @@ pub enum FaultKind {
     HoldDir,
     /// The node that would lead next gets no copies of requests.
     NoCopies,
+    /// The last reload has failed, so the previous configuration still applies.
     ConfigRefused,
     NoLeader,
     /// No source of a group pushes any more.
@@ -65,6 +69,7 @@ pub enum FaultKind {
     OddReplica,
     /// A standby has other credentials than the promoted source: it may be another tenant.
     OtherCredentials,
+    /// A source's clock is skewed.
     ClockOff,
     /// The list of losses has just grown.
     SamplesLost,
@@ -136,6 +141,7 @@ impl FaultKind {
         Fault { kind: self, text: text.into(), group: None }
     }
 
+    /// Creates a fault of this kind that concerns `group`.
     fn fault_in(self, group: &GroupState, text: String) -> Fault {
         Fault { group: Some(group_labels(&group.name)), ..self.fault(text) }
     }
@@ -320,10 +326,12 @@ pub fn shown(faults: &[Fault]) -> Vec<Fault> {
     all
 }
 
+/// Returns the faults' messages for display, with only the first few of each kind.
 pub fn texts(faults: &[Fault]) -> Vec<String> {
     shown(faults).into_iter().map(|fault| fault.text).collect()
 }
 
+/// Returns a fault if the endpoint's host name has not been resolved.
 fn missing_address(endpoint: &Endpoint) -> Option<Fault> {
     let is_known = !endpoint.addresses.now().is_empty();
     let text = || format!("no address of endpoint '{}' is known", endpoint.name);
@@ -345,6 +353,7 @@ fn is_leaderless(group: &GroupState) -> bool {
     matches!(group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone)
 }
 
+/// Returns one fault for all groups that have no leader, if there are any.
 fn leaderless(groups: &GroupsByName) -> Option<Fault> {
     let leaderless: Vec<_> = groups.values().filter(|group| is_leaderless(group)).collect();
     let first = describe_group(&leaderless.first()?.name);

@@ -260,7 +260,7 @@ pub fn clock_skew_fault(group: &GroupState) -> Option<String> {
 /// Names some sources within a sentence: the first two, and the number of the others.
 fn describe_sources(mut names: Vec<String>) -> String {
     names.sort();
-    // Connections of one address may be sources of their own.
+    // Sources identified by their connection may have the same name, so remove duplicates.
     names.dedup();
     let quoted = |name: &String| format!("'{}'", name.escape_debug());
     match &names[..] {
@@ -283,6 +283,7 @@ pub fn describe_refusal(refusal: Refusal) -> String {
     }
 }
 
+/// Returns advice for the operator on how to stop this kind of 503, if there is any.
 fn remedy(refusal: Refusal) -> Option<&'static str> {
     match refusal {
         Refusal::HeadTimedOut | Refusal::BodyTimedOut => {

@@ -40,6 +40,7 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
     Some(format!("{count}{}{} {fate}", group.unwrap_or_default(), endpoint.unwrap_or_default()))
 }
 
+/// Renders one entry of the list of losses for the status.
 pub fn json(loss: &Loss, now: UnixMillis) -> Value {
     let (tenant, group) = loss.group.clone().unzip();
     let message = match &loss.endpoint {

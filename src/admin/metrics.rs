@@ -33,6 +33,7 @@ use crate::runtime::metrics::{
 use crate::runtime::process;
 use crate::wire::exposition::{Exposition, Family, MetricKind};
 
+/// Renders all metrics in the Prometheus text format.
 pub fn exposition(state: &AdminState) -> String {
     let mut out = Exposition::default();
     let version = [("version", env!("CARGO_PKG_VERSION").into())];
@@ -71,6 +72,7 @@ pub fn exposition(state: &AdminState) -> String {
     out.into_text()
 }
 
+/// Exports the number of current faults of each kind.
 fn faults(state: &AdminState, out: &mut Exposition) {
     let (all, help) =
         (state.faults(), "Present faults by kind; /status describes each in plain words.");
@@ -81,6 +83,7 @@ fn faults(state: &AdminState, out: &mut Exposition) {
     }
 }
 
+/// Exports the cluster's size, and this node's readiness and leases.
 fn cluster(state: &AdminState, out: &mut Exposition) {
     let Some(cluster) = &state.cluster else { return };
     let help = "Whether this node knows how the groups stand.";
@@ -98,6 +101,7 @@ fn seconds(span: Millis) -> f64 {
     span.0 as f64 / 1000.0
 }
 
+/// Exports the number of changes of the promoted source, by cause.
 fn promotions(state: &AdminState, out: &mut Exposition) {
     let mut family = out.family(
         "highlander_promotions_total",
@@ -110,6 +114,7 @@ fn promotions(state: &AdminState, out: &mut Exposition) {
     }
 }
 
+/// Exports the durations of the sources' requests, by outcome.
 fn requests(state: &AdminState, out: &mut Exposition) {
     let help =
         "From the whole head of a request to the beginning of its answer, by what became of it.";
@@ -120,6 +125,7 @@ fn requests(state: &AdminState, out: &mut Exposition) {
     }
 }
 
+/// Exports each endpoint's response times and response counts.
 fn endpoints(state: &AdminState, out: &mut Exposition) {
     let help = "From the begin of a request to the head of the endpoint's answer, if one came.";
     let mut family =
@@ -141,6 +147,7 @@ fn endpoints(state: &AdminState, out: &mut Exposition) {
     }
 }
 
+/// Sums the histograms of all threads, and exports the result with one label.
 fn histogram<'h>(
     family: &mut Family<'_>,
     label: (&str, &str),
@@ -151,6 +158,7 @@ fn histogram<'h>(
     family.histogram(label, &BUCKET_ENDS_SECONDS, &spans.buckets, spans.nanos.0 as f64 / 1e9);
 }
 
+/// Exports each core's connection count and responsiveness.
 fn cores(state: &AdminState, out: &mut Exposition) {
     let core = |index: usize| [("core", Cow::from(index.to_string()))];
     let mut family = out.family(
@@ -177,6 +185,7 @@ fn cores(state: &AdminState, out: &mut Exposition) {
     }
 }
 
+/// Exports the metrics of each group and of its sources.
 fn groups(state: &AdminState, out: &mut Exposition) {
     let groups = state.groups.all();
     let mut each = |name, help, value: &dyn Fn(&Arc<GroupState>) -> Option<f64>| {
@@ -235,6 +244,7 @@ fn group_labels(group: &GroupState) -> Vec<(&'static str, Cow<'_, str>)> {
     vec![("tenant", lossy_text(&group.name.tenant)), ("group", lossy_text(&group.name.group))]
 }
 
+/// Exports each group's promoted source, its number of sources, and how long each has been silent.
 fn sources(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut family = out.family(
         "highlander_promoted_info",
@@ -261,6 +271,7 @@ fn sources(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     });
 }
 
+/// Exports how many of each source's samples were stored, filled in, covered or missed.
 fn samples(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut all: Vec<(&GroupState, String, SampleCounts)> = Vec::new();
     for group in groups.values() {
@@ -323,6 +334,7 @@ fn losses(state: &AdminState, out: &mut Exposition) {
     each("highlander_last_loss_timestamp_seconds", help, |sum| sum.1.0 as f64 / 1000.0);
 }
 
+/// Exports how many series and targets each source has, and how many targets it lacks.
 fn surveys(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     let mut each = |name, help, value: fn(&SourceSurvey) -> usize| {
         let mut family = out.family(name, MetricKind::Gauge, help);
@@ -341,6 +353,7 @@ fn surveys(state: &AdminState, groups: &GroupsByName, out: &mut Exposition) {
     each("highlander_source_targets_lacking", help, |it| it.targets.lacking.iter().sum());
 }
 
+/// Exports each source's clock offset.
 fn clocks(groups: &GroupsByName, out: &mut Exposition) {
     let help = "Newest samples of a source against the time of their arrival: above 5 its clock is ahead of \
                 ours. Some seconds below 0 are usual.";
@@ -370,12 +383,14 @@ fn has_lasting_name(source: &SourceName) -> bool {
     !matches!(source, SourceName::Connection(..))
 }
 
+/// Adds one sample with `tenant`, `group` and `source` labels to a metric.
 fn source_sample(family: &mut Family<'_>, group: &GroupState, source: String, value: f64) {
     let mut labels = group_labels(group);
     labels.push(("source", source.into()));
     family.sample(&labels, value);
 }
 
+/// Exports the size and the age of each endpoint's queue.
 fn queues(state: &AdminState, out: &mut Exposition) {
     let upstreams = state.upstreams.load();
     if upstreams.queues.is_empty() {
@@ -401,7 +416,7 @@ fn queues(state: &AdminState, out: &mut Exposition) {
     });
 }
 
-/// These metrics are named as Prometheus names its own.
+/// Exports the results of configuration reloads, under names modelled on Prometheus' own.
 fn reloads(state: &AdminState, out: &mut Exposition) {
     let last = state.reloads.load();
     let help = "Whether the configuration that was read last is the one that it runs with.";
@@ -417,6 +432,7 @@ fn reloads(state: &AdminState, out: &mut Exposition) {
     }
 }
 
+/// Exports the standard `process_*` metrics.
 fn process(state: &AdminState, out: &mut Exposition) {
     let Some(process) = process::read_stats() else { return };
     for (name, kind, help, value) in [

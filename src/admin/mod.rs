@@ -54,6 +54,7 @@ use state::AdminState;
 use status_page::VARY;
 use stream::AdminStream;
 
+/// The plain-text page at `/`, which lists the admin listener's paths.
 const INDEX: &str =
     "highlander\n\n/status\n/api/v1/status\n/api/v1/explain\n/metrics\n/-/healthy\n/-/ready\n";
 
@@ -61,6 +62,7 @@ const INDEX: &str =
 /// second.
 const STARTUP_WAIT: Duration = Duration::from_millis(500);
 
+/// A handle to the running admin listener.
 pub struct RunningAdmin {
     server: Arc<AdminServer>,
     address: SocketAddr,
@@ -68,7 +70,8 @@ pub struct RunningAdmin {
     thread: JoinHandle<()>,
 }
 
-/// Until [`RunningAdmin::on_started`], `/-/healthy` answers 200 and all else 503.
+/// Starts the admin listener's thread. Until [`RunningAdmin::on_started`] is called, `/-/healthy`
+/// answers 200 and every other path 503.
 pub fn start(listener: TcpListener, access: ListenerAccess, log: &Log) -> io::Result<RunningAdmin> {
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
@@ -88,6 +91,8 @@ pub fn start(listener: TcpListener, access: ListenerAccess, log: &Log) -> io::Re
 }
 
 impl RunningAdmin {
+    /// Gives the listener the node's state once startup is complete, so that it can serve all
+    /// pages.
     pub fn on_started(&self, state: Arc<AdminState>, reload: ReloadConfig) {
         self.server.node.get_or_init(|| StartedNode { state, reload });
     }
@@ -105,6 +110,7 @@ impl RunningAdmin {
     }
 }
 
+/// The state that all connections of the admin listener share.
 struct AdminServer {
     access: ListenerAccess,
     node: OnceLock<StartedNode>,
@@ -115,6 +121,7 @@ struct AdminServer {
     page_lock: Mutex<()>,
 }
 
+/// The node's state and reload callback, which are available only after startup.
 struct StartedNode {
     state: Arc<AdminState>,
     reload: ReloadConfig,
@@ -270,6 +277,7 @@ struct AdminRequest {
     is_get_or_head: bool,
     is_post: bool,
     has_body: bool,
+    /// The kind of web page that made a browser send this request, for CSRF protection.
     origin: PageOrigin,
     wants_html: bool,
     /// Bytes of head and body; `None` if the body is too long.
@@ -343,6 +351,7 @@ impl PageOrigin {
     }
 }
 
+/// Routes an authenticated admin request to an action or a page.
 fn answer(request: &AdminRequest, server: &AdminServer, who: &Login, from: SocketAddr) -> Page {
     if server.node.get().is_none() && request.is_get_or_head && request.path() == b"/-/healthy" {
         return health_page(&[], "healthy\n");
@@ -354,6 +363,7 @@ fn answer(request: &AdminRequest, server: &AdminServer, who: &Login, from: Socke
     }
 }
 
+/// Runs an operator's action, after checking the method and the request's origin.
 fn answer_action(
     action: Action,
     request: &AdminRequest,
@@ -419,6 +429,7 @@ fn ready_page(state: &AdminState) -> Page {
     Page::text(PageStatus::Ok, &(lines.join("\n") + "\n"))
 }
 
+/// Responds with the text `good` if there are no faults, or else with 503 and a list of them.
 fn health_page(faults: &[Fault], good: &str) -> Page {
     match faults {
         [] => Page::text(PageStatus::Ok, good),

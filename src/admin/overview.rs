@@ -20,12 +20,14 @@ use crate::ledger::reports::counts::GroupCounts;
 use crate::ledger::reports::survey::FILLED_NAMED_MAX;
 use crate::upstream::loss_list::{GroupLabels, Loss};
 
+/// A snapshot of this node's faults, losses and group badges, for the status page.
 pub struct Overview {
     pub faults: Vec<Fault>,
     /// The losses of all nodes.
     pub losses: Vec<Loss>,
     /// All groups in name order, each with its badges, worst first.
     pub rows: Vec<(Arc<GroupState>, Vec<Badge>)>,
+    /// The overall severity and its one-line text, as JSON.
     verdict: Value,
 }
 
@@ -112,6 +114,7 @@ pub fn most_gap_filled_targets(mut targets: Vec<Value>) -> Vec<Value> {
     targets
 }
 
+/// Returns the group and the badge for a fault in another node's report.
 fn reported_badge(fault: &Value) -> Option<(GroupLabels, Badge)> {
     let kind = FaultKind::ALL.iter().find(|it| fault["kind"] == it.name())?;
     let name = |at: usize| fault["group"][at].as_str().map(str::to_owned);

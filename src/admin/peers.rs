@@ -13,15 +13,18 @@ use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
 use crate::runtime::log::local_time;
 
+/// The interval at which a node sends its status report to the other nodes.
 pub const REPORT_EVERY: Millis = Millis(2_000);
 /// A node that has sent no report for this long runs an earlier release, or is hung.
 const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 /// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
 const REPORT_LIST_KEYS: [&str; 2] = ["faults", "targets"];
+/// Limit on the items of each list in a report, such as its faults.
 pub const ITEMS_MAX: usize = 32;
 /// Limit on remembered departed nodes; more than any cluster has.
 const DEPARTED_PEERS_MAX: usize = 256;
 
+/// The other nodes' latest status reports, and the nodes that have left the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     /// The number of nodes that `--cluster-connect` names, which may include this one.
@@ -32,11 +35,14 @@ pub struct Peers {
     gone: Vec<(SocketAddr, Millis, UnixMillis)>,
 }
 
+/// The parts of one live node's status report that have arrived so far.
 #[derive(Clone, Debug, Default)]
 struct Member {
     /// When the node's last report head arrived, or when it joined.
     last_report_at: Millis,
+    /// The report's JSON object, with each list replaced by its length.
     head: Value,
+    /// The items of each of the report's lists, by index.
     items: [BTreeMap<u64, Value>; REPORT_LIST_KEYS.len()],
 }
 
@@ -60,8 +66,9 @@ impl Peers {
 
     /// Updates the set of other live nodes. Returns whether one has joined.
     pub fn on_members(&mut self, living: &[SocketAddr], now: Millis, unix_now: UnixMillis) -> bool {
-        // A departed node is no fault if enough are left, and it announced its shutdown or another
-        // has joined since its last report: a rollout may start the replacement first.
+        // A node's departure is not a fault if enough nodes remain, and either it announced its
+        // shutdown or a new node has joined since its last report. A rollout may start the
+        // replacement first.
         let are_enough = living.len() + 1 >= self.configured.max(2);
         for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
             let is_replaced =
@@ -86,6 +93,7 @@ impl Peers {
         !joined.is_empty()
     }
 
+    /// Stores one datagram of a node's report: its head, or one list item.
     pub fn on_report_piece(&mut self, from: SocketAddr, mut piece: Value, now: Millis) {
         let Some(member) = self.members.get_mut(&from) else { return };
         let list = REPORT_LIST_KEYS.iter().position(|it| piece["list"] == *it);

@@ -15,6 +15,7 @@ pub struct ReloadStatus {
 }
 
 impl ReloadStatus {
+    /// Returns the status before any reload, for a process that started at `began`.
     pub fn since(began: UnixMillis) -> ReloadStatus {
         ReloadStatus { taken: 0, refused: 0, last_applied_at: began, faults: Vec::new() }
     }

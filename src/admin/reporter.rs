@@ -23,11 +23,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A piece's texts are shortened to each of these lengths in turn, until it fits into a datagram.
 const TEXT_TRUNCATION_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
 
+/// A handle to the thread that exchanges status reports with the other nodes.
 pub struct ReporterThread {
+    /// Wakes the thread to send a report at once. Dropping it stops the thread.
     nudge: Sender<()>,
     thread: JoinHandle<()>,
 }
 
+/// The state of the thread that exchanges status reports and losses with the other nodes.
 struct Reporter {
     state: Arc<AdminState>,
     cluster: Arc<ClusterHandle>,
@@ -41,7 +44,8 @@ struct Reporter {
     loss_catch_up_end_index: usize,
 }
 
-/// `configured` is the number of nodes that `--cluster-connect` names.
+/// Starts the thread that exchanges status reports with the other nodes. `configured` is the number
+/// of nodes that `--cluster-connect` names.
 pub fn start(
     state: Arc<AdminState>,
     cluster: Arc<ClusterHandle>,
@@ -68,7 +72,7 @@ impl ReporterThread {
         let _ = self.nudge.try_send(());
     }
 
-    /// Sends a last report.
+    /// Sends a last report, and stops the thread.
     pub fn stop(self) {
         drop(self.nudge);
         // The thread does not panic.
@@ -115,11 +119,13 @@ impl Reporter {
         has_joined
     }
 
+    /// Sends this node's status and some losses to the other nodes. After a node `has_joined`, all
+    /// losses are resent in batches.
     fn report(&mut self, has_joined: bool) {
         let since = std::mem::replace(&mut self.last_reported_at, self.state.clock.unix_now());
         let overview = Overview::of(&self.state, &[]);
-        // An ongoing silence is reported as a fault. Sent as a loss, it would never end if this
-        // node died.
+        // Leave out losses that are open-ended, where no source is pushing: the report has them as
+        // faults. If this node died, other nodes would never see such a loss end.
         let losses: Vec<&Loss> = overview.losses.iter().filter(|it| it.noted.is_some()).collect();
         if has_joined || self.next_loss_index >= losses.len() {
             (self.next_loss_index, self.loss_catch_up_end_index) =
@@ -143,6 +149,7 @@ impl Reporter {
     }
 }
 
+/// Serializes one piece of a report, shortening its texts until it fits into a datagram.
 fn encode_to_fit(mut piece: Value) -> Option<Vec<u8>> {
     TEXT_TRUNCATION_BYTES.into_iter().find_map(|bytes_max| {
         shorten(&mut piece, bytes_max);

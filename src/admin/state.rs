@@ -31,8 +31,10 @@ use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::GroupLabels;
 
+/// The shared state that the admin listener reads for status, metrics and operator actions.
 pub struct AdminState {
     pub groups: Arc<GroupRegistry>,
+    /// Each source's name and newest credentials, by source key.
     pub known_sources: Arc<KnownSources>,
     pub cores: Vec<Arc<CoreHandle>>,
     /// Counters of all threads but the cores and the senders of queues.
@@ -40,16 +42,19 @@ pub struct AdminState {
     /// Counters of the queues' senders by endpoint number; they outlive the queues.
     pub sender_counters: Box<[OnceLock<Arc<Counters>>]>,
     pub ledgers: Arc<LedgerRegistry>,
+    /// The used and allowed disk space of `--hold-dir`, if that flag is set.
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     pub upstreams: ArcSwap<Upstreams>,
     pub reloads: CopyOnWrite<ReloadStatus>,
     /// `None` without a cluster.
     pub cluster: Option<Arc<ClusterHandle>>,
+    /// The status reports of the other nodes.
     pub peers: ArcSwap<Peers>,
     pub clock: Clock,
     /// Start of the process.
     pub began_at: UnixMillis,
     pub log: Log,
+    /// The process is shutting down.
     pub is_ending: AtomicBool,
 }
 
@@ -111,6 +116,7 @@ pub fn core_tick_age(core: &CoreHandle, now: Millis) -> Millis {
     now.since(Millis(core.load.last_tick.load(Ordering::Relaxed)))
 }
 
+/// Converts a name to text, replacing invalid UTF-8.
 pub fn lossy_text(name: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(name)
 }

@@ -27,6 +27,7 @@ use crate::ledger::reports::counts::SampleCounts;
 use crate::runtime::metrics::AnswerClass;
 use crate::upstream::loss_list::Loss;
 
+/// Renders the whole JSON document of `/status`.
 pub fn document(state: &AdminState) -> String {
     let (peers, now) = (state.peers.load(), state.clock.unix_now());
     let others = peers.reports(state.clock.now());
@@ -77,7 +78,7 @@ pub fn document(state: &AdminState) -> String {
         "config": { "taken_at": last.last_applied_at.0, "faults": last.faults },
         "cores": cores.collect::<Vec<_>>(),
     });
-    // `json!` would copy these large values.
+    // Assign the large lists afterwards, because `json!` would copy them.
     document["groups"] = rows.iter().map(group).collect();
     document["losses"] = losses.iter().map(|it| losses::json(it, now)).collect();
     json_text(&document)
@@ -89,8 +90,8 @@ fn group_json(
     badges: &[Badge],
     losses: &[&Loss],
 ) -> Value {
-    // Read the request before the view, so that a completed request is seen with the view that
-    // completed it.
+    // Read the operator's request before the view. If the request is already gone, the view then
+    // shows its result.
     let request = group.operator_request();
     let view = **group.view();
     let (lead, relayed_to) = match view.role {
@@ -139,6 +140,7 @@ fn group_json(
     json
 }
 
+/// Renders an operator's pending request to promote or pin a source.
 fn request_json(group: &GroupState, request: &OperatorRequest) -> Value {
     json!({
         "source": group.source_name(request.wanted.source).map(|source| source_name(&source)),
@@ -181,6 +183,7 @@ fn source_json(
     })
 }
 
+/// Renders how many of a source's samples were stored, covered, filled in or missed.
 fn samples_json(counts: &SampleCounts) -> Value {
     let missed = counts.missed().map(|(cause, count)| (cause.to_owned(), Value::from(count)));
     json!({
@@ -277,11 +280,14 @@ fn why_not_promoted(
     })
 }
 
+/// The status text for a standby that outweighs the promoted source, but has too few series.
 const LACKS_SERIES: &str = "its weight is bigger, but it has less than --min-coverage of a replica's \
                             series: it takes the seat when it has more";
+/// The status text for a standby while the promoted source has too few series.
 const HAS_MORE_SERIES: &str = "the promoted one has less than --min-coverage of a replica's series: \
                                one that has them takes the seat";
 
+/// Explains by its weight, or by a pin, why a standby is not promoted.
 fn weight_reason(weight: Weight, promoted: &HeardSource, pin: PinState) -> &'static str {
     if weight < promoted.weight {
         return "its weight is smaller";

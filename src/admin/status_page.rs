@@ -17,6 +17,7 @@ const NONCE_PLACEHOLDER: &str = "NONCE";
 /// Marks responses that differ between browsers and other clients, for caches.
 pub const VARY: &str = "Vary: Accept\r\n";
 
+/// Returns the HTML status page, with a fresh Content-Security-Policy nonce.
 pub fn page() -> Page {
     let mut seed = [0; 16];
     if rustix::rand::getrandom(&mut seed, rustix::rand::GetRandomFlags::empty()) != Ok(seed.len()) {

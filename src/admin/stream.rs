@@ -118,6 +118,7 @@ impl<'s> AdminStream<'s> {
         Stream::new(tls, &mut self.socket).flush()
     }
 
+    /// Returns whether `timeout` has passed since `begun`, or the listener is stopping.
     fn is_over(&self, begun: Instant, timeout: Millis) -> bool {
         // Relaxed: the flag guards no other data.
         self.is_stopping.load(Ordering::Relaxed) || Millis::from(begun.elapsed()) >= timeout

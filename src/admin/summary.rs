@@ -16,9 +16,11 @@ use crate::upstream::loss_list::{Loss, LossCause};
 /// Older losses stay in the list, but are not counted in the headline.
 const LOSS_SUMMARY_WINDOW: Millis = Millis(24 * 3_600_000);
 
+/// Combines the reports of all nodes into the headlines at the top of the status page.
 pub struct Summary<'s> {
     /// This node's [report](super::overview::Overview::report).
     pub own: &'s Value,
+    /// The other nodes' reports, each with the node's gossip address.
     pub others: &'s [(SocketAddr, Value)],
 }
 
@@ -103,6 +105,8 @@ impl Summary<'_> {
         json!({ "severity": severity.name(), "text": text, "samples": samples, "requests": requests })
     }
 
+    /// Returns the cluster's counts of received and stored samples, and the share that
+    /// deduplication has saved.
     pub fn samples(&self) -> Value {
         let [received, stored, covered] =
             ["received", "stored", "covered"].map(|key| self.sum(key));
@@ -118,6 +122,7 @@ impl Summary<'_> {
         json!({ "received": received, "stored": stored, "saved": saved, "text": text })
     }
 
+    /// Returns how many scrapes standbys have filled in, and for which targets most often.
     pub fn filled(&self) -> Value {
         let [scrapes, targets] = ["filled_scrapes", "filled_targets"].map(|key| self.sum(key));
         let most = most_gap_filled_targets(
@@ -139,7 +144,7 @@ impl Summary<'_> {
     }
 }
 
-/// Begins a sentence, as in "Up to 12 samples are".
+/// Words the amount of lost data as the start of a sentence, as in "Up to 12 samples are".
 fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
     use LossCause::{Denied, Rejected, Throttled};
     // The count is an upper bound if the storage may have kept part of a request, or a replica may

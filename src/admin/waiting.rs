@@ -17,6 +17,7 @@ pub fn waiting_for_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Wait
     all
 }
 
+/// Renders one source's requests that wait for an endpoint, for the status.
 pub fn json(state: &AdminState, waiting: &Waiting) -> Value {
     let known = state.known_sources.find(waiting.source);
     let names = known.as_ref().map(|known| &known.names);

@@ -5,6 +5,7 @@ use crate::config::queue::{Delivery, OnRemoved, QueueSetting};
 use crate::config::{Admin, Cluster, Config};
 use crate::election::identity::{IdentityConfig, RuleMatch, SourceRules};
 
+/// The differences between the running configuration and a newly read one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ConfigChanges {
     /// Changes that a reload applies, as text.
@@ -13,6 +14,8 @@ pub struct ConfigChanges {
     pub faults: Vec<String>,
 }
 
+/// Compares two configurations, and sorts the changes into those that a reload applies and those
+/// that need a restart.
 pub fn between(before: &Config, now: &Config) -> ConfigChanges {
     // Listing all fields makes the compiler ask for a decision about new ones.
     let Config {
@@ -125,6 +128,7 @@ fn moves_groups(before: &SourceRules, now: &SourceRules) -> bool {
     (gives_groups(before) || gives_groups(now)) && without_weights(before) != without_weights(now)
 }
 
+/// Returns each cluster flag, and whether its value has changed.
 fn cluster_changes(
     before: Option<&Cluster>,
     now: Option<&Cluster>,
@@ -200,7 +204,7 @@ fn delivery_restart_reason(was: &EndpointSetting, is: &EndpointSetting) -> Optio
     let fault = |what: &str| Some(format!("endpoint '{name}': {what}"));
     match (&was.delivery, &is.delivery) {
         (Delivery::Direct, Delivery::Direct | Delivery::Queued(_)) => None,
-        // New requests would overtake those in the queue.
+        // Not allowed: requests sent directly would overtake those still in the queue.
         (Delivery::Queued(_), Delivery::Direct) => fault(
             "delivery can't change from queued to direct while it runs: remove it, let its queue \
              drain, and add it under another name; or restart",

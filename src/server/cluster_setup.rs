@@ -21,18 +21,22 @@ use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::wire::seal::Seal;
 
+/// A cluster node's bound socket and settings, before its gossip thread starts.
 pub struct ClusterSetup {
     socket: UdpSocket,
+    /// Encrypts and authenticates messages with the cluster's keys.
     seal: Seal,
     setting: MemberSettings,
     peers: Vec<(String, u16)>,
     leases: Option<LeaseSync>,
     mode: ClusterMode,
+    /// This node exchanges journal copies with other nodes (`--cluster-copies`).
     has_copies: bool,
     admin: Option<SocketAddr>,
 }
 
-/// Returns `None` if the node is alone.
+/// Binds the gossip socket, and starts the etcd thread if one is configured. Returns `None` without
+/// a cluster.
 pub fn cluster_setup(
     config: &Config,
     listen: &[SocketAddr],

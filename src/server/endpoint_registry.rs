@@ -44,6 +44,7 @@ pub struct EndpointRegistry {
 pub struct SharedCoreSettings {
     /// Memory for large bodies.
     pub budget: LargeBodyBudget,
+    /// The settings for relaying requests to other nodes. `None` outside a cluster.
     pub relaying: Option<Arc<RelaySettings>>,
 }
 
@@ -111,6 +112,7 @@ impl EndpointRegistry {
         }
     }
 
+    /// Returns the endpoints that have no queue.
     fn direct(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
         let direct = self.current.iter().filter(|(it, _)| it.delivery == Delivery::Direct);
         direct.map(|(_, endpoint)| endpoint)
@@ -167,6 +169,7 @@ impl EndpointRegistry {
         })
     }
 
+    /// Returns the ID for an endpoint's name, and assigns the next one if the name is new.
     fn id_of(&mut self, name: &str) -> Result<EndpointId, StartError> {
         if let Some(place) = self.names_by_id.iter().position(|known| known == name) {
             return Ok(EndpointId(place));
@@ -191,6 +194,7 @@ fn redirects(setting: &Setting) -> Redirects {
     Redirects::followed(tls_for_host(tls), setting.proxies.clone())
 }
 
+/// Returns a function that builds the TLS client settings for any host name.
 fn tls_for_host(tls: TlsSetting) -> TlsForHost {
     Arc::new(move |host| {
         tls.client(host).map_err(|faults| {

@@ -13,6 +13,8 @@ use crate::runtime::log::Log;
 use crate::tls::ClientTls;
 use crate::tls::node_certificate::NodeCertificate;
 
+/// Loads the admin listener's users and TLS settings from `--admin-web-config`. Without it,
+/// everybody has access.
 pub fn admin_access(admin: Option<&Admin>, log: &Log) -> Result<ListenerAccess, StartError> {
     let read: ReadRules = match admin.and_then(|admin| admin.web.clone()) {
         Some(path) => read_rules(path, None),
@@ -25,14 +27,17 @@ pub fn admin_access(admin: Option<&Admin>, log: &Log) -> Result<ListenerAccess, 
 /// Access to the listeners of sources.
 #[derive(Default)]
 pub struct SourceAccess {
-    /// `None` lets everybody push.
+    /// Verifies the sources' logins. `None` if everybody may push.
     pub password_checker: Option<Arc<PasswordChecker>>,
-    /// Ends when nobody holds the checker any more.
+    /// The thread that verifies passwords. It ends when the last reference to `password_checker` is
+    /// dropped.
     pub password_thread: Option<JoinHandle<()>>,
     /// TLS towards other nodes, whose listeners have the same rules.
     pub nodes_tls: Option<ClientTls>,
 }
 
+/// Loads the data listeners' users and TLS settings from `--web-config`, and starts the password
+/// thread.
 pub fn source_access(config: &Config, log: &Log) -> Result<SourceAccess, StartError> {
     let Some(path) = config.web.clone() else { return Ok(SourceAccess::default()) };
     let node_certificate = match &config.cluster {

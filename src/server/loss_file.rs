@@ -19,9 +19,11 @@ use crate::upstream::loss_list::{Loss, LossList};
 
 const NAME: &str = "losses.json";
 const VERSION: u64 = 1;
-/// A kill forgets at most this much of the list, and continuous losses cost one sync per interval.
+/// The interval between writes of a changed list. A crash loses at most this period's changes, and
+/// continuous losses cost only one fsync per interval.
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 
+/// A handle to the thread that saves the list of losses to `losses.json`.
 pub struct LossFileThread {
     stop: Sender<()>,
     ended: Receiver<()>,
@@ -47,7 +49,7 @@ pub fn start(dir: &Path, list: Arc<LossList>, log: &Log) -> io::Result<LossFileT
 }
 
 impl LossFileThread {
-    /// Writes the file a last time.
+    /// Has the thread write the file a last time, and waits briefly for it to end.
     pub fn stop(self) {
         drop(self.stop);
         // The thread sends nothing: the channel closes when it exits.

@@ -28,9 +28,12 @@ use crate::upstream::endpoint::Endpoint;
 pub struct OpenedQueue {
     endpoint: Arc<Endpoint>,
     setting: QueueSetting,
+    /// Whether the endpoint accepts samples out of order.
     out_of_order: OutOfOrder,
-    /// Stored requests have heads of [`Route::common`](crate::wire::http::rewrite::Route::common).
+    /// The open queue. Its requests have endpoint-independent heads, see
+    /// [`Route::common`](crate::wire::http::rewrite::Route::common).
     running: RunningQueue,
+    /// Lets the queue wake its sender, once that has started.
     wake_receiver: WakeReceiver,
 }
 
@@ -38,6 +41,7 @@ pub struct OpenedQueue {
 pub struct ActiveQueue {
     pub endpoint: Arc<Endpoint>,
     pub setting: QueueSetting,
+    /// Whether the endpoint accepts samples out of order.
     out_of_order: OutOfOrder,
     running: RunningQueue,
     sender: QueueSenderHandle,
@@ -175,7 +179,8 @@ impl ActiveQueue {
     /// Waits until `deadline` for requests in flight, stores what is on its way into the queue, and
     /// closes it. Later appends are refused.
     pub fn stop(self, deadline: Millis, log: &Log) {
-        // The sender ends first, so that the queue stores its last marks.
+        // Stop the sender first, so that the queue still records which requests it has delivered
+        // last.
         if let Err(error) = self.sender.stop(deadline) {
             let name = &self.endpoint.name;
             log.error(&format!("queue of endpoint '{name}' is sent from no more: {error}"));
@@ -190,9 +195,12 @@ pub struct RetiringQueue {
     pub queue: Option<ActiveQueue>,
     pub endpoint: Arc<Endpoint>,
     pub setting: QueueSetting,
+    /// Whether the endpoint accepts samples out of order.
     out_of_order: OutOfOrder,
-    /// Settings under which a request may still enter the queue.
+    /// Earlier core settings that name this queue. While a request still uses one of them, it may
+    /// append to the queue.
     referenced_by: Vec<Weak<CoreSettings>>,
+    /// When the reload removed the endpoint.
     since: Millis,
 }
 

@@ -50,7 +50,9 @@ pub struct ReloadState {
     /// Earlier settings, as long as requests use them.
     previous: Vec<Weak<CoreSettings>>,
     queues: Vec<ActiveQueue>,
+    /// Queues of removed endpoints that are not closed yet.
     retiring: Vec<RetiringQueue>,
+    /// The threads that close the retiring queues.
     closing: Vec<JoinHandle<()>>,
 }
 
@@ -109,7 +111,8 @@ impl Reloader {
         self.thread_settings.load().shutdown_timeout
     }
 
-    /// Refuses all further reloads. One that hangs on a file is not waited for.
+    /// Refuses all further reloads. Does not wait for a running reload, which may be stuck reading
+    /// a file.
     pub fn end(&self) {
         // Relaxed: reloads and closers check it under the lock.
         self.is_ending.store(true, Ordering::Relaxed);
@@ -139,6 +142,7 @@ impl Reloader {
         }
     }
 
+    /// Returns an error if the process is shutting down.
     fn check_running(&self) -> Result<(), Vec<String>> {
         // Relaxed: see `end`.
         match self.is_ending.load(Ordering::Relaxed) {
@@ -255,6 +259,7 @@ impl Reloader {
         state.closing.retain(|thread| !thread.is_finished());
     }
 
+    /// Waits until the removed endpoint `name` no longer needs its queue, and closes the queue.
     fn close(&self, name: &str) {
         let (admin_state, is_it) =
             (&self.admin_state, |it: &RetiringQueue| it.endpoint.name == name);
@@ -263,7 +268,8 @@ impl Reloader {
             let mut state = self.lock();
             // Relaxed: see `end`.
             let is_ending = self.is_ending.load(Ordering::Relaxed);
-            // A reload wants the queue again, or `stop` closes it.
+            // Give up if a reload has brought the endpoint back, or if a shutdown closes the queue
+            // instead.
             let Some(retiring) = state.retiring.iter_mut().find(|it| is_it(it)) else { return };
             if is_ending || retiring.queue.is_none() {
                 return;

@@ -8,16 +8,19 @@ use std::path::PathBuf;
 use crate::config::TlsSettingFault;
 use crate::queue::io::recovery::OpenError;
 
-/// After one of these errors, nothing is left running.
+/// Why the server could not start, or a reload could not create its endpoints and queues. After one
+/// of these errors, nothing is left running.
 #[derive(Debug)]
 pub enum StartError {
-    /// The port may be taken.
+    /// A listener can't be bound, for example because its port is in use.
     Listen(SocketAddr, io::Error),
-    /// The system lacks threads, descriptors, or the driver that was asked for.
+    /// The core with this index can't start: the system lacks threads, descriptors, or the
+    /// requested I/O driver.
     Core(usize, io::Error),
     Thread(io::Error),
     /// The file with the promoted sources can't be read or written.
     State(PathBuf, io::Error),
+    /// The cluster node can't be set up on this gossip address.
     Cluster(SocketAddr, io::Error),
     /// A file for the etcd can't be used.
     Lease(io::Error),
@@ -25,7 +28,7 @@ pub enum StartError {
     Tls(TlsSettingFault),
     /// The process has seen too many endpoint names or routes. Only reloads get that far.
     TooManyEndpoints(String),
-    /// The file of this flag can't be used any more.
+    /// The web config file of this flag can't be used, for these reasons.
     Access(&'static str, Vec<String>),
     Queue(PathBuf, OpenError),
     HoldDir(PathBuf, io::Error),

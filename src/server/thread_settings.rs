@@ -9,6 +9,7 @@ use crate::election::identity::IdentityMode;
 use crate::election::thread_settings::ThreadSettings;
 use crate::runtime::process;
 
+/// Extracts from the configuration the settings that the threads other than the cores use.
 pub fn of(config: &Config) -> ThreadSettings {
     ThreadSettings {
         tick: config.health_tick,
@@ -37,6 +38,7 @@ pub fn descriptor_warning(config: &Config) -> Option<String> {
     (fit < wanted).then(warning)
 }
 
+/// Returns how many source connections the limit on open files allows.
 fn connections_that_fit(config: &Config) -> usize {
     let (connections, others) = descriptors_of(config);
     process::connections_that_fit(connections, others)
@@ -49,8 +51,9 @@ fn descriptors_of(config: &Config) -> (usize, usize) {
         Delivery::Direct => None,
         Delivery::Queued(queue) => Some(process::queue_descriptors(queue.in_flight_max)),
     });
-    // Relaying to another node takes a connection, too. Each may have two handles: while it
-    // connects, and as long as heads are written apart from the body.
+    // Count one upstream connection for each direct endpoint, and at least one for relaying. Each
+    // may need two descriptors, because of the duplicate handle used for connecting and for
+    // vectored writes.
     let connections = (config.endpoints.len() - queues.clone().count()).max(1);
     (2 * connections, queues.sum::<usize>() + process::admin_descriptors(config.admin.is_some()))
 }

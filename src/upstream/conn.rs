@@ -50,6 +50,7 @@ pub struct EndpointId(pub usize);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ConfigVersion(pub u32);
 
+/// The server that an outgoing connection leads to, and the key under which it is pooled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Destination {
     Endpoint(EndpointId, ConfigVersion),
@@ -60,6 +61,7 @@ pub enum Destination {
     Node(SocketAddr, u64),
 }
 
+/// A connection to an endpoint or to another node.
 pub struct UpstreamConn {
     pub destination: Destination,
     pub reader: UpstreamReader,
@@ -192,6 +194,7 @@ impl UpstreamReader {
         }
     }
 
+    /// Returns whether no TLS record is partly received. Always true without TLS.
     fn is_between_records(&self) -> bool {
         let is_between = |it: &TlsReader| it.session.borrow().is_between_records();
         self.tls.as_deref().is_none_or(is_between)
@@ -275,8 +278,9 @@ impl TlsReader {
                 return Poll::Ready(end.map(|()| 0).map_err(io::Error::other));
             }
             match self.poll(socket, plain, context) {
-                // The records held only tickets, or were incomplete. The session cuts off a peer
-                // that keeps sending such records.
+                // The TLS records were incomplete, or held no application data, only session
+                // tickets for example. The session ends the connection if a peer keeps sending such
+                // records.
                 Poll::Ready(Ok(0)) => {}
                 done => return done,
             }

@@ -62,6 +62,8 @@ impl Delivery {
         Delivery::after(request, to, result).await
     }
 
+    /// Completes a delivery from its first result: after a 5xx it resends without invalid series.
+    /// Then it logs the outcome.
     async fn after(request: &WriteRequest, to: Recipient<'_>, result: WriteResult) -> Delivery {
         let delivery = match result {
             // Boxed to keep the future of the common case small.
@@ -78,6 +80,8 @@ impl Delivery {
         delivery
     }
 
+    /// After a 5xx, resends the request without its invalid series. Keeps the 5xx if there is
+    /// nothing to repair.
     async fn without_invalid_series(
         request: &WriteRequest,
         to: Recipient<'_>,
@@ -174,7 +178,7 @@ pub type WriteResult = Result<Option<(UpstreamConn, AnswerHead)>, SendError>;
 #[derive(Debug)]
 pub struct RequestFormats<'r> {
     request: &'r WriteRequest,
-    /// Holds `None` if the body can't be decoded.
+    /// The request re-encoded with snappy, or `None` if its body can't be decoded.
     in_snappy: OnceCell<Option<WriteRequest>>,
     in_version_1: OnceCell<Option<WriteRequest>>,
 }
@@ -193,7 +197,8 @@ impl<'r> RequestFormats<'r> {
         let refusal = &to.endpoint().history.version_2_unsupported;
         if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
             match self.send_version_1(to).await? {
-                // A different server, which refuses 1.0, now has this address.
+                // The endpoint now refuses 1.0, so its server must have been replaced. Try 2.0
+                // again.
                 Some((conn, answer)) if answer.status == UNSUPPORTED_MEDIA_TYPE => {
                     exchange::discard(to.context, conn, &answer);
                     refusal.end();
@@ -234,6 +239,7 @@ impl<'r> RequestFormats<'r> {
         sent
     }
 
+    /// Returns the request converted to remote write 1.0, or `None` if its body can't be decoded.
     fn version_1(&self, to: Recipient<'_>) -> Option<&WriteRequest> {
         let write = || self.request.in_version_1(to.context.decoded_bytes_max).ok();
         self.in_version_1.get_or_init(write).as_ref()
@@ -251,6 +257,7 @@ impl<'r> RequestFormats<'r> {
         Ok(None)
     }
 
+    /// Sends a zstd request, and falls back to snappy if the endpoint refuses zstd.
     async fn send_zstd(&self, to: Recipient<'_>) -> SendResult {
         let (context, Endpoint { name, history, .. }) = (to.context, to.endpoint());
         let write = || self.request.in_snappy(context.decoded_bytes_max).ok();

@@ -38,14 +38,18 @@ pub struct Endpoint {
     pub is_trial: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
+    /// Supplies credentials that an issuer renews, such as OAuth tokens, if any are configured.
     pub credentials: Option<CredentialRenewer>,
+    /// Whether the endpoint is reached directly or through an outbound proxy.
     pub way_out: WayOut,
     /// The endpoint's addresses, or its outbound proxy's if it has one.
     pub addresses: ResolvedAddresses,
     pub tls: Option<ClientTls>,
     /// The timeout for each of connecting, writing a request and awaiting the response.
     pub remote_timeout: Millis,
+    /// What the endpoint's responses have shown so far, such as formats that it refuses.
     pub history: AnswerHistory,
+    /// The servers to which this endpoint has redirected.
     pub redirects: Redirects,
     pub last_error: LastError,
 }
@@ -93,9 +97,11 @@ impl LastError {
 pub struct AnswerHistory {
     pub zstd_unsupported: UnsupportedFormat,
     pub version_2_unsupported: UnsupportedFormat,
+    /// Requests that have failed at this endpoint and await a retry.
     pub waiting: WaitingRequests,
     pub invalid_series_log_limit: LogRateLimit,
     pub rejection_log_limit: LogRateLimit,
+    /// The current run of error responses, of which only the start and the end are logged.
     pub refusals: ErrorStreak,
 }
 
@@ -132,6 +138,7 @@ impl UnsupportedFormat {
         self.until.swap(now.after(UNSUPPORTED_FORMAT_REMEMBERED).0, Ordering::Relaxed) == 0
     }
 
+    /// Clears the mark, so that the format is tried again.
     pub fn end(&self) {
         self.until.fetch_min(1, Ordering::Relaxed);
     }
@@ -139,8 +146,8 @@ impl UnsupportedFormat {
 
 /// A streak ends with the first accepted request at least this long after the last error.
 const QUIET: Millis = Millis(10_000);
-/// Replaces `QUIET` for a streak that began within this time of the previous one, so that one bad
-/// sample in every scrape makes a single streak.
+/// The longer quiet period that ends a streak of errors if it began within this time of the
+/// previous streak. One bad sample in every scrape then makes a single streak.
 const QUIET_AFTER_RELAPSE: Millis = Millis(300_000);
 
 /// A run of error responses from an endpoint, of which only the start and the end are logged. A
@@ -155,11 +162,13 @@ pub struct ErrorStreak {
     count: AtomicU64,
     first_error_at: AtomicU64,
     last_error_at: AtomicU64,
+    /// How long there must be no error before a success ends the streak.
     quiet_period_ms: AtomicU64,
 }
 
 impl ErrorStreak {
-    /// Returns whether the status is new in this streak.
+    /// Records an error response. Returns whether its status is new in this streak, and so should
+    /// be logged.
     pub fn on_refused(&self, status: u16, now: Millis) -> bool {
         let bit = 1 << (status % 100 % 32 + if status < 500 { 0 } else { 32 });
         let last_error_at = Millis(self.last_error_at.swap(now.0, Ordering::Relaxed));
@@ -205,6 +214,7 @@ pub struct Waiting {
     pub message: String,
 }
 
+/// Where a request that an endpoint has not accepted waits for its retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitingPlace {
     /// The source has got a 5xx, and keeps the request.
@@ -234,6 +244,8 @@ pub fn waiting_by_source(all: impl Iterator<Item = Waiting>) -> Vec<Waiting> {
 #[derive(Debug, Default)]
 pub struct WaitingRequests(CopyOnWrite<Vec<Arc<FailedRequest>>>);
 
+/// A request that has failed at an endpoint, remembered for the status until a retry gets a final
+/// response.
 #[derive(Debug)]
 struct FailedRequest {
     digest: u128,
@@ -346,6 +358,7 @@ pub struct SendContext<'o> {
     pub nodes_tls: Option<&'o ClientTls>,
     /// The largest message that a body may decode to.
     pub decoded_bytes_max: usize,
+    /// Each source's name and newest credentials.
     pub sources: &'o KnownSources,
     pub losses: &'o LossList,
 }
@@ -373,6 +386,7 @@ impl SendContext<'_> {
 #[derive(Clone, Copy)]
 pub struct Recipient<'r> {
     pub context: &'r SendContext<'r>,
+    /// The timer that enforces the request's deadlines.
     pub slot: &'r DeadlineSlot,
     pub id: EndpointId,
     /// Returns whether this node still leads the request's group.

@@ -41,8 +41,8 @@ pub enum SendError {
     Tls(TlsFault),
     /// The outbound proxy refused with this status.
     Proxy(u16),
-    /// The issuer has not supplied a credential, or the endpoint has denied one that is being
-    /// renewed.
+    /// The credential issuer, such as an OAuth server, has supplied none, or the endpoint has
+    /// denied a credential that is now being renewed.
     NoCredentials,
     /// The answer is not HTTP.
     Unreadable,
@@ -263,6 +263,7 @@ fn body_end(bytes: &[u8], answer: &AnswerHead) -> Option<usize> {
     Some(answer.bytes + length)
 }
 
+/// Sends a request on a pooled connection, or on a new one if there is none or it is dead.
 async fn try_send(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -313,6 +314,7 @@ fn broken_conn_error(conn: &UpstreamConn) -> SendError {
     }
 }
 
+/// Records an endpoint's error for the status, and logs when the endpoint starts or stops failing.
 fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&SendError>) {
     let tls = match error {
         Some(SendError::Tls(fault)) => Some(*fault),
@@ -413,7 +415,7 @@ async fn connect(
     let Some(tls) = tls else {
         return Ok(UpstreamConn::new(to, stream, (layout == Layout::Apart).then_some(second)));
     };
-    // The second handle is only for connections without TLS.
+    // The duplicate socket handle serves vectored writes, which are used only without TLS.
     drop(second);
     if let WayOut::Tunnel(proxy, host, port) = way_out {
         let opened = Box::pin(open_tunnel(&mut stream, proxy.connect_head(host, *port)));
@@ -526,8 +528,8 @@ async fn write_and_read(
     let OutgoingRequest { head, bytes, range, method } = outgoing;
     let answer_timeout = match conn.destination {
         Destination::Endpoint(..) | Destination::Redirected(..) => timeout,
-        // The other node must time out first. It may park the request, and then connect, write and
-        // wait.
+        // Wait longer than the other node can take: it may wait for a leader, and then spend one
+        // timeout each on connecting, writing and awaiting the endpoint's response.
         Destination::Node(..) => timeout.times(3).after(LEADER_WAIT_TIMEOUT),
     };
     let UpstreamConn { reader, writer, wrote_all, .. } = conn;
@@ -587,7 +589,7 @@ fn has_answered(bytes: &mut Vec<u8>, method: RequestMethod) -> bool {
 
 /// Characters of a response body that are shown in the log and the status.
 const MESSAGE_CHARS_MAX: usize = 1000;
-/// A character takes at most four bytes.
+/// Bytes of a response body to read for a message. A UTF-8 character takes at most four.
 const MESSAGE_BYTES_MAX: usize = 4 * MESSAGE_CHARS_MAX;
 
 /// Longer responses are not read to their end; the connection is closed instead.
@@ -630,7 +632,8 @@ async fn read_body(
     {
         let timeout = ERROR_BODY_DEADLINE.min(context.remote_timeout(conn.destination));
         let due = *due.get_or_insert_with(|| context.now().after(timeout));
-        // A read that times out keeps its buffer, so give it an empty one.
+        // A read that times out does not return its buffer, so give it an empty one and keep the
+        // bytes received so far.
         let mut bytes = std::mem::take(&mut conn.reader.bytes);
         let read = read_more(conn, slot, due).await;
         bytes.append(&mut conn.reader.bytes);
@@ -650,6 +653,7 @@ pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
 /// 202 Accepted, which a storage's HA tracker also sends for a request that it has dropped.
 pub const ACCEPTED: u16 = 202;
 
+/// Advice that is appended to the error when the storage's own HA tracker has dropped a request.
 const HA_TRACKER_REMEDY: &str = " (the storage elects a replica itself, and has stored nothing of this one: name \
                                  its replica label, such as __replica__, in --replica-labels)";
 
@@ -666,7 +670,7 @@ pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
 /// respond 202 to every request, so the body decides.
 #[inline]
 fn is_dropped_by_ha_tracker(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
-    // Earlier releases of Cortex write "mach".
+    // Match only a prefix, because earlier releases of Cortex misspell "match" as "mach".
     answer.status == ACCEPTED && answer_text(conn, answer).contains("replicas did not ma")
 }
 
@@ -687,6 +691,7 @@ pub fn log_answer(
     }
 }
 
+/// Records that the endpoint has accepted a request, and logs if that ends a streak of errors.
 #[inline]
 pub fn log_taken(context: &SendContext<'_>, id: EndpointId) {
     let Endpoint { name, history, .. } = context.endpoints.of(id);
@@ -703,7 +708,7 @@ pub(super) fn answer_text(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     let mut text = Vec::new();
     match answer.framing {
         AnswerFraming::Chunked => {
-            // A malformed rest does not change what came before.
+            // Ignore a malformed chunk: the text before it is still usable.
             let _ = Chunks::default().feed(came, |piece| text.extend_from_slice(piece));
         }
         AnswerFraming::Length(_) | AnswerFraming::UntilClose => text.extend_from_slice(came),
@@ -711,6 +716,7 @@ pub(super) fn answer_text(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     in_one_line(&text)
 }
 
+/// Truncates a response body and replaces its control characters, for the log and the status.
 fn in_one_line(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(MESSAGE_BYTES_MAX)]);
     let signs = text.trim().chars().take(MESSAGE_CHARS_MAX);

@@ -19,9 +19,10 @@ use crate::base::time::Millis;
 use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::credentials::Credentials;
 
-/// Sources in one bucket. A change copies its bucket, and a request reads it without a lock.
+/// Limit on the sources in one bucket of the table. Buckets are small because each change copies
+/// one, so that requests can read without a lock.
 const BUCKET_SOURCES_MAX: usize = 32;
-/// Common gateways accept no longer header line.
+/// Limit on the size of remembered credentials. Common gateways refuse longer header lines.
 const CREDENTIAL_BYTES_MAX: usize = 8 * 1024;
 /// Number of earlier credentials remembered per source, to detect senders that share it.
 const REPLACED_MAX: usize = 32;
@@ -39,6 +40,7 @@ pub struct SourceNames {
     pub source: String,
 }
 
+/// A source's names, and the credentials that it has sent.
 #[derive(Clone, Debug, Default)]
 pub struct KnownSource {
     key: SourceKey,
@@ -49,8 +51,8 @@ pub struct KnownSource {
     newest_since: Millis,
     /// Digests of earlier credentials, most recent first.
     replaced: Vec<u64>,
-    /// The source has returned to earlier credentials, so until this time it may be several
-    /// senders.
+    /// Until this time the source counts as several senders with different tokens, because it has
+    /// gone back to earlier credentials.
     multi_sender_until: Millis,
     /// Digest of credentials that an endpoint has denied while accepting newer ones.
     expired: Option<u64>,
@@ -63,6 +65,8 @@ impl KnownSource {
         (is_usable && self.newest != *old).then_some(&self.newest)
     }
 
+    /// Returns whether an endpoint has denied these credentials while accepting the source's newer
+    /// ones.
     pub fn has_expired(&self, credentials: &Credentials) -> bool {
         self.expired == Some(digest_of(credentials))
     }
@@ -93,6 +97,7 @@ fn digest_of(credentials: &Credentials) -> u64 {
     XxHash3_64::oneshot(credentials.bytes())
 }
 
+/// A bounded, lock-free hash table of each source's names and newest credentials.
 #[derive(Debug)]
 pub struct KnownSources(Box<[ArcSwap<Vec<Arc<KnownSource>>>]>);
 

@@ -17,17 +17,21 @@ use crate::wire::remote_write::labels::{describe, each_series};
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// Limit on the example series that one loss names.
 const EXAMPLES_MAX: usize = 3;
-/// Enough to recognise a series, and a full list stays below a megabyte.
+/// Limit on the length of an example's labels. It is enough to recognise a series, and keeps a full
+/// list below a megabyte.
 const EXAMPLE_BYTES_MAX: usize = 240;
 
+/// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossCause {
-    /// 400 or 409. The storage may have kept the other samples of the request.
+    /// The endpoint responded 400 or 409. It may have stored the request's other samples.
     Rejected,
-    /// 401, 403, 404 or 413. A replica may have filled in.
+    /// The endpoint responded 401, 403, 404 or 413. Another replica may have filled the gap.
     Denied,
-    /// 429 to a source that does not retry, or whose requests bypass the ledger.
+    /// The endpoint responded 429 to a source that does not retry, or whose requests bypass the
+    /// ledger.
     Throttled,
     /// The series breaks the specification.
     Invalid,
@@ -62,9 +66,10 @@ impl LossCause {
 /// Tenant and name of a group.
 pub type GroupLabels = (String, String);
 
+/// A period in which a group's samples did not reach the storage, all for one cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// `None` if unknown, as for the records that a full queue drops.
+    /// The affected group. `None` if unknown, as for the records that a full queue drops.
     pub group: Option<GroupLabels>,
     pub cause: LossCause,
     pub endpoint: Option<String>,
@@ -77,6 +82,7 @@ pub struct Loss {
     /// The latest error message. If `endpoint` is set, it completes a sentence that begins with
     /// that name.
     pub message: String,
+    /// The labels of a few of the affected series.
     pub examples: Vec<String>,
     /// When this entry last grew. `None` for an ongoing silence.
     pub noted: Option<UnixMillis>,
@@ -174,6 +180,7 @@ impl Loss {
         }
     }
 
+    /// Returns whether the loss has grown recently, or is a silence that has not ended.
     pub fn is_ongoing(&self, now: UnixMillis) -> bool {
         match self.noted {
             Some(noted) => self.cause != LossCause::Silence && now < noted.after(LOSS_ONGOING_FOR),
@@ -190,6 +197,7 @@ impl Loss {
     }
 }
 
+/// The process-wide list of losses, which the status shows.
 #[derive(Debug, Default)]
 pub struct LossList {
     entries: CopyOnWrite<LossEntries>,
@@ -202,6 +210,8 @@ pub struct LossList {
 struct LossEntries {
     /// Most recently updated first.
     all: VecDeque<Arc<Loss>>,
+    /// A counter that grows with each change, so that the file of losses is rewritten only when
+    /// needed.
     changes: u64,
 }
 
@@ -224,11 +234,14 @@ impl LossList {
         });
     }
 
+    /// Returns the group's most recent 429, as saved by `on_throttling`.
     pub fn last_throttling(&self, group: &GroupLabels) -> Option<Loss> {
         let all = self.throttlings.load();
         all.iter().find(|it| it.group.as_ref() == Some(group)).map(|it| Loss::clone(it))
     }
 
+    /// Records that no source of the group has pushed since `since`. The entry stays open until
+    /// `end_silence`.
     pub fn begin_silence(&self, group: GroupLabels, since: UnixMillis) {
         let loss = Loss::new(LossCause::Silence, "no source of the group pushed".into(), since);
         self.add(Loss { group: Some(group), noted: None, ..loss });

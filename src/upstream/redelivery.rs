@@ -25,6 +25,7 @@ const UNSPLITTABLE_MAX: u32 = 16;
 pub struct Redelivery {
     /// A stack of unsent pieces; the last is sent next. All have the common head.
     pieces: Vec<WriteRequest>,
+    /// The number of pieces since the last success that got 413 but could not be split further.
     unsplittable_count: u32,
     losses: Losses,
 }
@@ -37,10 +38,12 @@ pub struct Losses {
     pub rejection: Option<UndeliverableReason>,
 }
 
+/// Why a queued or held request was dropped instead of being stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UndeliverableReason {
     /// Holds the endpoint's error message.
     ByEndpoint(String),
+    /// The request itself can't be sent to this endpoint, so a retry would not help.
     Unsendable(SendError),
 }
 
@@ -57,9 +60,9 @@ impl fmt::Display for UndeliverableReason {
 /// An attempt that has left something to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedAttempt {
-    /// `None`: there was no answer.
+    /// The class of the endpoint's response, or `None` if there was no response.
     pub status: Option<WriteStatus>,
-    /// See [`Delivery::message`].
+    /// The error text, such as "answers 503: no ingester". See [`Delivery::message`].
     pub message: String,
     pub retry_after: Option<Millis>,
 }
@@ -71,7 +74,7 @@ impl FailedAttempt {
 }
 
 impl Redelivery {
-    /// `request` has the common head.
+    /// Starts the delivery of a request, whose head must not yet be rewritten for an endpoint.
     pub fn of(request: WriteRequest) -> Redelivery {
         Redelivery { pieces: vec![request], ..Redelivery::default() }
     }
@@ -113,7 +116,8 @@ impl Redelivery {
                 }
             }
             if let Ok(Some((conn, answer))) = delivery.result {
-                // An error's body has been waited for already.
+                // Read a success's body to its end, so that the connection can be reused. An
+                // error's body was already awaited for its message.
                 match status {
                     Some(WriteStatus::Taken) => {
                         exchange::drain(to.context, to.slot, conn, &answer).await
@@ -171,6 +175,8 @@ impl Redelivery {
         self.pieces.iter().rev()
     }
 
+    /// Splits a piece in two after a 413. Returns `None` if it can't be split, or if splitting has
+    /// repeatedly not helped.
     fn halves(&mut self, piece: &WriteRequest, bytes_max: usize) -> Option<[WriteRequest; 2]> {
         if self.unsplittable_count >= UNSPLITTABLE_MAX {
             return None;
@@ -226,7 +232,7 @@ async fn send_with_newest_credentials(request: &WriteRequest, to: Recipient<'_>)
     let delivery = Box::pin(Delivery::of(&RequestFormats::of(&renewed), to)).await;
     match (delivery.status(), is_expired) {
         (Some(WriteStatus::Taken), false) => sources.set_expired(request.source(), Some(&own)),
-        // The request's own credentials may be the right ones after all.
+        // The newer credentials were denied too, so stop treating the request's own as expired.
         (Some(WriteStatus::Denied), true) => sources.set_expired(request.source(), None),
         _ => {}
     }

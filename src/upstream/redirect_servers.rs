@@ -16,7 +16,7 @@ use crate::wire::http::url::{Scheme, Url};
 /// Servers to which an endpoint has redirected, shared by all threads.
 #[derive(Default)]
 pub struct Redirects {
-    /// `None`: redirects are not followed.
+    /// Builds the TLS settings for a redirect's target host. `None` if redirects are not followed.
     pub(super) tls: Option<TlsForHost>,
     proxies: ProxyRules,
     servers: ArcSwap<Vec<Arc<RedirectServer>>>,
@@ -25,12 +25,15 @@ pub struct Redirects {
 /// The target of a redirect.
 #[derive(Clone, Debug)]
 pub struct RedirectServer {
+    /// The ID by which pooled connections refer to this server.
     pub(super) number: u32,
+    /// The server's scheme, host and port.
     place: (Scheme, String, u16),
+    /// Whether the server is reached directly or through an outbound proxy.
     pub(super) way_out: WayOut,
     pub(super) addresses: ResolvedAddresses,
-    /// Loaded by a separate thread, because that reads files. An error describes what is wrong with
-    /// them.
+    /// The server's TLS settings, or an error about their files. A separate thread loads them, so
+    /// that no core reads files.
     pub(super) tls: Arc<OnceLock<Result<Option<ClientTls>, String>>>,
 }
 
