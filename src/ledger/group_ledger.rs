@@ -48,9 +48,10 @@ const MINUTE: Millis = Millis(60_000);
 const SWEEP_EVERY: Millis = Millis(MINUTE.0 / PARTS as u64);
 /// A timestamp up to this far ahead of our clock is current; three times as far is in the future.
 const CLOCK_AHEAD_TOLERANCE_MS: i64 = 5_000;
-/// A request is shrunk once it has waited this long, and at most one in [`SPARSE_PARTS`] samples is
-/// left. By then a healthy standby's samples are covered.
+/// A held request is re-encoded as a smaller body once it has waited this long, and at most one in
+/// [`SPARSE_PARTS`] samples is left. By then a healthy standby's samples are covered.
 const SPARSE_AFTER: Millis = Millis(20_000);
+/// A held request is worth shrinking if at most one in this many of its samples still waits.
 const SPARSE_PARTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +59,7 @@ pub struct LedgerSettings {
     /// The longest wait for another source, and the most that a source may be ahead of the stored samples.
     pub hold_window: Millis,
     pub out_of_order: OutOfOrder,
-    /// Changes only the speed. The program always sets it.
+    /// Enables shortcuts for healthy replicas, which change no decision. Only tests turn this off.
     pub uses_fast_path: bool,
 }
 
@@ -98,6 +99,7 @@ pub struct Batch {
     pub request: RequestId,
     /// Indices of the samples in their request, ascending.
     pub places: Vec<u32>,
+    /// The position of the request in the ledger's list of held requests.
     index: RequestIndex,
     /// The original request, if its source is waiting for the response.
     forwarded: Option<Push>,
@@ -107,8 +109,11 @@ pub struct Batch {
 #[derive(Clone, Copy, Debug)]
 struct Push {
     fingerprint: Fingerprint,
-    /// See [`progress`](crate::ledger::state::progress#backlog).
+    /// The timestamp that the sender's remote-write shard had reached. See
+    /// [`progress`](crate::ledger::state::progress#backlog).
     position: i64,
+    /// For a backlog request, one of its last samples. A newer sample of that series shows that the
+    /// sender's shard has moved on.
     tail: Option<Tail>,
     /// The source has not sent these samples before, judging by the middle one.
     is_new: bool,
@@ -186,6 +191,7 @@ impl Orphan {
     }
 }
 
+/// What has become of a sample that the ledger has accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SampleWhereabouts {
     /// The sample, or an older one of its series, is waiting or in flight.
@@ -207,14 +213,18 @@ pub enum AlertState {
     Abandoned(SourceId, UnixMillis),
 }
 
+/// The state machine that decides, for one group, which samples are sent, held or discarded.
 #[derive(Debug)]
 pub struct GroupLedger {
     pub settings: LedgerSettings,
     role: LedgerRole,
+    /// The time up to which the storage may have samples that this ledger has never seen.
     tracked_since: TrackedSince,
+    /// How much of the memory budget is left for this group.
     room: Room,
     /// There is room to remember ended series for a source that is behind or away.
     keeps_ended_series: bool,
+    /// The process is stopping or merging is off, so promoted sources' samples wait for no other.
     is_closing: bool,
     /// The recent maximum of sources known to the election, and when it was last reached.
     recent_peak_sources: (usize, Millis),
@@ -222,27 +232,35 @@ pub struct GroupLedger {
     present: i64,
     /// When this process last became the leader.
     leads_since: Millis,
-    /// The wall clock at `leads_since`. The other process may have stored any source's samples up to it.
+    /// The wall-clock time at which this process became the leader. The previous leader may have
+    /// stored any source's samples up to this time.
     inherited_until: i64,
     table: SeriesTable,
     targets: Targets,
+    /// Detects counter series that have a different total on each replica.
     counters: Counters,
     /// Index, in the last request, of a counter whose total differs between replicas.
     own_counter: Option<u32>,
     sources: Sources,
     held: HeldRequests,
+    /// Recent time ranges in which no sample of a series was stored.
     gaps: Gaps,
     backoff: Backoff,
     newest_stored: Option<UnixMillis>,
+    /// Series that a standby's fill has started, and that now need a generated stale marker.
     orphans: Vec<Orphan>,
+    /// Statistics for operators about each source's series and targets.
     survey: Survey,
+    /// Samples that were lost since the last call of `take_missed`.
     missed: ListedMisses,
+    /// The `up` samples of the last request, by index, whose targets need a name for reports.
     unnamed: Vec<(u32, Scope)>,
-    /// Number of samples in [`State::Refused`].
+    /// The number of samples that await a retry, in [`State::Refused`].
     refused: usize,
-    /// One window after new samples of any source's backlog were last accepted.
+    /// The group counts as catching up until this time: one hold window after the ledger last
+    /// accepted new samples from a source's backlog.
     catches_up_until: Millis,
-    /// Number of parts that were swept since the start of the process.
+    /// How many partitions of the series table have been due for a sweep since the process started.
     partitions_swept: u64,
 }
 
@@ -307,6 +325,7 @@ impl GroupLedger {
         self.room = room;
     }
 
+    /// Sets whether there is enough memory to remember ended series for a source that is behind.
     pub fn set_keeps_ended(&mut self, keeps_ended_series: bool) {
         self.keeps_ended_series = keeps_ended_series;
     }
@@ -325,6 +344,7 @@ impl GroupLedger {
         self.sources.iter_mut().for_each(|source| source.first = None);
     }
 
+    /// Tells the ledger the current wall-clock time.
     pub fn set_present(&mut self, present: UnixMillis) {
         self.present = present.0;
     }
@@ -336,10 +356,12 @@ impl GroupLedger {
         self.counters = Counters::default();
     }
 
+    /// Returns a source's index in this ledger. Panics if the election has not reported the source.
     fn slot(&self, source: SourceId) -> Slot {
         self.sources.slot_of(source).expect("the election has named the source")
     }
 
+    /// Collects the state that the deduplication rule needs to decide about one series.
     #[inline(always)]
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
         let GroupLedger { table, held, sources, gaps, targets, .. } = self;
@@ -365,14 +387,15 @@ impl GroupLedger {
     /// Settles the waiting samples of a series that are covered by what the endpoints have acknowledged.
     fn drop_covered(&mut self, index: SeriesIndex, now: Millis) {
         while let Some(link) = self.table[index].held.some() {
-            // A timestamp in the future must not cover all current samples until the clock reaches
-            // it.
+            // Forget a stored timestamp that lies in the future. It would make all current samples
+            // look redundant until the clock reaches it.
             if self.held[link].time <= self.present + CLOCK_AHEAD_TOLERANCE_MS {
                 self.table[index].forget_after(self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
             }
             let may_end = match self.held[link].state {
                 State::Waiting => true,
-                // The leader chose this sample, perhaps using an interval that a follower lacks.
+                // The leader has sent this sample, and may know the scrape interval better than a
+                // follower. So keep the sample until one at least as new is stored.
                 State::Refused(_) => {
                     self.role == LedgerRole::Follows
                         && self.table[index].stored().is_past(self.held.stamp(link))
@@ -386,7 +409,8 @@ impl GroupLedger {
         }
     }
 
-    /// Unlinks and settles a sample, and counts the outcome. A follower leaves that to the leader.
+    /// Removes a held sample from its series, marks it as settled, and counts the outcome. A
+    /// follower counts only samples that it has sent itself.
     fn end(&mut self, link: Link, count: impl FnOnce(&mut SampleCounts)) {
         let HeldSample { series, state, .. } = self.held[link];
         let entry = &mut self.table[series];
@@ -518,7 +542,7 @@ impl GroupLedger {
         self.held[request].throttled = None;
     }
 
-    /// Returns a source's overlap count that has just finished.
+    /// Returns a finished measurement of how many series a source shares with each other source.
     pub fn poll_overlap_count(
         &mut self,
         now: Millis,
@@ -533,7 +557,7 @@ impl GroupLedger {
         Some((source, overlap.renamed(|other| self.sources[other].id)))
     }
 
-    /// Returns a source's overlap count in progress.
+    /// Returns the running measurement of how many series a source shares with each other source.
     pub fn overlap(&self, source: SourceId) -> Option<OverlapCount<SourceId>> {
         let overlap = self.sources[self.sources.slot_of(source)?].overlap.as_ref()?;
         Some(overlap.renamed(|other| self.sources[other].id))
@@ -648,7 +672,8 @@ impl GroupLedger {
             stored.time() + interval_ms / 2,
             required_watermark(stored.time() + 2 * interval_ms, interval_ms),
         );
-        // A server that has sent the alert and has not restarted since ends it itself, however slow its rule is.
+        // A Prometheus that has sent the alert, and has not restarted since, will write the stale
+        // marker itself, however seldom its rule is evaluated.
         let (sent, since) = (series.newest_of(promoted), self.sources[promoted].scrapes_since);
         let knows =
             sent.zip(since).is_some_and(|(it, since)| !it.is_marker() && since <= it.time());
@@ -710,11 +735,12 @@ impl GroupLedger {
         self.sources.slot_of(source).map(|slot| self.sources[slot].counts)
     }
 
-    /// See [`HeldRequests::work_done`].
+    /// Returns how many held samples have been visited so far. See [`HeldRequests::work_done`].
     pub fn work_done(&self) -> u64 {
         self.held.work_done()
     }
 
+    /// Returns the number of series in the table.
     pub fn series(&self) -> usize {
         self.table.series()
     }
@@ -730,10 +756,12 @@ impl GroupLedger {
     }
 }
 
+/// Returns a sample's timestamp, clamped to the 48 bits that the ledger stores.
 fn time_of(sample: &Sample) -> i64 {
     sample.time.0.clamp(-Stamp::TIME_MAX, Stamp::TIME_MAX)
 }
 
+/// Returns the minutes since the process started, wrapping at 256.
 fn minute_of(now: Millis) -> u8 {
     (now.0 / MINUTE.0) as u8
 }

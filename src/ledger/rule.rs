@@ -87,6 +87,7 @@ pub enum RelativeRound {
 }
 
 impl RelativeRound {
+    /// Classifies a sample at `time` by its distance from the value stored at `stored`.
     #[inline(always)]
     pub fn of(time: i64, stored: i64, interval: Interval) -> RelativeRound {
         match time - stored {
@@ -135,6 +136,7 @@ pub struct TrackedSince {
 }
 
 impl TrackedSince {
+    /// The ledger has seen everything that the storage has.
     pub const ALWAYS: TrackedSince =
         TrackedSince { time: -Stamp::TIME_MAX, gapless_until: i64::MAX };
 }
@@ -178,13 +180,17 @@ pub struct Rule<'r> {
     pub owner: Option<Slot>,
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
+    /// Recent time ranges in which no sample of a series was stored.
     pub gaps: &'r Gaps,
     pub targets: &'r Targets,
+    /// The time up to which the storage may have samples that the ledger has never seen.
     pub tracked_since: TrackedSince,
     pub role: LedgerRole,
-    /// See [`GroupLedger::set_closing`](crate::ledger::group_ledger::GroupLedger::set_closing).
+    /// The promoted sources' samples no longer wait for other sources, as at shutdown. See
+    /// [`GroupLedger::set_closing`](crate::ledger::group_ledger::GroupLedger::set_closing).
     pub is_closing: bool,
     pub hold_window: Millis,
+    /// When this process last became the group's leader.
     pub leads_since: Millis,
     /// Another process may have acknowledged samples up to this time, which this one has never seen.
     pub inherited_until: i64,
@@ -214,6 +220,7 @@ impl Rule<'_> {
         self.is_round_already_stored(link) && !(sample.is_marker() && self.may_end_on_purpose(link))
     }
 
+    /// Returns whether a sample of `source` that is newer than `stored` got a 401 or 403.
     fn was_denied_after(&self, source: Slot, stored: Stamp) -> bool {
         self.sources[source].denied_until > Some(stored.time())
     }
@@ -445,16 +452,20 @@ impl Rule<'_> {
         let open = self.continued_value(link, better);
         match next.filter(|it| it.time() <= self.replaceable_until(link)) {
             Some(next) if next.is_marker() => return Some(passed(None)),
-            // The ranking has changed since, and the round has chosen this sample over `next`.
+            // `better` was preferred at the sample's time, but now ranks lower, and this sample was
+            // chosen over `next` for the round. So send it.
             Some(_) if self.sources[better].rank > self.sources[sample.source()].rank => {
                 return None;
             }
             Some(_) | None => {}
         }
         if !self.should_have_delivered(better, link, resumed) {
-            // End a series that a fill has started, unless the better source's next scrape has it.
+            // The better source lacks the series on purpose. If a standby's fill has started it in
+            // the storage, end it with a stale marker, unless the better source's next scrape has
+            // it.
             let interval_ms = self.interval(link).map_or(0, |it| it.ms);
-            // A fill in the round of the first good scrape has already extended it by one round.
+            // If a standby's sample was stored just before the better source resumed scraping, the
+            // series has already been extended by one round. Do not extend it again.
             let first = resumed.filter(|_| self.targets.has_up(self.held[link].scope));
             let has_run_over = open
                 .zip(first)
@@ -463,8 +474,8 @@ impl Rule<'_> {
                 !has_run_over && next.is_some_and(|it| it.time() <= sample.time() + interval_ms);
             let ends = open.and_then(|stored| self.orphan_marker_time(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
-            // After the wait a good `up` still counts as evidence. The source's other series do
-            // not.
+            // Once the wait has timed out, a successful `up` of the target still proves that the
+            // series is absent on purpose. The mere arrival of the source's other series does not.
             let is_known = next.is_some()
                 || self.is_preferred_authoritative(link)
                 || self.targets.has_up(self.held[link].scope)
@@ -548,7 +559,7 @@ impl Rule<'_> {
         let is_sent =
             self.better_sources(link).any(|it| self.should_have_delivered(it, link, resumed));
         let scrape = resumed.filter(|it| *it > stored.time()).unwrap_or(self.held[link].time);
-        // The scrape's own sample may still arrive, so leave its timestamp free.
+        // Put the marker a millisecond before the scrape, whose own sample may still arrive.
         (!is_sent && !self.is_preferred_authoritative(link) && self.interval(link).is_some())
             .then_some((scrape - 1).max(stored.time() + 1))
     }
@@ -595,8 +606,8 @@ impl Rule<'_> {
     fn can_scrape_prove_absence(&self, link: Link, better: Slot) -> bool {
         let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
         let is_sent = |it: Option<Stamp>| it.is_some_and(|it| !it.is_marker());
-        // A sender that scrapes nothing has one time offset for all its samples, so the rounds
-        // alone show which are missing.
+        // A sender that scrapes nothing, such as a ruler, has no `up` to judge by. If it sends the
+        // series at all, a round without its sample counts as missed.
         let is_owed = scope == Scope::NO_TARGET
             && self.sources[better].scrapes_since.is_none()
             && is_sent(self.stored.newest)
@@ -607,14 +618,15 @@ impl Rule<'_> {
         is_replica && !is_owed && !self.targets.is_from_standby_only_scrape(scope, sample)
     }
 
+    /// Builds the query that asks whether the source `better` has scraped the round of a sample.
     fn question(&self, link: Link, better: Slot, next: Option<Stamp>) -> PresenceQuery {
         let (sample, stored) = (self.held.stamp(link), self.stored.newest);
         // A sample with its own timestamp arrives with a later scrape.
         let is_early =
             !self.series.estimator.is_scraped() && stored.is_some_and(|it| !it.is_marker());
-        // The last scrape before a gap covers the following half interval, as its `up` does. For
-        // series that are in that scrape, the rounds already ensure this. Only the preferred source
-        // counts, because another standby's scrape may never be stored.
+        // The better source's last scrape before a gap also counts for the following half interval,
+        // even for series that it lacks. This applies only to the preferred source, because another
+        // standby's scrape may never be stored.
         let may_be_covered = !is_early
             && !next.is_some_and(Stamp::is_marker)
             && better == self.sources.preferred_source(sample.source(), sample.time());
@@ -739,6 +751,7 @@ impl Rule<'_> {
             && !is_meant()
     }
 
+    /// Returns the round of `time`, relative to the newest stored value. `None` if that is unknown.
     fn round_of(&self, time: i64, interval: Option<Interval>) -> Option<RelativeRound> {
         Some(RelativeRound::of(time, self.stored.value_time?, interval?))
     }
@@ -772,6 +785,7 @@ impl Rule<'_> {
         self.near(link).find(|it| it.source() == source).or_else(|| may_be_held().then_some(newest))
     }
 
+    /// Returns the first few held samples of the series, from `link` on.
     fn near(&self, link: Link) -> impl Iterator<Item = Stamp> {
         self.held.chain(link).take(SHORT_CHAIN_MAX).map(|it| self.held.stamp(it))
     }
@@ -783,6 +797,8 @@ impl Rule<'_> {
             || self.sources[self.held[link.request].source].defers_to_preferred
     }
 
+    /// Returns whether the series' timestamps differ from its target's scrape times, as cAdvisor's
+    /// do.
     fn has_own_timestamps(&self, link: Link) -> bool {
         !self.series.estimator.is_scraped() && self.targets.has_up(self.held[link].scope)
     }
@@ -793,6 +809,7 @@ impl Rule<'_> {
         self.packed_interval(link).unpack()
     }
 
+    /// Like `interval`, but in the 16-bit form.
     fn packed_interval(&self, link: Link) -> PackedInterval {
         let (estimator, HeldSample { interval, scope, .. }) =
             (self.series.estimator, self.held[link]);
@@ -801,7 +818,8 @@ impl Rule<'_> {
             .unwrap_or_else(|| self.targets.interval(scope))
     }
 
-    /// Returns the owner of the series, unless the sample comes from that owner.
+    /// Returns the source that this per-replica counter stays with, unless the sample comes from
+    /// it.
     fn other_owner(&self, link: Link) -> Option<Slot> {
         self.owner.filter(|it| *it != self.held[link.request].source)
     }
@@ -816,7 +834,7 @@ impl Rule<'_> {
     /// Decides about a sample whose series another source owns. `None`: the sample's source takes
     /// the series over.
     fn next_for_non_owner(&self, link: Link, now: Millis) -> Option<Next> {
-        // The next process will not know the owner either.
+        // At shutdown, ignore the series' owner: the next process would not know the owner either.
         let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
         let (own, interval) = (self.held[link.request].source, self.interval(link));
         let (interval_ms, gap) = interval.map_or((0, 0), |it| (it.ms, it.gap));
@@ -852,6 +870,8 @@ impl Rule<'_> {
 
 /// Waits.
 impl Rule<'_> {
+    /// Returns the source that a value must wait for, because that source may still send a better
+    /// sample for the round, or fill the gap before it.
     fn awaited_by_value(
         &self,
         link: Link,
@@ -926,13 +946,16 @@ impl Rule<'_> {
 
     /// Returns the latest time of a sample that would fill the gap before this one.
     fn gap_end(&self, link: Link, interval: Interval) -> i64 {
-        // A failed `up` waits for the whole round after the stored one, and the target's other
-        // series must be filled from the same scrape.
+        // For a target with `up`, wait for the whole round after the stored sample. An `up` of 0
+        // waits that long for a replica's successful scrape, and all series of the target must be
+        // filled from the same scrape.
         let stored = self.stored.value_time.filter(|_| self.targets.has_up(self.held[link].scope));
         let time = self.held[link].time;
         stored.map_or(i64::MIN, |it| (it + interval.gap).min(time - 1)).max(time - interval.half())
     }
 
+    /// Returns the source that a stale marker must wait for, because it may still continue the
+    /// series.
     fn awaited_by_marker(
         &self,
         link: Link,
@@ -942,7 +965,8 @@ impl Rule<'_> {
         let (marker, interval_ms) =
             (self.held.stamp(link), interval.map_or(0, |interval| interval.ms));
         let until = interval.map_or(Stamp::TIME_MAX, |interval| marker.time() + interval.gap);
-        // A value of this round would have covered the marker.
+        // Another source need not be awaited once it has reached the marker's round. Had it sent a
+        // value there, the marker would already have been discarded.
         let agrees = |newest: Stamp| {
             let pause = interval.filter(|_| newest.is_marker()).map_or(0, Interval::soonest);
             newest.time() + pause > marker.time()
@@ -1021,8 +1045,8 @@ impl Rule<'_> {
             return None;
         }
         self.waits_for_scrapes(link, (better, time + 2 * interval_ms), now).or_else(|| {
-            // The watermark says nothing about a rule with a `query_offset` between two
-            // evaluations.
+            // A rule with a `query_offset` sends old timestamps, so the source's other samples do
+            // not show how far the rule has come. Wait for one more evaluation.
             let may_have_offset = !self.series.estimator.is_scraped()
                 && !self.sources[better].backlog.is_backlog(time);
             let due = self.held[link.request]
@@ -1069,9 +1093,9 @@ impl Rule<'_> {
         let due = self.due(link, interval).max(evidence_due);
         let end =
             self.wait_for(link, (slot, required_watermark), due, now).filter(|_| source.is_live)?;
-        // The wait for a backlog can last hours, and must end soon after that source resumes. Only
-        // the promoted source's samples are urgent. If its stale marker is queued behind this
-        // sample, the marker's `up` arrives with the next batch.
+        // A wait for a backlog can last hours, so check periodically whether the `up` has arrived.
+        // Check most often if a sample of the promoted source is held up: this one, or a new stale
+        // marker behind it, whose `up` arrives with the next batch.
         let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
         let is_new_marker = |it: Link| {
             self.held[it].kind == Kind::StaleMarker
@@ -1095,7 +1119,8 @@ impl Rule<'_> {
         let watermark = required_watermark - self.sources[source].old_timestamps_ms();
         match self.age_ms(link, source) {
             0 => watermark,
-            // Any further ahead, and the source would get 503 because of this series.
+            // Never require the source to get more than a hold window ahead of this sample: its
+            // requests would get 503 before it got there.
             age => {
                 let gap = self.series.estimator.interval().unpack().map_or(0, |it| it.gap);
                 let lead = ahead_ms_max(self.series, self.hold_window) - gap;
@@ -1133,6 +1158,7 @@ impl Rule<'_> {
         self.sources[own].replicas.iter().copied().chain(senders)
     }
 
+    /// Returns the wait for a source, unless it has passed the watermark or the wait has timed out.
     fn wait_unless_passed(
         &self,
         link: Link,
@@ -1165,8 +1191,9 @@ impl Rule<'_> {
         if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
             return None;
         }
-        // A source further ahead gets 503 because of this series, so the series must not wait for
-        // it to get there. Samples before one that is sent in this batch are about to be settled.
+        // A source that is over a hold window ahead of the series' oldest held sample gets 503, so
+        // never wait for it to get further. Held samples that precede one in the current batch are
+        // about to be settled, and do not count as the oldest.
         let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
         let oldest = self.held[oldest.unwrap_or(link)].time;
         let window_end = oldest.saturating_add(ahead_ms_max(self.series, self.hold_window));
@@ -1215,7 +1242,8 @@ impl Rule<'_> {
         self.late_round_presence(link) == Some(Presence::Missed)
     }
 
-    /// Returns whether the storage lacks the round of an out-of-order value. `None`: it does not.
+    /// Checks whether the storage lacks the round of an out-of-order value. Returns `Missed` if it
+    /// does, `Unknown` if that depends on an `up` still to come, and otherwise `None`.
     fn late_round_presence(&self, link: Link) -> Option<Presence> {
         let (sample, interval) = (self.held[link], self.interval(link)?);
         let newest = self.stored.newest.filter(|it| sample.time < it.time())?;
@@ -1308,6 +1336,8 @@ impl Rule<'_> {
             + self.interval(link).filter(|_| goes_on).map_or(0, Interval::half)
     }
 
+    /// Returns whether a standby's sample predates tracking, and the promoted source has reached
+    /// its round. The storage then presumably has that round.
     fn is_untracked_and_sent(&self, link: Link) -> bool {
         self.is_untracked(link) && {
             let promoted = self.sources[self.held[link.request].source].replicas[0];

@@ -32,14 +32,17 @@ use crate::ledger::state::sources::Slot;
 use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::samples::Sample;
 
-/// Series to sample for a request's position, which is their median.
+/// How many of a request's series are checked to estimate the timestamp that its sender has
+/// reached. The estimate is their median.
 const POSITION_PROBES: usize = 15;
 
 /// The obstacles that the new samples of a request would meet in their series.
 #[derive(Clone, Copy, Debug, Default)]
 struct Obstacles {
+    /// A series has a sample that awaits a retry, or is in flight while the endpoints are failing.
     refused: bool,
-    /// A blocked series holds a sample that is more than a window older.
+    /// A series that cannot advance holds a sample that is over a hold window older than the new
+    /// one.
     window: bool,
     /// The number of samples whose series already holds an earlier sample of the same source.
     own_samples: usize,
@@ -47,6 +50,7 @@ struct Obstacles {
     overtaken_samples: usize,
     /// A round is missing before the sample.
     gap: bool,
+    /// A series is not in the table yet.
     unknown_series: bool,
     /// A held sample may be waiting for this request to reveal its series' interval.
     unknown_interval: bool,
@@ -78,7 +82,8 @@ impl GroupLedger {
             return None;
         }
         let holds_watermark = self.sources[source].awaited_up_to >= Some(oldest);
-        // Held samples wait for this request's oldest timestamps, so measure its lead by those.
+        // If held samples wait for this request's oldest timestamps, use those timestamps to judge
+        // how far ahead the request is.
         let reached = match holds_watermark && !self.is_sending(source) {
             true => oldest.max(position.saturating_sub(self.window_ms())),
             false => position,
@@ -103,7 +108,8 @@ impl GroupLedger {
         let is_ahead = !self.is_furthest_behind(source, position, now);
         met.own_samples > 0
             || match self.sources.is_promoted(source) {
-                // Only a held sample gets a replica's request accepted when there is no room.
+                // When memory is short, a standby's request is accepted only if a held sample waits
+                // for it. So let the promoted source hold one request.
                 true => is_ahead && met.gap && self.sources[source].held_requests > 0,
                 false => {
                     is_ahead
@@ -119,10 +125,13 @@ impl GroupLedger {
         self.refused > 0 || self.held.has_ready() || self.sources.has_replays_in_seat_of(source)
     }
 
+    /// Returns `--hold-window` in milliseconds.
     pub(super) fn window_ms(&self) -> i64 {
         self.settings.hold_window.0.try_into().unwrap_or(i64::MAX)
     }
 
+    /// Looks up a request's series, and collects the reasons for which its samples would have to
+    /// wait.
     fn obstacles(
         &mut self,
         source: Slot,
@@ -165,8 +174,8 @@ impl GroupLedger {
                 continue;
             };
             met.refused |= series.flight.has_refused();
-            // Only the promoted source's sample can show that backlog older than `tracked_since` is
-            // covered.
+            // A standby's backlog from before tracking began may already be stored. Only a sample
+            // of the promoted source can show that, so do not refuse that sample.
             let is_awaited =
                 is_promoted && stored.newest.is_none() && oldest <= self.tracked_since.time;
             let is_ahead = oldest.saturating_add(self.ahead_ms_max(series)) < time.min(position);

@@ -86,7 +86,8 @@ impl GroupLedger {
         let mut seen = Vec::new();
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
-            // Include covered samples: another source's sample may have been waiting for them.
+            // Also visit the series of settled samples: another source's held sample may have been
+            // waiting for them to arrive.
             if state != State::InFlight
                 && series != SeriesIndex::NONE
                 && self.table[series].held != Link::NONE
@@ -294,6 +295,8 @@ impl GroupLedger {
         self.reexamine_series(series, now);
     }
 
+    /// Remembers which samples of a request were dropped after a 429, in case the sender retries
+    /// it.
     fn note_given_up(&mut self, request: RequestIndex, places: &[u32]) {
         if let HeldRequest { source, throttled: Some(fingerprint), .. } = self.held[request] {
             self.sources[source].retries.on_given_up(fingerprint, places.iter().copied());
@@ -311,6 +314,8 @@ impl GroupLedger {
         }
     }
 
+    /// Settles a sample after a final response. Its round counts as stored, even if it was
+    /// rejected.
     fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
         let (sample, HeldSample { series: index, interval, .. }) =
             (self.held.stamp(link), self.held[link]);
@@ -341,6 +346,7 @@ impl GroupLedger {
         });
     }
 
+    /// Marks a sample as awaiting a retry.
     pub(super) fn on_refused(&mut self, link: Link, cause: RetryCause) {
         self.held[link].state = State::Refused(cause);
         self.refused += 1;

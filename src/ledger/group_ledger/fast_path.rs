@@ -18,17 +18,19 @@ use crate::ledger::state::series::{SendState, Stamp};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
 
-/// A scrape of cAdvisor has one timestamp for each container, and a node has some hundred.
+/// The `ScrapeCache` has 2 to this power entries. A scrape of cAdvisor has one timestamp for each
+/// container, and a node has a few hundred containers.
 const CACHED_BITS: u32 = 8;
 
-/// The effects that the samples of one request have had on their series.
+/// Caches the interval estimate that results from a sample, for the duration of one request. The
+/// series of one scrape mostly have the same result.
 pub(super) struct ScrapeCache {
     entries: [Option<(History, Effect)>; 1 << CACHED_BITS],
     /// The number of `up` samples so far. Each changes its target, and so invalidates the entries.
     pub ups: u32,
 }
 
-/// Everything that a sample's [`Effect`] depends on.
+/// The key of the `ScrapeCache`: everything that a sample's [`Effect`] on its series depends on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct History {
     sample: Stamp,
@@ -55,8 +57,8 @@ impl ScrapeCache {
 }
 
 impl GroupLedger {
-    /// Returns `None` unless this node leads, no sample awaits a retry, and the request comes from
-    /// the best source or one of its replicas.
+    /// Returns the parameters of the shortcut for healthy replicas. `None` unless this node leads,
+    /// no sample awaits a retry, and the request comes from the best source or one of its replicas.
     pub(super) fn fast_path(&self, request: RequestIndex) -> Option<FastPath> {
         let (source, oldest) = (self.held[request].source, self.held[request].oldest);
         let best = self.sources.preferred_source(source, oldest);

@@ -52,11 +52,12 @@ impl GroupLedger {
         }
     }
 
-    /// Settles all samples older than `before` in the requests that the other process `had`,
-    /// because that process has settled them.
+    /// Discards the held samples older than `before`, because another process has already stored or
+    /// discarded them. `had` returns whether that process had a given request.
     pub fn on_settled_elsewhere(&mut self, before: UnixMillis, had: impl Fn(RequestId) -> bool) {
         for link in self.waiting_before(before.0, had) {
-            // A sample that was sent keeps its round, even against one that arrived later.
+            // The other process has sent this sample, so record it as stored. No sample that
+            // arrives later may fill the same round.
             if self.held[link].state.is_refused() {
                 self.table[self.held[link].series].on_stored_elsewhere(self.held.stamp(link));
             }

@@ -12,6 +12,7 @@ use crate::ledger::state::series::{SendState, Stamp};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::series::SeriesId;
 
+/// A sample's source and time, and whether it is a stale marker, as shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SampleFacts {
     pub source: SourceId,
@@ -43,7 +44,8 @@ pub enum Awaited {
 }
 
 impl GroupLedger {
-    /// Advances the survey and returns its results. Call this once a second.
+    /// Continues counting each source's series and targets, and returns the latest results. Call
+    /// this once a second.
     pub fn survey(&mut self) -> &BTreeMap<SourceId, SourceSurvey> {
         self.survey.advance(&self.table, &mut self.targets, &self.sources);
         &self.survey.sources
@@ -74,7 +76,8 @@ impl GroupLedger {
         std::mem::take(&mut self.missed)
     }
 
-    /// Returns `None` for a series that no source has sent in the last minutes.
+    /// Describes the state of a series for an operator. Returns `None` for a series that no source
+    /// has sent in the last minutes.
     pub fn explain(&self, id: SeriesId, now: Millis) -> Option<SeriesFacts> {
         let index = self.table.find(id)?;
         let series = &self.table[index];
@@ -90,7 +93,9 @@ impl GroupLedger {
             Some(_) if series.flight != SendState::IDLE => Awaited::Endpoints,
             Some(first) => match rule.next(first, now) {
                 Next::Waits { link, awaited: Some((source, _)), due } => {
-                    // While a source has to outlast a counter's owner, the owner may still return.
+                    // A per-replica counter stays with one source, its owner. If the sample waits
+                    // for its own source, report the owner as awaited, since the owner may still
+                    // return.
                     let is_own = source == self.held[link.request].source;
                     let source = rule.owner.filter(|_| is_own).unwrap_or(source);
                     Awaited::Source(self.sources[source].id, due)

@@ -23,9 +23,10 @@ use crate::wire::remote_write::samples::{Kind, Role, Sample};
 /// series could cost a walk along all the others.
 const UNSORTED_SAMPLES_MAX: usize = 8192;
 
-/// From this request size on, the overlap count samples one in [`OVERLAP_SAMPLE_STRIDE`], which is a
-/// power of two.
+/// In a request with at least this many samples, only one in [`OVERLAP_SAMPLE_STRIDE`] is used to
+/// count the series that sources share.
 const OVERLAP_WHOLE_MAX: usize = 500;
+/// One in this many samples of a large request is used to count shared series. A power of two.
 const OVERLAP_SAMPLE_STRIDE: u32 = 16;
 
 /// The samples of a request after their series have been looked up in the table, and before they
@@ -63,8 +64,8 @@ impl GroupLedger {
             self.sources[source].retries.on_failed(fingerprint);
             self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
             self.count_refused_overlap(source, samples, now);
-            // A refused source is awaited only while what blocks it can be seen to move, or two
-            // sources could wait for each other forever.
+            // Keep waiting for a refused source only while the cause of the refusal is making
+            // progress. Otherwise two sources could wait for each other forever.
             let is_catching_up = now < self.catches_up_until;
             if is_catching_up || self.is_sending(source) || self.role == LedgerRole::Follows {
                 self.on_delayed(source, position, now);
@@ -128,6 +129,7 @@ impl GroupLedger {
         Some(Push { fingerprint, position, tail, is_new })
     }
 
+    /// Adds an accepted request to the ledger, and builds a batch of the samples to send at once.
     fn take(
         &mut self,
         source: Slot,
@@ -204,6 +206,7 @@ impl GroupLedger {
         self.send_later(index)
     }
 
+    /// Queues a newly added request for `poll_batch`, and returns its ID.
     fn send_later(&mut self, index: RequestIndex) -> RequestId {
         let request = self.held[index].id;
         self.held.set_ready(index);
@@ -236,7 +239,8 @@ impl GroupLedger {
         self.held[request].is_retry = is_retry;
         let taken_until = &mut self.sources[source].taken_until;
         *taken_until = samples.last().map_or(*taken_until, |it| time_of(it).max(*taken_until));
-        // The sender has retried these after all, so let the storage decide about them.
+        // Samples that were given up after a 429 count as stored. If the sender retries them after
+        // all, send them again and let the storage decide.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (fast_path, mut unusual) = (self.fast_path(request), Vec::new());
         let (mut cache, may_span_gap) = (ScrapeCache::EMPTY, via == ArrivalRoute::Held);
@@ -311,8 +315,9 @@ impl GroupLedger {
         let found = samples.iter().enumerate().map(|(place, sample)| {
             let place = place as u32;
             let series = self.table.guess(&mut trail, sample.series).or_else(|| {
-                // One wrong guess means the next target. Two in a row mean new series, or a sender
-                // that shards differently.
+                // One wrong prediction of the table entry means that the next target begins. Two in
+                // a row mean new series, or a sender that shards differently, so prefetch the
+                // entries.
                 if std::mem::replace(&mut missed, place + 1) == place && place >= prefetched {
                     self.table.prefetch(samples[place as usize..].iter().map(|it| it.series));
                     prefetched = place + PREFETCHED_MAX as u32;
@@ -381,12 +386,14 @@ impl GroupLedger {
             .oldest_scraped
             .into_iter()
             .for_each(|it| source.scraped.on_push(it, push.tail, now));
-        // Date such a request by its source's newest sample plus the time since that arrived. This
-        // does not work in a backlog, where another shard may be minutes ahead.
+        // If the request has no scrape timestamp, estimate the source's current time as its newest
+        // timestamp plus the time since that arrived. This does not work in a backlog, where
+        // another shard may be minutes ahead.
         let clock = source.reached.saturating_add_unsigned(now.since(source.reached_at).0);
         request.reached = oldest.unwrap_or(if is_old { i64::MIN } else { clock });
     }
 
+    /// Records a sample of `up` in the scrape history of its target.
     fn on_up(&mut self, link: Link, kind: Kind) {
         let (HeldSample { series, scope, .. }, stamp) = (self.held[link], self.held.stamp(link));
         let since = &mut self.sources[stamp.source()].scrapes_since;
@@ -413,8 +420,8 @@ impl GroupLedger {
         let before = series.estimator;
         let own_interval = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
         let interval = series.estimator.interval_since(before, timing);
-        // The first distance is taken as the interval, so a gap there shows only once a shorter
-        // distance is seen.
+        // The distance between a series' first two samples is taken as its interval. If a shorter
+        // distance follows, the first one was a gap, so record that gap now.
         if !before.is_confirmed()
             && interval != before.interval()
             && series.estimator.is_exact()
@@ -442,8 +449,8 @@ impl GroupLedger {
                 self.held.link(&mut series.held, link);
                 self.held.inherit_interval(link);
             }
-            // The duplicate in flight stays until it is stored. This attempt is acknowledged, so
-            // the duplicate must not be given up.
+            // An earlier copy of the sample is in flight, and stays held until it is stored. The
+            // retry gets a 2xx, so that copy must not be given up after a 429.
             Some((twin, HeldSample { state: State::InFlight, .. })) => {
                 self.held[twin.request].throttled = None;
                 self.held.settle(link);
@@ -487,6 +494,7 @@ impl GroupLedger {
         }
     }
 
+    /// Counts a sample in the measurement of how many series its source shares with other sources.
     fn count_overlap(
         &mut self,
         index: SeriesIndex,
@@ -525,6 +533,7 @@ impl GroupLedger {
     }
 }
 
+/// Returns the step between the samples of a request that are used to count shared series.
 fn overlap_count_every(samples: &[Sample]) -> u32 {
     if samples.len() < OVERLAP_WHOLE_MAX { 1 } else { OVERLAP_SAMPLE_STRIDE }
 }
@@ -539,8 +548,8 @@ fn intake_order(samples: &[Sample]) -> impl Iterator<Item = u32> + use<> {
     (0..samples.len() as u32).map(move |place| sorted.get(place as usize).copied().unwrap_or(place))
 }
 
-/// Returns the last sample of the series that has the request's last value. A series that was
-/// marked stale is no use here, because it will not arrive again.
+/// Finds the request's last value, and returns the last sample of the same series. The caller
+/// watches for that series to arrive again, which a series that was only marked stale will not.
 fn last_of_open_series(samples: &[Sample]) -> Option<&Sample> {
     let value = samples.iter().rfind(|it| it.kind != Kind::StaleMarker).or(samples.last())?;
     samples.iter().rfind(|it| it.series == value.series)

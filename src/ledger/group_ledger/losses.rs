@@ -68,6 +68,7 @@ impl GroupLedger {
         self.end(link, |counts| counts.covered += 1);
     }
 
+    /// Discards a sample that the endpoints answered with 401 or 403. Its round stays open.
     pub(super) fn on_denied(&mut self, link: Link) {
         let source = &mut self.sources[self.held[link.request].source];
         source.denied_until = source.denied_until.max(Some(self.held[link].time.min(self.present)));

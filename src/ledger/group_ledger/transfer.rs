@@ -29,6 +29,7 @@ const CHUNK_ENTRIES: usize = COPIES_BATCH_BYTES / ENTRY_BYTES;
 /// A table export in progress.
 #[derive(Debug)]
 pub struct TableExport {
+    /// The upper 64 bits of each entry's series ID, which the entries themselves do not store.
     series_id_upper_halves: Vec<u64>,
     exported: usize,
 }
@@ -43,7 +44,8 @@ pub struct Unsettled {
 }
 
 impl GroupLedger {
-    /// No series may be added until the export has ended.
+    /// Starts exporting the series table to another node. No series may be added until the export
+    /// has ended.
     pub fn begin_export(&self) -> TableExport {
         TableExport { series_id_upper_halves: self.table.series_id_upper_halves(), exported: 0 }
     }

@@ -16,11 +16,12 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Alert series tracked per group. Further ones get no generated stale marker.
 const ALERTS_MAX: usize = 100_000;
-/// Markers in one request: as many as a Prometheus sends.
+/// The most stale markers in one generated request: as many samples as a Prometheus sends at once.
 const MARKERS_MAX: usize = 2_000;
 /// Memory per alert, excluding its labels.
 const ALERT_BYTES: usize = 96;
 
+/// The labels of a group's active alerts, kept so that stale markers can be generated for them.
 #[derive(Debug, Default)]
 pub struct Alerts {
     /// Each alert's labels, and when a promoted source last sent it.

@@ -40,6 +40,7 @@ pub enum GeneratedStaleMarkers {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnedSelection {
     pub samples: Vec<u32>,
+    /// Indices among the request's series entries that carry exemplars but no sample.
     pub exemplar_series: Vec<u32>,
     pub has_metadata: bool,
 }
@@ -56,20 +57,23 @@ pub enum Message {
 #[derive(Debug)]
 pub struct DecodedBody {
     pub message: Message,
-    /// `None`: the samples can't be parsed, or have not been parsed yet.
+    /// The parsed samples. `None`: the samples can't be parsed, or have not been parsed yet.
     pub reading: Option<Reading>,
 }
 
+/// One thread's buffers and caches for decoding, parsing and re-encoding request bodies.
 #[derive(Debug)]
 pub struct BodyReader {
     pub decoder: Decoder,
     pub encoder: BlockEncoder,
     reader: CachedReader,
+    /// Buffer for a message whose replica labels have been removed.
     edited: Vec<u8>,
-    /// `--max-decoded`.
+    /// The largest size to which a body may decompress, `--max-decoded`.
     pub decoded_bytes_max: usize,
 }
 
+/// A sample parser, with the shared cache that lets it skip labels that were parsed before.
 #[derive(Debug)]
 struct CachedReader {
     samples: SampleReader,
@@ -121,7 +125,8 @@ impl BodyReader {
         BodyReader { decoder, encoder, reader, edited, decoded_bytes_max }
     }
 
-    /// All readers of one table must have the same hasher.
+    /// Makes the reader use the shared cache of parsed labels. All readers of one table must have
+    /// the same hasher.
     pub fn with_cache(mut self, table: Arc<LabelTable>) -> BodyReader {
         self.reader.cache = Some((table, Cursor::default()));
         self

@@ -14,14 +14,17 @@ use crate::runtime::log::Log;
 use crate::upstream::loss_list::LossList;
 use crate::wire::remote_write::series::SeriesHasher;
 
+/// The settings, memory budget, caches and reports that all ledgers of a process share.
 pub struct LedgerContext {
     pub groups: Arc<GroupRegistry>,
     pub settings: SharedThreadSettings,
     pub memory: Arc<HoldMemory>,
     pub history: Arc<HandoverHistory>,
     pub losses: Arc<LossList>,
+    /// Operators' running searches for a series.
     pub searches: Searches,
     pub hasher: SeriesHasher,
+    /// Caches the series ID of each label set that has been parsed.
     pub label_table: Arc<LabelTable>,
     pub log: Log,
 }

@@ -60,11 +60,14 @@ const REJECTED_MAX: usize = 256;
 /// The state of a ledger that other threads read without its lock.
 #[derive(Debug, Default)]
 pub struct PublishedLedgerState {
+    /// The group has a single source, whose requests are forwarded without being parsed.
     pub is_unread: AtomicBool,
+    /// Label values that count as equal, because they only distinguish replicas.
     pub aliases: ArcSwap<Vec<Alias>>,
     pub status: ArcSwap<LedgerStatus>,
 }
 
+/// A snapshot of a ledger's size, counts and reports, for the status page and the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LedgerStatus {
     pub series: usize,
@@ -76,10 +79,13 @@ pub struct LedgerStatus {
     /// Since when requests have been parsed and tracked. `None`: they are forwarded unread.
     pub parses_bodies_since: Option<Millis>,
     pub counts: BTreeMap<SourceId, SampleCounts>,
-    /// The live sources, while this node leads the group and reads its requests.
+    /// Series and target counts of each live source. Empty unless this node leads the group and
+    /// parses its requests.
     pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
     pub totals: GroupCounts,
+    /// The scrapes that standbys have filled in.
     pub filled: Arc<FilledScrapes>,
+    /// What each source did during the last hour.
     pub timeline: Arc<Timeline>,
     pub handovers: Vec<HandoverUnderWay>,
     /// The endpoints' last response was a retryable error.
@@ -141,10 +147,13 @@ pub struct Outgoing {
     pub source: Arc<SourceState>,
     pub request: WriteRequest,
     pub content: OutgoingContent,
+    /// How long the request is retried if the endpoints refuse its credentials.
     pub denial_timeout: DenialTimeout,
+    /// Tells the driver what the response refers to.
     ticket: Ticket,
 }
 
+/// The origin of an outgoing request, which decides how the response to it is handled.
 #[derive(Debug)]
 enum Ticket {
     /// The source is waiting for the response.
@@ -156,6 +165,7 @@ enum Ticket {
     Unread,
 }
 
+/// A request whose body is kept in memory while any of its samples is unsettled.
 #[derive(Clone, Debug)]
 struct HeldBody {
     source: Arc<SourceState>,
@@ -167,6 +177,7 @@ struct HeldBody {
     recorded: UnixMillis,
     /// The number of samples, if the request has no exemplars or metadata.
     sample_count_if_plain: Option<usize>,
+    /// The other node, if any, that has this request too.
     also_at: OtherHolder,
 }
 
@@ -179,7 +190,8 @@ struct Transfers {
     failed: Option<(Peer, Millis)>,
     /// The node is shutting down, and must hand over its held requests.
     is_draining: bool,
-    /// The `tracked_since` of a leader whose whole table has arrived, and the arrival time.
+    /// The time from which the leader's transferred table is complete, and when its last chunk
+    /// arrived.
     tracked_since: Option<(TrackedSince, Millis)>,
     /// When a chunk of a leader's table last arrived.
     last_table_chunk_at: Option<Millis>,
@@ -187,15 +199,17 @@ struct Transfers {
     awaits_responses_since: Option<Millis>,
 }
 
+/// A running transfer of held requests, and perhaps of the series table, to another node.
 #[derive(Debug)]
 struct Transfer {
     to: Peer,
-    /// `None`: the receiver is already the leader.
+    /// The change of leader that this transfer prepares. `None`: the receiver is already the
+    /// leader.
     lead: Option<Arc<LeadTransfer>>,
     sources: Vec<(Arc<SourceState>, Option<Slot>)>,
     table: Option<TableExport>,
-    /// Bodies still to send. With indices, an entry stands for just those samples, which are in
-    /// doubt.
+    /// Bodies still to send. An entry with indices stands for only those samples, which the
+    /// endpoints may or may not have stored.
     unsent: VecDeque<(HeldBody, Option<Vec<u32>>)>,
     requests: Vec<RequestId>,
 }
@@ -203,8 +217,10 @@ struct Transfer {
 /// The state of the reports to operators.
 #[derive(Debug, Default)]
 struct Reports {
+    /// Series and target counts of each live source.
     survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
     totals: GroupCounts,
+    /// The scrapes that standbys have filled in.
     filled: Arc<FilledScrapes>,
     timeline: Arc<Timeline>,
     /// The requests and counts of each source at the last report.
@@ -215,6 +231,7 @@ struct Reports {
     is_silent: Option<bool>,
 }
 
+/// Lost samples that have not been added to the list of losses yet.
 #[derive(Debug)]
 struct NotedLoss {
     loss: Loss,
@@ -222,6 +239,7 @@ struct NotedLoss {
     example: Option<(WriteRequest, OutgoingContent)>,
 }
 
+/// Owns one group's ledger and the bodies of its held requests, and connects it to the election.
 pub struct LedgerDriver {
     /// The group's first seat.
     group: Arc<GroupState>,
@@ -232,17 +250,23 @@ pub struct LedgerDriver {
     ranking: Ranking,
     /// The epochs of the views that the ranking was built from.
     epochs: Vec<(GroupId, Epoch)>,
+    /// The clock skew correction of each source.
     clocks: Clocks,
+    /// Detects replica labels that the operator has not configured.
     labels: LabelWatch,
+    /// Assigns sources to seats by the series that they share.
     placement: Placement,
+    /// Detects series that several Prometheus shards send with different values.
     shard_series: ShardSeries,
     handovers: Handovers,
     alerts: Alerts,
     reports: Reports,
+    /// Decoding and encoding work that runs outside the ledger's lock.
     jobs: Jobs,
     bodies: BTreeMap<RequestId, HeldBody>,
     /// Exemplars that wait until their samples are stored.
     exemplars: Exemplars,
+    /// Standbys' bodies that could not be parsed, kept in case of a failover.
     unread: VecDeque<HeldBody>,
     /// When the first unparsable body is next tried; the maximum while it is in flight.
     unread_due: Millis,
@@ -252,9 +276,11 @@ pub struct LedgerDriver {
     rejected: VecDeque<(u128, Millis)>,
     /// The requests whose batches of held samples are in flight.
     in_flight: Vec<RequestId>,
-    /// Memory of all bodies and lists above, and the last sum that was reported.
+    /// The memory used by `bodies`, `unread` and `sent_elsewhere`.
     body_bytes: usize,
+    /// The memory use that was last charged to the shared budget.
     reported: MemoryUse,
+    /// Since when requests have been parsed. `None`: they are forwarded without parsing.
     parses_bodies_since: Option<Millis>,
     single_source_since: Option<Millis>,
     /// When the once-a-second work is next due.
@@ -315,8 +341,9 @@ impl LedgerDriver {
         }
     }
 
-    /// Returns the indices of the samples that get their [replica label back](super::shard_series),
-    /// and the label's value. The caller adds the label before [`LedgerDriver::on_request`].
+    /// Returns the indices of the samples that get their [replica label back](super::shard_series)
+    /// because another Prometheus shard sends the same series, and the label's value. The caller
+    /// adds the label before [`LedgerDriver::on_request`].
     pub fn shard_label(
         &mut self,
         source: &SourceState,
@@ -384,12 +411,16 @@ impl LedgerDriver {
         intake
     }
 
+    /// Returns whether an endpoint has recently rejected this same request, and forgets that
+    /// rejection.
     fn take_rejected(&mut self, request: &WriteRequest) -> bool {
         let digest = (!self.rejected.is_empty()).then(|| request.digest());
         let place = self.rejected.iter().position(|(rejected, _)| Some(*rejected) == digest);
         place.and_then(|place| self.rejected.remove(place)).is_some()
     }
 
+    /// Passes a request to the ledger, keeps its body, and decides which part of it is sent at
+    /// once.
     fn take_in(
         &mut self,
         mut body: HeldBody,
@@ -463,11 +494,13 @@ impl LedgerDriver {
         IntakeOutcome::Taken { outgoing, is_held }
     }
 
+    /// Stores a request's body until the ledger releases the request.
     fn keep(&mut self, id: RequestId, body: HeldBody) {
         self.body_bytes += body.bytes();
         self.bodies.insert(id, body);
     }
 
+    /// Moves the timestamps back if the source's clock is ahead of ours.
     fn correct_clock(&mut self, source: &SourceState, samples: &mut [Sample]) {
         if let ahead_ms @ 1.. = self.clocks.on_offset(source.id, source.clock_offset_ms()) {
             samples
@@ -476,6 +509,8 @@ impl LedgerDriver {
         }
     }
 
+    /// Checks a request for unconfigured replica labels, and for series that the promoted source
+    /// lacks.
     fn watch_labels(&mut self, source: SourceId, reading: &Reading, now: Millis) {
         let sends = |source, series| self.ledger.sends(source, series);
         let has_replica_labels = self.context.settings.load().has_replica_labels;
@@ -523,6 +558,7 @@ impl LedgerDriver {
         self.in_flight.len() < REPLAYS_IN_FLIGHT_MAX && self.group.may_send(|| now)
     }
 
+    /// Returns the next request made from held samples.
     fn poll_held(&mut self, now: Millis) -> Option<Outgoing> {
         let batch = self.ledger.poll_batch(now)?;
         self.in_flight.push(batch.request);
@@ -531,6 +567,7 @@ impl LedgerDriver {
         Some(body.outgoing(content, self.ledger.denial_timeout(&batch), Ticket::Held(batch)))
     }
 
+    /// Returns the next request made from held exemplars, or from a body that could not be parsed.
     fn poll_others(&mut self, now: Millis) -> Option<Outgoing> {
         if let Some((source, request, exemplar_series)) = self.exemplars.poll_due() {
             let content = OutgoingContent::OwnedSelection(OwnedSelection {
@@ -617,6 +654,7 @@ impl LedgerDriver {
         assert!(self.in_flight.len() <= self.unanswered, "each batch awaits its answer");
     }
 
+    /// Returns how much of the memory budget is left for this group.
     fn room(&self) -> Room {
         self.context.memory.room_for(self.reported)
     }
@@ -667,6 +705,8 @@ impl HeldBody {
         if is_whole { OutgoingContent::Whole } else { self.part(places) }
     }
 
+    /// Returns the content for re-encoding only the samples, or generated markers, at these
+    /// indices.
     fn part(&self, places: &[u32]) -> OutgoingContent {
         match &self.markers {
             Some(markers) => OutgoingContent::GeneratedStaleMarkers(markers.part(places)),

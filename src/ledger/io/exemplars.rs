@@ -18,12 +18,14 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// Memory per waiting exemplar, including spare capacity in the map.
 const EXEMPLAR_BYTES: usize = 96;
 
+/// Holds exemplars back until the samples that they belong to are stored.
 #[derive(Debug, Default)]
 pub struct Exemplars {
     /// The requests by number, each with the count of its entries not yet sent or discarded.
     requests: BTreeMap<u64, (Arc<SourceState>, WriteRequest, usize)>,
     /// The request and the index of the entries that wait for each sample.
     waiting: BTreeMap<SampleKey, Vec<(u64, u32)>>,
+    /// Exemplars that may be sent now: the number of their request, and their indices in it.
     due: VecDeque<(u64, Vec<u32>)>,
     pub is_in_flight: bool,
     last_request_key: u64,
@@ -100,6 +102,8 @@ impl Exemplars {
         ended.into_iter().for_each(|(number, count)| self.end(number, count));
     }
 
+    /// Counts `count` exemplars of a request as sent or discarded, and frees the request after the
+    /// last.
     fn end(&mut self, number: u64, count: usize) {
         let Some((_, request, left)) = self.requests.get_mut(&number) else { return };
         *left -= count;

@@ -26,6 +26,7 @@ pub struct HandoverUnderWay {
     pub began: Millis,
 }
 
+/// A hand-over in progress, with the starting values from which its cost is computed.
 #[derive(Debug)]
 struct TrackedHandover {
     under_way: HandoverUnderWay,
@@ -33,13 +34,17 @@ struct TrackedHandover {
     handover: Handover,
     /// The newest request that was held when the hand-over started.
     last_held_request: RequestId,
+    /// The timestamp of the newest stored sample when the hand-over started.
     stored_before: Option<UnixMillis>,
+    /// The new source's count of covered samples when the hand-over started.
     covered_before: u64,
     cost: HandoverCost,
 }
 
+/// Tracks a group's hand-overs in progress, to log and count each when it ends.
 #[derive(Debug, Default)]
 pub struct Handovers {
+    /// The epoch of the latest hand-over that was noticed in each seat.
     seen: BTreeMap<GroupId, Epoch>,
     watched: Vec<TrackedHandover>,
 }
@@ -138,10 +143,12 @@ impl Handovers {
     }
 }
 
+/// Returns how many of a source's samples have been discarded as covered.
 fn covered(ledger: &GroupLedger, source: Option<SourceId>) -> u64 {
     source.and_then(|source| ledger.counts(source)).map_or(0, |counts| counts.covered)
 }
 
+/// Logs a finished hand-over, and adds it to the history and the metrics.
 fn record(record: HandoverRecord, context: &LedgerContext, counters: &Counters) {
     context.log.info(&record.to_string());
     if let Some(mismatch) = record.mismatch() {

@@ -52,6 +52,7 @@ impl fmt::Display for HandoverRecord {
     }
 }
 
+/// The time, memory and samples that a hand-over took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HandoverCost {
     /// Time from the newest stored sample before the hand-over to the newest one at its end.

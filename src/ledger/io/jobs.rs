@@ -19,9 +19,11 @@ const SHRUNK_PER_TICK_MAX: usize = 16;
 /// requested again with the next scrape.
 const LABEL_LOOKUPS_MAX: usize = 16;
 
+/// A ledger's pending work on request bodies: looking up labels, and shrinking held requests.
 #[derive(Debug, Default)]
 pub struct Jobs {
     label_lookups: VecDeque<BodyJob>,
+    /// How many more held bodies may be re-encoded as smaller ones during this tick.
     shrinks_left: usize,
 }
 
@@ -41,15 +43,18 @@ enum BodyJobPurpose {
     Name(Named),
 }
 
-/// The part of a report that needs the labels of some samples.
+/// The purpose of a label look-up: the report that needs the labels of some samples.
 #[derive(Debug)]
 pub enum Named {
     Targets(Vec<Scope>),
+    /// An example of a counter whose total on this source differs from that on its replica.
     OwnCounter(SourceId),
+    /// An example of a series that this seat and another Prometheus shard both send.
     ShardSeries(GroupId),
     Loss(Box<Loss>),
 }
 
+/// The result of a `BodyJob`: a smaller body, or the labels that were looked up.
 #[derive(Debug)]
 #[must_use]
 pub enum DoneJob {
@@ -85,6 +90,7 @@ impl Jobs {
         })
     }
 
+    /// Returns whether a report of lost samples still waits for its label look-up.
     pub fn has_losses(&self) -> bool {
         self.label_lookups
             .iter()

@@ -30,23 +30,29 @@ const CHUNK_ENTRIES: usize = 2048;
 /// Entries that a reader reserves at once, so that those of two cores don't interleave.
 const RUN_ENTRIES: usize = 128;
 const ENTRIES_MIN: usize = 4 * CHUNK_ENTRIES;
-/// A slot of the index has an entry's number in these bits, and a tag in the others.
+/// The low bits of an index slot that hold an entry's number. The others hold part of the key's
+/// hash.
 const NUMBER_BITS: u32 = 25;
 const ENTRIES_MAX: usize = (1 << NUMBER_BITS) - CHUNK_ENTRIES;
-/// An entry, and its one and a half slots in the index.
+/// Memory per cached series: an entry, and its one and a half slots in the index.
 const ENTRY_BYTES: usize = size_of::<Entry>() + 3 * size_of::<AtomicU32>() / 2;
 /// Slots of the index in the smallest page of memory.
 const SLOTS_PER_PAGE: usize = 4096 / size_of::<AtomicU32>();
 
+/// The kinds of series, indexed by the two low bits of an entry's `check`.
 const ROLES: [Role; 4] = [Role::Plain, Role::Counter, Role::Up, Role::Alert];
+/// The bits of an entry's `check` that hold the kind of series.
 const ROLE_MASK: u64 = 3;
 
+/// A lock-free cache from a series' encoded labels to its ID, shared by all cores.
 #[derive(Debug)]
 pub struct LabelTable(ArcSwap<Table>);
 
+/// One generation of the label cache. It only grows, and is eventually replaced as a whole.
 #[derive(Debug)]
 struct Table {
     generation: u64,
+    /// When the table was created.
     made: Millis,
     chunks: Box<[OnceLock<Box<[Entry]>>]>,
     /// Open-addressed, and at most two thirds full. 0 is a free slot.
@@ -55,10 +61,12 @@ struct Table {
     wanted: AtomicUsize,
 }
 
+/// The cached ID, target and kind of one series.
 #[derive(Debug, Default)]
 #[repr(align(32))]
 struct Entry {
-    /// The key's check and the role. 0 until the other fields are written.
+    /// A hash that verifies the key, with the kind of series in its two low bits. 0 until the other
+    /// fields are written.
     check: AtomicU64,
     series: [AtomicU64; 2],
     target: AtomicU64,
@@ -68,7 +76,9 @@ struct Entry {
 #[derive(Debug, Default)]
 pub struct Cursor {
     generation: u64,
+    /// Predicts the entry of the next series from the order of earlier scrapes.
     trail: EntryPredictor,
+    /// The entry numbers that this reader has reserved for new series.
     reserved: Range<usize>,
 }
 
@@ -98,7 +108,8 @@ impl LabelTable {
     pub fn on_tick(&self, free_bytes: usize, now: Millis) {
         let table = self.0.load();
         let bytes_max = free_bytes / 2;
-        // Half of that, so that the table is not replaced each time the free memory changes.
+        // Size a new table for half of `bytes_max`, so that it is not replaced each time the free
+        // memory changes.
         let affordable = (bytes_max / 2 / ENTRY_BYTES).clamp(ENTRIES_MIN, ENTRIES_MAX);
         let (wanted, capacity) = (table.wanted(), table.capacity());
         let is_due = wanted > capacity && affordable >= capacity / 2 * 3
@@ -151,6 +162,7 @@ impl Table {
         (((key as u64 >> 32) * self.index.len() as u64) >> 32) as usize
     }
 
+    /// Returns the index slots in linear probing order, from the key's first slot on.
     fn probe(&self, key: LabelSetKey) -> impl Iterator<Item = &AtomicU32> {
         let (before, from_home) = self.index.split_at(self.home(key));
         from_home.iter().chain(before)
@@ -240,6 +252,7 @@ fn key_check_value(LabelSetKey(key): LabelSetKey) -> u64 {
     (key as u64 ^ (key >> 64) as u64) & !ROLE_MASK | (ROLE_MASK + 1)
 }
 
+/// Returns the 7 bits of a key that its index slot stores, to skip most other entries unread.
 fn key_tag(LabelSetKey(key): LabelSetKey) -> u32 {
     (key >> 64) as u32 >> NUMBER_BITS
 }

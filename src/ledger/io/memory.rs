@@ -14,6 +14,7 @@ use crate::ledger::group_ledger::Room;
 /// A group may hold this many times the free memory.
 const HELD_TO_FREE_RATIO_MAX: usize = 4;
 
+/// The `--hold-memory` budget, and how much of it all series tables and held requests use.
 #[derive(Debug)]
 pub struct HoldMemory {
     tables: AtomicUsize,
@@ -44,6 +45,7 @@ impl HoldMemory {
         self.budget.store(budget, Ordering::Relaxed);
     }
 
+    /// Returns the bytes that all ledgers use.
     pub fn taken(&self) -> usize {
         self.tables.load(Ordering::Relaxed) + self.held.load(Ordering::Relaxed)
     }

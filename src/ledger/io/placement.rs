@@ -32,11 +32,13 @@ const OWN_COUNTER_SHOWN_FOR: Millis = Millis(300_000);
 /// A warning is logged only if its source has had none for this long.
 const LOGGED_AGAIN_AFTER: Millis = Millis(600_000);
 
+/// Assigns sources to seats by the series that they share, and keeps the data for related warnings.
 #[derive(Debug, Default)]
 pub struct Placement {
-    /// The last complete overlap count of each source.
+    /// For each source, the last finished measurement of the series that it shares with others.
     overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
-    /// A later count of only refused requests. It can keep two sources together, but nothing else.
+    /// Newer measurements during which all of the source's requests were refused. These are used
+    /// only to postpone moving a source to another seat.
     refused_overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
@@ -191,6 +193,8 @@ impl Placement {
         }
     }
 
+    /// Returns a warning if a standby has other labels, or many more series, than the promoted
+    /// source.
     fn note_of_standby(
         &self,
         standby: &SourceState,

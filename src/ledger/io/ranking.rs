@@ -18,6 +18,7 @@ use crate::ledger::state::sources::RankedSource;
 /// A placeholder in the ranking for a source that is expected, but has not pushed to this node yet.
 const STAND_IN: SourceId = SourceId(u64::MAX);
 
+/// The sources of a group in order of preference, as last read from the election.
 #[derive(Debug, Default)]
 pub struct Ranking {
     /// The best first.
@@ -28,6 +29,7 @@ pub struct Ranking {
     expected: Option<(usize, Millis)>,
     /// The largest number of sources that this process has seen, or another node has reported.
     most_sources: usize,
+    /// At the last update, this node led the group and the group had a live source.
     was_led: bool,
 }
 
@@ -72,7 +74,8 @@ impl Ranking {
         let reported = group.progress().map(|it| it.sources);
         self.most_sources = self.most_sources.max(reported.unwrap_or(0)).max(self.sources.len());
         if is_led && !self.was_led {
-            // The previous leader may have reported nothing, yet known a source forgotten here.
+            // Without a report from the previous leader, expect the most sources ever seen: that
+            // leader may have known a source that this node has forgotten.
             self.expected = Some((reported.unwrap_or(self.most_sources), now));
         }
         self.was_led = is_led;

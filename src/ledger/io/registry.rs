@@ -30,6 +30,7 @@ pub struct LedgerRegistry {
     all: ArcSwap<BTreeMap<GroupId, Arc<LedgerHandle>>>,
 }
 
+/// A group's ledger behind its lock, with the state that can be read without the lock.
 pub struct LedgerHandle {
     /// The group's first seat.
     pub group: Arc<GroupState>,
@@ -108,11 +109,13 @@ impl LedgerHandle {
         self.published.is_unread.load(Ordering::Relaxed)
     }
 
-    /// The aliases with which the bodies of this group are read.
+    /// Returns the label values that count as equal in this group, because they only distinguish
+    /// replicas.
     pub fn aliases(&self) -> Guard<Arc<Vec<Alias>>> {
         self.published.aliases.load()
     }
 
+    /// Returns the core that ticks this ledger, runs its jobs and sends its held samples.
     pub fn home_core(&self, cores: usize) -> usize {
         self.group.id.0 as usize % cores
     }

@@ -22,17 +22,18 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Concurrent searches. They share one pass over each request.
 const SEARCHES_MAX: usize = 8;
-/// Series that one search finds.
+/// A search ends once it has found this many series.
 pub const FOUND_MAX: usize = 10;
 /// Series with more label bytes than this are not kept.
 const FOUND_BYTES_MAX: usize = 64 << 10;
 /// A search ends if it is not polled for this long. The page and the terminal poll every second.
 const ABANDONED_AFTER: Millis = Millis(5_000);
 
+/// An operator's search for series: a selector, optionally limited to a tenant and a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub selector: Selector,
-    /// `None`: any.
+    /// The tenant to search in. `None`: any.
     pub tenant: Option<Box<[u8]>>,
     pub group: Option<Box<[u8]>>,
 }
@@ -60,12 +61,15 @@ struct Search {
     progress: CopyOnWrite<Progress>,
 }
 
+/// The series that a search has found so far, and when it was last polled.
 #[derive(Clone, Debug)]
 struct Progress {
+    /// When the operator last polled the search.
     asked: Millis,
     found: Vec<Found>,
 }
 
+/// Operators' running searches for series, which are matched against passing requests.
 #[derive(Debug, Default)]
 pub struct Searches(ArcSwap<Vec<Arc<Search>>>);
 

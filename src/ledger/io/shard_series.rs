@@ -33,6 +33,8 @@ const ENDED_AFTER: Millis = Millis(SCRAPE_INTERVAL_MAX.0 + 60_000);
 /// The time between two searches for entries that have ended.
 const SWEEP_EVERY: Millis = Millis(60_000);
 
+/// Detects series that several Prometheus shards send with different values, such as rule results.
+/// All shards but one get the replica label back on these series.
 #[derive(Debug, Default)]
 pub struct ShardSeries {
     seats: BTreeMap<GroupId, LabelledSeat>,
@@ -46,9 +48,11 @@ pub struct ShardSeries {
 /// A seat in which some series get the replica label back.
 #[derive(Debug)]
 pub struct LabelledSeat {
+    /// The label's value: the alphabetically first source name in the seat.
     pub value: String,
     /// The first source name of another seat that has sent the same series.
     pub beside: String,
+    /// One of the series, for the warning.
     pub example: Option<String>,
     /// The series' IDs without the label, each with the arrival time of its last sample.
     series: HashMap<SeriesId, Millis>,
@@ -64,7 +68,8 @@ impl ShardSeries {
         now: Millis,
     ) -> Option<(Vec<u32>, GroupId)> {
         let seat = ranking.find(source.id)?.0.id;
-        // A source that has no seat yet is watched too, so that its series have the label as soon as it has one.
+        // Also check sources whose seat is not decided yet, so that their series get the label as
+        // soon as the seat is decided.
         let may_be_shard = |other: &SourceId| {
             let found = ranking.find(*other).filter(|_| ledger.scrapes(*other));
             found.is_some_and(|(at, it)| at.id != seat || !it.is_placed() || !source.is_placed())
@@ -117,7 +122,8 @@ impl ShardSeries {
         }
         let (since, seen) = self.overlaps.entry(key).or_insert((sample.time, now));
         *seen = now;
-        // By then both sources have sent the `up` of a common target.
+        // Wait for one batch deadline. If the two sources have a target in common, both have sent
+        // its `up` by then.
         let has_lasted = sample.time > since.after(SENDER_BATCH_WAIT_MAX);
         let seats = [source.id, other].map(|it| seat_and_first_name(it, ranking));
         let [Some((seat, value)), Some((_, beside))] = seats else { return false };

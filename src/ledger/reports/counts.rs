@@ -6,15 +6,18 @@ pub struct SampleCounts {
     pub stored: u64,
     /// Stored samples that came in place of a better live source's.
     pub filled: u64,
+    /// Samples that were discarded as redundant.
     pub covered: u64,
+    /// Samples that the storage refused for good, as with 400 or 409.
     pub rejected: u64,
+    /// Samples that the storage answered with 401 or 403.
     pub denied: u64,
     /// Samples that would have filled a gap, but arrived too late for the endpoints to accept.
     pub late: u64,
     /// Samples given up after a 429, as their sender does. The storage may have kept them.
     pub throttled: u64,
-    /// Samples for rounds before the first that the ledger stored of their series, one per round.
-    /// The storage may have those rounds.
+    /// Discarded samples that are older than the first sample that the ledger stored of their
+    /// series, counted once per round. The storage may have those rounds from earlier.
     pub before_first: u64,
 }
 

@@ -2,8 +2,8 @@
 
 use crate::ledger::state::held::RequestId;
 
-/// Given-up samples that appear in the list of losses. For other causes, the storage may have the
-/// round.
+/// Discarded samples that are reported to operators as lost, by cause: they arrived too late, or
+/// were dropped after a 429.
 #[derive(Debug, Default)]
 pub struct ListedMisses {
     pub late: Missed,

@@ -14,7 +14,7 @@ use crate::ledger::state::table::SeriesTable;
 use crate::ledger::state::targets::{Target, Targets};
 use crate::wire::remote_write::samples::Kind;
 
-/// Problem targets that are listed by name for each source.
+/// The most targets with scrape problems that are listed by name for each source.
 const WORST_MAX: usize = 5;
 /// Targets with filled scrapes that are listed by name.
 pub const FILLED_NAMED_MAX: usize = 10;
@@ -29,13 +29,14 @@ const FILLED_MINUTES_MIN: u32 = 3;
 /// Assumed while a series' interval is unknown: Prometheus' default.
 const UNKNOWN_INTERVAL_MS: i64 = 60_000;
 
-/// The findings about one live source.
+/// The numbers of series and targets of one live source, and its targets with problems.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceSurvey {
     pub series: SeriesCount,
     pub targets: TargetCount,
 }
 
+/// How many series a source currently sends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeriesCount {
     pub all: usize,
@@ -43,12 +44,14 @@ pub struct SeriesCount {
     pub own: usize,
 }
 
+/// How many targets a source scrapes successfully, and how many it lacks compared with a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetCount {
     /// Targets that the source scrapes successfully.
     pub reached: usize,
     /// The number of targets with each [`TargetProblem`], in the order of its variants.
     pub lacking: [usize; 3],
+    /// The few targets with the most serious problems.
     pub worst: Vec<ProblemTarget>,
 }
 
@@ -63,8 +66,10 @@ pub enum TargetProblem {
     Unsteady,
 }
 
+/// A target that a source fails to scrape, although a replica succeeds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProblemTarget {
+    /// The way in which the source misses the target.
     pub lack: TargetProblem,
     pub since: i64,
     /// `None` until the target's next `up` has come.
@@ -82,6 +87,7 @@ pub struct FilledScrapes {
     pub most: Vec<FilledTarget>,
 }
 
+/// A target whose scrapes a standby has filled in: how many, and the time of the last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilledTarget {
     /// `None` until the target's next `up` has come.
@@ -90,6 +96,7 @@ pub struct FilledTarget {
     pub last: i64,
 }
 
+/// Counts each source's series and targets for operators, a part of the table at a time.
 #[derive(Debug, Default)]
 pub struct Survey {
     pub sources: BTreeMap<SourceId, SourceSurvey>,
@@ -185,7 +192,7 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
     count
 }
 
-/// Returns the source's current stretch of good scrapes.
+/// Returns the source's unbroken run of successful scrapes of a target, if that run is still going.
 fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<GoodScrapeSpan> {
     let (log, interval_ms) =
         (scrapes.log(source)?, scrapes.interval().map_or(UNKNOWN_INTERVAL_MS, |it| it.ms));

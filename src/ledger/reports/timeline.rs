@@ -2,13 +2,15 @@
 
 use crate::base::time::{Millis, UnixMillis};
 
+/// The time that one cell of the timeline covers.
 pub const CELL: Millis = Millis(30_000);
+/// Cells in a row of the timeline: one hour.
 pub const CELLS: usize = 120;
 /// Bounds the rows, since replicas may get a new name at each restart. The row that has been
 /// inactive longest is evicted.
 const ROWS_MAX: usize = 8;
 
-/// The most notable thing that a source did in a cell.
+/// The most notable thing that a source did during a 30-second cell of the timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
     Silent,
@@ -18,6 +20,7 @@ pub enum Activity {
     Filled,
 }
 
+/// One source's activity during the last hour.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     pub source: String,
@@ -26,6 +29,7 @@ pub struct Row {
     cells: [Activity; CELLS],
 }
 
+/// What each source of a group did during the last hour, for the status page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
     pub rows: Vec<Row>,
@@ -44,6 +48,8 @@ impl Row {
 }
 
 impl Timeline {
+    /// Returns whether the source's current cell already shows this activity, or a more notable
+    /// one.
     pub fn has(&self, source: &str, activity: Activity, now: UnixMillis) -> bool {
         let row = self.rows.iter().find(|row| row.source == source);
         row.map_or(Activity::Silent, |row| row.at(cell_of(now))) >= activity

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use crate::election::clock_offset::REPORTABLE_CLOCK_OFFSET_MIN;
 use crate::election::source::SourceId;
 
+/// The milliseconds to subtract from the timestamps of each source whose clock is ahead.
 #[derive(Debug, Default)]
 pub struct Clocks(BTreeMap<SourceId, i64>);
 
@@ -27,6 +28,7 @@ impl Clocks {
         self.ahead_ms(source)
     }
 
+    /// Returns the current correction for a source's clock; 0 if it has none.
     pub fn ahead_ms(&self, source: SourceId) -> i64 {
         self.0.get(&source).copied().unwrap_or(0)
     }

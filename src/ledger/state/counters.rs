@@ -13,12 +13,14 @@ use crate::ledger::state::series::{Series, Stamp};
 use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot};
 use crate::wire::remote_write::samples::RoughValue;
 
-/// Two values of a shared counter differ by at most this many increases more than their timestamps
-/// explain. A recording rule or a cache may lag by a few rounds.
+/// If two replicas scrape the same counter, their values differ by at most this many per-round
+/// increases, beyond what the time between the samples explains. A recording rule or a cache may
+/// lag by a few rounds.
 const RISES_APART_MAX: f64 = 8.0;
 /// Rounds in a row in which the values must differ: one source sees a burst or reset a round early.
 const ROUNDS_APART_MIN: u8 = 3;
 
+/// Detects counter series that have a different total on each replica, and so must not be mixed.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Indexed like the chunks of the series table, and grown only as far as the last counter.
@@ -26,6 +28,7 @@ pub struct Counters {
     entries: usize,
 }
 
+/// The state for comparing the values that different sources send for one counter series.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counter {
     /// The source whose values the others are compared with, and its last value.
@@ -108,6 +111,7 @@ impl Counters {
 }
 
 impl Counter {
+    /// Records the reference source's next value, and updates the typical increase.
     #[inline(always)]
     fn on_next(&mut self, value: RoughValue) {
         let rise = value.get() - std::mem::replace(&mut self.value, value).get();

@@ -19,6 +19,7 @@ const GAP_BYTES: usize = 80;
 /// Start of a gap that has no stored sample before it; earlier than any timestamp.
 const NO_BEGIN: i64 = -2 * Stamp::TIME_MAX;
 
+/// The recent time ranges in which no sample of a series was stored, for all series of a group.
 #[derive(Debug, Default)]
 pub struct Gaps {
     /// The start of each gap, keyed by series and end. Both are times of stored samples.

@@ -16,7 +16,8 @@ use crate::ledger::state::sources::Slot;
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
 
-/// Longer chains keep a cursor per source, so that inserting a backlog does not walk the chain.
+/// A series with more held samples than this remembers an insertion point for each source, so that
+/// inserting a backlog does not walk the whole list each time.
 pub const SHORT_CHAIN_MAX: usize = 8;
 /// Memory per cursor, including spare capacity in the map.
 const CURSOR_BYTES: usize = 32;
@@ -28,6 +29,7 @@ const DEFERRALS_MAX: u8 = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(u64);
 
+/// How far a held sample has come on its way to the endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Waiting,
@@ -35,6 +37,7 @@ pub enum State {
     /// Awaits a retry. The endpoints may have stored the sample without acknowledging it, so no
     /// other source's sample may replace it.
     Refused(RetryCause),
+    /// Stored, discarded or given up.
     Settled,
 }
 
@@ -51,14 +54,17 @@ impl State {
     }
 }
 
+/// The ledger's record of one sample of a held request. Its value stays in the request body.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldSample {
     pub time: i64,
+    /// The next held sample of the same series, in timestamp order.
     pub next: Link,
     pub series: SeriesIndex,
     /// The series' interval when the sample arrived; once sent, the interval used to choose it.
     /// Unknown if the interval was not confirmed at that time.
     pub interval: PackedInterval,
+    /// The sample's target, or a special value for alerts and series without a target.
     pub scope: Scope,
     pub kind: Kind,
     pub state: State,
@@ -88,10 +94,12 @@ pub struct HeldRequest {
     /// The time that the source's scrapes had reached on arrival. Earlier samples count as having
     /// old timestamps.
     pub reached: i64,
-    /// See [`progress`](crate::ledger::state::progress#backlog).
+    /// The timestamp that the sender's remote-write shard had reached. See
+    /// [`progress`](crate::ledger::state::progress#backlog).
     pub position: i64,
     /// Set if the source got a 429 for this request: it is unacknowledged, and may be retried.
     pub throttled: Option<Fingerprint>,
+    /// How often in a row the request was postponed because one of its series was in flight.
     deferrals: u8,
     /// The source has sent these samples before.
     pub is_retry: bool,
@@ -120,14 +128,16 @@ impl HeldRequest {
     }
 }
 
-/// Each source has two cursors, because its new samples may alternate with old ones: retries, or
-/// samples that another process has sent.
+/// Selects one of a source's two remembered insertion points in a series' list of held samples. It
+/// needs two because its new samples may alternate with old ones: retries, or samples that another
+/// process has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cursor {
     Newer,
     Older,
 }
 
+/// All requests of a group that still have unsettled samples, and the queue of those to examine.
 #[derive(Debug, Default)]
 pub struct HeldRequests {
     all: Vec<Option<HeldRequest>>,
@@ -139,18 +149,21 @@ pub struct HeldRequests {
     deferred: BTreeMap<(SeriesIndex, RequestId), RequestIndex>,
     /// Where the last search for a source's sample ended in a long chain.
     cursors: BTreeMap<(SeriesIndex, Slot, Cursor), Link>,
-    /// Lower bound on the positions of all requests. `None`: none has arrived since the last scan.
+    /// A lower bound on the timestamps that the senders had reached with the held requests. `None`
+    /// before the first request or scan.
     oldest_position: Option<i64>,
-    /// See [`HeldRequests::work_done`].
+    /// The number of sample visits so far. See [`HeldRequests::work_done`].
     work_done: Cell<u64>,
+    /// Fully settled requests whose bodies the caller has yet to free.
     released: VecDeque<(RequestId, Slot)>,
     next_id: u64,
     bytes: usize,
 }
 
 impl HeldRequests {
-    /// Adds a pinned request whose samples are not linked yet. Settled ones only keep the indices
-    /// of later samples.
+    /// Adds a request, which is kept at least until `unpin`. Its samples are not linked into their
+    /// series yet. Samples that are already settled are mere placeholders that keep the indices
+    /// valid.
     pub fn add(&mut self, source: Slot, samples: Vec<HeldSample>, arrived: Millis) -> RequestIndex {
         self.next_id += 1;
         self.bytes += size_of::<HeldRequest>() + size_of_val(&samples[..]);
@@ -197,6 +210,7 @@ impl HeldRequests {
         self.unpin(link.request);
     }
 
+    /// Undoes one `pin`, and releases the request if it has no other pin or unsettled sample.
     #[inline(always)]
     pub fn unpin(&mut self, index: RequestIndex) {
         let request = &mut self[index];
@@ -217,6 +231,7 @@ impl HeldRequests {
         }
     }
 
+    /// Returns whether any series holds so many samples that it has a remembered insertion point.
     pub fn has_long_chains(&self) -> bool {
         !self.cursors.is_empty()
     }
@@ -239,6 +254,7 @@ impl HeldRequests {
         self.work_done.set(self.work_done.get() + work_done as u64);
     }
 
+    /// Records the timestamp that the sender's remote-write shard had reached with this request.
     pub fn set_position(&mut self, request: RequestIndex, position: i64) {
         self[request].position = position;
         self.oldest_position = Some(self.oldest_position().min(position));
@@ -360,10 +376,12 @@ impl HeldRequests {
         }
     }
 
+    /// Returns a held sample's time and source, and whether it is a stale marker.
     pub fn stamp(&self, link: Link) -> Stamp {
         Stamp::new(self[link].time, self[link.request].source, self[link].kind)
     }
 
+    /// Queues a request to be examined for samples that can be sent.
     pub fn set_ready(&mut self, index: RequestIndex) {
         self.ready.insert(self[index].id, index);
     }
@@ -404,6 +422,7 @@ impl HeldRequests {
         }
     }
 
+    /// Queues the requests that were postponed while the series `blocker` had a batch in flight.
     pub fn resume_behind(&mut self, blocker: SeriesIndex) {
         let all = (blocker, RequestId(0))..=(blocker, RequestId(u64::MAX));
         while let Some((&key, &index)) = self.deferred.range(all.clone()).next() {

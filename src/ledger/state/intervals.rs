@@ -14,8 +14,10 @@
 /// The unit of distances, which have [`DISTANCE_BITS`] bits: up to 13 minutes. Whole seconds, and
 /// one and a half times those, are exact.
 const DISTANCE_UNIT_MS: i64 = 25;
+/// The bits in which the time between two consecutive samples is stored.
 const DISTANCE_BITS: usize = 15;
 const DISTANCE_MAX: u16 = (1 << DISTANCE_BITS) - 1;
+/// The mask of the four distances that are packed into an `IntervalEstimator`.
 const DISTANCES: u64 = (1 << (4 * DISTANCE_BITS)) - 1;
 /// Multiplying a distance by this copies it into all four fields.
 const EACH_DISTANCE: u64 = DISTANCES / DISTANCE_MAX as u64;
@@ -29,8 +31,9 @@ const JITTER_PARTS: i64 = 10;
 
 /// Consecutive shorter distances to ignore: both replicas may have stalled at the same time.
 const SHORT_IGNORED: u8 = 2;
-/// Special value of the count of shorter distances: multiples have raised the interval, and every
-/// distance since has been a multiple too.
+/// A special value of the estimator's count of shorter distances. It means that the estimate has
+/// risen to a multiple of the previous one, perhaps only because of missed scrapes, and may drop
+/// back at once.
 const RAISED: u8 = SHORT_IGNORED + 1;
 /// Timestamps that must match a scrape for a series to count as scraped. One may match by chance.
 const MATCHES_MIN: u8 = 2;
@@ -85,8 +88,9 @@ impl Timing {
         Timing { target_interval: 0, matches_scrape_times: Some(true), spans_gap: false };
 }
 
-/// Packs the last four distances, the newest in the lowest bits. Above them, two bits count the
-/// samples that matched a scrape, and two count consecutive shorter distances.
+/// Estimates a series' scrape interval from the distances between its samples. Packs the last four
+/// distances, the newest in the lowest bits. Above them, two bits count the samples that matched a
+/// scrape, and two count consecutive shorter distances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntervalEstimator(pub(in crate::ledger) u64);
 
@@ -159,7 +163,7 @@ impl IntervalEstimator {
         // An estimate that spans several scrapes may be a whole number of seconds by chance.
         let is_long =
             target_interval > 0 && shortest.ms().is_some_and(|it| 2 * it > 3 * target_interval);
-        // So may a distance in a series with irregular timestamps.
+        // A distance in a series with irregular timestamps may also be whole seconds by chance.
         let is_even = new.is_whole() && (shortest.is_whole() || !self.is_confirmed());
         let is_odd = !new.is_whole() && shortest.is_whole() && !is_long
             || !is_even && 2 * ms < target_interval;
@@ -186,7 +190,8 @@ impl IntervalEstimator {
             {
                 (if new == shortest { RAISED } else { 0 }, self.with(new))
             }
-            // An unconfirmed estimate may span missed scrapes, so it ignores only odd distances.
+            // Ignore a shorter distance until it recurs. An unconfirmed estimate may span missed
+            // scrapes, so it ignores only distances that look off schedule.
             _ if new < shortest
                 && (self.is_confirmed() || is_odd)
                 && (self.short_distances_in_row() < SHORT_IGNORED
@@ -240,11 +245,14 @@ impl IntervalEstimator {
         std::array::from_fn(|age| Span((self.0 >> (age * DISTANCE_BITS)) as u16 & DISTANCE_MAX))
     }
 
+    /// Returns a score from 0 to 3 for how well recent timestamps have matched the target's
+    /// scrapes.
     #[inline(always)]
     fn matches(self) -> u8 {
         (self.0 >> (4 * DISTANCE_BITS)) as u8 & 3
     }
 
+    /// Returns how many distances in a row were shorter than the estimate, or `RAISED`.
     #[inline(always)]
     fn short_distances(self) -> u8 {
         (self.0 >> (4 * DISTANCE_BITS + 2)) as u8
@@ -310,7 +318,7 @@ impl IntervalEstimator {
         is_same(a, c) && is_same(b, d) && ![a, 2 * a, a / 2].iter().any(|it| is_same(*it, b))
     }
 
-    /// Unknown until a source has sent two samples.
+    /// Returns the estimated scrape interval. Unknown until a source has sent two samples.
     #[inline(always)]
     pub fn interval(&self) -> PackedInterval {
         PackedInterval(self.shortest())

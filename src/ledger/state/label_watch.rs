@@ -31,7 +31,9 @@ const REQUESTS_MIN: usize = 6;
 /// After a source's first requests, examples are taken from this many requests per [`WINDOW`].
 const WINDOW_REQUESTS_MAX: usize = 4;
 
-/// No scrape interval is a small multiple of this, so the same sender does not always come first.
+/// The period in which a few requests of a source are sampled. No scrape interval is a small
+/// multiple of this, so with two senders behind one source, the same one does not always come
+/// first.
 const WINDOW: Millis = Millis(1_700);
 
 /// Time between two analyses of a source after its first requests. Each hashes a few hundred
@@ -72,10 +74,13 @@ pub struct LabelWatch {
     sources: BTreeMap<SourceId, WatchedSource>,
     /// Number of sources seen so far.
     heard: u64,
+    /// Pairs of sources that send the same series except for some labels.
     pairs: Vec<Pair>,
+    /// Label values that count as equal, so that both sources of a pair get the same series IDs.
     aliases: Vec<Alias>,
 }
 
+/// What replica label detection needs to know from the ledger and the configuration.
 pub struct WatchContext<'c> {
     pub hasher: &'c SeriesHasher,
     /// True if the ledger knows that a source sends a series. Includes the current request.
@@ -135,7 +140,7 @@ impl LabelWatch {
         self.aliases.retain(is_used);
     }
 
-    /// The aliases with which all requests of the group are to be read.
+    /// Returns the label values that count as equal when the group's requests are parsed.
     pub fn aliases(&self) -> &[Alias] {
         &self.aliases
     }
@@ -224,6 +229,7 @@ impl LabelWatch {
         self.aliases.push(Alias { name: name.clone(), from, to });
     }
 
+    /// Drops the pairs of this source that no longer look like replicas, and their aliases.
     fn dissolve_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
         let is_wrong = |pair: &Pair| {
             pair.sources.contains(&source) && !self.is_pair_still_valid(pair, context)
@@ -262,6 +268,7 @@ impl LabelWatch {
     }
 }
 
+/// Example series of one source, and what they show about its labels.
 #[derive(Debug, Default)]
 struct WatchedSource {
     /// Lower for a source that was seen earlier.
@@ -269,6 +276,7 @@ struct WatchedSource {
     /// The examples from the last sampled requests, newest last.
     requests: VecDeque<Vec<LabelSet>>,
     heard_at: Millis,
+    /// When the examples were last analysed.
     studied_at: Millis,
     /// The start of the current [`WINDOW`], and the number of requests sampled in it.
     window: (Millis, usize),
@@ -384,6 +392,7 @@ impl WatchedSource {
         self.requests.iter().flatten()
     }
 
+    /// Returns whether any example series has this label value.
     fn has(&self, name: &[u8], value: &[u8]) -> bool {
         self.examples().any(|example| value_of(example, name) == value)
     }
@@ -433,6 +442,7 @@ fn identity(
     hasher.of(&labels.filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>())
 }
 
+/// Returns the value that replaces a label's value, or the value itself if it has no alias.
 fn aliased<'v>(name: &[u8], value: &'v [u8], aliases: &'v [Alias]) -> &'v [u8] {
     aliases.iter().find(|it| *it.name == *name && *it.from == *value).map_or(value, |it| &it.to)
 }
@@ -448,6 +458,7 @@ fn only_value<'e>(examples: &'e [LabelSet], name: &[u8]) -> Option<&'e [u8]> {
     examples.iter().all(|example| value_of(example, name) == first).then_some(first)
 }
 
+/// Returns the percentage of the examples for which `is_so` returns true.
 fn percent<'e>(
     examples: impl Iterator<Item = &'e LabelSet>,
     is_so: impl Fn(&LabelSet) -> bool,

@@ -12,12 +12,14 @@ pub struct RequestIndex(pub(in crate::ledger) u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub request: RequestIndex,
+    /// The sample's index in its request.
     pub place: u32,
 }
 
 impl Link {
     pub const NONE: Link = Link { request: RequestIndex(u32::MAX), place: 0 };
 
+    /// Converts `Link::NONE` to `None`.
     pub fn some(self) -> Option<Link> {
         (self != Link::NONE).then_some(self)
     }

@@ -12,11 +12,13 @@ const COUNT_DURATION_MIN: Millis = Millis(6_000);
 /// A few slow series must not put off the result.
 const COUNT_DURATION_MAX: Millis = Millis(60_000);
 
-/// The overlap of one source with the others. `S` is the type that identifies a source.
+/// Measures, for about one scrape round, how many of a source's samples belong to series that other
+/// sources send too. `S` is the type that identifies a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlapCount<S> {
     began: Millis,
     samples: u64,
+    /// For each other source, the number of samples whose series that source sends too.
     common: Vec<(S, u64)>,
     /// Samples that look as if two senders had scraped their series.
     samples_sent_twice: u64,
@@ -53,6 +55,7 @@ impl<S: Copy + Eq> OverlapCount<S> {
         }
     }
 
+    /// Counts, `weight` times, a sample that suggests two senders behind this one source.
     pub fn on_sent_twice(&mut self, weight: u64) {
         self.samples_sent_twice += weight;
     }

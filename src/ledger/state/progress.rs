@@ -37,9 +37,11 @@ const SHARD_PUSH_PERIOD_MAX: Millis = Millis(10_000);
 /// Backlog requests tracked individually. Further ones count for the whole of [`SHARD_PUSH_PERIOD_MAX`].
 const BACKLOG_REQUESTS_MAX: usize = 4096;
 
-/// A series in a [backlog](crate::ledger::state::progress) request, and its last timestamp there.
+/// One of the last samples of a [backlog](crate::ledger::state::progress) request, as series and
+/// timestamp. A newer sample of that series shows that the sender's shard has moved on.
 pub type Tail = (SeriesIndex, i64);
 
+/// Tracks the oldest timestamp in a source's recent requests, to show how far all its shards are.
 #[derive(Debug)]
 pub struct Watermark {
     /// The arrival time and oldest timestamp of recent requests. Both ascend.
@@ -100,6 +102,7 @@ impl Watermark {
         }
     }
 
+    /// Holds the watermark at `time` until the forwarded request is answered.
     pub fn on_forwarded(&mut self, time: i64) {
         self.unanswered.push(time);
     }
@@ -111,6 +114,7 @@ impl Watermark {
         self.on_push(time, tail, now);
     }
 
+    /// Returns whether every remote-write shard has had time to push since the source's last pause.
     pub fn are_all_shards_back(&self, now: Millis) -> bool {
         now.since(self.resumed.0) >= SHARD_PUSH_PERIOD_MAX
     }
@@ -126,10 +130,11 @@ impl Watermark {
 /// Every shard of a source pushes within this time, even after vmagent's longest backoff.
 const SHARDS_PUSH_WITHIN: Millis = Millis(60_000);
 
+/// Tracks how far a source is behind and why, to decide how long other samples wait for it.
 #[derive(Debug, Default)]
 pub struct Backlog {
-    /// The earliest position in the previous period, and the current period's start and earliest
-    /// one.
+    /// The lowest timestamp that a shard had reached in the previous minute-long period; then the
+    /// start of the current period, and the lowest such timestamp in it.
     slowest: (Option<i64>, Option<(Millis, i64)>),
     /// Wall-clock time of the last delay. Older samples count as backlog.
     backlog_until: Option<i64>,
@@ -150,7 +155,8 @@ impl Backlog {
         self.await_next(position, due);
     }
 
-    /// Records a request with new samples, whether it is accepted or not.
+    /// Records the timestamp that a shard has reached with a request of new samples, accepted or
+    /// not.
     pub fn on_position(&mut self, position: i64, now: Millis) {
         self.slowest = match self.slowest {
             (before, Some((began, slowest))) if now.since(began) < SHARDS_PUSH_WITHIN => {
@@ -193,7 +199,8 @@ impl Backlog {
         self.lags_since = is_late.then(|| self.lags_since.unwrap_or(now));
     }
 
-    /// A source that comes back gets a new window to catch up.
+    /// Records that the source was declared lost. A source that comes back gets a new window to
+    /// catch up.
     pub fn on_lost(&mut self) {
         (self.lags_since, self.is_retry_expected) = (None, false);
     }

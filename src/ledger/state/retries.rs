@@ -22,6 +22,7 @@ const REPEATED_WITHIN: Millis = Millis(75_000);
 /// Identifies a request across retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
+    /// The oldest timestamp in the request.
     pub oldest: i64,
     /// Part of the first sample's series ID, and its timestamp. No other request has that sample.
     pub first: (u64, i64),
@@ -33,7 +34,9 @@ struct Throttled {
     request: Fingerprint,
     /// Deadline for the retry.
     due: Millis,
+    /// The source has retried the request.
     is_repeated: bool,
+    /// The samples of the request that the ledger has stopped retrying.
     given_up: Places,
 }
 
@@ -56,13 +59,15 @@ impl Places {
     }
 }
 
+/// The refused requests that one source is expected to retry, and whether it retries after a 429.
 #[derive(Debug, Default)]
 pub struct Retries {
     /// Requests that the source is expected to retry, as every sender does after a 5xx.
     owed: Vec<Fingerprint>,
     throttled: VecDeque<Throttled>,
     retries_after_429: bool,
-    /// Timestamp of the source's newest sample when an expected retry was last found missing.
+    /// The source may have lost samples up to this timestamp: an expected retry never came, as
+    /// after a restart.
     pub lost_until: Option<i64>,
 }
 
@@ -170,10 +175,12 @@ impl Backoff {
         self.throttled.filter(|(_, end)| now <= *end).map(|(since, _)| now.since(since))
     }
 
+    /// Resets the backoff after a final response from the endpoints.
     pub fn on_taken(&mut self) {
         (self.pause, self.failing_since) = (Millis(0), None);
     }
 
+    /// Doubles the pause after a retryable error, and honours `Retry-After`.
     pub fn on_refused(&mut self, retry_after: Option<Millis>, now: Millis) {
         self.failing_since.get_or_insert(now);
         // Requests that were in flight together have failed together.

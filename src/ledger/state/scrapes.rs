@@ -11,9 +11,11 @@ use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot};
 use crate::wire::remote_write::samples::Kind;
 
-/// With more gaps than this, the oldest stretch is evicted, and its scrapes count as missed.
+/// The most runs of successful scrapes that are kept per source and target. Beyond this, the oldest
+/// run is evicted, and its scrapes count as missed.
 const STRETCHES_MAX: usize = 16;
-/// Scrapes remembered exactly. A series' shard is seldom further than this from that of its `up`.
+/// The number of latest scrapes whose exact times are kept. The remote-write shard of a series is
+/// seldom more scrapes than this away from the shard of its `up`.
 const RECENT_MAX: usize = 4;
 
 /// Whether a source has scraped a target successfully in a given round.
@@ -43,15 +45,17 @@ pub struct PresenceQuery {
     pub interval: Option<Interval>,
 }
 
+/// A *stretch*: an unbroken run of successful scrapes, given by the times of its first and last.
 #[derive(Clone, Copy, Debug)]
 pub struct GoodScrapeSpan {
     pub first: i64,
     pub last: i64,
 }
 
+/// The scrape history of one `up` series, with a log for each source.
 #[derive(Debug)]
 pub struct Scrapes {
-    /// [`SeriesIndex::NONE`] for series without an `up`.
+    /// The `up` series. [`SeriesIndex::NONE`] for series without an `up`.
     pub up: SeriesIndex,
     pub estimator: IntervalEstimator,
     /// The minute of the last scrape, wrapping.
@@ -65,8 +69,9 @@ pub struct ScrapeLog {
     pub source: Slot,
     /// The first scrape since the source has discovered the target, good or not.
     pub began: i64,
+    /// The unbroken runs of successful scrapes, oldest first.
     stretches: Vec<GoodScrapeSpan>,
-    /// The newest first.
+    /// The times and results of the latest scrapes, newest first.
     recent: [(i64, Kind); RECENT_MAX],
     /// For targets without `up`: the last stale marker that came less than a round after a value,
     /// with no value at the same timestamp. It marks a failed scrape that follows an off-schedule
@@ -164,7 +169,8 @@ impl Scrapes {
             true => question.interval.unwrap_or(interval).half().min(interval.half()),
             false => 0,
         };
-        // A scrape that a fill has covered is not stored, so it covers nothing itself.
+        // If a standby's sample was stored in place of the better source's last scrape, that scrape
+        // is not stored, and does not count for the half interval after it.
         let filled = question.stored.filter(|_| is_taken_over).map(|it| it.time() + covered);
         let end = |it: GoodScrapeSpan| it.last + if Some(it.last) > filled { covered } else { 0 };
         if let Some(found) = log.stretch_where(|it| (it.first..=end(it)).contains(&time)) {
@@ -269,6 +275,8 @@ impl Scrapes {
 }
 
 impl ScrapeLog {
+    /// Appends a scrape. Returns whether it is a failure or stale marker that follows a good
+    /// scrape.
     fn push(&mut self, time: i64, kind: Kind, interval: Option<Interval>) -> bool {
         let (before, kind_before) = self.newest();
         self.recent.rotate_right(1);
@@ -329,11 +337,12 @@ impl ScrapeLog {
         self.last_stretch().map(|it| it.last)
     }
 
-    /// Returns how many milliseconds between `from` and `to` lie in stretches.
+    /// Returns how many milliseconds between `from` and `to` lie within runs of successful scrapes.
     pub fn good_ms(&self, [from, to]: [i64; 2]) -> i64 {
         self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
     }
 
+    /// Returns `Scraped` if any run of successful scrapes satisfies `is_meant`.
     fn stretch_where(&self, is_meant: impl Fn(GoodScrapeSpan) -> bool) -> Option<Presence> {
         let place = self.stretches.iter().rposition(|it| is_meant(*it))?;
         Some(Presence::Scraped { resumed: (place > 0).then(|| self.stretches[place].first) })

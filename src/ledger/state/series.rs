@@ -33,6 +33,7 @@ impl Stamp {
         Slot(self.0 as u16 >> 1)
     }
 
+    /// Returns whether the sample is a stale marker.
     pub fn is_marker(self) -> bool {
         self.0 & 1 == 1
     }
@@ -41,11 +42,13 @@ impl Stamp {
         Stamp(self.0 & !0xfffe | i64::from(source.0) << 1)
     }
 
+    /// Returns whether the sample comes from `source`, and is not a stale marker.
     #[inline(always)]
     pub fn is_value_of(self, source: Slot) -> bool {
         self.0 as u16 == source.0 << 1
     }
 
+    /// Converts `Stamp::NONE` to `None`.
     fn some(self) -> Option<Stamp> {
         (self != Stamp::NONE).then_some(self)
     }
@@ -62,6 +65,7 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// Returns the state after `sample` has been stored too.
     pub fn with(self, sample: Stamp) -> Stored {
         let value_time = self.value_time.max(Some(sample.time()).filter(|_| !sample.is_marker()));
         match self.is_past(sample) {
@@ -84,6 +88,7 @@ pub const EXPORTED_BYTES: usize = (1 + SENDERS_MAX) * size_of::<Stamp>()
     + size_of::<IntervalEstimator>()
     + size_of::<PackedStoredHistory>();
 
+/// Everything that the ledger knows of one series, in one cache line.
 #[derive(Clone, Debug)]
 pub struct Series {
     /// The part of the series' identity that the [table](crate::ledger::state::table) does not hold.
@@ -91,11 +96,14 @@ pub struct Series {
     stored: Stamp,
     /// The oldest of the samples that wait or are in flight.
     pub held: Link,
+    /// The newest sample from each of up to three sources.
     newest: [Stamp; SENDERS_MAX],
     pub estimator: IntervalEstimator,
     /// The minute of the last sample or response, wrapping.
     pub minute: u8,
+    /// A summary of the stored samples before the newest one.
     past: PackedStoredHistory,
+    /// Whether any held samples are in flight or await a retry.
     pub flight: SendState,
 }
 
@@ -108,8 +116,8 @@ impl SendState {
     const IN_FLIGHT: u8 = 0x80;
     /// Set only while a request is added, or a batch is being built.
     const VISITED: u8 = 0x40;
-    /// The remaining bits count samples awaiting a retry. The count sticks at this value:
-    /// "unknown".
+    /// The mask of the bits that count samples awaiting a retry. A count that reaches this value
+    /// stays there, and means "unknown".
     const MANY_REFUSED: u8 = 0x3f;
 
     /// Returns whether a batch with samples of the series is in flight.
@@ -136,6 +144,7 @@ impl SendState {
         self.0 &= !SendState::VISITED;
     }
 
+    /// Returns whether a sample of the series may be awaiting a retry.
     pub fn has_refused(self) -> bool {
         self.0 & SendState::MANY_REFUSED != 0
     }
@@ -380,9 +389,11 @@ impl Series {
     }
 }
 
-/// Up to 34 minutes: longer than a series without samples is kept.
+/// Bits for the milliseconds from the newest stored sample back to the previous value. Up to 34
+/// minutes: longer than a series without samples is kept.
 const VALUE_BITS: u32 = 21;
-/// Up to 18 hours: longer than the backlog of most senders.
+/// Bits for the milliseconds from the newest stored sample back to the first one. Up to 18 hours:
+/// longer than the backlog of most senders.
 const KNOWN_BITS: u32 = 26;
 
 /// A summary of a series' stored samples before the newest one, which packs into 48 bits.

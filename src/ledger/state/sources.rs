@@ -23,8 +23,8 @@ pub struct RankedSource {
     /// Sources with the same seat number are replicas of each other.
     pub seat: u32,
     pub is_live: bool,
-    /// The preferred source is authoritative for this source's series: its samples only fill gaps
-    /// in series that the promoted source sends both before and after.
+    /// The promoted source decides which series exist. This source's samples only fill gaps in
+    /// series that the promoted source sends both before and after the gap.
     pub defers_to_preferred: bool,
 }
 
@@ -32,7 +32,8 @@ pub struct RankedSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(pub u16);
 
-/// An ID that the election never assigns.
+/// Stands for sources that another node has forgotten, in a table imported from that node. An ID
+/// that the election never assigns.
 const UNKNOWN: SourceId = SourceId(u64::MAX - 1);
 
 const SLOTS_MAX: usize = 1 << 15;
@@ -40,10 +41,12 @@ const SLOTS_MAX: usize = 1 << 15;
 /// otherwise swap slots, and the distance between their samples would be taken for the interval.
 const SLOTS_KEPT_UNUSED: usize = 16;
 
+/// The ledger's state of one source: its rank, its progress and its counts.
 #[derive(Debug)]
 pub struct Source {
     pub id: SourceId,
     seat: u32,
+    /// This source only fills gaps in series that the promoted source sends before and after.
     pub defers_to_preferred: bool,
     /// The last final response to this source's samples was 401 or 403.
     pub is_denied: bool,
@@ -54,19 +57,21 @@ pub struct Source {
     pub is_live: bool,
     /// The other live sources in the same seat, best first.
     pub replicas: Vec<Slot>,
-    /// The sources that have shared most of this source's series in some overlap count.
+    /// The sources that have at some time been found to send most of this source's series too.
     pub shares_with: Vec<Slot>,
-    /// Watermarks of all samples (`oldest`), and of those with scrape timestamps (`scraped`). Old
-    /// timestamps hold back only the first.
+    /// The oldest timestamp in the source's recent requests: its watermark.
     oldest: Watermark,
+    /// Like `oldest`, but only of samples that carry the time of a scrape, not an older timestamp.
     pub scraped: Watermark,
+    /// The refused requests that the source is expected to retry.
     pub retries: Retries,
+    /// How far the source is behind, and whether the endpoints caused that.
     pub backlog: Backlog,
     /// The latest [`required_watermark`] that a held sample waits for this source to pass, as of the last tick.
     pub awaited_up_to: Option<i64>,
-    /// Oldest timestamp in the first request since this node became leader; `newest` is the newest
-    /// timestamp of any request.
+    /// The oldest timestamp in the source's first request since this node began tracking the group.
     pub first: Option<i64>,
+    /// The newest timestamp in any of the source's requests.
     pub newest: i64,
     /// Like `newest`, but a timestamp in the future is clamped to about its arrival time.
     pub reached: i64,
@@ -86,7 +91,7 @@ pub struct Source {
     pub duplicates_until: i64,
     /// The source that was promoted before this one, and its newest sample at the change.
     pub predecessor: Option<(Slot, i64)>,
-    /// The overlap count in progress.
+    /// The running measurement of how many series this source shares with each other source.
     pub overlap: Option<OverlapCount<Slot>>,
     pub held_requests: usize,
     /// Batches of its held samples that are in flight. No sender awaits the response to these.
@@ -156,7 +161,8 @@ impl Source {
         self.oldest.time() > required_watermark
     }
 
-    /// See [`Watermark::all_shards_due`].
+    /// Returns the time by which all of the source's shards will have pushed after a pause. See
+    /// [`Watermark::all_shards_due`].
     pub fn all_shards_due(&self, required_watermark: i64) -> Option<Millis> {
         self.oldest.all_shards_due(required_watermark)
     }
@@ -167,6 +173,7 @@ pub fn required_watermark(time: i64, interval_ms: i64) -> i64 {
     time.saturating_add(BATCH_WAIT_MS + interval_ms.min(SCRAPE_MS_MAX))
 }
 
+/// All sources of a ledger, indexed by `Slot`.
 #[derive(Debug, Default)]
 pub struct Sources(Vec<Source>);
 
@@ -205,7 +212,8 @@ impl Sources {
         }
     }
 
-    /// Series may still refer to a slot's previous source, so the longest-unused slot is reused.
+    /// Assigns a slot to a new source. Series may still refer to a slot's previous source, so the
+    /// longest-unused slot is reused.
     fn add(&mut self, id: SourceId) -> Slot {
         let (replicas, shares_with, counts) = Default::default();
         let source = Source {
@@ -296,10 +304,12 @@ impl Sources {
         self.promoted_in(self[slot].seat)
     }
 
+    /// Returns whether any batch of held samples is in flight.
     pub fn has_replays(&self) -> bool {
         self.0.iter().any(|it| it.replays > 0)
     }
 
+    /// Returns whether a batch of held samples is in flight for any source in this source's seat.
     pub fn has_replays_in_seat_of(&self, slot: Slot) -> bool {
         self.0.iter().any(|it| it.replays > 0 && it.seat == self[slot].seat)
     }

@@ -13,6 +13,7 @@ use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
 use crate::wire::remote_write::series::SeriesId;
 
+/// The number of partitions of the hash index. Each is grown and swept on its own.
 pub const PARTS: usize = 256;
 /// Look-ups to prefetch together, so that their cache misses overlap.
 pub const PREFETCHED_MAX: usize = 32;
@@ -37,6 +38,7 @@ impl SeriesIndex {
     }
 }
 
+/// A hash table of all series of a group, whose entries never move.
 #[derive(Debug)]
 pub struct SeriesTable {
     parts: Box<[IndexPartition]>,
@@ -53,8 +55,10 @@ struct IndexPartition {
     used: usize,
 }
 
+/// A slot of the hash index: 32 bits of a series' hash, and the number of its entry.
 #[derive(Clone, Copy, Debug)]
 struct Place {
+    /// 32 bits of the series' hash.
     tag: u32,
     entry: SeriesIndex,
 }
@@ -203,6 +207,7 @@ impl IndexPartition {
         ((u64::from(tag) * self.places.len() as u64) >> 32) as usize
     }
 
+    /// Returns the slots in linear probing order, from the tag's first slot on.
     fn probe(&self, tag: u32) -> impl Iterator<Item = &Place> {
         let (before, from_home) = self.places.split_at(self.home(tag));
         from_home.iter().chain(before)
@@ -219,12 +224,13 @@ impl IndexPartition {
     }
 }
 
-/// Returns the part, the tag and the key.
+/// Splits a series ID into its partition number, the tag kept in the index, and the key kept in the
+/// entry.
 fn split(SeriesId(id): SeriesId) -> (usize, u32, u64) {
     ((id >> 96) as usize % PARTS, (id >> 64) as u32, id as u64)
 }
 
-/// Entries that a guess may skip.
+/// How many table entries a prediction may skip, for series that are missing from a scrape.
 const SKIPPED_MAX: usize = 3;
 
 /// Predicts the table entry of a request's next series, given entries in the order of an earlier

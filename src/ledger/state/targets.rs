@@ -57,10 +57,12 @@ pub struct FillStreak {
     pub since: i64,
 }
 
+/// The scrape history of one target (a `job` and an `instance`), and its data for reports.
 #[derive(Debug, Default)]
 pub struct Target {
     /// One for each `up`, or a single one of all series if the target has none.
     pub scrapes: Vec<Scrapes>,
+    /// The recent minutes in which a standby has filled in samples of this target.
     pub fills: Option<FillStreak>,
     /// The number of good scrapes that a standby has filled in, and the time of the last.
     pub filled_scrapes: Option<(u32, i64)>,
@@ -74,8 +76,10 @@ pub struct Target {
 /// A sample's target, the sample, and the previous sample from the same source.
 type Times = (Scope, Stamp, Option<Stamp>);
 
+/// All scrape targets of a group, each with the scrapes that each source has made of it.
 #[derive(Debug, Default)]
 pub struct Targets {
+    /// The index in `all` of each target.
     scopes: HashMap<TargetId, Scope>,
     all: Vec<Target>,
     free: Vec<Scope>,
@@ -85,14 +89,17 @@ pub struct Targets {
     failures: VecDeque<Stamp>,
     /// A standby's good scrapes of targets that the promoted source did not reach.
     stand_ins: VecDeque<Stamp>,
+    /// The number of targets whose name is stored.
     names: usize,
     /// The good scrapes that standbys have filled in, also of targets that have ended.
     pub filled_scrapes: u64,
-    /// Logs beyond those that [`TARGET_BYTES`] includes, at the last sweep.
+    /// For memory accounting: the number of per-source scrape logs beyond the two per target that
+    /// [`TARGET_BYTES`] includes, as of the last sweep.
     extra_scrape_logs: usize,
     /// Caches the last look-up: a target's samples arrive consecutively, mostly with equal
     /// timestamps.
     last: Option<((TargetId, u8), Scope)>,
+    /// Caches the arguments and the result of the last `on_sample`.
     last_timing: Option<(Times, Timing)>,
 }
 
@@ -131,6 +138,8 @@ impl Target {
         ups.fold(PackedInterval::default(), |all, one| all.min(one.estimator.interval()))
     }
 
+    /// Relates a source's previous sample, and the distance from it to `time`, to the target's
+    /// scrapes.
     fn timing(&self, before: Stamp, time: i64) -> Timing {
         let logs = self.scrapes.iter().filter_map(|it| Some((it, it.log(before.source())?)));
         let found = logs.clone().find(|(_, log)| log.scrape_at(before.time()).is_some());
@@ -153,12 +162,14 @@ impl Target {
         }
     }
 
+    /// Returns whether a source has missed no scrape between two times. `None` if that is unknown.
     fn is_whole(&self, source: Slot, times: [i64; 2], interval: Interval) -> Option<bool> {
         self.scrapes.iter().filter_map(|it| it.is_whole(source, times, interval)).min()
     }
 }
 
 impl Targets {
+    /// Returns the index of a target, adding the target if it is new.
     #[inline(always)]
     pub fn scope_of(&mut self, id: TargetId, minute: u8) -> Scope {
         match self.last {
@@ -236,14 +247,16 @@ impl Targets {
         }
     }
 
+    /// The uncached part of `on_sample`. For a target without `up`, records the sample as a scrape.
     fn on_new_time(&mut self, key: Times, estimator: IntervalEstimator) -> Timing {
         let (scope, sample, before) = key;
         let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
         if !target.has_up() && sample.is_marker() {
             target.scrapes.iter_mut().for_each(|it| it.on_marker(sample));
         } else if !target.has_up() {
-            // A slow series must not hide a failed scrape, nor an outlier split a stretch of good
-            // ones.
+            // Without an `up`, the target's interval comes from its series. Keep the shorter or
+            // more certain estimate: too long an interval hides failed scrapes, and an outlier
+            // shows false ones.
             let is_certain = |it: IntervalEstimator| it.is_confirmed() && it.is_exact();
             let stays = |it: &&Scrapes| {
                 it.minute == target.minute
@@ -324,14 +337,15 @@ impl Targets {
         self.has_up(scope) && logs.any(|it| it.last_good_scrape_time() >= Some(time))
     }
 
-    /// Returns whether a sample is a stale marker with the timestamp of a failed scrape, of a
-    /// target that its labels do not name.
+    /// Returns whether a stale marker has the same timestamp as a failed scrape of any target. This
+    /// finds the scrape behind series whose labels do not name the scraped target, as a
+    /// Pushgateway's.
     pub fn is_from_failed_scrape(&self, sample: Stamp, series: IntervalEstimator) -> bool {
         sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
     }
 
-    /// Returns whether a standby's value has the timestamp of a scrape that the promoted source
-    /// lacks, of a target that its labels do not name.
+    /// Returns whether a standby's value has the timestamp of a scrape that only the standby made.
+    /// Applies to series whose `job` and `instance` have no `up`, such as those from a Pushgateway.
     pub fn is_from_standby_only_scrape(&self, scope: Scope, sample: Stamp) -> bool {
         !self.has_up(scope) && self.stand_ins.contains(&sample)
     }
@@ -398,6 +412,8 @@ impl Targets {
         target.fills = Some(FillStreak { minutes: fills.minutes | 1, ..fills });
     }
 
+    /// Returns whether a target may appear in a report, and its `job` and `instance` should be
+    /// looked up.
     pub fn needs_name(&self, scope: Scope) -> bool {
         let target = self.all.get(scope.0 as usize);
         target.is_some_and(|it| it.may_be_reported && it.name.is_none()) && self.names < NAMES_MAX

@@ -52,6 +52,7 @@ impl LedgerDriver {
         self.take_inherited(source, inherited, reading, at);
     }
 
+    /// Applies another process's record of a held, sent or answered request to the ledger.
     pub(super) fn take_inherited(
         &mut self,
         source: &Arc<SourceState>,
@@ -61,7 +62,8 @@ impl LedgerDriver {
     ) {
         self.add_to_ranking(source, at);
         let leads = self.ledger.role() != LedgerRole::Follows;
-        // No leader is known at startup, so no other node counts as having `--hold-dir`'s requests.
+        // Records from the leader are also held by that node. Records from `--hold-dir` are read at
+        // startup, when no leader is known, so only this node counts as having them.
         let also_at = self.group.other_leader().map_or(OtherHolder::Nobody, OtherHolder::Node);
         let body = |request| HeldBody::of(source, request, also_at, at);
         match (inherited, reading) {
@@ -94,6 +96,8 @@ impl LedgerDriver {
         }
     }
 
+    /// Records a request that another process has sent to the endpoints, until its response is
+    /// known.
     fn on_sent(&mut self, body: HeldBody, mut reading: Reading, at: Moment) {
         let HeldBody { source, request, .. } = &body.clone();
         self.correct_clock(source, &mut reading.samples);

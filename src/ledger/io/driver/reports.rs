@@ -65,6 +65,7 @@ impl LedgerDriver {
         }
     }
 
+    /// Updates the group's totals, and adds what each source has just done to the timeline.
     fn report_activity(&mut self, now: UnixMillis) {
         let Reports { timeline, last, totals, .. } = &mut self.reports;
         let (leads, is_unread) =
@@ -150,7 +151,8 @@ impl LedgerDriver {
         }
     }
 
-    /// Records it if the last request had a counter whose total differs between replicas.
+    /// Notes, for a warning, that the last request had a counter whose total differs between
+    /// replicas, if it had one. The first time, queues a look-up of the counter's labels.
     pub(super) fn name_own_counter(
         &mut self,
         source: SourceId,
@@ -196,6 +198,7 @@ impl LedgerDriver {
         }
     }
 
+    /// Describes the state of a series for an operator.
     pub fn explain(&self, series: SeriesId, now: Millis) -> Option<SeriesFacts> {
         self.ledger.explain(series, now)
     }

@@ -48,11 +48,12 @@ pub struct TransferBatch {
     pub requests: Vec<TransferredRequest>,
 }
 
+/// A held request that is being transferred to another node.
 #[derive(Debug)]
 pub struct TransferredRequest {
     pub source: Arc<SourceState>,
-    /// The request's arrival time, by which the receiver discards what an earlier leader has
-    /// settled.
+    /// The request's arrival time. The receiver compares it with an earlier leader's low mark, to
+    /// discard samples that this leader has already dealt with.
     pub recorded: UnixMillis,
     request: WriteRequest,
     /// `None`: the request is sent unchanged.
@@ -66,7 +67,8 @@ pub struct TransferredRequest {
 pub struct TransferInProgress;
 
 impl TransferredRequest {
-    /// Returns `None` only if a body that has been read can't be read again.
+    /// Encodes the request as a record for the other node. Returns `None` only if a body that has
+    /// been read can't be read again.
     pub fn write(&self, reader: &mut BodyReader) -> Option<Inherited> {
         let request = match &self.content {
             Some(content) => reader.write(&self.request, None, content).ok()?,
@@ -77,8 +79,8 @@ impl TransferredRequest {
 }
 
 impl Transfers {
-    /// Takes the transferred `tracked_since`, unless it has expired: a leader that has not stepped
-    /// down by then has kept running, and its table is out of date.
+    /// Takes the time from which a transferred series table is complete. Returns `None` if the
+    /// transfer is too old: the leader has then kept running, and the table is out of date.
     pub(super) fn take_tracked_since(&mut self, now: Millis) -> Option<TrackedSince> {
         self.tracked_since
             .take()
@@ -137,6 +139,7 @@ impl LedgerDriver {
         batch
     }
 
+    /// Starts transferring the series table and all held requests to the next leader.
     fn begin_lead_transfer(&mut self, lead: Arc<LeadTransfer>, now: Millis) -> Option<Transfer> {
         lead.result.get().is_none().then_some(())?;
         // Wait for responses first, or the next leader would resend the unanswered requests.
@@ -150,6 +153,7 @@ impl LedgerDriver {
         Some(Transfer { lead: Some(lead), table, ..transfer })
     }
 
+    /// On a follower, starts transferring the held requests that the leader may lack.
     fn begin_transfer_to(&mut self, leader: Peer, now: Millis) -> Option<Transfer> {
         let is_paused =
             |(node, at): (Peer, Millis)| node == leader && now.since(at) < COPIES_FAILURE_BACKOFF;
@@ -167,8 +171,8 @@ impl LedgerDriver {
         let is_due = |request| {
             self.bodies.get(&request).is_some_and(|it| self.needs_transfer_to(leader, it))
         };
-        // The leader would resend samples in doubt regardless of what it has stored since, so
-        // transfer them as held samples.
+        // Samples that were sent without a final response would be resent by the leader, whatever
+        // it has stored since. So transfer them as ordinary held samples.
         let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };
         let due = self.ledger.unsettled(is_due).into_iter().map(as_held).collect();
         Some(self.build_transfer(leader, due, Vec::new()))
@@ -194,7 +198,8 @@ impl LedgerDriver {
         Transfer { to, lead: None, sources, table: None, unsent, requests }
     }
 
-    /// The table goes first, so that the receiver holds only samples that are not stored.
+    /// Builds the next request of a transfer. The table goes first, so that the receiver holds only
+    /// samples that are not stored.
     fn next_batch(&self, transfer: &mut Transfer, at: Moment) -> Option<TransferBatch> {
         let (to, sources) = (transfer.to.listen, transfer.sources.clone());
         if let Some(export) = &mut transfer.table {
@@ -275,7 +280,8 @@ impl LedgerDriver {
             self.ledger.expect_duplicates(source.id, &reading.samples);
         }
         match inherited {
-            // A lone source has been forwarded unread for a whole window, so these are too late.
+            // The group has had a single source for a whole hold window, and no longer parses its
+            // requests. The transferred samples come too late.
             _ if leads && self.parses_bodies_since.is_none() => {}
             Inherited::Sent(request) if leads => {
                 self.take_inherited(source, &Inherited::Held(request.clone()), reading, at);

@@ -60,6 +60,8 @@ impl LedgerDriver {
         self.is_stopping = true;
     }
 
+    /// Updates the ranking of the sources from the election. `pushing` is the current request's
+    /// source.
     pub(super) fn follow_election(&mut self, pushing: Option<&Arc<SourceState>>, at: Moment) {
         let seats = self.context.groups.seats_of(&self.group);
         self.epochs = seats.iter().map(|seat| (seat.id, seat.view().epoch)).collect();
@@ -85,6 +87,7 @@ impl LedgerDriver {
         }
     }
 
+    /// Updates the ledger's role as leader or follower, and its settings, time and free memory.
     pub(super) fn follow_lead(&mut self, at: Moment) {
         let settings = self.context.settings.load();
         let out_of_order = match settings.takes_late_samples {
@@ -197,6 +200,7 @@ impl LedgerDriver {
         });
     }
 
+    /// Generates stale markers for active alerts that the promoted source no longer sends.
     fn mark_abandoned_alerts(&mut self, at: Moment) -> Option<()> {
         let template = self.alerts.template.clone()?;
         let (source, owed) = self.alerts.poll_owed_markers(&self.ledger, at.now)?;
@@ -221,6 +225,8 @@ impl LedgerDriver {
         Some(())
     }
 
+    /// Stops parsing requests, and frees the table, once the group has had one source for a hold
+    /// window.
     fn stop_reading_if_alone(&mut self, now: Millis) {
         // A mirror keeps reading: other mirrors hold the same requests, and must learn which are
         // stored.
@@ -297,6 +303,7 @@ impl LedgerDriver {
         })
     }
 
+    /// Publishes the ledger's status, low mark and progress for other threads.
     fn publish(&mut self, at: Moment) {
         let arrivals = self.bodies.values().take(1).chain(self.unread.iter().take(2));
         let held_since = arrivals.map(|body| body.arrived).min();
@@ -313,7 +320,8 @@ impl LedgerDriver {
             matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
         let holds = held_since.is_some() && (leads || is_orphaned || self.has_untransferred())
             || leads && !under_way.is_empty();
-        // The previous leader would have kept its table for silent sources, unknown to this node.
+        // Keep the group for a while after a table transfer. The table may be needed for silent
+        // sources that the previous leader knew, and this node has not heard yet.
         let remembered = self.context.settings.load().expiry.expiry_max;
         let has_table =
             self.transfers.last_table_chunk_at.is_some_and(|it| at.now.since(it) < remembered);
