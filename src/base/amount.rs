@@ -5,6 +5,7 @@ use std::fmt;
 /// Largest whole number that an `f64` holds exactly.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
+/// The reason why a number or a size could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AmountError {
     Malformed,

@@ -17,6 +17,7 @@ pub const RELAYED_HEAD_EXTRA_BYTES: usize = 4 * 1024;
 pub const RELAYED_HEADERS_EXTRA: usize = 4;
 /// Longest method. The longest registered one has 17 letters.
 pub const METHOD_BYTES_MAX: usize = 64;
+/// Longest request target: the path and the query.
 pub const TARGET_BYTES_MAX: usize = 8 * 1024;
 /// Largest request body unless `--max-body` says otherwise: Prometheus and VictoriaMetrics accept
 /// as much themselves, decoded.
@@ -115,7 +116,8 @@ pub const LOG_LINES_MAX: usize = 4096;
 pub const HEAD_DEADLINE: Millis = Millis(10_000);
 /// Time in which a body must progress by [`BODY_PROGRESS_BYTES`].
 pub const BODY_DEADLINE: Millis = Millis(60_000);
-/// Least progress of a body: one byte a minute is an attack, not a slow line.
+/// Bytes of a body that must arrive within each `BODY_DEADLINE`. One byte a minute is an attack,
+/// not a slow line.
 pub const BODY_PROGRESS_BYTES: usize = 16 * 1024;
 /// A long body must progress by at least this fraction of itself, so that it does not occupy shared
 /// memory for hours.
@@ -141,7 +143,8 @@ pub const REPORTS_WAITING_MAX: usize = 4096;
 /// A loss counts as ongoing for this long after it last grew, and further losses extend the same
 /// entry.
 pub const LOSS_ONGOING_FOR: Millis = Millis(90_000);
-/// A message about a bad value is cut to this. Messages about sane values are far shorter.
+/// An error message about an invalid value is shortened to this length. Messages about reasonable
+/// values are far shorter.
 pub const MESSAGE_BYTES_MAX: usize = 2_000;
 /// A line of the log is cut to this: enough for the changes of a reload.
 pub const LOG_LINE_BYTES_MAX: usize = 16 << 10;
@@ -215,7 +218,8 @@ pub const SOURCE_MISSED_AFTER: Millis = Millis(30_000);
 /// A lost standby is reported for a day, so that somebody sees it in the morning. After that, a
 /// scaled-down pair counts as a single source.
 pub const STANDBY_REMEMBERED: Millis = Millis(86_400_000);
-/// Groups that are remembered after all of their sources were lost. Nobody reads more of them.
+/// The most groups that are still reported after all of their sources were lost. No operator would
+/// read a longer list.
 pub const LOST_GROUPS_MAX: usize = 100;
 
 /// A pause longer than both this and twice the usual pause is a gap in a source's data. A busy
@@ -272,8 +276,8 @@ pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// are freed whole.
 pub const HOLD_DIR_BYTES_MAX: usize = 4 * HOLD_BYTES_MAX;
 
-/// Size of a file in `--hold-dir`, unless one record is longer. Carrying one file over takes a few
-/// milliseconds.
+/// Size of a file in `--hold-dir`, unless one record is longer. Compacting a file of this size
+/// takes a few milliseconds.
 pub const HOLD_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
 /// A write to `--hold-dir` that takes this long has blocked on the disk. The promoted source does
@@ -339,7 +343,7 @@ pub const SEAT_UNANNOUNCED_MAX: Millis = Millis(4 * LOW_MARKS_ANNOUNCED_EVERY.0)
 pub const PROGRESS_AGE_MAX: Millis = Millis(2 * LOW_MARKS_ANNOUNCED_EVERY.0);
 /// A group that no node has mentioned for this long is forgotten, unless this node leads it.
 pub const GROUP_STATUS_EXPIRY: Millis = Millis(60_000);
-/// Groups that a node knows about: its own, and as many that others lead.
+/// The most groups whose status a node keeps: its own, and as many again that other nodes lead.
 pub const GROUP_STATUSES_MAX: usize = 2 * GROUPS_MAX;
 /// Interval at which a node repeats a question that got no answer, and asks for its leases.
 pub const CLUSTER_REQUEST_RETRY_EVERY: Millis = Millis(250);
@@ -347,8 +351,8 @@ pub const CLUSTER_REQUEST_RETRY_EVERY: Millis = Millis(250);
 pub const SETTLE_GRACE: Millis = Millis(1_000);
 /// A starting node without any answer waits this long, unless `--cluster-settle` says otherwise.
 pub const SETTLE_MAX: Millis = Millis(5_000);
-/// A group without a leader is claimed by the first node in its order. Each further node waits this
-/// much longer, in case the ones before it cannot.
+/// Nodes claim a leaderless group in a fixed order. Each waits this much longer than the node
+/// before it, in case that node cannot claim the group.
 pub const CLAIM_TIMEOUT: Millis = Millis(2_000);
 /// A node that has been stalled for this long may have been declared dead, and asks the others
 /// before it leads again. Less than [`SUSPECT_MAX`], because a suspected node may stall before it
@@ -357,15 +361,16 @@ pub const LEAD_STALL_MAX: Millis = Millis(600);
 /// Time that relayed sources may be disconnected after nodes have come or gone: they look for the
 /// new leader and retry.
 pub const RECONNECT_MAX: Millis = Millis(3_000);
-/// Time for which a group is promised to its leader. With leases, a dead leader is replaced no
-/// earlier.
+/// How long a lease grants a node the leadership of a group. With leases, a dead leader is replaced
+/// no earlier.
 pub const LEASE: Millis = Millis(3_000);
 /// A lease with less time left than this was not renewed lately. Its node may be cut off from all
 /// others, and from the sources that they relay.
 pub const LEASE_OVERDUE: Millis = Millis(LEASE.0 / 2);
-/// Unused end of a lease, because clocks may drift apart by two percent.
+/// A lease is treated as ending this much earlier, because clocks may drift apart by two percent.
 pub const LEASE_DRIFT: Millis = Millis(LEASE.0 / 50);
-/// Last moments of a lease in which no request is sent, because it must leave this machine in time.
+/// No request is sent during this last part of a lease, so that each request leaves this machine
+/// before the lease expires.
 pub const LEASE_MARGIN: Millis = Millis(100);
 /// Timeout for another node to take over a group that it is offered. The exchange takes
 /// milliseconds; with leases it may take the rest of the current lease.
@@ -400,7 +405,8 @@ pub const LEASE_TTL: Millis = Millis(3_000);
 pub const LEASE_RENEW_EVERY: Millis = Millis(1_000);
 /// Backoff after a request has failed at every etcd member.
 pub const LEASE_RETRY: Millis = Millis(250);
-/// Time for one answer of one etcd member. Two of three may hang, and the lease still lives.
+/// Timeout for a request to one etcd member. It is short enough to renew a lease in time even if
+/// two of three members hang.
 pub const LEASE_REQUEST_TIMEOUT: Millis = Millis(500);
 /// Time to give back all leases while the process ends.
 pub const LEASE_STOP_MAX: Millis = Millis(1_000);
@@ -410,11 +416,13 @@ pub const LEASE_TRUSTED_TTL_MAX: Millis = Millis(60_000);
 /// Part of a lease that is not used, because two clocks do not run alike. Crystals differ by far
 /// less.
 pub const LEASE_DRIFT_PERCENT: u64 = 2;
-/// Keys that one request takes or gives back. etcd allows 128 operations by default.
+/// The most group keys that one etcd request acquires or releases. etcd allows 128 operations by
+/// default.
 pub const LEASE_KEYS_PER_REQUEST: usize = 64;
+/// The most keys that one response of etcd lists.
 pub const LEASE_ENTRIES_PER_PAGE: usize = 2 * GROUPS_MAX;
-/// Keys of one cluster in all: the most that thirty nodes lead. With more, no lease is granted
-/// until some have ended.
+/// The most etcd keys of one cluster: enough for all groups that thirty nodes can lead. Beyond
+/// this, no lease is granted until some have ended.
 pub const LEASE_ENTRIES_MAX: usize = 32 * GROUPS_MAX;
 /// Longest answer of etcd: a page of keys with the longest names of cluster and node.
 pub const LEASE_ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -440,8 +448,9 @@ pub const ENDPOINTS_EVER_MAX: usize = 256;
 pub const ROUTES_EVER_MAX: usize = 8192;
 /// How long a reload waits for a core to apply it. A stuck core is reported.
 pub const RELOAD_TIMEOUT: Millis = Millis(5_000);
-/// The queue of a removed endpoint stays open this long for requests on their way into it: longer
-/// than a request may wait for its endpoints, and its source for the answer.
+/// The queue of a removed endpoint stays open this long for requests that are still on their way
+/// into it. This exceeds the timeouts for the endpoints' responses and for responding to the
+/// source.
 pub const QUEUE_RETIRE_MAX: Millis = Millis(180_000);
 /// Longest file that a configuration names: a certificate chain, a key, a password.
 pub const NAMED_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -454,8 +463,9 @@ pub const QUEUE_BYTES_MAX: u64 = 10 << 30;
 pub const QUEUE_BACKOFF: (Millis, Millis) = (Millis(30), Millis(5000));
 /// Most requests of a queue under way at once: as many as a Prometheus has shards.
 pub const QUEUE_SENDS_MAX: usize = 50;
-/// Size of a segment, unless one record is longer. It is preallocated, and a start reads through it
-/// in 40 ms. A drained queue still takes one, and [`QUEUE_SPARES_MAX`] files as long.
+/// Size of a segment file of a disk queue, unless one record is longer. It is preallocated, and
+/// takes 40 ms to read at startup. An empty queue still keeps one segment, and up to
+/// [`QUEUE_SPARES_MAX`] spare files of the same size.
 pub const QUEUE_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// Minimum number of segments per queue, since space is freed in whole segments. A small queue gets
 /// smaller segments.
@@ -466,7 +476,7 @@ pub const QUEUE_SYNC_EVERY: Millis = Millis(200);
 /// Unsynced records are tracked in this many ranges per sync interval. If the endpoint keeps up,
 /// only the last range is unsent.
 pub const QUEUE_STRETCHES_PER_SYNC: u64 = 8;
-/// Most ranges that are tracked while a disk hangs.
+/// The most ranges of unsynced records that a queue tracks while its disk hangs.
 pub const QUEUE_STRETCHES_MAX: usize = 16;
 /// Full segments that may await a sync before the next is started. A restart has to sync these and
 /// the last one.
@@ -477,7 +487,7 @@ pub const QUEUE_IN_FLIGHT_MAX: usize = 64;
 /// Records that a core examines in a row. Finding the series of a large one takes a quarter of a
 /// millisecond.
 pub const QUEUE_RECORDS_PER_TURN: usize = 4;
-/// Records read ahead where they are sent one by one: enough that the sender never waits.
+/// Records that a queue reads ahead if it sends one at a time: enough that the sender never waits.
 pub const QUEUE_READ_AHEAD: usize = 8;
 /// Bytes of unsent records that the sender may hold, though one record is always allowed. This
 /// bounds the memory for draining a queue.
@@ -507,7 +517,7 @@ pub const QUEUE_SPARES_MAX: usize = 2;
 pub const QUEUE_SLOW_WRITE: Millis = Millis(10);
 /// How long after a slow write the cores avoid waiting for further writes.
 pub const QUEUE_SLOW_FOR: Millis = Millis(10_000);
-/// Time for which a failed or full disk is left alone.
+/// How long to wait before using a failed or full disk again.
 pub const QUEUE_RETRY: Millis = Millis(1_000);
 /// Room in the smallest queue for a request besides its body: its head and the record around it.
 pub const QUEUE_HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -518,8 +528,8 @@ pub const QUEUE_SEARCH_BYTES: usize = 64 * 1024;
 /// Series per request that are tracked individually to keep requests in order. A Prometheus sends
 /// 2000 samples per request. For all requests that may be read ahead, this takes 8 MiB.
 pub const QUEUE_TRACKED_SERIES_MAX: usize = 16 * 1024;
-/// Longest Retry-After that is obeyed. An endpoint that asks for a day by mistake is retried before
-/// anybody notices.
+/// Longest Retry-After that is obeyed, so that an endpoint that asks for a day by mistake is still
+/// retried within minutes.
 pub const RETRY_AFTER_MAX: Millis = Millis(300_000);
 /// Bytes of the newest records that are kept in memory to overtake a backlog: a few seconds of a
 /// busy group. As many again may be in flight.
@@ -527,7 +537,7 @@ pub const QUEUE_FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Records this much older than the newest no longer overtake a backlog. Otherwise, after an
 /// outage, they would delay the current data that people look at.
 pub const QUEUE_FRESH_AGE_MAX: Millis = Millis(5_000);
-/// Fresh records that may be in flight at once.
+/// The most new records that may be in flight at once, ahead of a queue's backlog.
 pub const QUEUE_FRESH_IN_FLIGHT_MAX: usize = 16;
 /// Ranges of records that were sent ahead of the backlog. While the endpoint responds, they form
 /// one range. At this limit, some records are sent twice.
@@ -582,6 +592,7 @@ pub const PASSWORDS_WAITING_PER_ADDRESS_MAX: usize = 64;
 /// How long a wrong password is cached, so that a Prometheus with an outdated one does not cost a
 /// hash per retry.
 pub const WRONG_PASSWORD_REMEMBERED: Millis = Millis(30_000);
+/// The most wrong passwords that are cached.
 pub const WRONG_PASSWORDS_MAX: usize = 256;
 /// Interval at which a core logs the same handshake failure again.
 pub const HANDSHAKE_FAULTS_LOGGED_EVERY: Millis = Millis(10_000);
@@ -590,4 +601,5 @@ pub const PASSWORD_DEADLINE: Millis = Millis(30_000);
 /// With this many admin connections, those without a request are closed after
 /// [`ADMIN_CROWDED_IDLE_MAX`].
 pub const ADMIN_CROWDED_CONNECTIONS: usize = ADMIN_CONNECTIONS_MAX * 3 / 4;
+/// Idle timeout of admin connections while the admin listener is near its connection limit.
 pub const ADMIN_CROWDED_IDLE_MAX: Millis = Millis(500);

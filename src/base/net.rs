@@ -10,6 +10,7 @@ use std::str::FromStr;
 /// Bits before the IPv4 address in an IPv4-mapped one.
 const MAPPED_BITS: u8 = 96;
 
+/// An IP network in CIDR notation, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Net {
     /// The lowest address of the network.
@@ -18,6 +19,7 @@ pub struct Net {
     bits: u8,
 }
 
+/// The reason why text could not be parsed as an IP network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetFault {
     Malformed,
@@ -81,6 +83,7 @@ impl fmt::Display for NetFault {
     }
 }
 
+/// Returns the number of bits in an address of this family.
 fn width(ip: IpAddr) -> u8 {
     match ip {
         IpAddr::V4(_) => 32,
@@ -88,6 +91,7 @@ fn width(ip: IpAddr) -> u8 {
     }
 }
 
+/// Returns the lowest address of the network with a prefix of `bits` bits that contains `ip`.
 fn lowest(ip: IpAddr, bits: u8) -> IpAddr {
     let behind = u32::from(width(ip) - bits);
     match ip {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use twox_hash::XxHash3_64;
 
+/// A hash of a source's tenant, group and name, which is the same in every process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SourceKey(pub u64);
 

@@ -19,10 +19,12 @@ impl Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }
 
+    /// Returns the time `span` later, saturating.
     pub fn after(self, span: Millis) -> Millis {
         Millis(self.0.saturating_add(span.0))
     }
 
+    /// Multiplies the duration by `factor`, saturating.
     pub fn times(self, factor: u64) -> Millis {
         Millis(self.0.saturating_mul(factor))
     }

@@ -22,6 +22,7 @@ const STABLE_WITHIN_MS: u64 = 2_000;
 /// Smallest offset at which a clock is reported as wrong.
 pub const REPORTABLE_CLOCK_OFFSET_MIN: Millis = Millis(5_000);
 
+/// Estimates how far a source's clock is ahead of ours, from the timestamps of its samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockOffset {
     /// Sample timestamp minus arrival time, for the latest requests.
@@ -29,6 +30,7 @@ pub struct ClockOffset {
     count: usize,
     read_at: Millis,
     offset_ms: Option<i64>,
+    /// A lower offset that has been measured, but has not been stable for long enough.
     lower: Option<LowerOffsetCandidate>,
 }
 
@@ -41,6 +43,7 @@ struct LowerOffsetCandidate {
 }
 
 impl ClockOffset {
+    /// Returns whether it is time for another reading.
     pub fn is_due(&self, now: Millis) -> bool {
         self.count == 0 || now.since(self.read_at) >= READING_EVERY
     }

@@ -13,7 +13,7 @@ use crate::base::limits::NAME_BYTES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::election::source::{GroupName, SourceName, Weight};
 
-/// [`read_counter`] rejects values from this limit up.
+/// [`read_counter`] rejects values from this limit up, so that incrementing one cannot overflow.
 pub const COUNTER_LIMIT: u64 = 1 << 62;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use crate::base::limits::LOW_MARK_SLACK;
 use crate::base::time::UnixMillis;
 
+/// Timestamps that show how far a group's data has been delivered, readable without its ledger.
 #[derive(Debug, Default)]
 pub struct DeliveryMarks {
     /// This node has delivered all samples older than this.
@@ -52,6 +53,7 @@ impl AtomicTime {
         self.0.store(time.0, Ordering::Relaxed);
     }
 
+    /// Sets the time, unless it is already later.
     pub fn raise(&self, time: UnixMillis) {
         self.0.fetch_max(time.0, Ordering::Relaxed);
     }

@@ -70,7 +70,9 @@ pub struct PauseHistory {
     last_heard: Millis,
     /// Pauses of the current and the previous observation window.
     pauses: DurationHistogram,
+    /// Pauses of the current observation window only.
     current_window_pauses: DurationHistogram,
+    /// When the current observation window began.
     span_start: Millis,
     connections: ConnectionHabit,
     /// The source's scrape interval, see [`PauseHistory::set_scrape_interval`].
@@ -111,8 +113,8 @@ impl ConnectionHabit {
                 None if self.last_heard.since(self.reconnected_at) >= UNUSUAL_PAUSE_MIN => {
                     self.on_connection_survived(pause.after(TICK_100MS.times(4)));
                 }
-                // Proves nothing: the requests of one scrape may share a connection that then
-                // closes.
+                // A connection that survives so soon after a reconnect proves nothing: the requests
+                // of one scrape may share a connection that then closes.
                 None => {}
             }
         }
@@ -208,6 +210,7 @@ impl PauseHistory {
         self.last_heard = self.last_heard.max(last_heard);
     }
 
+    /// Returns the histogram of the source's recent pauses between requests.
     pub fn rhythm(&self) -> &DurationHistogram {
         &self.pauses
     }
@@ -257,6 +260,7 @@ impl PauseHistory {
         self.rhythm().longest.times(2).min(self.silence_limit_max(expiry)).max(expiry.expiry)
     }
 
+    /// Returns the upper bound of the timeout: `expiry_max`, or 125 % of the usual pause if longer.
     fn silence_limit_max(&self, expiry: &Expiry) -> Millis {
         let late = Millis(self.usual().min(SCRAPE_INTERVAL_MAX).0 * 5 / 4);
         expiry.expiry_max.max(late)

@@ -31,7 +31,7 @@ pub struct GroupState {
     /// Unique within this process.
     pub id: GroupId,
     pub name: GroupName,
-    /// Shared by all seats of a group.
+    /// How far the group's data has been delivered. Shared by all seats of a group.
     pub marks: Arc<DeliveryMarks>,
     /// Requests that were answered 503 before their source was registered.
     pub refusals: RefusalLog,
@@ -41,12 +41,15 @@ pub struct GroupState {
     pub parent_group: Option<GroupName>,
     view: ArcSwap<GroupView>,
     sources: ArcSwap<KnownSources>,
-    /// Shared by all seats of a group.
+    /// This node's right to lead the group. Shared by all seats of a group.
     lead: Arc<GroupLead>,
     operator_request: ArcSwapOption<OperatorRequest>,
+    /// The latest promotions, kept to detect flapping.
     seat_history: ArcSwap<SeatHistory>,
+    /// Set if the group has lost its last standby.
     lost_standby: ArcSwapOption<LostStandby>,
     progress: ArcSwapOption<GroupProgress>,
+    /// Warnings about differences between the replicas.
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
     /// Set by the first sweep for unused groups, so that a new group survives that sweep.
     survived_first_sweep: AtomicBool,
@@ -87,6 +90,7 @@ pub struct OperatorRequest {
     pub until: Millis,
 }
 
+/// The sources of a seat, live or lost, that have not been forgotten yet.
 #[derive(Debug, Default)]
 pub struct KnownSources {
     /// In no order.
@@ -234,6 +238,7 @@ impl GroupState {
         now.0 < self.lead.reconnects_until.load(Ordering::Relaxed)
     }
 
+    /// Sets the time until which sources may be disconnected because they are moving between nodes.
     pub fn set_reconnects_until(&self, until: Millis) {
         // Relaxed: see `may_lead`.
         self.lead.reconnects_until.store(until.0, Ordering::Relaxed);
@@ -261,6 +266,7 @@ impl GroupState {
         }
     }
 
+    /// Returns the pending request to transfer the group's ledger to the next leader, if any.
     pub fn lead_transfer(&self) -> Guard<Option<Arc<LeadTransfer>>> {
         self.lead.transfer.load()
     }
@@ -414,6 +420,7 @@ pub struct GroupRegistry {
     cores: usize,
     groups_max: AtomicUsize,
     sources_max: AtomicUsize,
+    /// The sources that were promoted before a restart, for which their groups wait.
     reserved: ReservedPromotions,
     lost_groups: ArcSwap<Vec<LostGroup>>,
     /// Progress of groups that were removed, or that existed before a restart.
@@ -422,7 +429,9 @@ pub struct GroupRegistry {
     initial_view: GroupView,
     /// Changes of the promoted source in all groups, by cause.
     promotions: [AtomicU64; Cause::ALL.len()],
+    /// The cluster has a node that runs an older release.
     has_earlier_node: AtomicBool,
+    /// This node is shutting down, and accepts no groups from other nodes.
     is_leaving: AtomicBool,
 }
 
@@ -479,7 +488,8 @@ impl GroupRegistry {
         self.has_earlier_node.load(Ordering::Relaxed)
     }
 
-    /// Sets the flag and returns whether it changed. Only the cluster thread calls this.
+    /// Records whether the cluster has a node of an older release, and returns whether that has
+    /// changed. Only the cluster thread calls this.
     pub fn set_has_earlier_node(&self, has_earlier_node: bool) -> bool {
         let is_change = self.has_earlier_node() != has_earlier_node;
         if is_change {
@@ -510,6 +520,7 @@ impl GroupRegistry {
         GroupRegistry { initial_view: GroupView::LEADERLESS, ..self }
     }
 
+    /// Makes groups wait for the sources that were promoted before a restart.
     pub fn with_reserved(self, reserved: ReservedPromotions) -> GroupRegistry {
         GroupRegistry { reserved, ..self }
     }

@@ -19,6 +19,7 @@ pub struct HeardSource {
     pub payload: Payload,
 }
 
+/// The published state of a seat: which source is promoted, and which node leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupView {
     /// Increases with each change.
@@ -26,6 +27,7 @@ pub struct GroupView {
     /// The promoted source, as it was seen at its promotion.
     pub promoted: Option<HeardSource>,
     pub role: NodeRole,
+    /// Whether an operator has protected the promoted source from sources with a higher weight.
     pub pin: PinState,
     /// The latest change of the promoted source, if it involved remote write.
     pub handover: Option<Handover>,
@@ -277,6 +279,7 @@ impl GroupView {
         }
     }
 
+    /// Returns the view after a request from a source, which may promote it. `None`: no change.
     fn on_heard(&self, heard: HeardSource) -> Option<GroupView> {
         if self.judge(heard.source, heard.weight, heard.payload) != RouteDecision::Elect {
             return None;
@@ -308,6 +311,7 @@ impl GroupView {
         GroupView { epoch, promoted, role: self.role, pin: PinState::Unpinned, handover }
     }
 
+    /// Returns the view once another node, or no node, leads the group. `None`: no change.
     fn on_lead_lost(&self, role: NodeRole) -> Option<GroupView> {
         (role != self.role).then_some(GroupView {
             epoch: Epoch(self.epoch.0 + u64::from(self.role == NodeRole::Leader)),
@@ -319,6 +323,7 @@ impl GroupView {
         })
     }
 
+    /// Returns the view once this node leads the group. `None`: it already does.
     fn on_lead_taken(&self, prior: PriorLead) -> Option<GroupView> {
         if self.role == NodeRole::Leader {
             return None;

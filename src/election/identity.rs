@@ -36,12 +36,14 @@ pub struct IdentityConfig {
     pub replica_labels: Arc<ReplicaLabels>,
 }
 
+/// The group, name and weight that were determined for the sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceIdentity {
     /// The `highlander_group` parameter, or the rules' group.
     pub group: Box<[u8]>,
     pub name: SourceName,
-    /// See [`IdentityMode::login_of_unnamed`].
+    /// The user and certificate name of a sender that is identified by its address. See
+    /// [`IdentityMode::login_of_unnamed`].
     pub login_of_unnamed: Option<String>,
     pub weight: Weight,
     /// The request's weight parameter would apply, but is not a number.
@@ -86,6 +88,7 @@ pub struct SenderInfo<'w> {
     /// The `highlander_source` parameter.
     pub source: Option<&'w [u8]>,
     pub address: SocketAddr,
+    /// A number that distinguishes successive connections from the same port.
     pub connection: u64,
 }
 
@@ -121,6 +124,7 @@ impl IdentityMode {
         }
     }
 
+    /// Returns the sender's name from its parameter or login, which does not depend on its address.
     fn stable_name<'w>(self, sender: &SenderInfo<'w>) -> Option<&'w [u8]> {
         let known = || sender.user.or(sender.cert).map(str::as_bytes);
         match self {
@@ -167,6 +171,7 @@ impl RuleMatch {
     }
 }
 
+/// The weight and the group that a source rule assigns to matching senders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleResult {
     pub weight: Option<Weight>,
@@ -174,12 +179,14 @@ pub struct RuleResult {
     pub group: Option<Box<[u8]>>,
 }
 
+/// An operator's rule that assigns a weight or a group to matching senders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceRule {
     pub applies_to: RuleMatch,
     pub result: RuleResult,
 }
 
+/// The operator's rules for weights and groups. Only the first matching rule applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceRules {
     /// In the operator's order.

@@ -20,9 +20,10 @@ pub struct SourceSummary {
     pub seat: Option<SeatSummary>,
 }
 
+/// A seat's state as its leader recorded it, from which another process can resume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeatSummary {
-    /// 1 for the group itself.
+    /// The seat's number within its group. 1 for the group itself.
     pub number: u16,
     /// The source is known to belong to this seat.
     pub is_placed: bool,

@@ -12,12 +12,14 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use crate::base::limits::{SENDER_BATCH_WAIT_MAX, TICK_100MS};
 use crate::base::time::Millis;
 
+/// In mirror mode, tracks whether a source that pushes to this node also reaches the leader.
 #[derive(Debug, Default)]
 pub struct MirrorState {
     /// Time of the last request that was not relayed by another node; 0 if there was none.
     heard_directly: AtomicU64,
     /// The last time at which a leader is known to have heard the source.
     heard_by_leader: AtomicU64,
+    /// A `MirrorReach`: the nodes that the source's requests reach.
     reach: AtomicU8,
 }
 
@@ -29,6 +31,7 @@ pub enum MirrorReach {
     Unconfirmed,
     /// The leader misses this source. Held requests are being transferred, and new ones wait.
     OnlyHere,
+    /// The leader misses this source, so this node relays its requests.
     Relayed,
 }
 
@@ -40,6 +43,7 @@ impl MirrorState {
         }
     }
 
+    /// Returns when the source last sent a request that no other node had relayed.
     pub fn heard_directly(&self) -> Option<Millis> {
         Some(Millis(self.heard_directly.load(Ordering::Relaxed))).filter(|it| *it > Millis(0))
     }
@@ -54,6 +58,7 @@ impl MirrorState {
         self.reach() != MirrorReach::Both && arrived.after(SENDER_BATCH_WAIT_MAX) > heard
     }
 
+    /// Returns whether the source's requests reach the leader too, or only this node.
     pub fn reach(&self) -> MirrorReach {
         let all = [
             MirrorReach::Both,

@@ -12,7 +12,9 @@ use crate::election::source::{Payload, SourceId, Weight};
 /// One source of a group at the moment of a check.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
+    /// The source's ID, weight and address, as of its latest request.
     pub heard: HeardSource,
+    /// The source's connections and recent activity.
     pub presence: Presence,
     pub pauses: PauseHistory,
     pub newest_sample: Option<UnixMillis>,
@@ -49,6 +51,7 @@ pub struct GroupSnapshot<'c> {
     pub view: GroupView,
     /// All sources. A promoted source that is missing here was lost and forgotten.
     pub candidates: &'c [Candidate],
+    /// The source that an operator has asked to promote or pin.
     pub wanted: Option<WantedSource>,
     /// False if this node may be partitioned: it would miss relayed requests, and the next leader
     /// would not learn of its decisions.
@@ -140,6 +143,7 @@ fn rank(candidate: &Candidate) -> (Weight, Millis) {
 pub struct ViewChange {
     before: GroupView,
     after: GroupView,
+    /// The timeout that expired, if the promoted source was lost to silence.
     lost_after: Option<Millis>,
     cause: Option<Cause>,
 }

@@ -21,6 +21,7 @@ const UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
 #[derive(Debug, Default)]
 pub struct RefusalLog(ArcSwap<Vec<RefusalPeriod>>);
 
+/// A run of 503 responses in quick succession, all for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RefusalPeriod {
     reason: Refusal,

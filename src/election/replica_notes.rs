@@ -8,7 +8,7 @@ use std::fmt;
 pub struct ReplicaNote(String);
 
 impl ReplicaNote {
-    /// Two sources send the same series except for the labels in `names`.
+    /// Warns that two sources send the same series except for the labels in `names`.
     pub fn labels(standby: &str, promoted: &str, names: Vec<String>) -> ReplicaNote {
         let (standby, promoted) = (standby.escape_debug(), promoted.escape_debug());
         let (names, flag) = (names.join("', '"), names.join(","));
@@ -19,7 +19,8 @@ impl ReplicaNote {
         ))
     }
 
-    /// The promoted source lacks `tenths` tenths of the standby's series. `example` may be empty.
+    /// Warns that the promoted source lacks `tenths` tenths of the standby's series. `example` may
+    /// be empty.
     pub fn missing(standby: &str, promoted: &str, tenths: usize, example: String) -> ReplicaNote {
         let (standby, promoted) = (standby.escape_debug(), promoted.escape_debug());
         ReplicaNote(format!(
@@ -30,7 +31,7 @@ impl ReplicaNote {
         ))
     }
 
-    /// The source sends each series twice in a scrape interval.
+    /// Warns that a source sends each series twice in a scrape interval.
     pub fn twice(source: &str) -> ReplicaNote {
         let source = source.escape_debug();
         ReplicaNote(format!(
@@ -41,7 +42,7 @@ impl ReplicaNote {
         ))
     }
 
-    /// The source sends each series under several values of `label`.
+    /// Warns that a source sends each series under several values of `label`.
     pub fn shared(source: &str, label: String) -> ReplicaNote {
         let source = source.escape_debug();
         ReplicaNote(format!(
@@ -51,7 +52,8 @@ impl ReplicaNote {
         ))
     }
 
-    /// Entire requests of the source differ in `label`, which identifies an HA pair.
+    /// Warns that servers of several HA pairs seem to share one source name: whole requests differ
+    /// in `label`, which identifies a pair.
     pub fn pairs(source: &str, label: &str) -> ReplicaNote {
         let source = source.escape_debug();
         ReplicaNote(format!(
@@ -61,8 +63,8 @@ impl ReplicaNote {
         ))
     }
 
-    /// The shard `labelled` also sends series of the shard `other`, and keeps its replica label on
-    /// them.
+    /// Warns that two Prometheus shards send some of the same series, on which the shard `labelled`
+    /// therefore keeps its replica label.
     pub fn shards(labelled: &str, other: &str, example: String) -> ReplicaNote {
         let (labelled, other) = (labelled.escape_debug(), other.escape_debug());
         ReplicaNote(format!(

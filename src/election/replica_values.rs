@@ -59,8 +59,10 @@ pub struct SenderContext<'c> {
     pub now: Millis,
 }
 
+/// How the sender of a request's series is identified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sender {
+    /// This replica label value identifies the sender.
     Labelled(ReplicaValue),
     /// No label identifies the sender, so the request head does.
     ByHead,
@@ -144,11 +146,13 @@ impl Sender {
     }
 }
 
+/// The replica label values that one group has recently sent.
 #[derive(Debug, Default)]
 struct GroupValues {
     values: HashMap<ReplicaValue, KnownValue>,
     /// Memory used by the values. It only shrinks at a sweep.
     bytes: usize,
+    /// A recent example of a replica label that was left on its series, for the status.
     kept: Option<KeptLabel>,
 }
 
@@ -190,6 +194,8 @@ impl GroupValues {
         Attribution { senders, was_misnamed }
     }
 
+    /// Records that `client` has sent a replica label value, and whether it came with an `up`
+    /// series.
     fn learn(&mut self, tally: &Tally, client: ClientId, now: Millis) {
         let known = self.values.entry(tally.value.clone()).or_default();
         known.is_new = known.clients.is_empty();
@@ -281,25 +287,31 @@ impl GroupValues {
         }
     }
 
+    /// Returns whether a value is known to belong to the series itself, and so identifies no
+    /// sender.
     fn is_series_label(&self, value: &ReplicaValue) -> bool {
         self.values.get(value).is_some_and(KnownValue::is_series_label)
     }
 
+    /// Returns whether `client` has recently sent a label value that identifies a replica.
     fn has_sender_from(&self, client: ClientId) -> bool {
         let mut senders = self.values.values().filter(|known| !known.is_series_label());
         senders.any(|known| known.clients.iter().any(|(it, _)| *it == client))
     }
 }
 
+/// The evidence on whether one replica label value identifies a sender.
 #[derive(Debug, Default)]
 struct KnownValue {
     /// The value has been seen in only one request.
     is_new: bool,
+    /// An `up` series has carried the value, so it is not merely an exporter's label.
     has_up: bool,
     /// Several clients have sent the value concurrently. Never reset, or series would change their
     /// labels when a replica dies.
     has_concurrent_clients: bool,
-    /// Set if the value belongs to the series itself: the sender in whose request that was found.
+    /// Set if the value is an ordinary label of its series, and names no replica. Holds the sender
+    /// of the request in which that was discovered.
     series_label_in_sender: Option<ReplicaValue>,
     /// The latest clients and when each was heard, most recent last.
     clients: Vec<(ClientId, Millis)>,
@@ -321,6 +333,7 @@ impl KnownValue {
         self.heard_at = now;
     }
 
+    /// Returns whether the value belongs to the series itself, and so identifies no sender.
     fn is_series_label(&self) -> bool {
         self.series_label_in_sender.is_some()
     }

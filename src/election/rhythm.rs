@@ -12,13 +12,16 @@ const DURATION_BUCKETS: usize = 12;
 /// A duration that occurs this often is usual.
 const USUAL_OCCURRENCES_MIN: u32 = UNUSUAL_PAUSES_MAX + 1;
 
+/// A histogram of durations, such as a source's pauses, that tells usual ones from outliers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DurationHistogram {
     pub longest: Millis,
     /// The second longest duration: at least two durations were this long or longer.
     pub second: Millis,
-    /// Cached, because it is read every 100 ms and changes far less often.
+    /// The longest duration that is not an outlier. Cached, because it is read every 100 ms and
+    /// changes far less often.
     usual: Millis,
+    /// The buckets, shortest durations first.
     classes: [DurationBucket; DURATION_BUCKETS],
 }
 
@@ -36,6 +39,7 @@ impl DurationHistogram {
         self.usual
     }
 
+    /// Computes the longest duration that occurs often, or accounts for most of the time.
     fn find_usual(&self) -> Millis {
         let repeated = if self.longest > self.second.times(2) { self.second } else { self.longest };
         let all: u64 = self.classes.iter().map(|class| class.total.0).sum();

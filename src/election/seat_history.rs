@@ -10,6 +10,7 @@ use crate::election::group_view::Cause;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeatHistory(Vec<Promotion>);
 
+/// A past promotion: which source was promoted, when, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promotion {
     /// The source's name without a port, so that it survives reconnects.
@@ -28,6 +29,7 @@ pub struct SeatFlapping {
 }
 
 impl SeatHistory {
+    /// Returns the history with a promotion appended, and the oldest dropped if it is full.
     pub fn with(&self, promotion: Promotion) -> SeatHistory {
         let known = self.0.len().saturating_sub(FLAPPING_PROMOTIONS_MIN - 1);
         SeatHistory(self.0[known..].iter().cloned().chain([promotion]).collect())

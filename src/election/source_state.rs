@@ -30,6 +30,7 @@ const NEVER: u64 = u64::MAX;
 /// Marks a missing clock offset or clock reading.
 const NO_OFFSET: i64 = i64::MIN;
 
+/// The state of a source that all threads share: its connections, activity and timeouts.
 #[derive(Debug)]
 pub struct SourceState {
     pub id: SourceId,
@@ -38,8 +39,11 @@ pub struct SourceState {
     pub name_without_port: Arc<str>,
     /// The source's requests that were answered 503.
     pub refusals: RefusalLog,
+    /// Fingerprints of the source's credentials, to warn if they differ from a replica's.
     pub credentials: CredentialLog,
+    /// The URLs that the source writes to, to warn if they differ from a replica's.
     pub destinations: DestinationLog,
+    /// In mirror mode, whether the source also reaches the leader.
     pub mirror: MirrorState,
     /// Number of its connections, over all cores; or [`ATTACHED_FORGOTTEN`].
     attached_connections: AtomicU32,
@@ -57,14 +61,17 @@ pub struct SourceState {
     /// The estimated clock offset in milliseconds, or [`NO_OFFSET`].
     clock_offset: AtomicI64,
     address: ArcSwap<SocketAddr>,
-    /// Start and length of the grace period for a source that is expected over from another node.
+    /// When the grace period began in which a source of another node may reconnect to this one.
     expected_since: AtomicU64,
+    /// The length of the grace period for reconnecting, in milliseconds.
     expected_within: AtomicU64,
+    /// The source's state as reported by another leader, or by the process before a restart.
     inherited: ArcSwapOption<InheritedSource>,
     /// Time of the source's last request, as of when the ticker last found it lost.
     lost_at: AtomicU64,
     /// The source's shortest scrape interval; 0: not known.
     interval: AtomicU64,
+    /// The seat that the source belongs to has been determined.
     is_placed: AtomicBool,
     /// Id of the seat that the source was moved to; 0 if it was never moved.
     seat: AtomicU64,
@@ -236,7 +243,8 @@ impl SourceState {
 
     pub fn on_answered(&self, core: usize, now: Millis, answered: SenderReaction) {
         let stamp = now.0 * 4 + answered as u64;
-        // Relaxed: time and effect share one number, so they are always consistent.
+        // Relaxed: the time and the sender's expected reaction share one atomic, so they always
+        // match.
         self.cores[core].last_answer_stamp.store(stamp, Ordering::Relaxed);
     }
 
@@ -253,6 +261,7 @@ impl SourceState {
         self.is_placed.load(Ordering::Relaxed)
     }
 
+    /// Records that the source's seat has been determined.
     pub fn on_placed(&self) {
         // Relaxed: see `is_placed`.
         self.is_placed.store(true, Ordering::Relaxed);
@@ -289,6 +298,8 @@ impl SourceState {
         self.lacking_series_streak.load(Ordering::Relaxed) == 1
     }
 
+    /// Records whether the latest comparison found the source lacking too many of a replica's
+    /// series.
     pub fn on_overlap_count(&self, lacks_series: bool) {
         // Relaxed: it has one writer.
         let before = self.lacking_series_streak.load(Ordering::Relaxed);
@@ -384,6 +395,8 @@ impl SourceState {
         self.inherited.store(Some(Arc::new(merged)));
     }
 
+    /// Returns the source's state as reported by another leader, or by the process before a
+    /// restart.
     pub fn inherited(&self) -> Option<Arc<InheritedSource>> {
         self.inherited.load_full()
     }

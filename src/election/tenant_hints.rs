@@ -37,6 +37,7 @@ use crate::wire::http::head::{query_pairs, target_path};
 /// Minimum time between recorded changes, so that per-request signatures cause no contention.
 const CREDENTIAL_UPDATE_INTERVAL_MIN: Millis = Millis(1_000);
 
+/// The history of each header that may carry credentials.
 type Histories = [CredentialHistory; CREDENTIAL_HEADERS.len()];
 
 /// One source's credentials, by header; `None` before its first request. Any thread may read and
@@ -86,10 +87,12 @@ impl CredentialHistory {
         CredentialHistory { current, since, previous: None, is_settled: false }
     }
 
+    /// Returns whether the credentials count as stable, and `sent` is their current value.
     fn is_settled_on(&self, sent: Fingerprint) -> bool {
         self.is_settled && self.current == sent
     }
 
+    /// Returns the history after a request with the credentials `sent`.
     fn step(self, sent: Fingerprint, now: Millis) -> CredentialHistory {
         let age = now.since(self.since);
         if sent == self.current {
@@ -116,6 +119,7 @@ impl CredentialHistory {
         self.previous == Some(value) && now.since(self.since) < CREDENTIAL_CHANGE_GRACE
     }
 
+    /// Returns whether the source has recently replaced one token with another.
     fn is_rotating(&self, now: Millis) -> bool {
         let change = (self.previous, self.current);
         matches!(change, (Some(Fingerprint::Token(_)), Fingerprint::Token(_)))
@@ -135,6 +139,7 @@ const DESTINATION_RETENTION: Millis = Millis(150_000);
 /// Parameters by which InfluxDB and GreptimeDB choose a database.
 const DATABASE_PARAMETERS: [&str; 5] = ["db", "rp", "bucket", "org", "orgID"];
 
+/// The paths and queries that one source has recently written to.
 #[derive(Debug, Default)]
 pub struct DestinationLog(CopyOnWrite<Vec<Destination>>);
 

@@ -10,16 +10,19 @@ use crate::base::time::Millis;
 use crate::election::expiry::Expiry;
 use crate::election::source::MergeMode;
 
+/// The settings that background threads and ledgers read. A reload replaces them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThreadSettings {
     /// Interval between checks for silent sources, `--health-tick`.
     pub tick: Millis,
+    /// The timeouts after which a silent source is lost.
     pub expiry: Expiry,
     /// A promoted source that lags by more than this is replaced, `--max-lag`.
     pub lag_max: Option<Millis>,
     /// A promoted source with less than this percentage of a replica's series is replaced,
     /// `--min-coverage`.
     pub coverage_min: usize,
+    /// How much of the standbys' data is stored, `--merge`.
     pub merge: MergeMode,
     /// Each source pushes to every node of a cluster.
     pub is_mirror: bool,

@@ -12,6 +12,7 @@ use crate::base::limits::{
 use crate::base::time::Millis;
 use crate::journal::record::Record;
 
+/// Queues the journal records that one core copies to another node.
 #[derive(Debug, Default)]
 pub struct Outbox {
     batches: VecDeque<CopyBatch>,
@@ -20,6 +21,7 @@ pub struct Outbox {
     failed: Option<Millis>,
 }
 
+/// Encoded journal records that are sent to another node in one request.
 #[derive(Debug, Default)]
 pub struct CopyBatch {
     pub bytes: Vec<u8>,

@@ -33,13 +33,16 @@ use crate::wire::remote_write::write_request::{WriteRequest, digest_of};
 /// Magic bytes at the start of a file. The digit is the format version.
 pub const SEGMENT_HEAD: &[u8] = b"HLHOLD1\n";
 
+/// The zeroed frame header that marks the end of the records in a file.
 pub const END: [u8; FRAME_BYTES] = [0; FRAME_BYTES];
 
-/// The salt of records between nodes.
+/// The checksum seed for records that are sent to another node. In a file, its number is the seed.
 pub const COPY_SALT: Salt = Salt(0);
 
+/// The size of a record's header: two lengths and a checksum.
 const FRAME_BYTES: usize = 16;
 
+/// A journal entry: a held, sent or answered request, with the state of its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'r> {
     /// Orders records across cores and across restarts.
@@ -60,6 +63,7 @@ pub struct RecordSource {
     pub summary: SourceSummary,
 }
 
+/// The part of a journal record that describes the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordContent<'r> {
     pub kind: RecordKind,
@@ -72,6 +76,7 @@ pub struct RecordContent<'r> {
     body_digest: u128,
 }
 
+/// The event or data that a journal record stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
     Held = 1,
@@ -90,6 +95,7 @@ pub enum RecordKind {
 }
 
 impl<'r> RecordContent<'r> {
+    /// Returns the record content for a request whose samples are held.
     pub fn held(request: &'r WriteRequest, head: &'r [u8]) -> RecordContent<'r> {
         let sent = RecordContent::sent(request, head);
         let kind =
@@ -97,6 +103,7 @@ impl<'r> RecordContent<'r> {
         RecordContent { kind, id: request.original_digest_if_changed().unwrap_or(sent.id), ..sent }
     }
 
+    /// Returns the record content for a request that is about to be sent to the endpoints.
     pub fn sent(request: &'r WriteRequest, head: &'r [u8]) -> RecordContent<'r> {
         let (protocol, body, body_digest) = (request.protocol(), request.body(), request.digest());
         RecordContent {
@@ -218,6 +225,7 @@ impl RecordSource {
 /// Iterates over the records of a file or a batch of copies, stopping at the first damaged record.
 pub struct Records<'r> {
     rest: &'r [u8],
+    /// The checksum seed: the file's number, or `COPY_SALT`.
     salt: Salt,
 }
 

@@ -107,7 +107,9 @@ pub struct DeadlineSlot {
     busy_or_idle: Cell<BusyOrIdleWait>,
     is_over: Cell<bool>,
     waker: RefCell<Option<Waker>>,
+    /// The number of operations in a row that completed without waiting.
     immediate_completions: Cell<u32>,
+    /// The core's list of tasks that have yielded to let others run.
     yielded: Rc<YieldedTasks>,
 }
 
@@ -208,7 +210,8 @@ impl DeadlineSlot {
 pub struct Deadlines {
     slots: RefCell<Vec<Rc<DeadlineSlot>>>,
     yielded: Rc<YieldedTasks>,
-    /// See [`Deadlines::take_turn`].
+    /// A backlog request has already run in this pass of the event loop. See
+    /// [`Deadlines::take_turn`].
     is_turn_taken: Cell<bool>,
 }
 
@@ -274,11 +277,12 @@ impl Deadlines {
     }
 }
 
-/// A turn is remembered for one to two such periods, so that a scrape each minute sees every one.
+/// The longest event loop iteration is remembered for one to two such periods, so that a scrape
+/// each minute misses none.
 const LONGEST_TURN_WINDOW: Millis = Millis(60_000);
 
-/// Once a turn has lasted this long, no further body is decoded in it. A typical request takes
-/// about as long.
+/// Once an event loop iteration has lasted this long, no further body is decoded in it. A typical
+/// request takes about as long.
 const TURN_TIME_BUDGET: Nanos = Nanos(1_000_000);
 
 /// Measures the turns of an event loop. A turn is the work on all events that were ready at once.
@@ -289,11 +293,12 @@ const TURN_TIME_BUDGET: Nanos = Nanos(1_000_000);
 pub struct Turns {
     clock: Clock,
     began: Cell<Option<Nanos>>,
+    /// Wakes the task that runs last in an event loop iteration, and measures its length.
     last_task: RefCell<Option<Waker>>,
     longest: Cell<LongestTurns>,
 }
 
-/// The longest turn of a period, and that of the one before.
+/// The longest event loop iteration of the current minute, and that of the minute before.
 #[derive(Clone, Copy, Debug, Default)]
 struct LongestTurns {
     period: u64,
@@ -340,6 +345,7 @@ impl Turns {
         self.began.get().is_some_and(|began| self.clock.nanos().0 - began.0 >= TURN_TIME_BUDGET.0)
     }
 
+    /// Returns the duration of the longest event loop iteration in the last one to two minutes.
     pub fn longest(&self, now: Millis) -> Nanos {
         let [current, before] = self.longest.get().at(now).nanos;
         Nanos(current.max(before))
@@ -347,6 +353,7 @@ impl Turns {
 }
 
 impl LongestTurns {
+    /// Returns the values as of `now`, dropping those of periods that are too old.
     fn at(self, now: Millis) -> LongestTurns {
         let period = now.0 / LONGEST_TURN_WINDOW.0;
         match period.saturating_sub(self.period) {
@@ -356,6 +363,7 @@ impl LongestTurns {
         }
     }
 
+    /// Returns the values after an iteration that took `nanos`.
     fn with(self, nanos: u64) -> LongestTurns {
         LongestTurns { nanos: [self.nanos[0].max(nanos), self.nanos[1]], ..self }
     }

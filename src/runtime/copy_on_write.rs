@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 
+/// A value that is read without a lock, and updated by swapping in a modified copy.
 #[derive(Debug, Default)]
 pub struct CopyOnWrite<T>(ArcSwap<T>);
 

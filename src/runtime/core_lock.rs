@@ -12,6 +12,7 @@ use crossbeam::queue::SegQueue;
 
 use crate::runtime::waker::CoreWaker;
 
+/// A mutex that never blocks an event loop: a waiting core is woken when the lock is released.
 #[derive(Debug, Default)]
 pub struct CoreLock<T> {
     // A thread that panics ends the process, so the mutex is never found poisoned.
@@ -25,6 +26,7 @@ pub struct CoreLockGuard<'l, T> {
     _waiting: WakeOnDrop<'l>,
 }
 
+/// Wakes the cores that wait for the lock, when the guard is dropped.
 struct WakeOnDrop<'l>(&'l SegQueue<Arc<CoreWaker>>);
 
 impl<T> CoreLock<T> {

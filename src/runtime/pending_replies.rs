@@ -8,6 +8,7 @@ use std::task::{Poll, Waker};
 /// One core's outstanding requests to other threads, by number.
 #[derive(Debug)]
 pub struct PendingReplies<T> {
+    /// The requests that still await their reply, by number.
     open: RefCell<HashMap<u64, ReplySlot<T>>>,
     next: Cell<u64>,
 }

@@ -58,6 +58,7 @@ pub fn queue_descriptors(in_flight_max: usize) -> usize {
     QUEUE_DESCRIPTORS + 2 * in_flight_max
 }
 
+/// Returns the file descriptors to reserve for the admin listener, if there is one.
 pub fn admin_descriptors(is_there: bool) -> usize {
     if is_there { ADMIN_DESCRIPTORS } else { 0 }
 }

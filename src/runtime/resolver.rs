@@ -18,6 +18,7 @@ use crate::runtime::log::Log;
 #[derive(Clone, Debug)]
 pub struct ResolvedAddresses {
     found: Arc<ArcSwap<Vec<SocketAddr>>>,
+    /// Asks the resolver thread for an early look-up. `None` if the host is an IP address.
     retry: Option<Sender<()>>,
 }
 

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 
+/// Wakes a core's event loop from another thread, by writing a byte to a socket.
 #[derive(Debug)]
 pub struct CoreWaker(UnixStream);
 

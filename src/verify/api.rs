@@ -17,7 +17,7 @@ use crate::tls::ClientTls;
 use crate::wire::http::form;
 use crate::wire::http::url::{Scheme, Url, redacted};
 
-/// Some 700 000 samples, which take about 150 MB while they are read.
+/// The largest query response that is read: some 700 000 samples, which take about 150 MB to parse.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Prometheus' default limit for a query.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -38,7 +38,8 @@ impl From<String> for QueryError {
     }
 }
 
-/// One server. Its headers may be secrets, so there is no `Debug`.
+/// A client for one server's Prometheus query API. Its headers may be secrets, so it has no
+/// `Debug`.
 pub struct QueryApi {
     /// `host:port`.
     address: String,
@@ -135,6 +136,7 @@ impl QueryApi {
         self.strings(&format!("label/{label}/values"), selector, span)
     }
 
+    /// Calls a label API, and returns the names or values that it lists.
     fn strings(
         &self,
         api: &str,
@@ -156,7 +158,7 @@ impl QueryApi {
         connection.send(&request, Instant::now() + TIMEOUT, ANSWER_BYTES_MAX)
     }
 
-    /// Returns the `data` of an answer.
+    /// Calls `/api/v1/<api>` with these parameters, and returns the `data` field of the response.
     fn ask(&self, api: &str, fields: &[(&str, &str)]) -> Result<Value, QueryError> {
         let Url { scheme, authority, path, query, .. } = &self.url;
         let place = format!("{}://{authority}{path}/api/v1/{api}", scheme.text());
@@ -192,6 +194,7 @@ impl QueryApi {
     }
 }
 
+/// Formats a timestamp in milliseconds as decimal seconds, as the query API expects.
 fn seconds(millis: i64) -> String {
     format!("{}.{:03}", millis.div_euclid(1000), millis.rem_euclid(1000))
 }

@@ -28,8 +28,9 @@ const NAME: &str = "__name__";
 const MINUTE_MS: i64 = 60_000;
 /// Length of the time window that is compared at once.
 const WINDOW_MS: i64 = 25 * MINUTE_MS;
-/// Samples are read so far beyond a window, so that each round in it has its neighbours. Prometheus shows a series
-/// with gaps if its interval is more than twice that.
+/// Samples are read this far beyond both ends of a window, so that each round in it has its
+/// neighbours. That suffices for intervals of up to twice this, beyond which Prometheus itself
+/// shows a series with gaps.
 const MARGIN_MS: i64 = 5 * MINUTE_MS / 2;
 /// Smallest window. If a result is still too large, the query is split by a label.
 const WINDOW_MIN_MS: i64 = 4 * MINUTE_MS;
@@ -38,13 +39,16 @@ const LIVENESS_STEP_SECONDS: u64 = 5;
 /// Exit code for a comparison that could not be made.
 const NOT_COMPARED: u8 = 2;
 
+/// One run of `highlander verify`: the servers to query, and the findings so far.
 struct Comparison<'o> {
     options: &'o Verify,
     storage: QueryApi,
     replicas: Vec<QueryApi>,
+    /// The counts of compared samples and of findings.
     tally: Tally,
     /// The good scrapes of a replica around the present window, by the selector of their `up`.
     good_scrapes: BTreeMap<(usize, Option<String>), Vec<i64>>,
+    /// The time range that is being compared, in Unix milliseconds.
     window: Range<i64>,
 }
 
@@ -68,6 +72,7 @@ pub fn run(options: &Verify) -> ExitCode {
     }
 }
 
+/// Returns the time range that `--from` and `--to` select, in Unix milliseconds.
 fn span_of(options: &Verify) -> Result<Range<i64>, String> {
     let now = unix_now();
     let time = |flag: &str, text: &str| {
@@ -212,11 +217,13 @@ impl Comparison<'_> {
         Ok(false)
     }
 
+    /// Adds the matchers of `--storage-match` to a selector.
     fn for_storage(&self, selector: &str) -> String {
         let more = self.options.storage_match.as_ref().map(|it| it.trim().trim_matches(['{', '}']));
         more.map_or_else(|| selector.to_owned(), |more| with_matchers(selector, more))
     }
 
+    /// Compares the series of a selector, splitting the query by time or label if it is too large.
     /// `used` has the labels that the selector has been split by already.
     fn compare_in_parts(
         &mut self,
@@ -303,6 +310,7 @@ impl Comparison<'_> {
     }
 }
 
+/// For each series, its samples in the storage and its samples on each replica.
 type SideBySide = BTreeMap<Labels, (Vec<Sample>, Vec<Vec<Sample>>)>;
 
 /// Finds the replicas' series for each stored one. A stored series may have further labels: a replica adds its external
@@ -335,6 +343,7 @@ fn side_by_side(
     all
 }
 
+/// Extends a time window by `MARGIN_MS` on both sides, but not into the future.
 fn with_margins(window: &Range<i64>) -> Range<i64> {
     window.start - MARGIN_MS..(window.end + MARGIN_MS).min(unix_now().0)
 }
@@ -349,6 +358,7 @@ fn with_each(selector: &str, label: &str, values: &BTreeSet<String>) -> Vec<Stri
     values.iter().map(|value| with_matchers(selector, &matcher(label, value))).collect()
 }
 
+/// Appends the label matchers in `more` to a selector.
 fn with_matchers(selector: &str, more: &str) -> String {
     match selector.strip_suffix('}').map(|it| it.trim_end().trim_end_matches(',')) {
         Some(open) if open.ends_with('{') => format!("{open}{more}}}"),
@@ -359,8 +369,10 @@ fn with_matchers(selector: &str, more: &str) -> String {
 
 /// Shows on standard error how far the comparison has come: in place on a terminal, else in a line now and then.
 struct Progress {
+    /// The number of steps in all: one for each metric and time window.
     parts: usize,
     done: usize,
+    /// When the progress was last printed.
     shown: Instant,
 }
 

@@ -27,10 +27,14 @@ pub struct Sample {
     pub value: f64,
 }
 
+/// A way in which the storage differs from the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
+    /// The storage lacks a round that a replica has.
     Missing,
+    /// The storage has samples of two replicas for one round.
     Doubled,
+    /// No replica has a sample with the stored time and value.
     Foreign,
     /// The sample is not stored, because another replica's good scrapes lack its series.
     AbsentOnPurpose,
@@ -73,7 +77,7 @@ impl Compared<'_> {
         Ok(found)
     }
 
-    /// Finds the foreign and the doubled samples.
+    /// Finds the stored samples that no replica has, and those that are the second in their round.
     fn surplus(&self, interval: i64) -> Vec<(Finding, i64)> {
         let (mut found, mut known) = (Vec::new(), Vec::<(i64, Vec<Option<usize>>)>::new());
         for sample in self.stored {
@@ -134,6 +138,7 @@ impl Compared<'_> {
     }
 }
 
+/// Returns the index of the sample in `all` with the same time and nearly the same value.
 fn place_of(sample: &Sample, all: &[Sample]) -> Option<usize> {
     let at = all.binary_search_by_key(&sample.time, |it| it.time).ok()?;
     let (own, other) = (sample.value, all[at].value);

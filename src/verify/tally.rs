@@ -17,10 +17,12 @@ const FAULTS: [(Finding, &str, &str); 3] = [
     (Finding::Foreign, "foreign", "samples of no replica"),
 ];
 
+/// The result of `highlander verify`: counts of samples and of findings, with examples.
 #[derive(Debug, Default)]
 pub struct Tally {
     pub stored_samples: u64,
     pub replica_samples: u64,
+    /// The number of findings of each kind, indexed by `Finding`.
     counts: [u64; 4],
     examples: [Vec<(Labels, i64)>; 4],
 }
@@ -34,6 +36,7 @@ impl Tally {
         }
     }
 
+    /// Returns the number of findings that are errors: missing, doubled and foreign samples.
     pub fn faults(&self) -> u64 {
         FAULTS.iter().map(|(finding, ..)| self.counts[*finding as usize]).sum()
     }

@@ -41,6 +41,7 @@ impl Inheritance {
         self.0.is_empty()
     }
 
+    /// Gives each inherited source that has not been heard recently a grace period to reconnect.
     fn expect_sources(
         &self,
         now: Millis,

@@ -30,6 +30,7 @@ use crate::runtime::log::Log;
 /// The promoted source of each group.
 pub type PromotedSources = BTreeMap<GroupName, PromotedSource>;
 
+/// A group's entry in the state file: its promoted source, and a summary of its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PromotedSource {
     pub name: SourceName,
@@ -49,9 +50,11 @@ pub struct DataSummary {
 /// The first line, with the version.
 const TITLE: &str = "highlander promoted sources 1";
 
+/// The `--state` file, which remembers the promoted sources across a restart.
 #[derive(Debug)]
 pub struct StateFile {
     path: PathBuf,
+    /// The current contents of the file.
     written: PromotedSources,
     opened: Instant,
     /// Timestamp of the newest sample of all groups, stored as the file's modification time.
@@ -85,6 +88,7 @@ impl StateFile {
         })
     }
 
+    /// Returns the promoted sources that the file currently lists.
     pub fn written(&self) -> &PromotedSources {
         &self.written
     }
@@ -147,6 +151,7 @@ impl StateFile {
         Ok(())
     }
 
+    /// Stores the timestamp of the newest sample as the file's modification time.
     fn touch_modified_time(&self) -> io::Result<()> {
         let Some(newest) = self.newest else { return Ok(()) };
         let since = Duration::from_millis(u64::try_from(newest.0).unwrap_or(0));
@@ -169,6 +174,7 @@ impl StateFile {
 #[derive(Debug)]
 pub struct StateFileThread {
     wake: Sender<()>,
+    /// Disconnects when the thread exits.
     ended: Receiver<()>,
     is_write_overdue: bool,
     log: Log,

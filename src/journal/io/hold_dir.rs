@@ -20,6 +20,7 @@ use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
 
+/// The journal's segment files in `--hold-dir`. Records are appended to the newest one.
 pub struct HoldDir<D: Disk> {
     disk: D,
     space: Arc<HoldDirSpace>,
@@ -44,11 +45,13 @@ pub struct HoldDir<D: Disk> {
 pub struct HoldDirSpace {
     pub bytes_max: u64,
     segment_bytes: u64,
+    /// The bytes that all files use or have reserved.
     taken: AtomicU64,
     /// Higher than the sequence number of every record of earlier processes.
     first_sequence: u64,
 }
 
+/// One file of the journal, with a summary of its records.
 #[derive(Debug)]
 pub(super) struct HoldSegment {
     pub number: u64,
@@ -60,11 +63,13 @@ pub(super) struct HoldSegment {
     pub sources: BTreeMap<SourceKey, (UnixMillis, u64)>,
 }
 
+/// A source that has records in the journal: its group, and the time of its newest record.
 struct RecordedSource {
     group: Arc<GroupState>,
     newest: UnixMillis,
 }
 
+/// The reason why a record could not be written to `--hold-dir`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HoldDirFault {
     Full,
@@ -130,6 +135,7 @@ impl<D: Disk> HoldDir<D> {
         results
     }
 
+    /// Assigns a record its sequence number, and notes its source so that its file is kept.
     fn register(&mut self, record: &mut Record<'_>, group: &Arc<GroupState>) {
         let by_clock = self.space.first_sequence + self.clock.nanos().0;
         // A coarse clock gives two records the same time.
@@ -289,12 +295,15 @@ impl<D: Disk> HoldDir<D> {
         known.map_or(UnixMillis(i64::MAX), |known| known.needed_since(&self.space))
     }
 
+    /// Returns the size of a segment's records from sources that still need any of them.
     fn needed_bytes(&self, segment: &HoldSegment) -> u64 {
         let needed =
             segment.sources.iter().filter(|(key, (newest, _))| *newest >= self.needed_since(**key));
         needed.map(|(_, (_, bytes))| bytes).sum()
     }
 
+    /// Copies the records that are still needed from the oldest segment to the newest, and retires
+    /// it.
     fn compact_oldest(&mut self) -> Result<(), HoldDirFault> {
         let HoldSegment { number, written, .. } = self.segments[0];
         let bytes = match read_segment(&mut self.disk, number, written) {
@@ -312,6 +321,7 @@ impl<D: Disk> HoldDir<D> {
         if self.segments[0].number == number { self.retire_oldest() } else { Ok(()) }
     }
 
+    /// Deletes the oldest segment, or keeps its file for reuse.
     fn retire_oldest(&mut self) -> Result<(), HoldDirFault> {
         let HoldSegment { number, bytes, .. } = self.segments[0];
         let name = segment_name(number);
@@ -327,6 +337,7 @@ impl<D: Disk> HoldDir<D> {
         Ok(())
     }
 
+    /// Deletes the file that was kept for reuse, if there is one.
     fn remove_spare(&mut self) -> Result<(), HoldDirFault> {
         if let Some((number, bytes)) = self.spare_segment {
             self.disk.remove_if_there(&spare_name(number))?;
@@ -392,6 +403,7 @@ impl HoldDirSpace {
         self.taken() > self.bytes_max / 4 * 3
     }
 
+    /// Reserves `bytes`, unless the total would exceed `taken_max`. Returns whether it did.
     fn take(&self, bytes: u64, taken_max: u64) -> bool {
         let more = |taken: u64| Some(taken + bytes).filter(|all| *all <= taken_max);
         self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
@@ -406,6 +418,7 @@ pub(super) fn segment_name(number: u64) -> String {
     format!("{number:012x}.hold")
 }
 
+/// Returns the file name of a retired segment that is kept for reuse.
 pub(super) fn spare_name(number: u64) -> String {
     format!("{number:012x}.hold-spare")
 }

@@ -34,6 +34,7 @@ pub struct HoldDirSettings {
     pub replica_labels: Arc<ReplicaLabels>,
 }
 
+/// The journal directory at startup, with the records recovered from it.
 pub struct OpenedHoldDir<D: Disk> {
     pub dir: HoldDir<D>,
     pub space: Arc<HoldDirSpace>,
@@ -85,23 +86,27 @@ pub fn open<D: Disk>(
     Ok(OpenedHoldDir { dir, space, records: taken, held, warnings })
 }
 
+/// Collects the records that are still needed while the journal is read, newest first.
 #[derive(Default)]
 struct FoundRecords {
     segments: VecDeque<HoldSegment>,
     records: Vec<FoundRecord>,
-    /// The highest `tracked_since` of each seat, by group and seat number.
+    /// For each group and seat number, the time before which all samples have been delivered.
     tracked_since_by_group: BTreeMap<(GroupName, Option<u16>), UnixMillis>,
     /// The sent requests seen so far, to skip their retries.
     sent: BTreeSet<(SourceKey, u64)>,
+    /// The memory used by the recovered records of sent requests and their responses.
     sent_bytes: usize,
     last_sequence: u64,
     warnings: Vec<String>,
 }
 
+/// A record that was recovered from the journal, and owns its request.
 struct FoundRecord {
     sequence: u64,
     time: UnixMillis,
     source: RecordSource,
+    /// The request, and whether the earlier process had held it, sent it or got its response.
     inherited: Inherited,
 }
 

@@ -57,6 +57,7 @@ pub struct HoldDirWriter {
     busy_since: AtomicU64,
     /// Time spent in slow I/O since the disk was last fast.
     slow_io_time: AtomicU64,
+    /// The disk counts as slow at least until this time.
     slow_until: AtomicU64,
     /// Cores that have waited for a record.
     cores: ArcSwap<Vec<Arc<CoreWaker>>>,
@@ -64,15 +65,19 @@ pub struct HoldDirWriter {
     /// when such a record was last lost.
     acked_unwritten_records: AtomicUsize,
     acked_record_lost_at: AtomicU64,
-    /// The two parts of a [`FaultReport`].
+    /// The latest write error, for the next [`FaultReport`].
     fault: ArrayQueue<HoldDirFault>,
+    /// The number of records that were not written, or not in time, since the last report.
     unwritten: AtomicU64,
+    /// Fires if a write takes too long, and wakes the watchdog thread.
     timer: OwnedFd,
     clock: Clock,
 }
 
+/// The handle for stopping the thread that writes to `--hold-dir`.
 pub struct WriterThread {
     pub writer: Arc<HoldDirWriter>,
+    /// Disconnects when the thread exits.
     ended: Receiver<()>,
 }
 
@@ -95,10 +100,11 @@ pub struct WriteTicket(Arc<OnceLock<bool>>);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FaultReport {
     pub fault: Option<HoldDirFault>,
+    /// The number of records that were not written, or not in time.
     pub unwritten: u64,
 }
 
-/// A record that owns its bytes.
+/// A journal record that waits for the writer thread, and owns its bytes.
 #[derive(Debug)]
 pub struct QueuedRecord {
     /// Head and body are empty here.
@@ -107,6 +113,7 @@ pub struct QueuedRecord {
     body: (Arc<Vec<u8>>, Range<usize>),
     group: Arc<GroupState>,
     wait: WriteWait,
+    /// Receives the result of the write.
     ticket: WriteTicket,
     core: Arc<CoreWaker>,
 }
@@ -312,7 +319,8 @@ impl HoldDirWriter {
     fn has_room(&self, wait: WriteWait) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         match wait {
-            // A standby retries when refused, so it leaves half for records that cannot be retried.
+            // A standby's records may use only half of the inbox, since a refused standby retries.
+            // The other half is for records that cannot be retried.
             WriteWait::UntilWritten => {
                 bytes < HOLD_INBOX_BYTES_MAX / 2 && self.busy_for() < HOLD_WRITE_DEADLINE
             }
@@ -326,6 +334,7 @@ impl HoldDirWriter {
         (time > 0).then(|| now.since(Millis(time)))
     }
 
+    /// Returns how long the current disk operation has been running; zero if there is none.
     fn busy_for(&self) -> Millis {
         self.time_since(&self.busy_since).unwrap_or_default()
     }
