@@ -24,7 +24,7 @@ pub enum MetricKind {
 #[derive(Debug, Default)]
 pub struct Exposition(String);
 
-/// One family, to which samples are added.
+/// A metric family (all series of one metric name) that is being written.
 pub struct Family<'e> {
     name: &'static str,
     text: &'e mut String,
@@ -58,8 +58,8 @@ impl Exposition {
 }
 
 impl Family<'_> {
-    /// Adds a sample, unless one with these labels exists: two names that are not UTF-8 may look
-    /// alike.
+    /// Adds a sample, unless one with these labels exists. Duplicates can arise because label
+    /// values that differ only in invalid UTF-8 are printed alike.
     pub fn sample(&mut self, labels: &[(&str, Cow<'_, str>)], value: f64) {
         self.sample_with_suffix("", labels, value);
     }
@@ -90,7 +90,7 @@ impl Family<'_> {
             let text = Escaped { text: text.clone(), quotes: true };
             let _ = write!(self.text, "{sign}{name}=\"{text}\"");
         }
-        // Among a hundred thousand samples, no two share a hash by chance.
+        // Skip a duplicate label set. With 100 000 samples, a 64-bit hash collision is negligible.
         if !self.seen.insert(self.hasher.hash_one(&self.text[name_end..])) {
             return self.text.truncate(begin);
         }
@@ -100,8 +100,10 @@ impl Family<'_> {
     }
 }
 
+/// Displays a label value or help text with the escapes of the text format.
 struct Escaped<'t> {
     text: Cow<'t, str>,
+    /// Whether to escape double quotes too, as label values require.
     quotes: bool,
 }
 

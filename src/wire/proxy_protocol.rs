@@ -19,7 +19,7 @@ const V2_FIXED_BYTES: usize = V2_SIGNATURE.len() + 4;
 /// Type of the extension that holds a CRC32C over the whole header.
 const V2_CHECKSUM: u8 = 0x03;
 
-/// Start of a connection that may begin with a header.
+/// The result of looking for a PROXY protocol header at the start of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyHeader {
     /// The connection begins with the client's first byte.
@@ -80,7 +80,7 @@ fn parse_v1(bytes: &[u8]) -> Result<Option<ProxyHeader>, ProxyHeaderError> {
     Ok(Some(ProxyHeader::Present { client, bytes: end + 1 }))
 }
 
-/// Returns the client from both addresses and both ports.
+/// Parses the addresses and ports of a version 1 line, and returns the client's.
 fn client_v1<'l, A>(words: impl Iterator<Item = &'l str>) -> Result<SocketAddr, ProxyHeaderError>
 where
     A: std::str::FromStr + Into<IpAddr>,
@@ -139,7 +139,7 @@ fn check_sum(header: &[u8], mut at: usize) -> Result<(), ProxyHeaderError> {
     while let Some([kind, high, low]) = header.get(at..).and_then(<[u8]>::first_chunk) {
         let value = at + 3..at + 3 + usize::from(u16::from_be_bytes([*high, *low]));
         if *kind == V2_CHECKSUM {
-            // The checksum was made with zeros in its own place.
+            // The sender computed the checksum with the checksum field set to zero.
             let said = header.get(value.clone()).ok_or(ProxyHeaderError::BadBlock)?;
             let (before, behind) = (&header[..value.start], &header[value.end..]);
             let parts = before.iter().chain(&[0; 4]).chain(behind);
@@ -153,7 +153,7 @@ fn check_sum(header: &[u8], mut at: usize) -> Result<(), ProxyHeaderError> {
     Ok(())
 }
 
-/// Castagnoli's checksum, bit by bit: a header is short, and comes once a connection.
+/// Computes CRC32C without a table, which is fast enough for one short header per connection.
 fn crc32c<'b>(bytes: impl Iterator<Item = &'b u8>) -> u32 {
     !bytes.fold(u32::MAX, |sum, byte| {
         (0..8).fold(sum ^ u32::from(*byte), |sum, _| {
@@ -162,7 +162,7 @@ fn crc32c<'b>(bytes: impl Iterator<Item = &'b u8>) -> u32 {
     })
 }
 
-/// Returns the client of version 2.
+/// Returns the client's address from the address block of a version 2 header.
 fn client_v2(family: u8, block: &[u8]) -> Result<Option<SocketAddr>, ProxyHeaderError> {
     match family {
         // Unspecified.

@@ -16,14 +16,17 @@ use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305};
 const VERSION: u8 = 1;
 const VERSION_BYTES: usize = 1;
 const KEY_BYTES: usize = 32;
+/// Length of the Poly1305 authentication tag.
 const TAG_BYTES: usize = 16;
+/// Length of an encoded `Stamp`: the process ID and the sequence number.
 const STAMP_BYTES: usize = 16;
 /// Difference in length between a datagram and its payload.
 pub const SEAL_BYTES: usize = VERSION_BYTES + size_of::<Nonce>() + STAMP_BYTES + TAG_BYTES;
 /// Longest datagram: it fits into a packet of any network (1280 bytes of IPv6 less its headers).
 pub const DATAGRAM_BYTES_MAX: usize = 1232;
 pub const PAYLOAD_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - SEAL_BYTES;
-/// More keys than a change from one to the next needs. Each is tried for each foreign datagram.
+/// Limit on the keys in a key file; a rotation needs fewer. It bounds the work for a datagram that
+/// no key decrypts.
 const KEYS_MAX: usize = 4;
 
 /// Random number that is used once. With 24 bytes, none comes twice by chance.
@@ -58,7 +61,7 @@ impl fmt::Display for KeyError {
 
 impl std::error::Error for KeyError {}
 
-/// Reasons why a datagram does not open.
+/// Reasons why a datagram can't be decrypted and authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SealError {
     /// The datagram is shorter or longer than any of ours.
@@ -99,7 +102,7 @@ impl ClusterKeys {
     }
 }
 
-/// Keys and name of one cluster.
+/// Encrypts and authenticates the datagrams of one cluster, with its keys and its name.
 pub struct Seal {
     /// The first key encrypts and all of them decrypt, so that keys can be changed while the
     /// cluster runs.
@@ -181,6 +184,7 @@ impl Seal {
     }
 }
 
+/// Returns the associated data that binds a datagram to the format version and the cluster's name.
 fn context(name: &str) -> Vec<u8> {
     [b"highlander cluster ", &[VERSION][..], b" ", name.as_bytes()].concat()
 }

@@ -5,7 +5,7 @@
 
 use httparse::Header;
 
-/// Media ranges that are read. A browser sends about eight.
+/// Limit on the media ranges read from `Accept`. A browser sends about eight.
 const RANGES_MAX: usize = 64;
 
 /// Weight of a media range, in thousandths.
@@ -34,6 +34,8 @@ struct Preference {
 }
 
 impl Preference {
+    /// Adopts the weight of `range` if it matches the media type `exact` more specifically than the
+    /// earlier ranges, or equally with a higher weight. `family` is the type's wildcard.
     fn take(&mut self, range: &[u8], quality: Quality, family: &[u8], exact: &[u8]) {
         let specificity = match range {
             _ if range.eq_ignore_ascii_case(exact) => 3,

@@ -52,6 +52,7 @@ pub struct AnswerHead {
 /// likely a sender is to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WriteStatus {
+    /// 2xx: the storage has accepted the request.
     Taken,
     /// 400, 409 and unknown 4xx: the storage has decided, and may have stored a part.
     Rejected,
@@ -178,6 +179,7 @@ impl AnswerHead {
     }
 }
 
+/// The response headers that decide framing and keep-alive, collected in one pass.
 #[derive(Default)]
 struct AnswerFields {
     length: Option<u64>,
@@ -185,6 +187,7 @@ struct AnswerFields {
     chunked: bool,
     close: bool,
     keep_alive: bool,
+    /// Number of hop-by-hop headers other than `Transfer-Encoding`.
     hop_by_hop: usize,
 }
 
@@ -214,6 +217,7 @@ impl AnswerFields {
         Ok(found)
     }
 
+    /// Records the `close` and `keep-alive` tokens of a `Connection` header.
     fn take_connection(&mut self, value: &[u8]) {
         for token in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             self.close |= token.eq_ignore_ascii_case(b"close");
@@ -240,6 +244,7 @@ impl AnswerFields {
         }
     }
 
+    /// Returns whether the endpoint keeps the connection open after this response.
     fn persistence(&self, version: Version) -> Persistence {
         let keeps = match version {
             Version::Http11 => !self.close,
@@ -261,7 +266,8 @@ pub fn retry_after(head: &[u8], now: UnixMillis) -> Option<Millis> {
     Some(Millis(u64::try_from(ahead).unwrap_or_default()))
 }
 
-/// Returns whether an answer counts what was written, as each receiver of remote write 2.0 does.
+/// Returns whether a response has the `X-Prometheus-Remote-Write-*-Written` headers, which every
+/// receiver of remote write 2.0 sends.
 pub fn has_written_counts(head: &[u8]) -> bool {
     const COUNTS: [&[u8]; 3] = [
         b"x-prometheus-remote-write-samples-written",

@@ -26,6 +26,8 @@ pub struct Chunks {
     line_bytes: usize,
 }
 
+/// The part of the chunked encoding that the decoder expects next. `Cr` and `Lf` are the two bytes
+/// of a line end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkState {
     Size {
@@ -62,6 +64,7 @@ impl Default for Chunks {
     }
 }
 
+/// The state at the start of a chunk, before the first digit of its size.
 const SIZE: ChunkState = ChunkState::Size { size: 0, digits: 0 };
 
 impl Chunks {
@@ -88,6 +91,7 @@ impl Chunks {
         Ok(at)
     }
 
+    /// Returns the state after one byte of framing, that is, of anything but chunk data.
     fn step(&mut self, byte: u8) -> Result<ChunkState, ChunkError> {
         self.line_bytes += 1;
         match self.state {
@@ -124,9 +128,10 @@ impl Chunks {
         }
     }
 
+    /// Returns the state after one more byte of a chunk's hexadecimal size.
     fn on_size(&self, byte: u8, size: u64, digits: u8) -> Result<ChunkState, ChunkError> {
         if let Some(digit) = char::from(byte).to_digit(16) {
-            // 15 digits are a petabyte; more could overflow.
+            // 15 hex digits allow an exabyte; more could overflow.
             if digits == 15 {
                 return Err(ChunkError::BadSize);
             }
@@ -141,6 +146,7 @@ impl Chunks {
         }
     }
 
+    /// Returns the state after one more byte of the trailers that follow the last chunk.
     fn on_trailer(&self, byte: u8) -> Result<ChunkState, ChunkError> {
         if self.line_bytes > TRAILER_BYTES_MAX {
             return Err(ChunkError::BadTrailer);
@@ -166,6 +172,7 @@ fn is_text(byte: u8) -> bool {
     byte == b'\t' || (byte >= b' ' && byte != 0x7f)
 }
 
+/// Returns whether a byte may occur in a header name (`tchar` in RFC 9110).
 fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }

@@ -15,7 +15,8 @@ use crate::wire::http::head::Head;
 /// Headers whose values are secrets, by which a storage or its gateway may tell tenants apart.
 pub const CREDENTIAL_HEADERS: [&str; 4] = ["Authorization", "Api-Key", "X-Api-Key", "X-Auth-Token"];
 
-/// Bytes of SHA-256 in a name: 128 bits do not collide by chance, and fit a column of the status.
+/// Bytes of a token's SHA-256 that `owner_name` keeps. 128 bits do not collide by chance, and fit a
+/// column of the status page.
 const DIGEST_BYTES: usize = 16;
 
 /// Hash of a credential's owner, for comparisons only. It is not cryptographic, so it is never
@@ -34,11 +35,13 @@ pub type Fingerprints = [Fingerprint; CREDENTIAL_HEADERS.len()];
 /// Reads the credentials of one connection. A value is decoded only if it differs from the last one.
 #[derive(Debug, Default)]
 pub struct CredentialReader {
+    /// Hash of each credential header's raw value in the last request, to detect a change.
     hashes: [Option<u64>; CREDENTIAL_HEADERS.len()],
     fingerprints: Fingerprints,
 }
 
 impl CredentialReader {
+    /// Updates the fingerprints from the credential headers of a new request.
     pub fn on_head(&mut self, head: &Head<'_>) {
         let mut values = [None; CREDENTIAL_HEADERS.len()];
         for header in head.headers {
@@ -83,6 +86,7 @@ pub fn owner_name(value: &[u8]) -> Vec<u8> {
     }
 }
 
+/// Returns the index of a header name in `CREDENTIAL_HEADERS`.
 fn place_of(header: &str) -> Option<usize> {
     CREDENTIAL_HEADERS.iter().position(|name| name.eq_ignore_ascii_case(header))
 }
@@ -90,7 +94,7 @@ fn place_of(header: &str) -> Option<usize> {
 /// The part of a credential that identifies its owner.
 enum Owner {
     User(Vec<u8>),
-    /// The secret itself, behind its scheme in lower case and one space if it has a scheme.
+    /// The secret itself, preceded by its lower-case scheme and a space if it has a scheme.
     Token(Vec<u8>),
 }
 
@@ -114,7 +118,7 @@ fn basic_user(encoded: &[u8]) -> Option<Vec<u8>> {
     (colon > 0 && colon + 1 < plain.len()).then(|| plain[..colon].to_vec())
 }
 
-/// Whole header lines, with their line ends. Empty if a request has no credentials.
+/// A request's credential headers as raw lines, with their line ends. Empty if it has none.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials(Vec<u8>);
 

@@ -16,6 +16,7 @@ use crate::wire::http::url::{Scheme, Url, port};
 /// The status by which a proxy asks for credentials.
 pub const PROXY_AUTHENTICATION_REQUIRED: u16 = 407;
 
+/// An HTTP proxy for outgoing requests, as configured by `proxy_url` or the environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardProxy {
     pub host: String,
@@ -77,7 +78,8 @@ impl ForwardProxy {
         .into()
     }
 
-    /// Rewrites the head of a request to an http URL. Its second line is `Host`, as in all of our heads.
+    /// Rewrites a request head for a plain HTTP proxy: makes the target an absolute URL and adds
+    /// the proxy's credentials. The second line must be `Host`, as in every head we write.
     pub fn plain_head(&self, head: &[u8]) -> Vec<u8> {
         let mut lines = head.splitn(3, |byte| *byte == b'\n');
         let [first, host, rest] = [(); 3].map(|()| lines.next().unwrap_or_default());
@@ -118,6 +120,7 @@ pub enum WayOut {
 }
 
 impl WayOut {
+    /// Chooses how to reach the server at `host` and `port` under these proxy rules.
     pub fn to(scheme: Scheme, host: &str, port: u16, rules: &ProxyRules) -> WayOut {
         match (rules.of(scheme, host, port).cloned(), scheme) {
             (None, _) => WayOut::Direct,
@@ -134,6 +137,7 @@ impl WayOut {
         }
     }
 
+    /// Returns the proxy if requests are sent to it as plain HTTP, without a tunnel.
     pub fn plain_proxy(&self) -> Option<&ForwardProxy> {
         match self {
             WayOut::Plain(proxy) => Some(proxy),
@@ -142,7 +146,8 @@ impl WayOut {
     }
 }
 
-/// `example.com` matches its subdomains too, and `.example.com` only those.
+/// Returns whether a `NO_PROXY` entry matches a server. `example.com` matches that domain and its
+/// subdomains; `.example.com` matches only the subdomains.
 fn matches(entry: &str, host: &str, host_port: u16) -> bool {
     let ip = host.parse::<IpAddr>().ok();
     if let Ok(net) = entry.parse::<Net>() {

@@ -22,6 +22,7 @@ pub const TENANT_HEADERS: [&str; 4] = ["accountid", "projectid", "thanos-tenant"
 /// Memory for the header lines of one head, on the caller's stack.
 pub type HeaderRoom<'b> = [MaybeUninit<Header<'b>>; HEADERS_MAX + RELAYED_HEADERS_EXTRA];
 
+/// Returns uninitialized space for `httparse` to put the parsed headers in.
 pub const fn header_room<'b>() -> HeaderRoom<'b> {
     [const { MaybeUninit::uninit() }; HEADERS_MAX + RELAYED_HEADERS_EXTRA]
 }
@@ -72,7 +73,7 @@ pub enum Framing {
     Chunked,
 }
 
-/// A connection takes further requests after the current one, or is closed.
+/// Whether a connection stays open after the current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
     KeepAlive,
@@ -127,7 +128,8 @@ pub struct Head<'b> {
 }
 
 impl<'b> Head<'b> {
-    /// See [`COPIES_EXPECTATION`].
+    /// Returns whether the request carries journal copies from another node, see
+    /// [`COPIES_EXPECTATION`].
     pub fn expects_copies(&self) -> bool {
         self.headers
             .iter()
@@ -234,9 +236,10 @@ impl<'b> Head<'b> {
     }
 }
 
-/// Headers that decide something, collected in one pass.
+/// The request headers that are validated or acted on, collected in one pass.
 #[derive(Default)]
 struct HeadFields<'b> {
+    /// Number of `Host` headers.
     hosts: usize,
     host: &'b [u8],
     length: Option<u64>,
@@ -245,8 +248,10 @@ struct HeadFields<'b> {
     connection_token_count: usize,
     close: bool,
     keep_alive: bool,
+    /// `Connection` lists other headers, which must not be forwarded.
     names_hop_by_hop: bool,
     expects_continue: bool,
+    /// Number of `X-Scope-OrgID` headers.
     tenants: usize,
     tenant: Option<&'b [u8]>,
     has_other_tenant_header: bool,
@@ -254,6 +259,7 @@ struct HeadFields<'b> {
     content_type: Option<&'b [u8]>,
     content_encoding_count: usize,
     content_encoding: Option<&'b [u8]>,
+    /// Number of `X-Highlander-Pass` headers, which mark a request relayed by another node.
     relay_tokens: usize,
     relay_token: Option<&'b [u8]>,
 }
@@ -267,6 +273,7 @@ impl<'b> HeadFields<'b> {
         Ok(found)
     }
 
+    /// Records one header, if it is among those that matter here.
     fn take(&mut self, name: &str, value: &'b [u8]) -> Result<(), HeadError> {
         // The length rules out nearly every header before a name is compared.
         match name.len() {
@@ -319,6 +326,7 @@ impl<'b> HeadFields<'b> {
         Ok(())
     }
 
+    /// Records the tokens of a `Connection` header.
     fn take_connection(&mut self, value: &[u8]) -> Result<(), HeadError> {
         for token in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             self.connection_token_count += 1;
@@ -335,6 +343,7 @@ impl<'b> HeadFields<'b> {
         Ok(())
     }
 
+    /// Checks that there is one valid `Host` (optional in HTTP/1.0) and at most one tenant header.
     fn check_host(&self, version: Version) -> Result<(), HeadError> {
         let number_right = match version {
             Version::Http11 => self.hosts == 1,
@@ -366,7 +375,7 @@ impl<'b> HeadFields<'b> {
     }
 
     fn expects_continue(&self, version: Version) -> bool {
-        // RFC 9110, section 10.1.1: an HTTP/1.0 client cannot mean it.
+        // RFC 9110, section 10.1.1: `100-continue` must be ignored in an HTTP/1.0 request.
         self.expects_continue && version == Version::Http11
     }
 }
@@ -398,7 +407,7 @@ fn check_unfinished<'b>(bytes: &'b [u8], room: &'b mut HeaderRoom<'b>) -> Result
     check_request_line(bytes)?;
     let mut request = httparse::Request::new(&mut []);
     request.parse_with_uninit_headers(bytes, room).map_err(head_error)?;
-    // httparse sets each of them as soon as it is complete.
+    // httparse sets the method and the target as soon as each is complete.
     if let (Some(method), Some(target)) = (request.method, request.path) {
         origin_form(method, target.as_bytes())?;
     }
@@ -475,13 +484,13 @@ fn head_error(error: httparse::Error) -> HeadError {
     }
 }
 
-/// Prefix of our own parameters.
+/// Prefix of the query parameters that are meant for Highlander, and are not forwarded.
 pub(super) const OWN_PARAMETER_PREFIX: &[u8] = b"highlander_";
 
-/// Our own parameters in a query. The first one of a name counts.
+/// The `highlander_*` parameters of a query. If one is repeated, its first value counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters<'t> {
-    /// The number as it was written.
+    /// The value of `highlander_weight`, not yet parsed as a number.
     pub weight: Option<Cow<'t, [u8]>>,
     pub group: Option<Cow<'t, [u8]>>,
     pub source: Option<Cow<'t, [u8]>>,
@@ -523,6 +532,7 @@ fn query(target: &[u8]) -> &[u8] {
     memchr::memchr(b'?', target).map_or(b"", |at| &target[at + 1..])
 }
 
+/// Returns whether a `name=value` pair of a query is a `highlander_*` parameter.
 pub(super) fn is_own_parameter(pair: &[u8]) -> bool {
     pair.starts_with(OWN_PARAMETER_PREFIX)
 }

@@ -36,11 +36,12 @@ impl PageStatus {
     }
 }
 
+/// An HTTP response of the admin listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     pub status: PageStatus,
     pub content_type: &'static str,
-    /// Allowed methods, for an answer to any other one.
+    /// Value of the `Allow` header in a 405 response.
     pub allow: Option<&'static str>,
     /// Further header lines, each with its CRLF.
     pub headers: String,

@@ -11,7 +11,7 @@ use crate::wire::http::credentials::CREDENTIAL_HEADERS;
 use crate::wire::http::rewrite::AddedHeaders;
 use crate::wire::http::url::{Url, UrlFault};
 
-/// Hops of one request, as in Go.
+/// Limit on the redirects followed for one request, as in Go.
 pub const HOPS_MAX: usize = 10;
 
 /// Reasons not to follow a redirect.
@@ -81,15 +81,15 @@ pub fn may_send_credentials(first: &str, second: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialPolicy {
     Kept,
-    /// The request has left the host that they are for.
+    /// The redirect leads to a host that the credentials are not meant for.
     Removed,
 }
 
 /// Headers that Go removes for another host, whoever has set them.
 const SENSITIVE_HEADERS: [&str; 4] = ["authorization", "cookie", "cookie2", "www-authenticate"];
 
-/// Writes the head of a request to an endpoint for another URL. `added` are the endpoint's
-/// `headers`, among which an API key goes to any host.
+/// Rewrites a request head for the redirect's URL. `added` are the endpoint's configured `headers`;
+/// an API key among those is kept even when credentials are removed.
 pub fn redirected_head(
     head: &[u8],
     to: &Url,

@@ -70,7 +70,7 @@ pub enum Refusal {
     HoldFull,
     /// `--hold-dir` is full, or can't be written.
     HoldDirFailed,
-    /// The records of another node are damaged.
+    /// The journal copies that another node has sent are damaged.
     CopiesUnreadable,
     /// The connection is beyond `--max-connections`.
     TooManyConnections,
@@ -154,8 +154,8 @@ impl Refusal {
         }
     }
 
-    /// Decides about the connection. If the end of the request is uncertain or was not read,
-    /// nothing after it can be trusted, and the connection closes.
+    /// Returns whether the connection can stay open after this refusal. It closes if the end of the
+    /// request is uncertain or was not read, because the next request could not be found.
     pub fn persistence(&self) -> Persistence {
         match self {
             Refusal::Head(_)
@@ -262,11 +262,13 @@ pub fn accepted_with_counts(
     [ACCEPTED, date.as_bytes(), counts.as_bytes(), persistence.last_lines(version)].concat()
 }
 
+/// Start of the 204 response that acknowledges a request, up to the value of `Date`.
 const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\nDate: ";
 
 /// Interim answer to a source that waits for it before it sends the body.
 pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
+/// Returns the status and the message with which a malformed request head is refused.
 fn head_refusal(error: HeadError) -> (u16, &'static str) {
     match error {
         HeadError::TooLong => (431, "the head is longer than 64 KiB"),
@@ -284,6 +286,7 @@ fn head_refusal(error: HeadError) -> (u16, &'static str) {
     }
 }
 
+/// Returns the message with which a malformed PROXY protocol header is refused.
 fn proxy_header_text(error: ProxyHeaderError) -> &'static str {
     match error {
         ProxyHeaderError::TooLong => "the PROXY header is too long",
@@ -292,6 +295,7 @@ fn proxy_header_text(error: ProxyHeaderError) -> &'static str {
     }
 }
 
+/// Returns the message with which a malformed chunked body is refused.
 fn chunk_text(error: ChunkError) -> &'static str {
     match error {
         ChunkError::BadSize => "a malformed chunk size",

@@ -31,7 +31,7 @@ pub struct Route {
     pub added: AddedHeaders,
 }
 
-/// The authorization and the added headers may be secrets.
+/// Omits the authorization and the values of the added headers, which may be secrets.
 impl fmt::Debug for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Route")
@@ -98,6 +98,7 @@ impl Route {
         }
     }
 
+    /// Appends the source's header lines that are forwarded, copying adjacent lines together.
     fn append_kept(&self, head: &Head<'_>, out: &mut Vec<u8>) {
         let mut kept = 0..0;
         for at in 0..head.headers.len() {
@@ -114,6 +115,7 @@ impl Route {
         out.extend_from_slice(&head.raw[kept]);
     }
 
+    /// Returns whether the source's header at index `at` is withheld from the endpoint.
     fn is_dropped(&self, head: &Head<'_>, at: usize) -> bool {
         let name = head.headers[at].name;
         let is = |other: &str| name.eq_ignore_ascii_case(other);
@@ -140,8 +142,8 @@ pub fn finish_head(body_bytes: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Adds the token of a relayed request to a complete head. If the source closes its connection
-/// after this request, the head says so, or the leader would take the source for lost.
+/// Adds the relay token to a complete head. If the source closes its connection after this request,
+/// also adds `Connection: close`; otherwise the leader would consider the source lost.
 pub fn add_relay_token(persistence: Persistence, token: &[u8], out: &mut Vec<u8>) {
     insert_line(RELAY_TOKEN_HEADER.as_bytes(), token, out);
     if persistence == Persistence::Close {
@@ -154,7 +156,7 @@ pub fn expect_zstd(out: &mut Vec<u8>) {
     insert_line(b"Expect", ZSTD_EXPECTATION, out);
 }
 
-/// The head of a request with copies for the next leader.
+/// Returns the head of a request that carries journal copies to the next leader.
 pub fn copies_head(token: &[u8], body_bytes: usize) -> Vec<u8> {
     let mut head = Vec::with_capacity(128 + token.len());
     head.extend_from_slice(b"POST /copies HTTP/1.1\r\nHost: highlander\r\n");
@@ -291,7 +293,7 @@ impl TargetMapping {
         }
         let query = &target[path.len() + 1..];
         if !is_own_parameter(query) && memchr::memmem::find(query, OWN_PARAMETER_PREFIX).is_none() {
-            // The query has no parameter of ours, so even an empty one stays as it is.
+            // Without a `highlander_*` parameter, the query is copied as it is, even if empty.
             return join(query, out);
         }
         let mut start = 0;
@@ -312,7 +314,7 @@ impl TargetMapping {
 pub struct AddedHeaders {
     lines: Vec<u8>,
     names: Vec<String>,
-    /// One bit for each length of a name.
+    /// Bit `n` is set if one of `names` is `n` bytes long. Rules out most headers quickly.
     name_length_bits: u64,
 }
 
@@ -349,16 +351,16 @@ impl fmt::Debug for AddedHeaders {
     }
 }
 
-/// Names of 63 bytes and more share the last bit.
+/// Returns the bit for a name's length in `name_length_bits`. Lengths from 63 up share one bit.
 fn length_bit(name: &str) -> u64 {
     1 << name.len().min(63)
 }
 
-/// Number of a route under which heads are or were written. It is never reused.
+/// Identifies the `Route` that wrote a stored head, even after a reload. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteId(pub u16);
 
-/// Form of a stored head.
+/// Whether a stored request head is endpoint-neutral or already rewritten for one endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeadForm {
     /// Written by [`Route::common`]. Each endpoint gets its own head made from this one.
@@ -402,6 +404,7 @@ impl Route {
         Some(out)
     }
 
+    /// Returns whether a header line was added by this route rather than sent by the source.
     fn has_added(&self, line: &[u8]) -> bool {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
         let Ok(name) = str::from_utf8(name) else { return false };

@@ -41,6 +41,7 @@ impl Default for TenantHeaders {
 }
 
 impl TenantHeaders {
+    /// Returns the built-in tenant headers plus the configured ones in `further`.
     pub fn with(further: &[String]) -> TenantHeaders {
         let known = TENANT_HEADERS.iter().map(|name| (*name).to_owned());
         let mut names: Vec<String> =
@@ -75,6 +76,7 @@ impl TenantHeaders {
         self.name(head, of_path(head.target).filter(has_no_prefix), &[])
     }
 
+    /// Builds the tenant's name from its path, its `extra_label` parameters and the tenant headers.
     fn name<'h>(
         &self,
         head: &Head<'h>,
@@ -157,10 +159,12 @@ fn of_path(target: &[u8]) -> Option<&[u8]> {
     })
 }
 
+/// Returns the name in a `name=value` label.
 fn name_of(label: &[u8]) -> &[u8] {
     &label[..memchr::memchr(b'=', label).unwrap_or(label.len())]
 }
 
+/// Appends `name=value` to a composite tenant name, with `&` between the parts.
 fn put_part(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     if !out.is_empty() {
         out.push(b'&');
@@ -170,10 +174,11 @@ fn put_part(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     put_escaped(value, out);
 }
 
+/// Appends `value`, percent-encoding `%`, `&` and control characters other than the tab.
 fn put_escaped(value: &[u8], out: &mut Vec<u8>) {
     for byte in value {
         match byte {
-            // A decoded label or user may hold control characters, which no header can but the tab.
+            // Unlike a header value, a decoded label or user name may contain control characters.
             b'%' | b'&' | 0x00..=0x08 | 0x0a..=0x1f | 0x7f => {
                 out.extend_from_slice(percent_encode_byte(*byte).as_bytes());
             }

@@ -120,8 +120,8 @@ pub fn is_host(host: &str) -> bool {
 
 /// Hides secrets in a URL, or in a text that was meant to be one.
 ///
-/// Passwords show up even without a scheme, or with a coded `@`. So everything before the last `@`
-/// is hidden, and the query.
+/// A password may occur even without a scheme, or before a percent-encoded `@`. So this hides
+/// everything before the last `@`, and the query.
 pub fn redacted(text: &str) -> String {
     let begins_with = |scheme: &&str| {
         text.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme))

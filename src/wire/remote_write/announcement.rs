@@ -9,6 +9,7 @@ use super::protocol::Protocol;
 use super::write_request::VICTORIA_METRICS_VERSION_HEADER;
 use crate::wire::http::head::{Framing, Head};
 
+/// Whether a request's head announces remote write, and in which version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyKind {
     Write(Protocol),
@@ -18,6 +19,7 @@ pub enum BodyKind {
 }
 
 const MEDIA_TYPE: &[u8] = b"application/x-protobuf";
+/// The parameter of `Content-Type` that names the protobuf message.
 const MESSAGE_PARAMETER: &[u8] = b"proto";
 const MESSAGE_V1: &[u8] = b"prometheus.WriteRequest";
 const MESSAGE_V2: &[u8] = b"io.prometheus.write.v2.Request";
@@ -74,13 +76,14 @@ impl BodyKind {
     }
 }
 
-/// Receivers take the first of several headers.
+/// Returns the value of the first header with this name, which is the one that receivers use.
 fn first<'b>(head: &Head<'b>, name: &[u8]) -> Option<&'b [u8]> {
     let mut headers = head.headers.iter();
     let header = headers.find(|header| header.name.as_bytes().eq_ignore_ascii_case(name));
     header.map(|header| header.value)
 }
 
+/// Returns whether the path of `target` ends with one of `ends`.
 fn has_path(target: &[u8], ends: &[&[u8]]) -> bool {
     let path = target.split(|byte| *byte == b'?').next().unwrap_or_default();
     ends.iter().any(|end| path.ends_with(end))

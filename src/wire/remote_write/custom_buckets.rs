@@ -21,10 +21,12 @@ const CUSTOM_VALUES: u32 = 16;
 const SPAN_OFFSET: u32 = 1;
 const SPAN_LENGTH: u32 = 2;
 
+/// The `schema` value that marks a native histogram with custom buckets.
 const CUSTOM_SCHEMA: i64 = -53;
 /// Room for some 50 000 buckets. Reading a histogram takes up to eight times its size.
 const HISTOGRAM_BYTES_MAX: usize = 1 << 20;
 
+/// A decoded native histogram with custom bucket bounds.
 #[derive(Debug, Default)]
 pub struct CustomHistogram {
     pub timestamp: i64,
@@ -32,7 +34,7 @@ pub struct CustomHistogram {
     sum: f64,
     /// The upper bounds of all buckets but the last.
     bounds: Vec<f64>,
-    /// The observations in each bucket alone.
+    /// The count of each bucket, not cumulative.
     buckets: Vec<f64>,
 }
 
@@ -111,6 +113,7 @@ fn bound_text(bound: f64) -> String {
     }
 }
 
+/// Decodes protobuf's zigzag encoding of signed integers.
 fn unzigzag(bits: u64) -> i64 {
     (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()
 }
@@ -136,7 +139,8 @@ fn read_doubles(value: FieldValue<'_>, all: &mut Vec<f64>) -> Result<(), Protobu
     if rest.is_empty() { Ok(()) } else { Err(ProtobufError::Truncated) }
 }
 
-/// Each delta is the difference to the bucket before.
+/// Appends absolute bucket counts, decoded from deltas that are each relative to the previous
+/// bucket.
 fn read_deltas(value: FieldValue<'_>, counts: &mut Vec<f64>) -> Result<(), ProtobufError> {
     let mut add = |delta| counts.push(counts.last().unwrap_or(&0.0) + unzigzag(delta) as f64);
     let FieldValue::Bytes(mut packed) = value else {

@@ -16,9 +16,11 @@ pub struct Edit {
     length: u32,
 }
 
+/// Value of `Edit::length` for an edit that removes bytes and writes nothing in their place.
 const CUT_ONLY: u32 = u32::MAX;
 
 impl Edit {
+    /// Returns an edit that removes these bytes.
     #[inline(always)]
     pub(super) fn cut(bytes: Range<usize>) -> Edit {
         Edit { from: bytes.start as u32, to: bytes.end as u32, length: CUT_ONLY }
@@ -30,6 +32,7 @@ impl Edit {
         Edit { length: length as u32, ..Edit::cut(bytes) }
     }
 
+    /// Returns the byte range of the message that this edit replaces.
     pub(super) fn place(&self) -> Range<usize> {
         self.from as usize..self.to as usize
     }

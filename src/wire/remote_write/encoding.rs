@@ -15,8 +15,8 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// No snappy block begins like a zstd frame: its first element would copy bytes from before the
-    /// message.
+    /// Detects the encoding by zstd's magic number. No valid snappy block starts with those bytes,
+    /// because they would be a copy from before the start of the message.
     #[inline]
     pub fn of(body: &[u8]) -> Encoding {
         if body.starts_with(&zstd::MAGIC) { Encoding::Zstd } else { Encoding::Snappy }
@@ -48,13 +48,16 @@ const DECODER_BYTES_KEPT_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub struct Decoder {
     buffer: Vec<u8>,
+    /// Identifies the message that is now in `buffer`.
     last: Decoded,
 }
 
 /// Identifies a decoded message, as long as its decoder still holds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decoded {
+    /// Distinguishes one decoder from another.
     generation: u64,
+    /// Counts the bodies that the decoder has been given.
     number: u64,
     bytes: usize,
 }
@@ -76,6 +79,7 @@ impl Decoder {
         Ok(&self.buffer[..self.last.bytes])
     }
 
+    /// Returns a token for the last decoded message, which `again` accepts.
     pub fn last(&self) -> Decoded {
         self.last
     }
@@ -89,7 +93,8 @@ impl Decoder {
         (decoded == self.last).then(|| &self.buffer[..decoded.bytes])
     }
 
-    /// Returns memory of this size, with old content.
+    /// Returns the first `bytes` of the buffer, growing it if necessary. Old content is not
+    /// cleared.
     fn room(&mut self, bytes: usize) -> &mut [u8] {
         if bytes <= DECODER_BYTES_KEPT_MAX && self.buffer.len() > DECODER_BYTES_KEPT_MAX {
             self.buffer = Vec::new();

@@ -21,12 +21,13 @@ use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
 use super::series::{Identity, LabelSum, Role, SeriesHasher, TextHash};
 
-/// Memory for a symbol of version 2: its place, and its hash.
+/// Memory needed for each symbol of a version 2 request: its position and its hash.
 pub const SYMBOL_BYTES: usize = 8 + size_of::<TextHash>();
 
+/// The label that holds the metric name.
 const METRIC: &str = "__name__";
 
-/// The tag and the length before a usual series.
+/// Bytes of protobuf tag and length prefix before a series of typical size.
 const SERIES_HEAD_BYTES_MAX: usize = 3;
 
 /// Identifies a series with `name`=`from` as if it had `name`=`to`. The data stays unchanged.
@@ -62,6 +63,7 @@ pub(super) struct Identified {
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     symbols: Symbols,
+    /// The hash of each symbol of a version 2 request.
     hashes: Vec<TextHash>,
     pairs: KnownPairs,
 }
@@ -79,6 +81,7 @@ pub(super) struct Identifier<'r, 'b> {
     job: u64,
     /// Bit filter of the label names that are replica labels or have an alias.
     marked: u64,
+    /// Hashes of the names in `--replica-labels`.
     replica_names: Vec<TextHash>,
     /// The name and the value of each alias, with its replacement.
     aliases: Vec<([TextHash; 2], &'r [u8], TextHash)>,
@@ -123,7 +126,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         let alias_texts = aliases.iter().flat_map(|([name, from], _, to)| [*name, *from, *to]);
         let count = hasher.text(&replica_names.len().to_le_bytes());
         let settings = replica_names.iter().copied().chain(alias_texts).fold(count, TextHash::then);
-        // A cut, the length of the series, and in version 2 that of its references.
+        // Each series needs one edit to cut the label, one to fix the series' length, and in
+        // version 2 one to fix the length of its references.
         let edits_of_series = 2 + usize::from(protocol == Protocol::V2);
         let edits_expected = series_expected * edits_of_series * replica_names.len().min(1);
         Ok(Identifier {
@@ -159,6 +163,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         }
     }
 
+    /// Handles a cache hit: records the edits that cut the series' replica labels.
     #[inline(always)]
     fn on_cached(&mut self, identity: Identity) -> Identified {
         if let Some(edits) = &mut self.edits {
@@ -167,6 +172,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         Identified { identity, replica: self.expected_replica }
     }
 
+    /// Looks a series up in the cache after its guess has failed, and parses the labels on a miss.
     #[inline(never)]
     fn find_or_parse(
         &mut self,
@@ -179,8 +185,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
             Some(identity) => (self.on_cached(identity), labels_end),
             None => self.parse_and_add(series.clone(), labels_end, key),
         };
-        // A single miss usually means the next target. Two in a row mean new series, or a sender
-        // that shards differently.
+        // One wrong guess usually means that the next target begins. Two in a row mean new series,
+        // or a sender that shards differently, so prefetch the following cache entries.
         let follows_miss = series.start - self.missed_end <= SERIES_HEAD_BYTES_MAX;
         self.missed_end = series.end;
         if follows_miss && series.end >= self.prefetched_end {
@@ -217,7 +223,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         (identified, end_offset)
     }
 
-    /// Lets the cache prepare for the series from this place on.
+    /// Prefetches the cache entries of the next series, starting at offset `from`.
     fn prefetch(&mut self, from: usize) {
         let (mut keys, mut fields) =
             ([LabelSetKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]));
@@ -240,6 +246,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         (Identified::of(&sum), end_offset)
     }
 
+    /// Adds the labels of a version 2 series to `sum`, and returns the offset after them. Returns
+    /// `at` if they are not in the usual encoding.
     #[inline(always)]
     fn add_references(&mut self, sum: &mut LabelSum, at: usize, end: usize) -> usize {
         let mut fields = Fields::of(&self.body[at..end]);
@@ -300,6 +308,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
         at
     }
 
+    /// Reads the version 1 label at offset `at`. Returns `None` if no label in the usual encoding
+    /// is there.
     #[inline(always)]
     fn usual_pair(&self, at: usize, end: usize) -> Option<FastPathLabel> {
         // The slices extend past each string, possibly into the next series, so that hashing can
@@ -335,6 +345,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         })
     }
 
+    /// Reads the version 2 label at offset `at`, which is a pair of symbol references.
     #[inline(always)]
     fn usual_references(&self, at: usize, end: usize) -> Option<FastPathLabel> {
         let (mut references, Scratch { symbols, hashes, .. }) =
@@ -366,6 +377,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         Ok(Identified::of(&sum))
     }
 
+    /// Slow path for version 1: hashes all labels of a series, in any encoding.
     fn sum_of_pairs(&mut self, series: Range<usize>) -> Result<LabelSum, BodyError> {
         let (mut sum, mut fields) = (LabelSum::EMPTY, Fields::of(&self.body[series.clone()]));
         while let Some(field) = fields.next_with_bytes() {
@@ -377,6 +389,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         Ok(sum)
     }
 
+    /// Slow path for version 2: hashes all labels of a series, in any encoding.
     fn sum_of_references(&mut self, series: &'b [u8]) -> Result<LabelSum, BodyError> {
         let (body, Scratch { symbols, hashes, .. }) = (self.body, &*self.scratch);
         let (mut sum, mut has_replica) = (LabelSum::EMPTY, false);
@@ -390,6 +403,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         Ok(sum)
     }
 
+    /// Hashes a label and adds it to `sum`. Returns `false` for a replica label.
     fn add_pair(&self, sum: &mut LabelSum, (name, value): Label<'b>) -> bool {
         self.add(sum, [name, value].map(|it| self.hasher.text(it)), !value.is_empty(), || value)
     }
@@ -427,6 +441,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         true
     }
 
+    /// Records an edit that removes these bytes, which hold a replica label, from the message.
     #[inline(always)]
     fn cut(&mut self, from: usize, to: usize) {
         if let Some(edits) = &mut self.edits {
@@ -444,7 +459,8 @@ impl<'r, 'b> Identifier<'r, 'b> {
     #[inline(always)]
     pub fn shorten(&mut self, first: usize, place: Range<usize>, length: usize) {
         if let Some(edits) = self.edits.as_mut().filter(|edits| edits.len() > first) {
-            // Nearly always one edit moves, or two.
+            // Insert the length edit before the field's other edits, usually one or two, and sum up
+            // the bytes that they save.
             let (mut moved, mut saved) = (edits[first], 0);
             for edit in &mut edits[first + 1..] {
                 saved += moved.bytes_saved();
@@ -468,6 +484,7 @@ impl Identified {
     }
 }
 
+/// Returns the bit that stands for a label name in the `Identifier::marked` filter.
 #[inline(always)]
 fn name_filter_bit(name: TextHash) -> u64 {
     1 << (name.short() % 64)

@@ -13,10 +13,10 @@ use super::write_request::WriteRequest;
 /// Number of series listed by name. The rest are only counted.
 const NAMED_MAX: usize = 10;
 
-/// A request in which something was invalid, made valid.
+/// The result of sorting a request's labels and removing its invalid series.
 #[derive(Debug, Default)]
 pub struct Repaired {
-    /// `None`: nothing is left.
+    /// The repaired request, or `None` if nothing valid is left.
     pub request: Option<WriteRequest>,
     /// Number of series that were taken out.
     pub series: usize,
@@ -26,7 +26,7 @@ pub struct Repaired {
     pub named: Vec<String>,
 }
 
-/// Returns `None` if all series are valid.
+/// Sorts unsorted labels and removes invalid series. Returns `None` if neither was necessary.
 pub fn repair(
     request: &WriteRequest,
     decoded_bytes_max: usize,
@@ -58,7 +58,7 @@ pub fn repair(
     Ok(Some(repaired))
 }
 
-/// `labels` must be sorted.
+/// Returns whether sorted labels are UTF-8, with unique non-empty names and no empty metric name.
 fn are_valid(labels: &[Label<'_>]) -> bool {
     let is_valid = |(name, value): &Label<'_>| {
         let has_name = !name.is_empty() && (*name != b"__name__" || !value.is_empty());

@@ -22,10 +22,12 @@ use super::series::{LabelSum, SeriesHasher, TextHash};
 /// Number of series that are prefetched together when they don't arrive in the last scrape's order.
 pub const PREFETCHED_MAX: usize = 32;
 
-/// A series with more replica labels is parsed each time. No sender has so many, and each takes 300 bytes here.
+/// A series with more replica labels than this is not cached. No sender has so many, and tracking
+/// each takes 300 bytes.
 pub(super) const REPLICA_LABELS_MAX: usize = 4;
 
-/// A longer text is searched for by a slower method.
+/// Only this many bytes of a replica label are searched for, because `memmem` is slower with a
+/// longer needle.
 const SEARCHED_BYTES_MAX: usize = 32;
 
 /// Keyed hash of the bytes of a series' labels, and of the settings that they are read with.
@@ -37,6 +39,7 @@ pub trait LabelCache {
     /// Checks only the entry that the order of an earlier scrape predicts.
     fn guess(&mut self, key: LabelSetKey) -> Option<Identity>;
 
+    /// Looks a key up in the whole cache.
     fn find(&mut self, key: LabelSetKey) -> Option<Identity>;
 
     /// Prepares for [`LabelCache::find`] of these keys.
@@ -49,12 +52,15 @@ pub trait LabelCache {
 pub(super) struct LabelSetKeys<'r, 'b> {
     message: &'b [u8],
     hasher: &'r SeriesHasher,
+    /// Hash of the replica label names and the aliases, which seeds every key.
     settings: TextHash,
     /// The replica labels of the last series that was parsed.
     replica_labels: Vec<ReplicaLabel<'b>>,
 }
 
+/// A replica label that is expected in the next series, and is left out of its cache key.
 struct ReplicaLabel<'b> {
+    /// The label's encoded protobuf field, including tag and length.
     field: &'b [u8],
     /// Searches for the first bytes of the field.
     finder: Finder<'b>,
@@ -108,29 +114,34 @@ impl<'r, 'b> LabelSetKeys<'r, 'b> {
     }
 }
 
-/// A request of 2000 series has some thousand labels, of which a few dozen are in use at a time.
+/// Log2 of the slots in `KnownPairs`. A request of 2000 series has a few thousand distinct labels,
+/// but only a few dozen are in use at a time.
 const SLOT_BITS: u32 = 9;
 const SLOTS: usize = 1 << SLOT_BITS;
-/// Spreads pairs over the slots: the golden ratio in 32 bits. Pairs that collide are only read again.
+/// Multiplier that hashes a `Pair` to its slot: the golden ratio in 32 bits. A collision only
+/// causes a label to be parsed again.
 const SPREAD: u32 = 0x9e37_79b9;
 /// Marks an empty slot: four varint continuation bytes can't be two references.
 const NO_PAIR: u32 = u32::MAX;
 
-/// The bytes of two references that take four at most.
+/// A version 2 label as the raw bytes of its name and value references, if those fit in four bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pair(u32);
 
+/// A direct-mapped cache of the version 2 labels already hashed in the current request.
 #[derive(Debug, Default)]
 pub(super) struct KnownPairs(Option<Box<Slots>>);
 
+/// The table of `KnownPairs`: keys and values in parallel arrays.
 #[derive(Debug)]
 struct Slots {
     pairs: [u32; SLOTS],
+    /// The hashes of each cached label, and whether it is a replica label.
     sums: [(LabelSum, bool); SLOTS],
 }
 
 impl KnownPairs {
-    /// To be called before each request.
+    /// Empties the cache. Call it before each request, because symbols are numbered per request.
     pub fn clear(&mut self) {
         let empty = || Slots { pairs: [NO_PAIR; SLOTS], sums: [(LabelSum::EMPTY, false); SLOTS] };
         self.0.get_or_insert_with(|| Box::new(empty())).pairs.fill(NO_PAIR);

@@ -118,6 +118,7 @@ pub(super) fn pair(label: &[u8]) -> Result<Label<'_>, ProtobufError> {
     Ok((name, content))
 }
 
+/// Appends a label, or fails if the series already has `LABELS_MAX`.
 pub(super) fn push_label<'b>(
     labels: &mut Vec<Label<'b>>,
     label: Label<'b>,
@@ -129,8 +130,8 @@ pub(super) fn push_label<'b>(
     Ok(())
 }
 
-/// Takes a reference to a symbol. Few requests have so many symbols that one takes three bytes.
-/// The choice between one and two can't be predicted, so it is computed without a branch.
+/// Reads a symbol reference (a varint) off the front of `references`. Nearly all take one or two
+/// bytes, in no predictable order, so both cases are decoded without a branch.
 #[inline]
 pub(super) fn take_reference(references: &mut &[u8]) -> Result<u64, ProtobufError> {
     if let [first, second, ..] = **references {
@@ -144,6 +145,7 @@ pub(super) fn take_reference(references: &mut &[u8]) -> Result<u64, ProtobufErro
     take_varint(references)
 }
 
+/// Field number of `symbols` in a version 2 request.
 pub(super) const REQUEST_SYMBOL: u32 = 4;
 
 /// Symbols that the table may keep room for between two requests. A request of 2000 samples has
@@ -164,7 +166,8 @@ struct SymbolSpan {
     length: u32,
 }
 
-/// A symbol and the bytes behind it: a load of fixed size costs less than one of the right size.
+/// A string of a version 2 symbol table. `text` extends past its end, so that hashing can use
+/// fixed-size loads, which are faster than loads of the exact length.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Symbol<'b> {
     /// The body from the symbol's first byte on.
@@ -219,6 +222,7 @@ impl Symbols {
         self.places.iter().map(symbol)
     }
 
+    /// Returns the byte range in the body of the symbol with this number.
     #[inline(always)]
     pub fn place(&self, number: usize) -> Option<std::ops::Range<usize>> {
         self.places.get(number).map(|it| it.start as usize..(it.start + it.length) as usize)
@@ -303,6 +307,7 @@ impl LabelSet {
         describe(&self.iter().collect::<Vec<_>>())
     }
 
+    /// Returns the labels in their version 1 protobuf encoding.
     pub(super) fn text(&self) -> &[u8] {
         &self.0
     }
@@ -314,7 +319,7 @@ impl fmt::Debug for LabelSet {
     }
 }
 
-/// Characters of a series in the log.
+/// Limit on the characters of a series' labels in a log line.
 const SERIES_CHARS_MAX: usize = 500;
 
 /// The newest sample or histogram of a series in a request.

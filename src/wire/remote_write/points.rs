@@ -11,11 +11,12 @@ use super::protobuf::{FieldValue, Fields, ProtobufError, take_bytes, take_varint
 use super::protocol::{Point, Protocol, STALE_MARKER};
 use super::{snappy, zstd};
 
-/// Tags of the value and the time of a sample.
+/// Protobuf tag of a sample's value.
 const VALUE: u8 = 1 << 3 | 1;
+/// Protobuf tag of a sample's timestamp.
 const TIME: u8 = 2 << 3;
 
-/// Number of points by kind.
+/// The numbers of samples, native histograms and exemplars in a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub samples: u32,
@@ -82,6 +83,7 @@ pub(super) fn all_series(
 /// Skips the leading labels of a series by their lengths. They are most of a version 1 request.
 #[inline]
 pub(super) fn after_labels(series: &[u8]) -> &[u8] {
+    /// Protobuf tag of a label in a series.
     const LABEL: u8 = 1 << 3 | 2;
     let mut rest = series;
     while let [LABEL, behind @ ..] = rest
@@ -98,6 +100,7 @@ pub(super) fn after_labels(series: &[u8]) -> &[u8] {
 /// sample with a six-byte timestamp, whose value is omitted if it is 0.
 #[inline(always)]
 pub(super) fn guess_label_bytes(series: &[u8]) -> usize {
+    /// Protobuf tag of a sample in a series.
     const SAMPLE: u8 = 2 << 3 | 2;
     if let Some((labels, last)) = series.split_last_chunk::<18>() {
         let has_value = (last[0] == SAMPLE) & (last[1] == 16) & (last[2] == VALUE);
@@ -139,7 +142,9 @@ pub(super) fn time_and_value(message: &[u8], point: Point) -> Result<(i64, u64),
 /// senders write it. In version 2 metadata may follow.
 #[inline(always)]
 pub(super) fn lone_sample(protocol: Protocol, fields: &[u8]) -> Option<(i64, u64)> {
+    /// Protobuf tag of a sample in a series.
     const SAMPLE: u8 = 2 << 3 | 2;
+    /// Protobuf tag of the metadata in a version 2 series.
     const METADATA: u8 = 5 << 3 | 2;
     let [SAMPLE, length @ ..0x80, rest @ ..] = fields else { return None };
     let (sample, rest) = rest.split_at_checked(usize::from(*length))?;
@@ -179,7 +184,8 @@ fn plain_timestamp_ms(message: &[u8]) -> Option<i64> {
     varint_of(u64::from_le_bytes(*message.last_chunk()?) >> (64 - 8 * bytes), bytes)
 }
 
-/// Reads a varint of so many bytes, up to eight, which are all of `varint`.
+/// Decodes a varint of `bytes` bytes (at most eight) that was loaded as one little-endian word.
+/// Returns `None` if it has another length.
 #[inline(always)]
 fn varint_of(varint: u64, bytes: usize) -> Option<i64> {
     let beyond_bits = 64 - 8 * bytes;
@@ -195,11 +201,11 @@ fn varint_of(varint: u64, bytes: usize) -> Option<i64> {
     Some(whole.cast_signed())
 }
 
-/// Bytes decoded at first: one series of version 1 with its labels.
+/// Bytes decoded in the first attempt to find a timestamp: enough for one version 1 series.
 const FIRST_BYTES: usize = 512;
 
-/// Factor by which more is decoded if that was not enough. Each time the search starts anew, which
-/// a factor of four makes cheap.
+/// Factor by which the decoded prefix grows while it has no timestamp. Each attempt starts over, so
+/// a large factor keeps the repeated work small.
 const GROWTH_FACTOR: usize = 4;
 
 /// Returns the time of the first sample or histogram, in milliseconds since 1970.
@@ -219,6 +225,7 @@ pub fn first_timestamp(
     }
 }
 
+/// Returns the first timestamp in a zstd body.
 fn first_in_frame(
     protocol: Protocol,
     frame: &[u8],
@@ -232,6 +239,7 @@ fn first_in_frame(
     })
 }
 
+/// Returns the first timestamp in a snappy body, decoding ever longer prefixes until it is found.
 fn first_in_block(
     protocol: Protocol,
     block: &[u8],
@@ -272,6 +280,7 @@ fn first_in_request(protocol: Protocol, mut front: &[u8]) -> Option<i64> {
     }
 }
 
+/// Returns the timestamp of the first sample or histogram of a series, which may be truncated.
 fn first_in_series(protocol: Protocol, series: &[u8]) -> Option<i64> {
     for field in Fields::of(series) {
         let (number, value) = field.ok()?;

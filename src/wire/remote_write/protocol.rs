@@ -1,6 +1,6 @@
 //! The two versions of remote write, and the points of their series.
 
-/// The bits of the value of a sample that ends its series.
+/// The bit pattern of Prometheus' stale marker, a special NaN that ends a series.
 pub const STALE_MARKER: u64 = 0x7ff0_0000_0000_0002;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

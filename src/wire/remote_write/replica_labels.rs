@@ -106,6 +106,7 @@ impl ReplicaLabels {
         (0..self.names.len()).find(is_kept).map(|place| &*self.names[place])
     }
 
+    /// Copies a decoded request without the replica labels in `taken`, and counts their values.
     fn strip_each(
         &self,
         protocol: Protocol,
@@ -129,6 +130,7 @@ impl ReplicaLabels {
         Ok(Stripped { message: out, tallies: tallies.all })
     }
 
+    /// Distributes the series over one message per sender, as `part` describes.
     fn split_each_series(
         &self,
         protocol: Protocol,
@@ -156,6 +158,7 @@ impl ReplicaLabels {
         Ok(parts)
     }
 
+    /// Returns the index of `name` among the replica labels, if it is one.
     #[inline]
     fn place(&self, name: &[u8]) -> Option<usize> {
         self.names.iter().position(|own| **own == *name)
@@ -192,14 +195,17 @@ impl ReplicaValue {
         self.0.iter().map(|value| size_of::<Box<[u8]>>() + value.len()).sum()
     }
 
+    /// Returns whether the replica labels have exactly these values.
     fn is(&self, values: &[&[u8]]) -> bool {
         values.iter().enumerate().all(|(place, value)| self.at(place) == *value)
     }
 
+    /// Returns the value of the replica label with this index, empty if it is missing.
     fn at(&self, place: usize) -> &[u8] {
         self.0.get(place).map_or(&[], |value| value)
     }
 
+    /// Returns the index and value of each replica label that is not empty.
     fn present(&self) -> impl Iterator<Item = (usize, &[u8])> {
         self.0.iter().map(|value| &**value).enumerate().filter(|(_, value)| !value.is_empty())
     }
@@ -214,6 +220,7 @@ enum LabelsToStrip<'v> {
 }
 
 impl LabelsToStrip<'_> {
+    /// Returns whether to strip the replica label with this index and value.
     #[inline]
     fn has(self, place: usize, value: &[u8]) -> bool {
         match self {
@@ -227,12 +234,14 @@ impl LabelsToStrip<'_> {
 #[derive(Default)]
 pub(super) struct Tallies<'m> {
     pub all: Vec<Tally>,
+    /// The index in `all` of each combination of values.
     places: HashMap<Vec<&'m [u8]>, usize>,
     /// Index of the last series' values in `all`. Out of bounds if they are not counted.
     current: usize,
 }
 
 impl<'m> Tallies<'m> {
+    /// Selects the tally that `add` counts into, creating it if these values are new.
     #[inline]
     pub fn select_values(&mut self, values: &[&'m [u8]]) {
         if self.all.get(self.current).is_some_and(|tally| tally.value.is(values)) {
@@ -245,6 +254,7 @@ impl<'m> Tallies<'m> {
         }
     }
 
+    /// Counts one series in the selected tally. `is_up` says that its metric name is `up`.
     #[inline]
     pub fn add(&mut self, is_up: bool) {
         if let Some(tally) = self.all.get_mut(self.current) {
@@ -287,7 +297,8 @@ impl<'m> SeriesCopier<'m> {
         })
     }
 
-    /// `field` is a series with its tag and length.
+    /// Copies one series into `self.series`, without the labels in `taken`. `field` includes the
+    /// series' tag and length.
     fn copy(&mut self, field: &'m [u8], taken: LabelsToStrip<'_>) -> Result<(), BodyError> {
         let series = Fields::of(field).next().ok_or(BodyError::NoSuchSymbol)??.1.bytes()?;
         self.series.clear();

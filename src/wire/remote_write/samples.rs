@@ -20,22 +20,25 @@ pub use super::series::{Role, TargetId};
 use super::series::{SeriesHasher, SeriesId};
 use crate::base::time::UnixMillis;
 
-/// Size of a reading, as a multiple of the bound on a decoded body. A sample with a value and a
-/// time takes 18 bytes in a body and 48 in a reading; an empty one takes 2.
+/// Memory limit of a `Reading`, as a multiple of the limit on a decoded body. A sample takes 48
+/// bytes in a `Reading`; in a body it takes 18, or 2 if it is empty.
 const READING_SIZE_FACTOR: usize = 3;
 
-/// Examples per request: enough to name a series within seconds, too few to cost time.
+/// Number of series per request whose labels are copied as examples: enough to name a series within
+/// seconds, and few enough to be cheap.
 const EXAMPLES_MAX: usize = 4;
 
 /// Most bytes of an example's labels. Longer ones are no use in a log, and are skipped.
 const EXAMPLE_BYTES_MAX: usize = 16 << 10;
 
-/// The golden ratio in 32 bits. Its multiples spread evenly, whichever requests are looked at.
+/// Added to `example_phase` for each request. Multiples of the golden ratio (here in 32 bits)
+/// spread evenly, so the examples come from all parts of the requests over time.
 const EXAMPLE_PHASE_STEP: u32 = 0x9e37_79b9;
 
 /// Bytes per sample that are assumed of the first request: a series of version 1 with ten labels.
 const FIRST_BYTES_PER_SAMPLE: usize = 256;
 
+/// Whether a sample is an ordinary value, reports a failed scrape, or is a stale marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Value,
@@ -72,7 +75,7 @@ impl RoughValue {
     }
 }
 
-/// The contents of one request.
+/// The parsed form of a request that the ledger works on: its samples with hashed identities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
     /// All samples and histograms in the order of the body. A sample's index is its place.
@@ -108,6 +111,7 @@ pub struct SampleReader {
     scratch: Scratch,
     /// Density of the last request, to allocate the next list at once.
     bytes_per_sample: usize,
+    /// Shifts the positions of the example series from one request to the next.
     example_phase: u32,
 }
 
@@ -190,7 +194,7 @@ impl SampleReader {
     }
 }
 
-/// The walk over one request.
+/// The state of parsing one decoded request into a `Reading`.
 struct RequestParser<'r, 'b> {
     protocol: Protocol,
     message: &'b [u8],
@@ -235,7 +239,8 @@ impl<'b> RequestParser<'_, 'b> {
         Ok(())
     }
 
-    /// The series ends at `end` in the message.
+    /// Adds the samples of one series to the reading. `end` is the series' end offset in the
+    /// message.
     #[inline(always)]
     fn read_series(&mut self, series: &'b [u8], end: usize) -> Result<(), BodyError> {
         let first_edit = self.identifier.edit_count();
@@ -353,6 +358,7 @@ impl<'b> RequestParser<'_, 'b> {
         Ok(labels)
     }
 
+    /// Keeps the labels of an alert's series, which may need a stale marker later.
     #[cold]
     fn add_alert(&mut self, series: &'b [u8], id: SeriesId) -> Result<(), BodyError> {
         let labels = self.labels(series)?;
@@ -361,7 +367,8 @@ impl<'b> RequestParser<'_, 'b> {
         Ok(())
     }
 
-    /// Never fails, because the choice of examples must not decide whether a request is accepted.
+    /// Keeps the labels of a series as an example. Ignores errors, because the choice of examples
+    /// must not decide whether a request is accepted.
     #[cold]
     fn add_example(&mut self, series: &'b [u8], place: u32) {
         if let Ok(labels) = self.labels(series)
@@ -371,6 +378,7 @@ impl<'b> RequestParser<'_, 'b> {
         }
     }
 
+    /// Deducts `bytes` from the reading's memory budget, and fails if that is exhausted.
     #[inline]
     fn spend(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(BodyError::TooManySamples)?;
@@ -378,6 +386,7 @@ impl<'b> RequestParser<'_, 'b> {
     }
 }
 
+/// Classifies a sample by the bits of its value: a stale marker, `up` = 0, or an ordinary value.
 #[inline(always)]
 fn kind_of(point: Point, bits: u64, role: Role) -> Kind {
     match bits {

@@ -66,7 +66,7 @@ pub fn select(
     Ok(selected)
 }
 
-/// Returns a message of version 1 that ends each series at its time.
+/// Builds a version 1 message with a stale marker for each series, at the given time.
 pub fn stale_markers<'l>(series: impl Iterator<Item = (&'l LabelSet, UnixMillis)>) -> Vec<u8> {
     let (mut message, mut entry, mut marker) = (Vec::new(), Vec::new(), Vec::new());
     for (labels, time) in series {
@@ -85,6 +85,7 @@ pub fn stale_markers<'l>(series: impl Iterator<Item = (&'l LabelSet, UnixMillis)
 #[derive(Clone, Copy)]
 struct Picker<'s> {
     wanted: &'s [u32],
+    /// Number of items seen so far, which is the index of the next.
     passed: usize,
 }
 

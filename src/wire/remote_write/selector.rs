@@ -10,6 +10,7 @@ use super::labels::{Label, LabelSet};
 const SELECTOR_BYTES_MAX: usize = 8192;
 const METRIC_NAME: &str = "__name__";
 
+/// A PromQL series selector with equality matchers only, as pairs of label name and value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector(Vec<(String, String)>);
 
@@ -71,6 +72,7 @@ impl Selector {
     }
 }
 
+/// Consumes one `name="value"` matcher, or a quoted metric name.
 fn take_matcher(rest: &mut &str) -> Result<(String, String), SelectorError> {
     let quoted = take_quoted(rest)?;
     let is_quoted = quoted.is_some();
@@ -102,6 +104,7 @@ fn take_name(rest: &mut &str) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
+/// Consumes a quoted string if one comes next, and returns it unescaped.
 fn take_quoted(rest: &mut &str) -> Result<Option<String>, SelectorError> {
     let (mut signs, mut text) = (rest.chars(), String::new());
     let Some(quote @ ('"' | '\'' | '`')) = signs.next() else { return Ok(None) };

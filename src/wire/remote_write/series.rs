@@ -12,9 +12,10 @@
 /// Length of the secret of XXH3 in words of 64 bits.
 const SECRET_WORDS: usize = 24;
 
-/// Bytes that one multiplication takes in. A shorter text is padded to this length.
+/// Bytes hashed by one multiplication: two 64-bit words. A shorter text is padded to this length.
 const PAIR_BYTES: usize = 16;
-/// A longer text is padded to this length, so that its hash takes no branch. Still longer ones go to XXH3.
+/// Longest label name or value hashed with NH. Texts over `PAIR_BYTES` are padded to this length to
+/// avoid branches; texts over this length are hashed with XXH3.
 const TEXT_BYTES_MAX: usize = 4 * PAIR_BYTES;
 
 /// The most bytes of labels that are hashed in one piece: ten times those of a usual series.
@@ -41,13 +42,17 @@ pub(super) struct TextHash(u128);
 /// Computes identities with the secret of the process.
 #[derive(Clone)]
 pub struct SeriesHasher {
+    /// NH keys for a label name or value.
     keys: BlockKeys,
-    /// A key for each length, since the padding is zeros.
+    /// A key for each text length, so that zero padding can't make two texts collide.
     keys_by_length: Box<[u128; TEXT_BYTES_MAX + 1]>,
+    /// The XXH3 secret, for texts that are too long for NH.
     secret: [u8; SECRET_WORDS * 8],
+    /// NH keys for each 64-byte block of the raw label bytes that `chain` hashes.
     piece_keys: Box<[BlockKeys; PIECE_BYTES_MAX / TEXT_BYTES_MAX]>,
 }
 
+/// The NH keys for one 64-byte block: two for each pair of words.
 type BlockKeys = [[u64; 2]; TEXT_BYTES_MAX / PAIR_BYTES];
 
 impl SeriesHasher {
@@ -77,6 +82,7 @@ impl SeriesHasher {
         SeriesId(hashes.fold(0, u128::wrapping_add))
     }
 
+    /// Hashes a label name or value.
     pub(super) fn text(&self, text: &[u8]) -> TextHash {
         let mut padded = [0; TEXT_BYTES_MAX];
         let Some(text_prefix) = padded.get_mut(..text.len()) else {
@@ -111,6 +117,7 @@ impl SeriesHasher {
         Some(before.then(TextHash(sum)))
     }
 
+    /// Hashes the first `length` of these bytes with NH, masking out the rest.
     #[inline(always)]
     fn padded(&self, bytes: &[u8; TEXT_BYTES_MAX], length: usize) -> TextHash {
         let mask = &MASKS[TEXT_BYTES_MAX - length..][..TEXT_BYTES_MAX];
@@ -161,6 +168,7 @@ impl std::fmt::Debug for SeriesHasher {
     }
 }
 
+/// One step of the NH hash: masks two words, adds a key to each, and multiplies them.
 #[inline(always)]
 fn product(pair: &[u8; PAIR_BYTES], mask: &[u8; PAIR_BYTES], [one, other]: [u64; 2]) -> u128 {
     let text = u128::from_le_bytes(*pair) & u128::from_le_bytes(*mask);
@@ -213,6 +221,7 @@ impl Role {
     }
 }
 
+/// The facts derived from a series' labels: its hash, its scrape target and its kind of metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub series: SeriesId,
@@ -220,7 +229,7 @@ pub struct Identity {
     pub role: Role,
 }
 
-/// The labels of one series that have been read so far.
+/// Running hash sums over the labels of one series, from which its `Identity` is derived.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LabelSum {
     pub series: u128,

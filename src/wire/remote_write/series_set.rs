@@ -10,6 +10,7 @@ use crate::wire::remote_write::samples::SampleReader;
 use crate::wire::remote_write::series::SeriesHasher;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// The series in a request, used to tell whether two requests may be sent concurrently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SeriesSet {
     /// The request may hold any series, so it is sent alone.

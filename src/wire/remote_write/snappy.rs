@@ -103,6 +103,7 @@ const ENCODER_BYTES_KEPT_MAX: usize = 4 << 20;
 #[derive(Debug)]
 pub struct BlockEncoder {
     encoder: Encoder,
+    /// The reused output buffer.
     room: Vec<u8>,
 }
 
@@ -134,30 +135,33 @@ pub fn encode(message: &[u8]) -> Result<Vec<u8>, SnappyError> {
     Encoder::new().compress_vec(message).map_err(|_| SnappyError::TooLong(message.len()))
 }
 
-/// The longest copy, and the size of each move.
+/// Bytes that the fast path copies for every element, which is the length of snappy's longest copy.
 const MOVE_BYTES: usize = 64;
 
+/// The element type, in a tag's two low bits, of bytes that are stored uncompressed.
 const LITERAL: u8 = 0;
 /// The longest literal whose length fits in its tag.
 const SHORT_LITERAL_MAX: usize = 60;
 
-/// The meaning of a tag for the fast path.
+/// A snappy tag byte, decoded in advance for the fast path.
 #[derive(Clone, Copy)]
 struct Element {
-    /// Greater than any offset if the element is no usual one.
+    /// Bytes that the element produces. `u32::MAX` sends it to the slow path.
     length: u32,
-    /// The bits of the offset that the tag has, and those that the next two bytes have.
+    /// The bits of a copy's offset that are stored in the tag itself.
     offset: u16,
+    /// Selects the remaining bits of the offset from the two bytes after the tag.
     offset_mask: u16,
 }
 
+/// The decoded form of each of the 256 tag bytes.
 static ELEMENTS: [Element; 256] = {
     let unusual = Element { length: u32::MAX, offset: 0, offset_mask: 0 };
     let (mut all, mut tag) = ([unusual; 256], 0);
     while tag < all.len() {
         let high = tag as u32 >> 2;
         all[tag] = match tag & 3 {
-            // The offset of a literal only has to pass the test for an overlap.
+            // A literal has no offset. This dummy value passes the `offset < length` check.
             0 if high < SHORT_LITERAL_MAX as u32 => {
                 Element { length: high + 1, offset: MOVE_BYTES as u16, offset_mask: 0 }
             }
@@ -218,7 +222,7 @@ fn decode_usual(
     (read, written)
 }
 
-/// Decodes any element.
+/// Slow path: decodes one element of any kind, and returns the new input and output positions.
 fn decode_one(
     elements: &[u8],
     out: &mut [u8],

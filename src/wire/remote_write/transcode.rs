@@ -31,20 +31,26 @@ const V2_HELP: u32 = 3;
 const V2_UNIT: u32 = 4;
 /// Field of the metric's type in both versions. The types have the same numbers too.
 const METADATA_TYPE: u32 = 1;
+/// Metric type in metadata: a histogram.
 const HISTOGRAM: i64 = 3;
+/// Metric type in metadata: a gauge histogram.
 const GAUGE_HISTOGRAM: i64 = 4;
+/// Metric type in metadata: a summary.
 const SUMMARY: i64 = 5;
 
 // Field numbers of Sample, Exemplar and Histogram.
 const SAMPLE_VALUE: u32 = 1;
 const SAMPLE_TIMESTAMP: u32 = 2;
+/// Field number of a sample's start timestamp, which only version 2.0 has.
 const SAMPLE_START: u32 = 3;
 const EXEMPLAR_VALUE: u32 = 2;
+/// Field number of a histogram's start timestamp, which only version 2.0 has.
 const HISTOGRAM_START: u32 = 17;
 
 /// Bytes of a string in version 1.0 besides its text: its tag and length, and half of its label's.
 const STRING_OVERHEAD_BYTES: usize = 3;
 
+/// The item range that selects a whole message.
 const ALL_ITEMS: Range<usize> = 0..usize::MAX;
 
 /// A decoded request.
@@ -57,6 +63,8 @@ pub struct Message<'m> {
 }
 
 impl<'m> Message<'m> {
+    /// Counts the units by which a message can be split: samples, histograms, 1.0 metadata entries,
+    /// and series without a sample or histogram.
     pub fn items(self) -> Result<usize, BodyError> {
         let mut items = 0;
         for field in Fields::of(self.bytes) {
@@ -145,6 +153,7 @@ impl<'m> Message<'m> {
 /// The most exemplars of one series. Each is listed before it is written, and senders have one or a few.
 const EXEMPLARS_MAX: usize = 1 << 20;
 
+/// Copies series from an old message into a new one, possibly of another version.
 struct Transcoder<'m> {
     strings: Strings<'m>,
     output: Output<'m>,
@@ -359,6 +368,7 @@ impl<'m> Strings<'m> {
         Ok(metadata)
     }
 
+    /// Resolves a symbol reference, and deducts its length from `bytes_left`.
     fn symbol(&mut self, reference: u64) -> Result<&'m [u8], BodyError> {
         let text = self.symbols.symbol(self.message.bytes, reference)?.bytes();
         let left = self.bytes_left.checked_sub(text.len() + STRING_OVERHEAD_BYTES);
@@ -367,13 +377,15 @@ impl<'m> Strings<'m> {
     }
 }
 
-/// The new message.
+/// The message that a `Transcoder` is writing.
 struct Output<'m> {
     protocol: Protocol,
     /// All fields but the symbols of 2.0, and the metadata that 1.0 gets from 2.0.
     message: Vec<u8>,
     symbols: Vec<u8>,
+    /// The index of each string in the new symbol table.
     references: HashMap<&'m [u8], u64>,
+    /// Encoded 1.0 metadata entries, one for each metric family.
     families: Vec<u8>,
     family_names: HashSet<&'m [u8]>,
     /// Scratch memory for messages, whose length is written before them.

@@ -39,6 +39,8 @@ impl<'a> Series<'a> {
         messages(self.message, SERIES_SAMPLE).filter_map(|message| sample(message).ok())
     }
 
+    /// Validates all labels and samples of an encoded series, so that iterating over them can't
+    /// fail.
     fn check(message: &'a [u8]) -> Result<Series<'a>, ProtobufError> {
         for field in Fields::of(message) {
             match field? {
@@ -63,6 +65,7 @@ pub fn walk(body: &[u8], visit: &mut impl FnMut(Series<'_>)) -> Result<(), Proto
     Ok(())
 }
 
+/// Returns the embedded messages in the fields with the number `wanted`.
 fn messages(message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
     Fields::of(message).filter_map(move |field| match field {
         Ok((number, FieldValue::Bytes(bytes))) if number == wanted => Some(bytes),

@@ -22,14 +22,15 @@ use crate::wire::http::rewrite::HeadForm;
 #[derive(Clone, Debug)]
 pub struct WriteRequest {
     bytes: Arc<Vec<u8>>,
-    // 32 bits are enough for bounded bodies, and keep each held request small.
+    // 32-bit offsets are enough, because bodies are bounded, and keep each held request small.
+    /// Offset of the head in `bytes`.
     start: u32,
     head_bytes: u32,
     protocol: Protocol,
     form: HeadForm,
-    /// See [`WriteRequest::with_replica_labels`].
+    /// Replica labels still to be removed from the body, see [`WriteRequest::with_replica_labels`].
     replica_labels: Option<Arc<ReplicaLabels>>,
-    /// See [`WriteRequest::received_digest`].
+    /// Digest of the original body if it was changed, see [`WriteRequest::received_digest`].
     received: Option<u64>,
     source: SourceKey,
 }
@@ -117,7 +118,7 @@ impl WriteRequest {
         }
     }
 
-    /// Declares the form of the head.
+    /// Records whether the head is endpoint-neutral or already rewritten for one endpoint.
     pub fn with_form(self, form: HeadForm) -> WriteRequest {
         WriteRequest { form, ..self }
     }
@@ -170,6 +171,7 @@ impl WriteRequest {
         self.source
     }
 
+    /// Returns whether the head is endpoint-neutral or already rewritten for one endpoint.
     pub fn form(&self) -> HeadForm {
         self.form
     }
@@ -178,7 +180,7 @@ impl WriteRequest {
         &self.bytes[self.start as usize..self.body_start()]
     }
 
-    /// Copies the body behind another head, of the common form.
+    /// Copies the request with another head, which must be endpoint-neutral.
     pub fn with_common_head(&self, head: &[u8]) -> WriteRequest {
         WriteRequest::new([head, self.body()].concat(), head.len(), self.protocol)
             .with_source(self.source)
@@ -226,7 +228,7 @@ impl WriteRequest {
 
     /// Copies the request without its series.
     pub fn emptied(&self) -> WriteRequest {
-        // The block of an empty message is its length.
+        // An empty message in snappy is a single byte: its length, 0.
         self.with_body(&[0])
     }
 

@@ -47,7 +47,7 @@ pub(super) fn room_for(frame: &[u8], decoded_bytes_max: usize) -> Result<usize, 
     match layout.declared {
         Some(declared) if declared > decoded_bytes_max as u64 => Err(ZstdError::TooLong),
         Some(declared) if declared > layout.decoded_bytes_max as u64 => Err(ZstdError::Malformed),
-        // It is within the limit, which is a usize.
+        // The cast is safe: the length is within the limit, which is a `usize`.
         Some(declared) => Ok(declared as usize),
         None => Ok(layout.decoded_bytes_max.min(decoded_bytes_max)),
     }
@@ -70,12 +70,13 @@ pub(super) fn decode_prefix(
     decoded_bytes_max: usize,
     decoded: &mut Vec<u8>,
 ) -> Result<(), ZstdError> {
-    /// A header without a length, a dictionary and a checksum, and with a window of one block.
+    /// A frame header with no content size, dictionary or checksum, and a window of one block.
     const HEADER: [u8; 2] = [0, 7 << 3];
+    /// The bit in a block header that marks the last block of a frame.
     const IS_LAST: u8 = 1;
     let layout = FrameLayout::of(frame).ok_or(ZstdError::Malformed)?;
-    // The library decodes whole frames, or takes memory for the declared window. So the block is
-    // made a frame of its own.
+    // The library either decodes whole frames or allocates the declared window. To avoid both, wrap
+    // the first block in a frame of its own.
     let mut front = [&MAGIC[..], &HEADER, &frame[layout.first_block]].concat();
     front[MAGIC.len() + HEADER.len()] |= IS_LAST;
     decoded.clear();
@@ -96,7 +97,7 @@ struct FrameLayout {
 }
 
 impl FrameLayout {
-    /// `None`: the bytes are not exactly one frame.
+    /// Parses the frame and block headers. Returns `None` unless `bytes` are exactly one frame.
     fn of(bytes: &[u8]) -> Option<FrameLayout> {
         let (descriptor, rest) = bytes.strip_prefix(&MAGIC)?.split_first()?;
         let has_no_window = descriptor & 1 << 5 != 0;
@@ -111,7 +112,7 @@ impl FrameLayout {
         let declared = length.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         let declared = match length_bytes {
             0 => None,
-            // Lengths below 256 take one byte, so two begin there.
+            // A two-byte size is stored minus 256, because smaller sizes fit in one byte.
             2 => Some(declared + 256),
             _ => Some(declared),
         };
@@ -133,8 +134,10 @@ impl FrameLayout {
     }
 }
 
+/// The decoded three-byte header of a zstd block.
 struct BlockHeader {
     is_last: bool,
+    /// Length of the block's content in the frame, before decompression.
     stored_bytes: usize,
     decoded_bytes_max: usize,
 }
@@ -144,7 +147,7 @@ impl BlockHeader {
         let bits = u32::from_le_bytes([low, middle, high, 0]);
         let size = (bits >> 3) as usize;
         let (stored_bytes, decoded_bytes_max) = match bits >> 1 & 3 {
-            // As it is, one byte again and again, and compressed.
+            // The block types are raw, run-length encoded, and compressed.
             0 => (size, size),
             1 => (1, size),
             2 => (size, BLOCK_BYTES_MAX),
