@@ -16,6 +16,7 @@ use crate::base::limits::{
 };
 use crate::queue::format::Sequence;
 
+/// A queue record that was passed to the sender, and that the send position has not passed yet.
 #[derive(Debug)]
 struct HandedOutRecord {
     sequence: Sequence,
@@ -24,12 +25,13 @@ struct HandedOutRecord {
     is_sent: bool,
 }
 
-/// Records handed out in order, up to `in_flight_max` at a time.
+/// The queue's send position, and the up to `in_flight_max` records after it that the sender has.
 #[derive(Debug)]
 pub struct Cursor {
     /// Begins with the first unsent record.
     in_flight: VecDeque<HandedOutRecord>,
     unsent_bytes: usize,
+    /// All records up to this one have been sent or dropped.
     sent: Sequence,
     in_flight_max: usize,
 }
@@ -41,6 +43,7 @@ impl Cursor {
         Cursor { in_flight: VecDeque::new(), unsent_bytes: 0, sent, in_flight_max }
     }
 
+    /// Returns whether another record may be handed to the sender.
     pub fn has_room(&self) -> bool {
         self.in_flight.len() < self.in_flight_max && self.unsent_bytes < QUEUE_IN_FLIGHT_BYTES_MAX
     }
@@ -51,6 +54,7 @@ impl Cursor {
             && self.unsent_bytes <= QUEUE_IN_FLIGHT_BYTES_MAX / 2
     }
 
+    /// Starts tracking a record that was handed to the sender. Records must come in order.
     pub fn on_handed_out(&mut self, sequence: Sequence, segment: Sequence, bytes: usize) {
         let last = self.in_flight.back().map_or(self.sent, |record| record.sequence);
         assert!(sequence > last, "records are given in order: {sequence} after {last}");
@@ -84,6 +88,7 @@ impl Cursor {
         self.sent = self.sent.max(sequence);
     }
 
+    /// Moves the send position past the leading records that have been sent.
     fn advance(&mut self) {
         while self.in_flight.front().is_some_and(|record| record.is_sent) {
             if let Some(record) = self.in_flight.pop_front() {
@@ -97,6 +102,8 @@ impl Cursor {
         self.sent
     }
 
+    /// Counts the records from `first` to `last` that were handed to the sender and are not sent
+    /// yet.
     pub fn unsent_among(&self, first: Sequence, last: Sequence) -> u64 {
         let among = |record: &&HandedOutRecord| {
             (first..=last).contains(&record.sequence) && !record.is_sent
@@ -104,6 +111,7 @@ impl Cursor {
         self.in_flight.iter().filter(among).count() as u64
     }
 
+    /// Returns the newest record that was handed to the sender in queue order.
     pub fn last_handed_out(&self) -> Sequence {
         self.in_flight.back().map_or(self.sent, |record| record.sequence)
     }
@@ -122,6 +130,7 @@ pub enum SendState {
     Sent,
 }
 
+/// A new record that is being sent ahead of the queue's backlog.
 #[derive(Debug)]
 struct EarlyRecord {
     bytes: usize,
@@ -129,7 +138,8 @@ struct EarlyRecord {
     is_in_cursor: bool,
 }
 
-/// Fresh records that were handed out before the reader reached them.
+/// Tracks new ("fresh") records that overtake the backlog, so that the reader does not send them
+/// again when it reaches them.
 #[derive(Debug, Default)]
 pub struct OutOfTurn {
     in_flight: BTreeMap<Sequence, EarlyRecord>,
@@ -139,11 +149,13 @@ pub struct OutOfTurn {
 }
 
 impl OutOfTurn {
+    /// Returns whether another record may overtake the backlog.
     pub fn has_room(&self) -> bool {
         self.in_flight.len() < QUEUE_FRESH_IN_FLIGHT_MAX
             && self.in_flight_bytes < QUEUE_FRESH_BYTES_MAX
     }
 
+    /// Starts tracking a record that was handed to the sender ahead of the backlog.
     pub fn on_handed_out(&mut self, sequence: Sequence, bytes: usize) {
         if self.in_flight.insert(sequence, EarlyRecord { bytes, is_in_cursor: false }).is_none() {
             self.in_flight_bytes += bytes;
@@ -160,6 +172,7 @@ impl OutOfTurn {
         !record.is_in_cursor
     }
 
+    /// Adds a record to `sent_ranges`, merging it with adjacent ranges.
     fn remember_sent(&mut self, sequence: Sequence) {
         let end = self.sent_ranges.remove(&sequence.next()).unwrap_or(sequence);
         let before = self.sent_ranges.range(..sequence).next_back();
@@ -167,7 +180,7 @@ impl OutOfTurn {
             Some((first, last)) if last.next() == sequence => *first,
             _ => sequence,
         };
-        // A record that is forgotten here is sent a second time.
+        // At the limit no new range is added, and the record is later sent a second time.
         if first != sequence || self.sent_ranges.len() < QUEUE_FRESH_RANGES_MAX {
             self.sent_ranges.insert(first, end);
         }

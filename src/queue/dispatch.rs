@@ -31,6 +31,7 @@ pub struct SendSettings {
     pub backoff_max: Millis,
 }
 
+/// The state of one record in the sender. `Paused` holds the time of its next retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendStage {
     Waiting,
@@ -40,6 +41,7 @@ enum SendStage {
     Ended,
 }
 
+/// A record that the sender has read from the queue, with its retry state.
 #[derive(Debug)]
 struct PendingRecord {
     sequence: Sequence,
@@ -55,7 +57,7 @@ struct PendingRecord {
     request: Option<WriteRequest>,
 }
 
-/// Records that were read and that the mark does not cover yet.
+/// Schedules the sending and retrying of the records that were read from a queue.
 #[derive(Debug)]
 pub struct Dispatch {
     settings: SendSettings,
@@ -70,7 +72,7 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// `seed` is for the jitter.
+    /// Creates an empty scheduler. `seed` randomizes the backoff.
     pub fn new(rule: SendSettings, seed: u64) -> Dispatch {
         Dispatch {
             backoff: Backoff::new(rule.backoff_min, rule.backoff_max, seed),
@@ -182,11 +184,12 @@ impl Dispatch {
         is_news
     }
 
-    /// Returns whether a record has ended that the mark does not cover yet.
+    /// Returns whether a finished record is not yet covered by the persisted send position.
     pub fn waits_for_mark(&self) -> bool {
         self.in_order.iter().any(|item| item.stage == SendStage::Ended)
     }
 
+    /// Forgets the records that no longer restrict which other records may be sent.
     fn drop_finished(&mut self) {
         let sent_mark = self.sent_mark;
         // Requests in flight stay even when their records were dropped: later records must not
@@ -218,7 +221,8 @@ impl Dispatch {
         self.backoff.pause(tries)
     }
 
-    /// Returns `None` if the record has ended, or was dropped to make room.
+    /// Returns a pending record's metadata, or `None` if it is finished or was dropped to make
+    /// room.
     pub fn meta(&self, sequence: Sequence) -> Option<RecordMeta> {
         let item =
             self.items().find(|it| it.sequence == sequence && it.stage != SendStage::Ended)?;
@@ -292,7 +296,7 @@ impl Backoff {
 
     /// Returns a random time up to `most`.
     pub fn jitter(&mut self, most: Millis) -> Millis {
-        // A multiplicative generator is good enough to spread some requests.
+        // A linear congruential generator is random enough to spread retries.
         self.random_state =
             self.random_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         Millis((self.random_state >> 33) % most.0.saturating_add(1).max(1))

@@ -90,17 +90,21 @@ impl Salt {
 
 const SEGMENT_MAGIC: [u8; 8] = *b"HLQUEUE\n";
 pub const VERSION: u32 = 2;
+/// The oldest segment format that can still be read.
 const VERSION_MIN: u32 = 1;
 pub const HEAD_BYTES: usize = BLOCK_BYTES;
 const SUFFIX: &str = ".segment";
 /// Ends the name of a sent segment's file that waits to be reused.
 const SPARE_SUFFIX: &str = ".spare";
+/// Ends the name of a file with one record that the endpoint has denied (see `set_aside`).
 const ASIDE_SUFFIX: &str = ".aside";
 
+/// The header at the start of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHead {
     /// Sequence of the first record that may follow.
     pub number: Sequence,
+    /// The queue's random checksum seed.
     pub salt: Salt,
 }
 
@@ -134,6 +138,7 @@ impl SegmentHead {
 /// Size of a segment's head and of a slot of the mark: a magic, three numbers and a checksum.
 const BLOCK_BYTES: usize = 40;
 
+/// Encodes a segment header or a send position: a magic, three numbers and a checksum.
 fn encode_block(magic: [u8; 8], seed: u64, numbers: [u64; 3]) -> [u8; BLOCK_BYTES] {
     let mut bytes = [0; BLOCK_BYTES];
     bytes[..8].copy_from_slice(&magic);
@@ -143,6 +148,7 @@ fn encode_block(magic: [u8; 8], seed: u64, numbers: [u64; 3]) -> [u8; BLOCK_BYTE
     bytes
 }
 
+/// Reverses `encode_block`. Returns `None` if the magic or the checksum is wrong.
 fn decode_block(bytes: &[u8], magic: [u8; 8], seed: u64) -> Option<[u64; 3]> {
     let bytes: &[u8; BLOCK_BYTES] = bytes.first_chunk()?;
     let is_whole = bytes[..8] == magic && u64_at(bytes, 32) == Salt(0).checksum(seed, &bytes[..32]);
@@ -165,6 +171,7 @@ pub fn spare_file_name(number: Sequence) -> String {
     format!("{:016x}{SPARE_SUFFIX}", number.0)
 }
 
+/// Returns whether a file name is that of a sent segment's file that waits to be reused.
 pub fn is_spare(name: &str) -> bool {
     name.ends_with(SPARE_SUFFIX)
 }
@@ -176,12 +183,12 @@ pub fn parse_segment_name(text: &str) -> Option<Sequence> {
     (segment_name(number) == text).then_some(number)
 }
 
-/// Returns the file name of a record that is set aside.
+/// Returns the file name for a record that was moved out of the queue after a denial.
 pub fn aside_name(RecordMeta { sequence, time, source }: RecordMeta) -> String {
     format!("{:016x}-{source}-{:016x}{ASIDE_SUFFIX}", sequence.0, time.0)
 }
 
-/// Returns `None` for other files.
+/// Reverses `aside_name`. Returns `None` for the name of any other file.
 pub fn parse_aside_name(name: &str) -> Option<RecordMeta> {
     let mut numbers =
         name.strip_suffix(ASIDE_SUFFIX)?.split('-').map(|it| u64::from_str_radix(it, 16).ok());
@@ -210,6 +217,7 @@ pub struct Frame {
     protocol: Protocol,
     head_bytes: u16,
     body_bytes: u32,
+    /// Checksum of the request's head and body.
     check: u64,
 }
 
@@ -255,7 +263,7 @@ impl Frame {
         bytes
     }
 
-    /// Returns `None` if no record begins here.
+    /// Decodes the record header at the start of `bytes`. Returns `None` if no valid one is there.
     pub fn decode(bytes: &[u8], salt: Salt) -> Option<Frame> {
         let bytes: &[u8; FRAME_BYTES] = bytes.first_chunk()?;
         if bytes[..4] != MARKER || bytes[4..8] != frame_checksum(bytes, salt) {
@@ -340,14 +348,18 @@ pub fn find_record(bytes: &[u8], salt: Salt) -> Result<usize, usize> {
     Err(bytes.len().saturating_sub(MARKER.len() - 1))
 }
 
+/// First bytes of each slot in the file that stores the send position.
 const MARK_MAGIC: [u8; 8] = *b"HLSENT1\n";
+/// Length of an encoded `SentMark`.
 pub const MARK_BYTES: usize = BLOCK_BYTES;
-/// Sectors have 512 or 4096 bytes, so no two slots share one.
+/// Distance between the slots of the mark file. No two slots share a disk sector.
 pub const SLOT_BYTES: u64 = 4096;
+/// Copies of the send position in the mark file, so that a torn write leaves an intact one.
 const SLOTS: u64 = 3;
+/// Length of the file that stores the send position.
 pub const MARK_FILE_BYTES: u64 = SLOTS * SLOT_BYTES;
 
-/// One slot of the mark.
+/// The persisted send position of a queue, as stored in one slot of the mark file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SentMark {
     /// Counts the writes: the slot with the highest number is the newest.

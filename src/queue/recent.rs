@@ -10,11 +10,15 @@ use crate::base::limits::QUEUE_RECENT_BODIES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::queue::format::Sequence;
 
+/// The key of a request's group, and the request's hash.
 type BodyKey = (SourceKey, u128);
 
+/// Remembers recently stored requests, so that a sender's retry is not queued twice.
 #[derive(Debug, Default)]
 pub struct RecentBodies {
+    /// The record in which each remembered request was stored.
     places: HashMap<BodyKey, Sequence>,
+    /// The entries from oldest to newest, for eviction. May include forgotten ones.
     order: VecDeque<(BodyKey, Sequence)>,
 }
 

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use crate::queue::format::{HEAD_BYTES, Sequence};
 use crate::queue::settings::StoreSettings;
 
+/// The number and size of one segment file of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
     /// Sequence of the first record; names the file.
@@ -26,6 +27,7 @@ pub enum SegmentChoice {
     Full,
 }
 
+/// A queue's segment files from oldest to newest, with the accounting against `max_size`.
 #[derive(Debug)]
 pub struct SegmentList {
     segments: VecDeque<SegmentInfo>,
@@ -33,6 +35,7 @@ pub struct SegmentList {
     bytes_max: u64,
     /// Space of the records that are [set aside](super::set_aside).
     aside_bytes: u64,
+    /// Size at which a segment is full.
     segment_bytes: u64,
     /// The last segment is still written. Segments from before the start are never continued,
     /// because the bytes behind their end are unknown.
@@ -70,6 +73,7 @@ impl SegmentList {
         }
     }
 
+    /// Sets the space used by denied records outside the segments, which counts against `max_size`.
     pub fn set_aside_bytes(&mut self, bytes: u64) {
         self.aside_bytes = bytes;
     }
@@ -113,6 +117,7 @@ impl SegmentList {
         self.is_last_open = false;
     }
 
+    /// Returns whether records are still appended to this segment.
     pub fn is_open(&self, number: Sequence) -> bool {
         self.is_last_open && self.segments.back().is_some_and(|last| last.number == number)
     }
@@ -149,6 +154,7 @@ impl SegmentList {
         self.segments.back().copied()
     }
 
+    /// Returns the written length of the newest segment, 0 if there is none.
     pub fn last_bytes(&self) -> u64 {
         self.last().map_or(0, |segment| segment.bytes)
     }

@@ -23,28 +23,32 @@ use crate::queue::format::RecordMeta;
 /// A file takes whole blocks of this size on most file systems.
 const BLOCK_BYTES: u64 = 4096;
 
+/// A record that was moved from the queue to its own file, because the endpoint denies its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AsideRecord {
     pub meta: RecordMeta,
     pub file_bytes: u64,
 }
 
-/// The records of one source.
+/// The set-aside records of one source that the endpoint denies.
 #[derive(Debug, Default)]
 pub struct SourceBacklog {
     /// In the order of the queue, and never empty.
     pub records: VecDeque<AsideRecord>,
     /// The last denial, as in "answers 401: token expired". `None` before the first round.
     pub message: Option<String>,
+    /// The source was denied in the current retry round, and waits for the next.
     is_denied_in_round: bool,
 }
 
 impl SourceBacklog {
+    /// Searches `records` for this record, with the result of a binary search.
     fn place_of(&self, meta: RecordMeta) -> Result<usize, usize> {
         self.records.binary_search_by_key(&meta.sequence, |record| record.meta.sequence)
     }
 }
 
+/// The state of the periodic retry rounds for set-aside records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The next round begins at this time.
@@ -65,6 +69,8 @@ pub enum RecordAction {
     AfterRetryRound,
 }
 
+/// Tracks the records of sources that the endpoint denies (401, 403, 404), and schedules their
+/// retries.
 #[derive(Debug)]
 pub struct SetAside {
     /// Sources that may overtake the records in here.

@@ -27,6 +27,7 @@ pub enum OnFull {
     DropOldest,
 }
 
+/// Settings for the on-disk side of an endpoint's queue.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreSettings {
     pub sync: Sync,

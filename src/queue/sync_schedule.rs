@@ -17,6 +17,7 @@ pub struct UnsyncedRecords {
     stretches: VecDeque<UnsyncedStretch>,
 }
 
+/// Consecutive records that were written at about the same time, and share a sync deadline.
 #[derive(Debug)]
 struct UnsyncedStretch {
     /// When the first record was written.
@@ -54,7 +55,7 @@ impl UnsyncedRecords {
         }
     }
 
-    /// Makes everything that waits due now.
+    /// Makes the sync of all unsynced records due now.
     pub fn hurry(&mut self, now: Millis) {
         self.stretches.iter_mut().for_each(|stretch| stretch.due = stretch.due.min(now));
     }

@@ -18,12 +18,12 @@ use crate::queue::set_aside::AsideRecord;
 use crate::queue::settings::Sync;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// A file has this name until it is complete.
+/// Temporary name of a file while it is written, before it is renamed.
 const UNFINISHED: &str = "aside.new";
 /// These files are never scanned for frames, so the salt need not be secret.
 const SALT: Salt = Salt(0);
 
-/// The files in one queue's directory.
+/// Stores the records that the endpoint has denied, each in its own file in the queue's directory.
 #[derive(Debug)]
 pub struct AsideFiles {
     dir: LockedDir,
@@ -42,6 +42,7 @@ impl AsideFiles {
         Ok(self.dir.list()?.into_iter().filter_map(record).collect())
     }
 
+    /// Writes a denied record to its own file, atomically by a rename.
     pub fn store(&mut self, meta: RecordMeta, request: &WriteRequest) -> io::Result<AsideRecord> {
         let mut bytes = SegmentHead { number: meta.sequence, salt: SALT }.encode().to_vec();
         append_record(meta, request, SALT, &mut bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -58,7 +59,7 @@ impl AsideFiles {
         Ok(AsideRecord { meta, file_bytes: bytes.len() as u64 })
     }
 
-    /// Returns `None` if the file is damaged or gone.
+    /// Reads a set-aside request back. Returns `None` if its file is damaged or gone.
     pub fn load(&mut self, record: AsideRecord) -> io::Result<Option<WriteRequest>> {
         let mut bytes = vec![0; usize::try_from(record.file_bytes).map_err(io::Error::other)?];
         let file = self.dir.open(&aside_name(record.meta));
@@ -85,6 +86,7 @@ impl AsideFiles {
     }
 }
 
+/// A file operation to run on the `AsideThread`.
 type Job = Box<dyn FnOnce(&mut AsideFiles) + Send>;
 
 /// Hands work on the files to their thread, because a core must not wait for a disk. Cheap to clone.
@@ -92,12 +94,13 @@ type Job = Box<dyn FnOnce(&mut AsideFiles) + Send>;
 pub struct AsideJobs(Sender<Option<Job>>);
 
 impl AsideJobs {
-    /// Jobs run in order. One that comes after the queue was closed is dropped.
+    /// Submits a job. Jobs run in order; one submitted after the queue was closed is dropped.
     pub fn push(&self, job: impl FnOnce(&mut AsideFiles) + Send + 'static) {
         let _ = self.0.send(Some(Box::new(job)));
     }
 }
 
+/// The thread that writes, reads and deletes the files of denied records.
 #[derive(Debug)]
 pub struct AsideThread {
     pub jobs: AsideJobs,

@@ -43,6 +43,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
+    /// Returns whether no record is left to read, waiting in memory or in flight.
     pub(super) fn is_all_sent(&self) -> bool {
         let is_in_flight = self.progress.lock().cursor.segment().is_some();
         !is_in_flight && self.passing.segment().is_none() && self.reader.is_at_end(&self.segments)

@@ -42,6 +42,7 @@ pub trait Disk {
     fn write(&mut self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_all(file, offset, &[bytes])
     }
+    /// Truncates a file to `bytes`.
     fn cut(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
     /// Makes the data written to `file` durable.
     fn sync(&mut self, file: &Self::File) -> io::Result<()>;
@@ -60,10 +61,10 @@ pub trait Disk {
     }
 }
 
-/// Locked as long as a process uses the directory.
+/// Name of the file that is locked while a process uses the directory.
 const LOCK: &str = "lock";
 
-/// The kernel takes no more in one call.
+/// Most buffers that one `pwritev` call accepts (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
 
 /// Directory of one queue, locked. Cheap to clone.
@@ -72,6 +73,7 @@ const PARTS_MAX: usize = 1024;
 #[derive(Clone, Debug)]
 pub struct LockedDir(Arc<OpenDir>);
 
+/// The open file descriptors of a queue's directory and its lock file.
 #[derive(Debug)]
 struct OpenDir {
     directory: File,
@@ -81,7 +83,8 @@ struct OpenDir {
 
 impl Drop for OpenDir {
     fn drop(&mut self) {
-        // A child that another thread has just forked shares the lock until it starts its program.
+        // Unlock explicitly: a child just forked by another thread would keep the lock until its
+        // `exec`.
         let _ = flock(&self.lock, FlockOperation::Unlock);
     }
 }
@@ -233,6 +236,7 @@ impl DiskHealth {
         }
     }
 
+    /// Returns whether no disk fault has occurred since the last success.
     pub fn is_well(&self) -> bool {
         self.fault.is_none()
     }
@@ -247,6 +251,7 @@ impl DiskHealth {
 #[derive(Debug)]
 pub struct DiskSpeed {
     began: Instant,
+    /// The disk counts as slow until this many milliseconds after `began`.
     slow_until: AtomicU64,
 }
 
@@ -261,7 +266,7 @@ impl DiskSpeed {
     }
 
     pub fn is_slow(&self, now: Millis) -> bool {
-        // Relaxed: a lone number.
+        // Relaxed: the value guards no other data.
         now.0 < self.slow_until.load(Ordering::Relaxed)
     }
 
@@ -270,7 +275,7 @@ impl DiskSpeed {
         let done = work();
         let now = self.now();
         if now.since(begun) >= QUEUE_SLOW_WRITE {
-            // Relaxed: a lone number.
+            // Relaxed: the value guards no other data.
             self.slow_until.store(now.after(QUEUE_SLOW_FOR).0, Ordering::Relaxed);
         }
         done

@@ -29,10 +29,12 @@ use crate::queue::recent::RecentBodies;
 use crate::queue::segment_list::{SegmentChoice, SegmentList};
 use crate::queue::settings::{OnFull, StoreSettings, Sync};
 
+/// An endpoint's durable queue: appends requests to segment files, and reads them back for sending.
 #[derive(Debug)]
 pub struct DiskQueue<D: Disk> {
     pub(super) disk: D,
     settings: StoreSettings,
+    /// The queue's random checksum seed.
     salt: Salt,
     pub(super) segments: SegmentList,
     pub(super) progress: SharedProgress<D>,
@@ -41,6 +43,7 @@ pub struct DiskQueue<D: Disk> {
     /// The newest records behind a backlog, for an endpoint that takes samples out of order.
     /// [`OutOfTurn`](crate::queue::cursor::OutOfTurn) tracks those that were handed out.
     pub(super) fresh: CachedRecords,
+    /// Hashes of recently stored requests, so that a retry is not stored twice.
     pub(super) recent: RecentBodies,
     pub(super) write_health: DiskHealth,
     /// Kept apart from writing: a failed read holds up neither appends nor sends.
@@ -49,7 +52,9 @@ pub struct DiskQueue<D: Disk> {
     pub(super) reader: QueueReader<D>,
     mark_syncer: MarkSyncer<D>,
     batch: RecordBatch,
+    /// After a failed read, the time of the next attempt.
     read_not_before: Millis,
+    /// Events to report to the operator, until `take_notices` collects them.
     pub(super) notices: Vec<QueueNotice>,
 }
 
@@ -117,6 +122,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.write_batch(std::slice::from_ref(append), now).pop()
     }
 
+    /// Writes all acceptable requests with one write, and returns the outcome of each.
     fn write_batch(&mut self, appends: &[Append], now: Millis) -> Vec<AppendOutcome> {
         self.batch.clear();
         let first = self.next_sequence();
@@ -269,6 +275,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.passing.pop().map_or(ReadResult::Nothing, |queued| self.hand_out(queued))
     }
 
+    /// Registers a record as in flight and returns it, unless it has already overtaken the backlog.
     fn hand_out(&mut self, queued: QueuedRequest) -> ReadResult {
         let sequence = queued.meta.sequence;
         self.fresh.forget_through(sequence);
@@ -361,7 +368,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.progress.lock().end();
     }
 
-    /// Notes an error, and returns whether there was none.
+    /// Records a failed disk operation as a write fault. Returns whether the operation succeeded.
     pub(super) fn note_result(&mut self, done: io::Result<()>, now: Millis) -> bool {
         done.map_err(|error| self.on_fault(&error, now)).is_ok()
     }
@@ -374,6 +381,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         fault
     }
 
+    /// Passes on a disk fault or recovery that occurred while persisting the send position.
     fn on_mark_sync_notice(&mut self, notice: Option<QueueNotice>) {
         match notice {
             Some(QueueNotice::DiskRecovered) => self.on_recovered(),
@@ -389,6 +397,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
+    /// After a batch was written, caches its records in memory for the sender and clears any fault.
     fn on_success(&mut self, appends: &[Append], outcomes: &[AppendOutcome], is_at_end: bool) {
         self.progress.lock().is_drained = false;
         if is_at_end {
@@ -418,7 +427,7 @@ impl<D: Disk + Clone> DiskQueue<D> {
         }
     }
 
-    /// Keeps new records that are far behind the ones being sent.
+    /// Caches new records that are queued behind a backlog, so that they can overtake it.
     fn keep_fresh(&mut self, appends: &[Append], outcomes: &[AppendOutcome]) {
         let Some(segment) = self.segments.last() else { return };
         let last_handed_out = self.progress.lock().cursor.last_handed_out();

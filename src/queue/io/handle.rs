@@ -56,9 +56,11 @@ pub struct QueueHandle {
     /// Held by a core while it stores a request or writes the mark. The thread locks `progress`
     /// only under the engine's lock, so a core that holds both never waits for `progress`.
     core_access_lock: Arc<Mutex<()>>,
+    /// The queue's size and backlog, readable without a lock.
     depth: Arc<QueueDepth>,
     pub speed: Arc<DiskSpeed>,
     wake_sender: WakeCallback,
+    /// Carries `highlander ctl skip` requests to the queue's sender.
     skips: Sender<SkipRequest>,
 }
 
@@ -74,6 +76,7 @@ pub struct SkipRequest {
     pub reply: Sender<Result<String, String>>,
 }
 
+/// Whether `highlander ctl skip` drops only the first failing request, or all of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipScope {
     First,
@@ -211,11 +214,13 @@ impl QueueHandle {
 #[derive(Debug)]
 pub struct RunningQueue {
     pub queue: QueueHandle,
+    /// The channels from which the sender takes records and notices.
     pub outputs: EngineOutputs,
     pub(super) settings: StoreSettings,
     /// Records that an earlier process has set aside.
     pub(super) found_aside: Vec<AsideRecord>,
     pub(super) aside_thread: AsideThread,
+    /// Receives the requests of `highlander ctl skip`, for the sender.
     pub(super) skips: Receiver<SkipRequest>,
     thread: JoinHandle<()>,
 }
@@ -264,6 +269,7 @@ impl RunningQueue {
     }
 }
 
+/// The background thread of a queue, which does the slow disk work: batches, syncs and reads.
 struct QueueThread(QueueHandle);
 
 impl QueueThread {
@@ -295,7 +301,7 @@ impl QueueThread {
         due.map_or(SLEEP_MAX, |span| Duration::from(span).min(SLEEP_MAX))
     }
 
-    /// Unlocks the directory, too: remaining handles find the queue closed.
+    /// Syncs and closes the queue, and unlocks its directory. Remaining handles find it closed.
     fn close(&self) {
         let engine = self.0.engine.lock().take();
         engine.into_iter().for_each(|mut engine| engine.queue.close(engine.speed.now()));
@@ -417,16 +423,18 @@ pub struct EngineOutputs {
     pub notices: Receiver<QueueNotice>,
 }
 
+/// The result of one call of `QueueEngine::do_due_work`.
 #[derive(Debug)]
 pub struct WorkDone {
     /// The inbox has ended and is empty.
     pub is_inbox_finished: bool,
-    /// Records that were looked at.
+    /// Number of records that were handed to the sender, or skipped as already handed out.
     pub read: usize,
-    /// The mark was written for the sender, so it may go on.
+    /// The send position was persisted on the sender's behalf, so the sender must be woken.
     is_mark_written: bool,
 }
 
+/// The result of storing a request directly on a core, without the queue's thread.
 #[derive(Debug)]
 pub struct QuickAppend {
     pub outcome: AppendOutcome,
@@ -523,7 +531,8 @@ impl<D: Disk + Clone> QueueEngine<D> {
                     batch.push(append);
                     tickets.push(ticket);
                 }
-                // The body was stored with an earlier batch.
+                // This refers to a body of an earlier batch, so it can be applied before this
+                // batch.
                 QueueMessage::StoredEverywhere(source, hash) => {
                     queue.on_stored_everywhere(source, hash)
                 }
@@ -550,6 +559,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         (is_inbox_finished, is_mark_written)
     }
 
+    /// Publishes the record at which the source last changed, for `has_other_sources_after`.
     fn note_sources(&mut self, appends: &[Append], outcomes: &[AppendOutcome]) {
         for (append, outcome) in appends.iter().zip(outcomes) {
             if let AppendOutcome::Stored(sequence) = outcome
@@ -566,6 +576,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
             + self.hand_out_from(QUEUE_READS_PER_TURN, |queue| queue.read_next(now))
     }
 
+    /// Passes up to `reads_max` records from `read` to the sender. Returns how many were read.
     fn hand_out_from(
         &mut self,
         reads_max: usize,
@@ -583,6 +594,7 @@ impl<D: Disk + Clone> QueueEngine<D> {
         count
     }
 
+    /// Passes the new records that may overtake the backlog to the sender. Returns their number.
     fn hand_out_fresh(&mut self) -> usize {
         let mut count = 0;
         // If the sender has ended, the records are sent after the restart.
@@ -605,11 +617,12 @@ impl<D: Disk + Clone> QueueEngine<D> {
 
     fn send_notices(&mut self) {
         for notice in self.queue.take_notices() {
-            // A full channel means that nobody has read the notices before.
+            // If the channel is full, nobody is reading the notices, so this one is dropped.
             let _ = self.notices.try_send(notice);
         }
     }
 
+    /// Updates the queue's size and send position that other threads read.
     fn publish_depth(&self) {
         self.depth.set_bytes(self.queue.bytes());
         self.depth.publish(&self.queue.progress().lock());

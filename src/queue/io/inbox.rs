@@ -22,6 +22,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 /// messages out.
 #[derive(Debug)]
 pub struct Inbox<T> {
+    /// The pending messages, oldest first.
     line: SegQueue<T>,
     /// The first message, if [`Inbox::take_leading`] has looked at it and left it.
     put_back: SegQueue<T>,
@@ -31,9 +32,11 @@ pub struct Inbox<T> {
     length_max: usize,
     /// The thread must wake up even if there is no message.
     is_nudged: AtomicBool,
+    /// The queue's thread, once it has called `wait`, so that it can be unparked.
     sleeper: OnceLock<Thread>,
 }
 
+/// Set in `Inbox::state` once the inbox accepts no more messages.
 const THREAD_ENDED_BIT: usize = 1 << (usize::BITS - 1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +68,7 @@ impl<T> Inbox<T> {
         self.put_below(THREAD_ENDED_BIT, message).map(|()| self.wake())
     }
 
+    /// Adds a message if the inbox has not ended and holds fewer than `length_max`.
     fn put_below(&self, length_max: usize, message: T) -> Result<(), PutError> {
         let count = |state| (state < length_max).then_some(state + 1);
         match self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count) {
@@ -75,6 +79,7 @@ impl<T> Inbox<T> {
         Ok(())
     }
 
+    /// Wakes the queue's thread without sending a message.
     pub fn nudge(&self) {
         self.is_nudged.store(true, Ordering::SeqCst);
         self.wake();
@@ -133,6 +138,7 @@ impl<T> Inbox<T> {
     }
 }
 
+/// A request to be stored in a queue, with the data for its record.
 #[derive(Debug)]
 pub struct Append {
     /// Head and body as they are to be sent.
@@ -195,13 +201,13 @@ pub struct AppendTicket {
 
 /// Sends outcomes to one core, and wakes it.
 pub struct OutcomeSender {
-    /// Holds no more than the core has requests in flight.
+    /// The channel is unbounded, but holds at most one outcome per request in flight on the core.
     outcomes: Sender<(u64, AppendOutcome)>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
 impl OutcomeSender {
-    /// `wake` is called after the outcomes of a batch.
+    /// Returns both ends of a core's outcome channel. `wake` is called once after each batch.
     pub fn new(
         wake: Box<dyn Fn() + Send + Sync>,
     ) -> (Arc<OutcomeSender>, Receiver<(u64, AppendOutcome)>) {
@@ -220,9 +226,10 @@ impl fmt::Debug for AppendTicket {
 #[derive(Debug)]
 pub enum QueueMessage {
     Append(Append, AppendTicket),
-    /// See [`QueueHandle::stored_everywhere`](super::handle::QueueHandle::stored_everywhere).
+    /// All endpoints have this body, see
+    /// [`QueueHandle::stored_everywhere`](super::handle::QueueHandle::stored_everywhere).
     StoredEverywhere(SourceKey, u128),
-    /// See [`QueueHandle::sent`](super::handle::QueueHandle::sent).
+    /// This record is finished, see [`QueueHandle::sent`](super::handle::QueueHandle::sent).
     Sent(Sequence),
 }
 
@@ -230,7 +237,7 @@ pub enum QueueMessage {
 pub fn send_outcomes(tickets: &[AppendTicket], outcomes: Vec<AppendOutcome>) {
     let mut woken: Vec<&Arc<OutcomeSender>> = Vec::new();
     for (ticket, outcome) in tickets.iter().zip(outcomes) {
-        // A core that has ended waits for nothing.
+        // Sending fails only if the core has ended, and then nobody waits for the outcome.
         let _ = ticket.outcomes.outcomes.send((ticket.id, outcome));
         if !woken.iter().any(|waiting| Arc::ptr_eq(waiting, &ticket.outcomes)) {
             woken.push(&ticket.outcomes);

@@ -5,16 +5,17 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::queue::io::disk::DiskFault;
 use crate::runtime::log::Log;
 
+/// A disk problem or data loss in a queue, to be logged for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueNotice {
     /// The disk is full or has failed, with the system's message.
     DiskFault(DiskFault, String),
     DiskRecovered,
-    /// Damaged places whose records are lost.
+    /// Number of corrupt regions that were skipped. Their records are lost.
     Damaged(u64),
-    /// Bytes behind the last whole record that were cut off at the start.
+    /// Bytes after the last complete record that were truncated at startup.
     TailCut(u64),
-    /// The mark is gone, so some records are sent again.
+    /// The persisted send position is missing, so some records are sent again.
     MarkLost,
     /// Records that were deleted to make room, and may not have been sent.
     Dropped(u64),
@@ -27,10 +28,15 @@ const LOG_INTERVAL: Millis = Millis(60_000);
 pub struct QueueLogger {
     name: String,
     log: Log,
+    /// Limits the lines about requests that the endpoint has rejected for good.
     rejected: LineLimiter,
+    /// Limits the lines about requests that were dropped because they can't be sent.
     unsendable: LineLimiter,
+    /// Limits the lines about failed requests that will be retried.
     refused: LineLimiter,
+    /// Limits the lines about denied requests that were moved out of the queue.
     set_aside: LineLimiter,
+    /// Limits the lines about denied requests that were deleted to make room.
     dropped_aside: LineLimiter,
     backlog_logged_at: Option<Millis>,
 }
@@ -80,7 +86,7 @@ impl QueueLogger {
         }
     }
 
-    /// A request can't be sent, and is dropped.
+    /// Logs that a request can't be sent, and is dropped.
     pub fn on_unsendable(&mut self, what: &str, now: Millis) {
         if let Some(silent) = self.unsendable.poll(now) {
             let name = &self.name;
@@ -99,7 +105,8 @@ impl QueueLogger {
         }
     }
 
-    /// The endpoint has denied a request, which is set aside.
+    /// Logs that the endpoint has denied a request, which is moved out of the queue and retried
+    /// later.
     pub fn on_set_aside(&mut self, source: &str, message: &str, now: Millis) {
         if let Some(silent) = self.set_aside.poll(now) {
             let (name, more, source) = (&self.name, more(silent), source.escape_debug());
@@ -184,6 +191,7 @@ fn reason(message: &str) -> &str {
     message.strip_prefix("answers ").unwrap_or(message)
 }
 
+/// Returns the phrase that tells how many similar log lines were suppressed, or nothing for 0.
 fn more(silent: u64) -> String {
     if silent == 0 { String::new() } else { format!(" (and {silent} more since the last line)") }
 }

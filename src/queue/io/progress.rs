@@ -53,6 +53,7 @@ impl<T> Shared<T> {
     }
 }
 
+/// How far a queue has been sent: the records in flight, and the persisted send position.
 #[derive(Debug)]
 pub struct SendProgress<D: Disk> {
     /// `None` once the directory is unlocked.
@@ -61,13 +62,17 @@ pub struct SendProgress<D: Disk> {
     pub cursor: Cursor,
     /// Fresh records handed out before their turn.
     pub out_of_turn: OutOfTurn,
+    /// The file that persists the send position.
     pub mark: MarkFile<D>,
+    /// The last error from writing the send position, until `take_fault` collects it.
     fault: Option<io::Error>,
     /// Number of the next stored record.
     pub next: Sequence,
     /// The last read found nothing left.
     pub is_drained: bool,
+    /// The queue is waiting for records in flight to finish before it hands out more.
     wants_room: bool,
+    /// Like `wants_room`, for the records that overtake the backlog.
     wants_room_out_of_turn: bool,
 }
 
@@ -153,7 +158,7 @@ impl<D: Disk> SendProgress<D> {
     }
 }
 
-/// Keeps the mark on disk: repeats failed writes, and syncs when that is due.
+/// Makes the send position (the mark) durable: retries failed writes, and syncs when due.
 #[derive(Debug)]
 pub struct MarkSyncer<D: Disk> {
     progress: SharedProgress<D>,
@@ -236,6 +241,7 @@ impl<D: Disk> MarkSyncer<D> {
         self.progress.lock().mark.synced.sent
     }
 
+    /// Returns whether the mark has had no disk fault since its last successful sync.
     pub fn is_well(&self) -> bool {
         self.health.is_well()
     }
@@ -288,21 +294,25 @@ pub struct QueueDepth {
     bytes: AtomicU64,
     /// Bytes of bodies on their way into the queue.
     incoming: AtomicU64,
+    /// Number of unsent records, without the set-aside ones.
     records: AtomicU64,
+    /// Sequence number up to which all records have been sent or dropped.
     sent: AtomicU64,
     /// Arrival time of the oldest unsent record, or [`NONE`].
     oldest: AtomicI64,
     /// All records from this one on are of one source.
     one_source_from: AtomicU64,
-    /// Records that are [set aside](crate::queue::set_aside), and their bytes.
+    /// Number of denied records that are [set aside](crate::queue::set_aside).
     aside_records: AtomicU64,
+    /// Size of the files of those set-aside records.
     aside_bytes: AtomicU64,
     /// Sorted set-aside sources whose requests are refused, because their space is used up.
     refused_sources: ArcSwap<Vec<SourceKey>>,
+    /// The requests that the endpoint has failed or denied, by source, for the status.
     waiting: ArcSwap<Vec<Waiting>>,
 }
 
-/// No record is known to wait.
+/// Value of `QueueDepth::oldest` when no unsent record is known.
 const NONE: i64 = i64::MAX;
 
 impl Default for QueueDepth {
@@ -327,7 +337,7 @@ impl Default for QueueDepth {
 
 impl QueueDepth {
     pub fn bytes(&self) -> u64 {
-        // Relaxed, as all of these: lone numbers that guard no other data.
+        // Relaxed, like all atomics of this struct: they guard no other data.
         self.bytes.load(Ordering::Relaxed) + self.aside_bytes()
     }
 
@@ -337,14 +347,18 @@ impl QueueDepth {
         sequence.0 < self.one_source_from.load(Ordering::Relaxed)
     }
 
+    /// Publishes that all records from `sequence` on come from a single source.
     pub fn set_one_source_from(&self, sequence: Sequence) {
         self.one_source_from.store(sequence.0, Ordering::Relaxed);
     }
 
+    /// Returns the size of the records that were moved out of the queue because the endpoint denies
+    /// their source.
     pub fn aside_bytes(&self) -> u64 {
         self.aside_bytes.load(Ordering::Relaxed)
     }
 
+    /// Publishes the number and size of the denied records that were moved out of the queue.
     pub fn set_aside(&self, records: u64, bytes: u64) {
         self.aside_records.store(records, Ordering::Relaxed);
         self.aside_bytes.store(bytes, Ordering::Relaxed);
@@ -355,6 +369,8 @@ impl QueueDepth {
         self.aside_bytes() > 0 && self.refused_sources.load().binary_search(&source).is_ok()
     }
 
+    /// Publishes the sorted sources whose new requests are refused, because denied records fill
+    /// their share of the queue.
     pub fn set_refused_sources(&self, sources: Vec<SourceKey>) {
         self.refused_sources.store(Arc::new(sources));
     }
@@ -364,6 +380,7 @@ impl QueueDepth {
         self.waiting.load_full()
     }
 
+    /// Publishes the requests that the endpoint has failed or denied, for the status.
     pub fn set_waiting(&self, waiting: Vec<Waiting>) {
         if **self.waiting.load() != waiting {
             self.waiting.store(Arc::new(waiting));
@@ -384,6 +401,7 @@ impl QueueDepth {
         self.records.load(Ordering::Relaxed) + self.aside_records.load(Ordering::Relaxed)
     }
 
+    /// Returns the bytes of the requests that wait for the queue's thread to store them.
     pub fn incoming(&self) -> u64 {
         self.incoming.load(Ordering::Relaxed)
     }
@@ -398,10 +416,12 @@ impl QueueDepth {
         self.oldest.store(oldest.map_or(NONE, |oldest| oldest.0), Ordering::Relaxed);
     }
 
+    /// Counts the bytes of a request that now waits for the queue's thread.
     pub fn on_incoming(&self, bytes: u64) {
         self.incoming.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Reverses `on_incoming`, once the request has been stored or refused.
     pub fn release_incoming(&self, bytes: u64) {
         self.incoming.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -419,12 +439,16 @@ impl QueueDepth {
     }
 }
 
+/// Name of the file that stores how far the queue has been sent.
 pub const MARK_FILE: &str = "sent";
 
+/// The file that stores how far the queue has been sent (the mark), and its sync state.
 #[derive(Debug)]
 pub struct MarkFile<D: Disk> {
     file: D::File,
+    /// The newest mark that was written, possibly only to the page cache.
     written: SentMark,
+    /// The newest mark that is known to be on disk.
     synced: SentMark,
     /// Mark whose sync is under way.
     syncing: Option<SentMark>,
@@ -504,6 +528,8 @@ impl<D: Disk> MarkFile<D> {
         self.syncing = Some(self.written);
     }
 
+    /// Records the end of a sync. If it failed (`is_done` is false), the mark must be written
+    /// again.
     pub fn on_synced(&mut self, is_done: bool) {
         match self.syncing.take() {
             Some(mark) if is_done => self.synced = mark,
@@ -512,6 +538,7 @@ impl<D: Disk> MarkFile<D> {
     }
 }
 
+/// Returns the length of the mark file in a directory listing, 0 if it is missing.
 fn mark_file_bytes(files: &[(String, u64)]) -> u64 {
     files.iter().find(|(name, _)| name == MARK_FILE).map_or(0, |(_, length)| *length)
 }

@@ -18,6 +18,7 @@ use crate::queue::io::disk::Disk;
 use crate::queue::segment_list::SegmentList;
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// A stored request on its way from the queue to the sender.
 #[derive(Debug)]
 pub struct QueuedRequest {
     pub meta: RecordMeta,
@@ -44,7 +45,7 @@ fn is_data_error(error: &io::Error) -> bool {
     !others.any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// Damaged places since the last good record.
+/// Counts the corrupt regions that were skipped since the last intact record.
 #[derive(Debug, Default)]
 struct DamagedPlaces(u64);
 
@@ -59,8 +60,10 @@ impl DamagedPlaces {
     }
 }
 
+/// Reads a queue's records in order, from one segment file after the other.
 #[derive(Debug)]
 pub struct QueueReader<D: Disk> {
+    /// The queue's random checksum seed.
     salt: Salt,
     segment: Option<SegmentWalk<D>>,
     /// The last finished segment. Reading continues with the next one.
@@ -76,6 +79,7 @@ pub struct QueueReader<D: Disk> {
     /// End of the unreadable record, if its frame could be read.
     unreadable_end: Option<u64>,
     damaged_places: DamagedPlaces,
+    /// Corrupt regions that have lost records, until `take_damaged` collects them.
     damaged: u64,
 }
 
@@ -180,6 +184,7 @@ impl<D: Disk> QueueReader<D> {
         Ok(true)
     }
 
+    /// Closes the current segment, so that reading continues with the next.
     fn leave_segment(&mut self) {
         if let Some(walk) = self.segment.take() {
             self.last_finished_segment = walk.number;
@@ -207,11 +212,14 @@ impl<D: Disk> QueueReader<D> {
         }
     }
 
+    /// Moves past a record, sectors or a segment that repeatedly fail to read, and counts the
+    /// damage.
     fn skip_unreadable(&mut self, segments: &SegmentList) {
         match (&mut self.segment, self.unreadable_end.take()) {
             (Some(walk), Some(end)) => walk.go_to(end),
             (Some(walk), None) => {
-                // Nothing has been written behind this end yet.
+                // Don't skip past the written end of the segment, where new records may be
+                // appended.
                 let end = segments.segment(walk.number).map_or(0, |segment| segment.bytes);
                 walk.pass_sectors(1 << self.skips.min(12), end);
                 self.skips += 1;
@@ -277,6 +285,7 @@ impl<D: Disk> QueueReader<D> {
 /// Smallest part of a disk that fails as a whole.
 const SECTOR_BYTES: u64 = 4096;
 
+/// The next thing found in a segment file: a record, corrupt bytes, or the end.
 #[derive(Debug)]
 pub enum SegmentStep {
     /// A record with a whole frame, and its place.
@@ -291,6 +300,7 @@ pub enum SegmentStep {
 pub struct SegmentWalk<D: Disk> {
     file: D::File,
     pub number: Sequence,
+    /// The queue's random checksum seed.
     salt: Salt,
     /// Place of the next byte to read.
     offset: u64,
@@ -423,7 +433,7 @@ impl<D: Disk> SegmentWalk<D> {
             from += next as u64;
         };
         self.offset = found;
-        // Neither empty space nor old records are damage.
+        // Zeros, and leftover records from a reused file, mark the end and don't count as damage.
         let is_end = all_empty || is_empty && (self.is_unfinished || has_old);
         Ok(if found == end && is_end { SegmentStep::End } else { SegmentStep::Damage })
     }

@@ -44,11 +44,13 @@ impl From<io::Error> for OpenError {
 /// State of a queue's directory after its repair.
 #[derive(Debug)]
 pub struct Recovered<D: Disk> {
-    /// The last segment is cut behind its last whole record.
+    /// The segments and the send position. The last segment ends at its last complete record.
     pub plan: StartPlan,
     /// Number of the next record.
     pub next: Sequence,
+    /// The queue's random checksum seed: the stored one, or a new one if none was found.
     pub salt: Salt,
+    /// The open file that persists the send position.
     pub mark: MarkFile<D>,
     /// Second handle of the mark's file, for syncs.
     pub mark_sync_file: D::File,
@@ -99,7 +101,7 @@ struct SegmentHeads {
     is_last_unwritten: bool,
 }
 
-/// Checks the first and last segments, where another version would show.
+/// Reads the headers of the first and last segments, and fails on an unsupported format version.
 fn check_heads<D: Disk>(disk: &mut D, plan: &StartPlan) -> Result<SegmentHeads, OpenError> {
     let mut heads = SegmentHeads::default();
     let ends = [plan.segments.first(), plan.segments.last()];
@@ -110,7 +112,7 @@ fn check_heads<D: Disk>(disk: &mut D, plan: &StartPlan) -> Result<SegmentHeads, 
                 heads.is_last_unwritten = head.number != segment.number;
             }
             Err(SegmentHeadError::Version(version)) => return Err(OpenError::Version(version)),
-            // The file's name holds the number, and other files the salt.
+            // A damaged header is harmless: the file name has the number, and other files the salt.
             Err(SegmentHeadError::Damaged) => heads.is_last_unwritten = false,
         }
     }
@@ -138,7 +140,7 @@ fn read_head<D: Disk>(
     Ok(SegmentHead::decode(&bytes))
 }
 
-/// End of the last segment.
+/// The result of scanning the last segment for the end of its intact records.
 struct Tail {
     last: Option<Sequence>,
     /// End of the last whole record.
@@ -147,6 +149,7 @@ struct Tail {
     is_damaged: bool,
 }
 
+/// Scans the last segment to find where its intact records end.
 fn read_last<D: Disk>(disk: &mut D, plan: &StartPlan, salt: Salt) -> io::Result<Tail> {
     let Some(segment) = plan.segments.last() else {
         return Ok(Tail { last: None, end: 0, is_damaged: false });
@@ -210,7 +213,8 @@ pub struct StartPlan {
 }
 
 impl StartPlan {
-    /// `files` holds names and lengths, `mark` the newest mark.
+    /// Finds the segments among `files` (names and lengths), and where sending resumes after
+    /// `mark`.
     pub fn of(files: &[(String, u64)], mark: Option<SentMark>) -> StartPlan {
         let segment = |(name, bytes): &(String, u64)| {
             parse_segment_name(name).map(|number| SegmentInfo { number, bytes: *bytes, last: None })

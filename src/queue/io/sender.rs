@@ -49,9 +49,11 @@ use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
 #[derive(Debug)]
 pub struct QueueSenderHandle {
     stop_time: StopTime,
+    /// Passes the endpoint and `--max-decoded` to the sender after each reload.
     changes: Sender<(Arc<Endpoint>, usize)>,
     waker: SenderWaker,
     clock: Clock,
+    /// Receives the sender's result when it has stopped.
     ended: Receiver<io::Result<()>>,
 }
 
@@ -72,15 +74,18 @@ pub struct SenderSetup {
     pub counters: Arc<Counters>,
 }
 
-/// Sender on its way to the core that runs it.
+/// A queue's sender before it starts, in a form that can be moved to the core that will run it.
 #[derive(Debug)]
 pub struct UnstartedSender {
     setup: SenderSetup,
     queue: QueueHandle,
     outputs: EngineOutputs,
     store: StoreSettings,
+    /// Denied records that an earlier process has moved out of the queue.
     found_aside: Vec<AsideRecord>,
+    /// Runs file operations for denied records on their own thread.
     aside_jobs: AsideJobs,
+    /// Receives the requests of `highlander ctl skip`.
     skips: Receiver<SkipRequest>,
     /// The endpoint and `--max-decoded` after each reload.
     changes: Receiver<(Arc<Endpoint>, usize)>,
@@ -101,14 +106,14 @@ impl StopTime {
         StopTime(Arc::new(AtomicU64::new(StopTime::NEVER)))
     }
 
-    /// An earlier deadline that was set before stays.
+    /// Sets the deadline, unless an earlier one is already set.
     fn set(&self, deadline: Millis) {
-        // Relaxed: a lone number.
+        // Relaxed: the value guards no other data.
         self.0.fetch_min(deadline.0, Ordering::Relaxed);
     }
 
     fn get(&self) -> Option<Millis> {
-        // Relaxed: a lone number.
+        // Relaxed: the value guards no other data.
         let deadline = self.0.load(Ordering::Relaxed);
         (deadline != StopTime::NEVER).then_some(Millis(deadline))
     }
@@ -162,7 +167,7 @@ impl QueueSenderHandle {
 
     /// Applies a reload. Requests in flight end as they began, and are retried at the new endpoint.
     pub fn change(&self, endpoint: Arc<Endpoint>, decoded_bytes_max: usize) {
-        // A sender that has ended sends nothing more.
+        // This fails only if the sender has ended, and then the change is irrelevant.
         let _ = self.changes.send((endpoint, decoded_bytes_max));
         self.waker.wake();
     }
@@ -208,7 +213,7 @@ impl UnstartedSender {
             aside: RefCell::new(SetAside::new(self.found_aside)),
             aside_jobs: self.aside_jobs,
             disk_replies: PendingReplies::new(),
-            // Holds no more than the requests in flight.
+            // Unbounded, but holds at most one entry per request in flight.
             disk_finished: unbounded(),
             skips: self.skips,
             skipped_in_flight: RefCell::default(),
@@ -235,7 +240,7 @@ impl UnstartedSender {
     }
 }
 
-/// Senders on the loop of one core.
+/// The queue senders that run on one core's event loop.
 #[derive(Default)]
 pub struct CoreSenders(RefCell<Vec<SenderHandle>>);
 
@@ -272,6 +277,7 @@ impl CoreSenders {
         }
     }
 
+    /// Returns whether all senders of this core have ended.
     pub fn are_gone(&self) -> bool {
         self.0.borrow().is_empty()
     }
@@ -280,6 +286,7 @@ impl CoreSenders {
 /// Sender on the loop of its core, which has to call [`SenderHandle::on_tick_100ms`].
 pub struct SenderTask {
     handle: SenderHandle,
+    /// Becomes readable when the sender is woken.
     wakes: UnixStream,
     ended: Sender<io::Result<()>>,
 }
@@ -308,17 +315,21 @@ struct QueueSenderState {
     thread_name: String,
     /// Holds only the queue's endpoint, as it is now.
     endpoints: RefCell<Endpoints>,
+    /// Decides which record is sent next, and when a failed one is retried.
     dispatch: RefCell<Dispatch>,
     series_reader: RefCell<SeriesSetReader>,
     /// The highest `--max-decoded` so far: the queue may hold requests from before a reload.
     decoded_bytes_max: Cell<usize>,
     failed: RefCell<BTreeMap<Sequence, FailedRecord>>,
     store: StoreSettings,
+    /// The records that were moved out of the queue because the endpoint denies their source.
     aside: RefCell<SetAside>,
+    /// Runs file operations for denied records on their own thread.
     aside_jobs: AsideJobs,
     /// Tasks that wait for the thread of `aside_jobs`, and the numbers of those whose job is done.
     disk_replies: PendingReplies<()>,
     disk_finished: (Sender<u64>, Receiver<u64>),
+    /// Receives the requests of `highlander ctl skip`.
     skips: Receiver<SkipRequest>,
     /// Skipped records in flight. They are not retried, whatever the result of the current attempt.
     skipped_in_flight: RefCell<BTreeSet<Sequence>>,
@@ -341,6 +352,7 @@ struct FailedRecord {
     message: String,
     since: UnixMillis,
     tries: u32,
+    /// Since when the endpoint has answered this record with nothing but 401, 403 or 404.
     denied_since: Option<Millis>,
 }
 
@@ -433,6 +445,7 @@ impl SenderHandle {
         }
     }
 
+    /// Spawns a task for each record that may be sent now. Retries of set-aside records go first.
     fn start_requests(&self) {
         let (state, now) = (&*self.0, self.0.now());
         if state.aside.borrow().holds_up_queue(now) {
@@ -482,6 +495,7 @@ impl QueueSenderState {
         self.dispatch.borrow().in_flight() == 0 && !self.aside.borrow().is_in_flight()
     }
 
+    /// Applies the endpoint settings of any reloads since the last call.
     fn take_endpoint_change(&self) {
         for (endpoint, decoded_bytes_max) in self.changes.try_iter() {
             self.decoded_bytes_max.update(|it| it.max(decoded_bytes_max));
@@ -560,6 +574,7 @@ impl QueueSenderState {
         is_any
     }
 
+    /// Finishes a record that was sent or given up, and advances the persisted send position.
     fn on_ended(&self, sequence: Sequence) {
         self.failed.borrow_mut().remove(&sequence);
         let covered = self.queue.sent(sequence);

@@ -23,6 +23,7 @@ pub struct SpareFiles {
     /// After a power cut these files may reappear as segments, so they are not overwritten until
     /// the directory is synced.
     unsynced: Vec<SegmentInfo>,
+    /// Spare files that may be reused now.
     ready: Vec<SegmentInfo>,
     /// Segments in reused files.
     reused: Vec<Sequence>,
@@ -113,8 +114,8 @@ fn fill<D: Disk>(disk: &mut D, name: &str, length: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Cached pages get this size. The kernel walks all blocks of a page for a write, and all pages for
-/// a sync; this size is the cheapest for both by a few per cent.
+/// Size of the writes that fill a spare file, and so of its pages in the page cache. A write walks
+/// all blocks of a page, and a sync all pages; this size is the best trade-off by a few per cent.
 const PIECE_BYTES: usize = 128 * 1024;
 /// Static, because one heap block of this size costs a thread 2 MiB with large pages.
 static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];

@@ -11,7 +11,7 @@ use crossbeam::channel::{RecvTimeoutError, Sender, unbounded};
 
 use crate::base::limits::TICK_100MS;
 
-/// Cheap to clone, and never blocks.
+/// Wakes a queue's sender from any thread. Cheap to clone, and never blocks.
 #[derive(Clone, Debug)]
 pub struct SenderWaker(Arc<WakerState>);
 
@@ -43,7 +43,7 @@ impl SenderWaker {
     }
 
     pub fn wake(&self) {
-        // A full pipe wakes anyway.
+        // If the socket's buffer is full, a wake-up is already pending.
         let _ = (&self.0.stream).write(&[1]);
     }
 

@@ -26,12 +26,15 @@ use crate::queue::segment_list::{SegmentChoice, SegmentInfo, SegmentList};
 use crate::queue::settings::Sync;
 use crate::queue::sync_schedule::{SyncTimer, UnsyncedRecords};
 
+/// Appends records to a queue's segment files, and syncs them as the `sync` setting requires.
 #[derive(Debug)]
 pub struct SegmentWriter<D: Disk> {
     sync: Sync,
+    /// The queue's random checksum seed.
     salt: Salt,
     /// The segment that is written, and the length of its file.
     current: Option<(D::File, u64)>,
+    /// Files of sent segments that wait to be reused.
     spares: SpareFiles,
     /// Closed segments that may still need a sync.
     closed: Vec<ClosedSegment<D::File>>,
@@ -46,6 +49,7 @@ pub struct SegmentWriter<D: Disk> {
     undeleted_segment: Option<Sequence>,
 }
 
+/// A segment that takes no more records, but whose file stays open until it is synced.
 #[derive(Debug)]
 struct ClosedSegment<F> {
     file: F,
@@ -118,6 +122,7 @@ impl<D: Disk> SegmentWriter<D> {
         Ok(())
     }
 
+    /// With `sync: always`, syncs a written batch before it is acknowledged.
     fn commit_batch(&mut self, disk: &mut D, file: &D::File) -> io::Result<()> {
         if self.sync == Sync::Always {
             disk.sync(file)?;
@@ -128,7 +133,7 @@ impl<D: Disk> SegmentWriter<D> {
 
     /// Creates a segment whose file has `bytes`.
     fn begin(&mut self, disk: &mut D, number: Sequence, bytes: u64) -> io::Result<(D::File, u64)> {
-        // At most one stray file: a disk that can't delete gets nothing new.
+        // Delete the last failed segment first, so that a faulty disk can't accumulate such files.
         if let Some(undeleted_segment) = self.undeleted_segment {
             self.remove_failed_segment(disk, undeleted_segment)?;
         }
@@ -146,6 +151,7 @@ impl<D: Disk> SegmentWriter<D> {
         Ok((file, bytes))
     }
 
+    /// Provides a segment file of `bytes`, by reusing a spare file or creating a new one.
     fn try_begin(&mut self, disk: &mut D, number: Sequence, bytes: u64) -> io::Result<D::File> {
         let name = segment_name(number);
         let Some(length) = self.spares.reuse(disk, number) else {
@@ -199,7 +205,7 @@ impl<D: Disk> SegmentWriter<D> {
     ) -> io::Result<()> {
         let Some((file, _)) = self.current.take() else { return Ok(()) };
         segments.on_closed();
-        // After an error, the space is freed with the segment.
+        // If truncating fails, the space is freed later, when the segment is deleted.
         let _ = disk.cut(&file, segments.last_bytes());
         if self.sync != Sync::Never {
             // The next sync covers it.
@@ -208,6 +214,7 @@ impl<D: Disk> SegmentWriter<D> {
         if self.sync == Sync::Always { self.sync_all(disk, segments, now) } else { Ok(()) }
     }
 
+    /// Keeps the file of the segment that was just closed, for the next sync.
     fn push_closed(&mut self, segments: &SegmentList, file: D::File) {
         let number = segments.last().map_or(self.last, |segment| segment.number);
         self.closed.push(ClosedSegment { file, number, last: self.last });
@@ -234,7 +241,7 @@ impl<D: Disk> SegmentWriter<D> {
         self.closed.retain(|segment| segment.last > through);
     }
 
-    /// See [`UnsyncedRecords::due_through`].
+    /// Returns the last record that must be synced now, see [`UnsyncedRecords::due_through`].
     pub fn due_through(&self, now: Millis) -> Option<Sequence> {
         self.unsynced.due_through(now)
     }
@@ -324,11 +331,13 @@ impl<D: Disk> SegmentWriter<D> {
         self.spares.clear(disk);
     }
 
+    /// Schedules a sync of the directory, because a segment file was deleted.
     pub fn on_removed(&mut self, now: Millis) {
         self.is_directory_dirty = true;
         self.directory_sync.on_written(now);
     }
 
+    /// Returns when the next sync of records or of the directory is due.
     pub fn due(&self) -> Option<Millis> {
         [self.directory_sync.due(), self.unsynced.due()].into_iter().flatten().min()
     }

@@ -23,7 +23,10 @@ use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
 use crate::wire::remote_write::write_request::WriteRequest;
 
+/// Reason in the list of losses for requests dropped from a full queue; follows the endpoint's
+/// name.
 const QUEUE_FULL: &str = "has a full queue, which drops its oldest requests";
+/// Reason in the list of losses for corrupt records; follows the endpoint's name.
 const QUEUE_DAMAGED: &str = "has a queue with damaged places";
 
 impl QueueSenderState {
@@ -51,6 +54,8 @@ impl QueueSenderState {
         }
     }
 
+    /// Tries to send a record, and sets it aside if the endpoint keeps denying it and it blocks
+    /// other sources, or if records are set aside already.
     async fn try_in_queue(
         &self,
         meta: RecordMeta,
@@ -73,7 +78,7 @@ impl QueueSenderState {
         }
     }
 
-    /// Tries a record that is set aside.
+    /// Retries a denied record that was moved out of the queue into its own file.
     pub(super) async fn send_aside(&self, record: AsideRecord) {
         let meta = record.meta;
         let tried = match self.run_on_aside_thread(move |files| files.load(record)).await {
@@ -149,6 +154,7 @@ impl QueueSenderState {
         Err(failed)
     }
 
+    /// Counts a finished request as sent, rejected or unsendable, and logs the latter two.
     fn count_ended(&self, request: &WriteRequest, losses: Losses) {
         let (now, counters) = (self.now(), &self.setup.counters);
         counters.add(Counter::SamplesRefused, losses.invalid_samples);
@@ -168,6 +174,7 @@ impl QueueSenderState {
         }
     }
 
+    /// Remembers a failed attempt and the parts still unsent, for the retry and the status.
     fn note_failure(
         &self,
         meta: RecordMeta,
@@ -310,7 +317,7 @@ impl QueueSenderState {
             WaitingPlace::SetAside => aside.has(record.meta),
             _ => self.dispatch.borrow().meta(*sequence).is_some(),
         });
-        // A record that fails in a round holds up the queue too.
+        // A set-aside record that fails during a retry round blocks the queue too.
         let blocking = failed.values().map(|FailedRecord { meta, since, message, .. }| {
             let (place, source) = (WaitingPlace::Queue, meta.source);
             Waiting { place, source, requests: 1, since: *since, message: message.clone() }

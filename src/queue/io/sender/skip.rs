@@ -20,6 +20,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Number of series listed by name. The rest are only counted.
 const NAMED_MAX: usize = 3;
+/// Reason in the list of losses for a skipped request; follows the endpoint's name.
 const SKIPPED: &str = "did not take a request, and an operator has skipped it";
 
 impl QueueSenderState {
@@ -75,6 +76,7 @@ impl QueueSenderState {
         Some(self.on_skipped_one(first, record.redelivery.unsent(), Some(&record.message)))
     }
 
+    /// Drops the first or all set-aside requests of a source, and describes what was dropped.
     async fn skip_aside(
         &self,
         source: SourceKey,
@@ -154,6 +156,7 @@ impl QueueSenderState {
     }
 }
 
+/// Formats the endpoint's last error as the end of the reply to the operator.
 fn last_message(message: Option<&str>) -> String {
     message.map_or(String::new(), |message| format!("; the endpoint {message}"))
 }
