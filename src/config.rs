@@ -60,6 +60,7 @@ pub struct Admin {
     pub web: Option<PathBuf>,
 }
 
+/// All validated settings, from the command line and the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Addresses of the listeners; at least one.
@@ -67,16 +68,18 @@ pub struct Config {
     /// File with the access rules of sources, see [`web`]; without one everybody may push.
     pub web: Option<PathBuf>,
     pub admin: Option<Admin>,
-    /// At least one.
+    /// The storages to send to; at least one.
     pub endpoints: Vec<EndpointSetting>,
     /// Interval between two checks for silent sources.
     pub health_tick: Millis,
+    /// How long a source may be silent before it counts as lost.
     pub expiry: Expiry,
     /// Name of this instance, sent as `X-Highlander-Instance`.
     pub instance_id: String,
     /// How requests are assigned to sources and groups.
     pub recognition: IdentityConfig,
     pub body_bytes_max: usize,
+    /// `--merge`: whether and how standbys fill in what the promoted source misses.
     pub merge: MergeMode,
     /// Longest time that a sample waits for another source.
     pub hold_window: Millis,
@@ -89,7 +92,7 @@ pub struct Config {
     pub decoded_bytes_max: usize,
     /// Largest age of a promoted source's newest sample, `None` for any.
     pub lag_max: Option<Millis>,
-    /// In percent.
+    /// `--min-coverage`, in percent.
     pub coverage_min: usize,
     /// File that keeps the promoted sources over a restart.
     pub state: Option<PathBuf>,
@@ -97,14 +100,15 @@ pub struct Config {
     pub groups_max: usize,
     /// Most sources of one group.
     pub sources_max: usize,
-    /// `None` for all.
+    /// Number of CPU cores that serve requests, `None` for all.
     pub cores: Option<usize>,
+    /// Whether the event loops use io_uring or epoll.
     pub driver: DriverChoice,
     /// How long a shutdown waits for requests in flight.
     pub shutdown_timeout: Millis,
     pub log_format: Format,
     pub log_level: Level,
-    /// `None` if the node is alone.
+    /// The cluster settings, or `None` for a standalone node.
     pub cluster: Option<Cluster>,
     /// Warnings about risky settings, logged once at startup.
     pub warnings: Vec<String>,
@@ -325,6 +329,7 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
     }
 }
 
+/// Checks `--hold-dir` and `--hold-dir-size`, and adds a fault for each problem.
 fn refuse_hold_dir(config: &Config, cli: &Cli, faults: &mut Faults) {
     let Some(dir) = &config.hold_dir else {
         if cli.hold_dir_size.is_some() {
@@ -398,7 +403,7 @@ fn endpoints(
             faults.warn("--remote overrules remote_write of the file");
         }
         let at = remote(cli.remote.as_deref(), faults);
-        // A URL that could not be read may be https.
+        // Skip the TLS flags if the URL is invalid, because it is unknown whether it is https.
         let https_host = at.tls.is_some().then_some(at.host.as_str());
         let is_read = !at.url.is_empty();
         let tls = is_read.then(|| tls::from_flags(cli, https_host, faults)).flatten();
@@ -435,6 +440,7 @@ fn endpoints(
     written
 }
 
+/// Parses `--remote` into an endpoint with default settings.
 fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     let text = text.unwrap_or("http://localhost:9090").trim();
     if text.eq_ignore_ascii_case("none") {
@@ -454,6 +460,7 @@ fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     EndpointSetting::placeholder()
 }
 
+/// Validates `--instance-id`, or calls `unnamed` for a default if it is not given.
 fn instance_id(
     text: Option<&str>,
     unnamed: impl FnOnce() -> String,

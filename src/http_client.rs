@@ -223,7 +223,8 @@ pub fn tls_to(
     Ok(ClientTls::new(config, server_name(host).ok_or(ErrorKind::InvalidInput)?))
 }
 
-/// The system's resolver has no timeout, so names are looked up on a thread that can be abandoned.
+/// Resolves `host:port`. The system's resolver has no timeout, so it runs on a thread that can be
+/// abandoned.
 fn resolve(address: &str, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let port: u16 = port.parse().map_err(|_| io::Error::other("invalid port value"))?;
@@ -271,7 +272,8 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
     left.filter(|it| !it.is_zero()).ok_or_else(timeout_error)
 }
 
-/// Linux reports an expired socket timeout as "Resource temporarily unavailable".
+/// Turns an expired socket timeout into `TimedOut`. Linux reports it as "Resource temporarily
+/// unavailable".
 fn name_timeout(error: io::Error) -> io::Error {
     let is_timeout = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
     if is_timeout { timeout_error() } else { error }

@@ -4,10 +4,11 @@ use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind};
 
 use super::help::first_sentence;
 
+/// The actions of `highlander ctl`, for completion.
 const ACTS: &str = "promote pin unpin drain handover reload skip status explain";
 const SHELLS: &str = "bash fish zsh";
 
-/// Returns `None` for an unknown shell.
+/// Returns the completion script for a shell, or `None` if the shell is unknown.
 pub fn script(shell: &str, program: &CommandInfoWithArgs) -> Option<String> {
     match shell {
         "bash" => Some(bash(program)),

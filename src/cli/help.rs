@@ -6,7 +6,8 @@ const COLUMNS: usize = 80;
 /// Explanations begin at this column.
 const INDENT: usize = 30;
 
-/// The groups of the server's flags, each with the beginnings of their names. The first that fits counts.
+/// The headings in `--help`, each with the prefixes of its flags. A flag goes under the first
+/// match.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Listeners", &["--config", "--listen", "--web-config", "--admin"]),
     ("Endpoint", &["--remote", "--instance-id"]),
@@ -75,6 +76,7 @@ fn flag_entry(flag: &FlagInfo) -> String {
     }
 }
 
+/// Formats one entry of `--help`: a name, and its wrapped description in the second column.
 fn entry(name: &str, description: &str) -> String {
     let (width, text) = (INDENT - 2, wrapped(description, INDENT));
     match name.len() + 2 <= width {

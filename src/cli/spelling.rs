@@ -8,7 +8,7 @@ use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind};
 
 use crate::base::word::{nearest, parse_bool};
 
-/// Arguments for the parser.
+/// Command-line arguments, normalized to the spelling that the parser expects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PlainArgs {
     pub args: Vec<String>,
@@ -26,7 +26,8 @@ const PROMETHEUS_FLAG_EQUIVALENTS: [(&str, &[&str]); 3] = [
     ("web-listen-address", &["--listen", "--admin"]),
 ];
 
-/// On failure, returns the message.
+/// Normalizes the accepted spellings of flags for the parser. On failure, returns the error
+/// message.
 pub fn plain_args(typed: &[String], program: &CommandInfoWithArgs) -> Result<PlainArgs, String> {
     let mut flags = program.flags;
     let mut plain = PlainArgs::default();
@@ -70,7 +71,8 @@ pub fn plain_args(typed: &[String], program: &CommandInfoWithArgs) -> Result<Pla
             FlagMatch::Glued(name, value) => plain.args.extend([name, value]),
             FlagMatch::SwitchedOff(long) => plain.switched_off.push(long),
             FlagMatch::Nothing => {
-                // The parser refuses it, and knows whether it may be shown.
+                // Leave an unknown flag to the parser to report, without its `=value`, which may be
+                // a secret.
                 plain.args.push(flag.shown().to_owned());
                 plain.args.extend(rest.cloned());
                 break;
@@ -80,6 +82,7 @@ pub fn plain_args(typed: &[String], program: &CommandInfoWithArgs) -> Result<Pla
     Ok(plain)
 }
 
+/// A flag as the user has typed it, split into name and value.
 struct TypedFlag<'t> {
     typed: &'t str,
     /// Without dashes and value.
@@ -88,6 +91,7 @@ struct TypedFlag<'t> {
     value: Option<&'t str>,
 }
 
+/// The result of looking a typed flag up among the known ones.
 enum FlagMatch {
     /// The flag, and the name under which the parser gets it.
     Flag(&'static FlagInfo<'static>, String),
@@ -105,6 +109,7 @@ impl FlagMatch {
 }
 
 impl<'t> TypedFlag<'t> {
+    /// Splits an argument into name and value. Returns `None` if it is not a flag.
     fn read(typed: &'t str) -> Option<TypedFlag<'t>> {
         let behind = typed.trim_start_matches(DASHES);
         if behind.len() == typed.len() || behind.is_empty() {
@@ -157,7 +162,7 @@ impl<'t> TypedFlag<'t> {
         }
         let is_short = !self.typed.starts_with("--") && self.typed.starts_with('-');
         match short.filter(|flag| is_short && flag.kind != FlagInfoKind::Switch) {
-            // Letters can be the value, or the long name of a flag with a slip in it.
+            // Letters after a short flag are ambiguous: its value, or a misspelt long name.
             Some(_) if signs.as_str().starts_with(char::is_alphabetic) => Err(format!(
                 "-{first}*** can be -{first} with its value, which needs a space before it, or a \
                  long name, which needs two hyphens"

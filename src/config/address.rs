@@ -28,6 +28,7 @@ pub fn address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
     addresses.next().ok_or_else(|| fault(&"has no address"))
 }
 
+/// Parses an IP address without a port. Also accepts `localhost` and `*`.
 fn bare_ip(text: &str) -> Option<IpAddr> {
     match text {
         "localhost" => Some(Ipv4Addr::LOCALHOST.into()),

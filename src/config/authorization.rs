@@ -7,15 +7,18 @@ use crate::base::secret::Secret;
 use crate::cli::Cli;
 use crate::http_client::basic_auth;
 
+/// Prometheus' keys under `basic_auth` that are not supported, with their error messages.
 const REFUSED_BASIC: &[RefusedKey] = &[
     ("username_ref", "is not supported: use username"),
     ("password_ref", "is not supported: use password_file"),
 ];
+/// Prometheus' keys under `authorization` that are not supported, with their error messages.
 const REFUSED_OTHER: &[RefusedKey] =
     &[("credentials_ref", "is not supported: use credentials_file")];
 
 const BEARER_KEYS: [&str; 2] = ["bearer_token", "bearer_token_file"];
 
+/// Returns the `Authorization` value for `--remote-user` and its password.
 pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
     let password = match (&cli.remote_password, &cli.remote_password_file) {
         (Some(_), Some(_)) => {
@@ -52,6 +55,8 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
     }
 }
 
+/// Returns the `Authorization` value for an endpoint's `basic_auth`, `authorization` or bearer
+/// token.
 pub fn from_section(
     section: &Section<'_>,
     named: &NamedFiles,
@@ -72,6 +77,7 @@ pub fn from_section(
     basic.or(other).unwrap_or_else(|| of_bearer_token(section, key?, named, faults))
 }
 
+/// Returns the `Authorization` value for `bearer_token` or `bearer_token_file`.
 fn of_bearer_token(
     section: &Section<'_>,
     key: &str,
@@ -85,6 +91,7 @@ fn of_bearer_token(
     Some(Secret(format!("Bearer {}", token.0)))
 }
 
+/// Returns the `Authorization` value for a `basic_auth` section.
 fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Option<Secret> {
     section.reject_unknown_keys(
         &["username", "username_file", "password", "password_file"],
@@ -102,6 +109,7 @@ fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults)
     Some(Secret(basic_auth(&user, &password.map(|password| password.0).unwrap_or_default())))
 }
 
+/// Returns the `Authorization` value for an `authorization` section.
 fn of_authorization(
     section: &Section<'_>,
     named: &NamedFiles,
@@ -135,4 +143,5 @@ fn of_authorization(
     Some(Secret(format!("{kind} {}", credentials.0)))
 }
 
+/// Error message for a user name that contains a colon.
 const COLON: &str = "holds a colon, which basic auth can't carry";

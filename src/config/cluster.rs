@@ -15,13 +15,14 @@ use crate::cluster::io::etcd_client::EtcdConfig;
 use crate::wire::http::url::{is_host, port, redacted};
 use crate::wire::seal::{ClusterKeys, Seal};
 
+/// The validated `--cluster-*` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     /// Address for datagrams.
     pub bind: SocketAddr,
     /// Address at which other nodes reach this one. Port 0 stands for the bound port.
     pub advertise: SocketAddr,
-    /// Hosts and ports.
+    /// Host and port of each node in `--cluster-connect`.
     pub peers: Vec<(String, u16)>,
     pub name: String,
     pub keys: Option<ClusterKeys>,
@@ -37,6 +38,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Returns the cipher that encrypts and authenticates this cluster's datagrams.
     pub fn seal(&self) -> Seal {
         match &self.keys {
             Some(keys) => Seal::with_keys(keys, &self.name),
@@ -45,9 +47,10 @@ impl Cluster {
     }
 }
 
+/// Default UDP port of the cluster's gossip.
 const PORT: u16 = 6746;
 
-/// Returns `None` if the node is alone.
+/// Validates the `--cluster-*` flags. Returns `None` if no cluster is configured.
 pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
     if cli.cluster_bind.is_none() && cli.cluster_connect.is_empty() {
         let membership = [
@@ -116,6 +119,7 @@ fn host_and_port(text: &str) -> Option<(String, u16)> {
     is_host(host).then(|| (bare.to_owned(), port))
 }
 
+/// Parses `--cluster-bind`. On an error, adds a fault and returns a placeholder.
 fn bind(text: &str, faults: &mut Faults) -> SocketAddr {
     let whole = match port_alone(text.trim()) {
         Some(port) => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),
@@ -127,12 +131,14 @@ fn bind(text: &str, faults: &mut Faults) -> SocketAddr {
     })
 }
 
+/// Resolves a host with an optional port to its first socket address.
 fn resolved(text: &str) -> Result<SocketAddr, String> {
     let (host, port) = host_and_port(text).ok_or("is no address")?;
     let mut found = (host.as_str(), port).to_socket_addrs().map_err(|error| error.to_string())?;
     found.next().ok_or_else(|| "has no address".to_owned())
 }
 
+/// Parses the comma-separated list of `--cluster-connect`.
 fn peers(text: &str, faults: &mut Faults) -> Vec<(String, u16)> {
     // Redact before splitting at commas, because a password may contain one.
     let may_be_shown = redacted(text);
@@ -153,6 +159,7 @@ fn peers(text: &str, faults: &mut Faults) -> Vec<(String, u16)> {
     peers
 }
 
+/// Reads `--cluster-key-file`. Without it, requires a loopback address or `--cluster-insecure`.
 fn keys(cli: &Cli, bind: SocketAddr, faults: &mut Faults) -> Option<ClusterKeys> {
     let Some(path) = &cli.cluster_key_file else {
         if !bind.ip().is_loopback() && cli.cluster_insecure != Some(true) {
@@ -210,6 +217,7 @@ fn advertise(
     }
 }
 
+/// Returns the local IPv4 address that the kernel would use to reach this host.
 fn local_ip_towards(host: &str, port: u16) -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((host, port)).ok()?;

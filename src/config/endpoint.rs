@@ -15,7 +15,7 @@ pub struct EndpointSetting {
     pub name: String,
     /// URL without its secrets, for logs.
     pub url: String,
-    /// `--remote none`.
+    /// This is the dummy endpoint of `--remote none`, a trial run that stores nothing.
     pub is_trial: bool,
     /// Without the port.
     pub host: String,
@@ -37,7 +37,9 @@ pub struct EndpointSetting {
     pub follow_redirects: bool,
     /// Timeout that applies separately to connecting, sending a request and awaiting the response.
     pub remote_timeout: Millis,
+    /// Whether requests are sent directly or through a queue on disk.
     pub delivery: Delivery,
+    /// Whether the storage accepts samples that are older than a series' newest.
     pub out_of_order: OutOfOrder,
 }
 

@@ -16,7 +16,7 @@ use crate::wire::http::url::redacted;
 const SCHEMES: [(&str, bool); 4] =
     [("etcd://", false), ("etcds://", true), ("http://", false), ("https://", true)];
 
-/// Returns `None` if there is no etcd.
+/// Validates the `--cluster-lease*` flags. Returns `None` if no etcd is configured.
 pub fn etcd(cli: &Cli, faults: &mut Faults) -> Option<EtcdConfig> {
     if cli.cluster_lease.is_empty() {
         faults.reject_given(&given(cli), "needs --cluster-lease");
@@ -89,6 +89,7 @@ fn hosts_of(text: &str, is_tls: bool, faults: &mut Faults) -> Vec<String> {
     hosts
 }
 
+/// Returns the TLS files for the etcd, or `None` if it is reached without TLS.
 fn tls(cli: &Cli, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
     let path = |text: &Option<String>| text.as_ref().map(PathBuf::from);
     let pair = (path(&cli.cluster_lease_cert_file), path(&cli.cluster_lease_key_file));
@@ -113,6 +114,7 @@ fn tls(cli: &Cli, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
     Some(tls)
 }
 
+/// Returns the etcd user and password, if they are configured.
 fn login(cli: &Cli, faults: &mut Faults) -> Option<EtcdLogin> {
     match (&cli.cluster_lease_user, &cli.cluster_lease_password_file) {
         (None, None) => None,

@@ -15,15 +15,16 @@ use crate::base::word::normalize_keyword;
 /// A smaller size without a unit is probably a mistake. With a unit it is allowed, for tests.
 const UNITLESS_SIZE_MIN: usize = 1024;
 
+/// Collects configuration errors ("faults") and warnings, with their lines in the file.
 #[derive(Default)]
 pub struct Faults {
     /// Error messages with their line numbers, 0 for flags.
     all: Vec<(usize, String)>,
     /// Warnings about settings that are accepted, but may not do what the user expects.
     warnings: Vec<String>,
-    /// Such warnings about lines of the file.
+    /// Warnings that refer to a line of the configuration file.
     line_warnings: Vec<String>,
-    /// Some faults were left out.
+    /// There were more than `CONFIG_FAULTS_MAX` errors, and the rest were left out.
     is_truncated: bool,
     file: String,
     /// Lines of flags and paths in the file. A list has an entry for each item: its index and line.
@@ -35,6 +36,7 @@ impl Faults {
         Faults { file: name.to_owned(), ..Faults::default() }
     }
 
+    /// Returns whether no error has been recorded.
     pub fn are_none(&self) -> bool {
         self.all.is_empty()
     }
@@ -58,6 +60,7 @@ impl Faults {
         self.lines.insert(flag.to_owned(), items);
     }
 
+    /// Returns whether this flag's value came from the configuration file.
     pub fn is_in_file(&self, flag: &str) -> bool {
         self.lines.contains_key(flag)
     }
@@ -125,7 +128,8 @@ impl Faults {
         self.add_of_file(found.map(|(_, line)| line), format_args!("{path}{item}: {what}"));
     }
 
-    /// A missing key is reported at the line of its parent.
+    /// Returns the lines recorded for `path`, or else for its nearest parent, where a missing key
+    /// is reported.
     fn lines_of(&self, mut path: &str) -> Option<&Vec<(usize, usize)>> {
         loop {
             if let Some(lines) = self.lines.get(path) {

@@ -18,11 +18,12 @@ use crate::election::identity::SourceRules;
 
 pub struct ConfigFile {
     root: YamlNode,
+    /// Reads the files that the configuration refers to, such as password files.
     named: NamedFiles,
 }
 
 impl ConfigFile {
-    /// Returns `None`, and adds a fault, if the file can't be read as YAML.
+    /// Reads and parses the file. Returns `None`, and adds a fault, if that fails.
     pub fn open(path: &str, faults: &mut Faults) -> Option<ConfigFile> {
         let mut bytes = Vec::new();
         // Read one byte beyond the limit to detect a file that is too long.
@@ -69,7 +70,7 @@ impl ConfigFile {
         self.node(REMOTE_WRITE).is_some()
     }
 
-    /// Returns `None` if the file has no `remote_write`.
+    /// Returns the endpoints under `remote_write`, or `None` if the file lacks that key.
     pub fn endpoints(&self, timeout: Millis, faults: &mut Faults) -> Option<Vec<EndpointSetting>> {
         let node = self.node(REMOTE_WRITE)?;
         Some(remote_write::endpoints(node, timeout, &self.named, faults))

@@ -7,9 +7,11 @@ use crate::base::secret::Secret;
 use crate::credentials::setting::Environment;
 use crate::wire::http::forward_proxy::{ForwardProxy, ProxyRules};
 
+/// Prometheus' keys that configure an outbound proxy.
 pub const KEYS: &[&str] =
     &["proxy_url", "no_proxy", "proxy_from_environment", "proxy_connect_header"];
 
+/// Reads the outbound proxy settings of an endpoint or an `oauth2` section.
 pub fn from_section(section: &Section<'_>, faults: &mut Faults) -> ProxyRules {
     let (url, exceptions) =
         (section.optional("proxy_url", faults), section.optional("no_proxy", faults));
@@ -60,6 +62,7 @@ pub fn environment(is_wanted: impl Fn(&str) -> bool) -> Environment {
     )
 }
 
+/// Formats `proxy_connect_header` as header lines for a `CONNECT` request.
 fn connect_lines(section: &Section<'_>, faults: &mut Faults) -> Secret {
     let Some(headers) = section.optional_section("proxy_connect_header", faults) else {
         return Secret(String::new());

@@ -22,9 +22,10 @@ const RESERVED: &[(&str, &str)] = &[
     ("x-prometheus-remote-read-version", "can't be set: this is remote write"),
     ("x-highlander-instance", "can't be set here: use --instance-id"),
 ];
+/// Error message for an attempt to configure a header that describes the request body.
 const FRAMING: &str = "can't be set: it describes the body that the source sends";
 
-/// Reads `headers`; the `credentials` count towards their limit.
+/// Reads an endpoint's `headers`. The length of `credentials` counts towards their size limit.
 pub fn headers(
     section: &Section<'_>,
     credentials: Option<&Secret>,

@@ -13,10 +13,13 @@ use crate::credentials::setting::{Aws, Azure, AzureIdentity, ClientSecret, Issue
 use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::url::{Scheme, Url, redacted};
 
+/// The keys of an endpoint that configure credentials which expire and are renewed.
 pub const KEYS: &[&str] = &["sigv4", "oauth2", "azuread"];
 
+/// Error message for the OAuth 2.0 settings of the unsupported JWT bearer grant.
 const NO_JWT: &str =
     "is not supported: only the grant client_credentials is, with a client's secret";
+/// Prometheus' keys under `oauth2` that are not supported, with their error messages.
 const REFUSED_OAUTH2: &[RefusedKey] = &[
     ("client_secret_ref", "is not supported: use client_secret_file"),
     ("client_certificate_key", NO_JWT),
@@ -28,7 +31,9 @@ const REFUSED_OAUTH2: &[RefusedKey] = &[
     ("claims", NO_JWT),
     ("audience", "is for the grant jwt-bearer, which is not supported: use endpoint_params"),
 ];
+/// The supported ways to authenticate under `azuread`.
 const AZURE_IDENTITIES: [&str; 3] = ["oauth", "managed_identity", "workload_identity"];
+/// Error message for an unsupported way to authenticate under `azuread`.
 const NO_OTHER_IDENTITY: &str =
     "is not supported: use oauth, managed_identity or workload_identity";
 /// Login server and audience of each of Azure's clouds.
@@ -47,6 +52,7 @@ pub struct IssuerSetting {
     pub proxies: ProxyRules,
 }
 
+/// Reads an endpoint's `sigv4`, `oauth2` or `azuread` section, if it has one.
 pub fn from_section(
     endpoint: &Section<'_>,
     named: &NamedFiles,
@@ -174,6 +180,7 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
     Some(IssuerSetting { issuer, tls, proxies })
 }
 
+/// Returns the form fields of an OAuth 2 token request: scopes, `endpoint_params` and grant type.
 fn token_fields(section: &Section<'_>, faults: &mut Faults) -> Vec<(String, Secret)> {
     let scopes =
         section.node("scopes").map(|it| texts(it, &section.path("scopes"), faults).join(" "));

@@ -26,7 +26,8 @@ pub enum KeyTarget {
 
 use KeyTarget::{Commas, List, Path, Switch, Text};
 
-/// All flags, except those that make no sense in a file.
+/// The configuration file's keys and the `Cli` fields that they set: one for each flag that makes
+/// sense in a file.
 pub const KEYS: &[(&str, KeyTarget)] = &[
     ("listen", List(|cli| &mut cli.listen)),
     ("web_config", Path(|cli| &mut cli.web_config)),
@@ -87,12 +88,17 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("cluster_settle", Text(|cli| &mut cli.cluster_settle)),
 ];
 
+/// The top-level key that lists the endpoints.
 pub const REMOTE_WRITE: &str = "remote_write";
+/// The top-level key that lists the rules for sources' weights and groups.
 pub const SOURCES: &str = "sources";
 
+/// Error message for a `config` key inside the configuration file.
 const FLAG_ONLY: &str = "is a flag only: a file can't name another one";
+/// Error message for a top-level key that was copied from `prometheus.yml`.
 const PROMETHEUS_KEY_REASON: &str = "is Prometheus's own: copy remote_write only";
 
+/// Top-level keys that are rejected with a specific message.
 const REFUSED: &[RefusedKey] = &[
     ("config", FLAG_ONLY),
     ("config_file", FLAG_ONLY),
@@ -127,6 +133,7 @@ pub fn fill(cli: &mut Cli, root: &Section<'_>, named: &NamedFiles, faults: &mut 
     }
 }
 
+/// Returns whether the command line has already set this field.
 fn is_given(cli: &mut Cli, slot: &KeyTarget) -> bool {
     match slot {
         KeyTarget::Text(field) | KeyTarget::Path(field) => field(cli).is_some(),
@@ -136,6 +143,7 @@ fn is_given(cli: &mut Cli, slot: &KeyTarget) -> bool {
     }
 }
 
+/// Returns the list index and the line number of each value of a key, for error messages.
 fn lines(slot: &KeyTarget, line: usize, node: &YamlNode) -> Vec<(usize, usize)> {
     let lines: Vec<(usize, usize)> = match (slot, &node.value) {
         (KeyTarget::List(_), YamlValue::List(items)) => {
@@ -151,6 +159,7 @@ fn lines(slot: &KeyTarget, line: usize, node: &YamlNode) -> Vec<(usize, usize)> 
     if lines.is_empty() { vec![(0, line)] } else { lines }
 }
 
+/// Stores a key's YAML value in its field of `cli`.
 fn put(
     cli: &mut Cli,
     slot: &KeyTarget,
@@ -186,6 +195,7 @@ pub fn values(text: &str) -> Vec<String> {
     if values.is_empty() { vec![text.to_owned()] } else { values }
 }
 
+/// Returns the strings of a list, or a single string as a list of one. An empty list is a fault.
 fn texts(node: &YamlNode, flag: &str, faults: &mut Faults) -> Vec<String> {
     match &node.value {
         YamlValue::List(items) if items.is_empty() => {

@@ -8,6 +8,7 @@ use super::section::Section;
 use crate::base::secret::Secret;
 use crate::runtime::named_file;
 
+/// A function that reads a text file.
 pub type ReadText = fn(&Path) -> io::Result<String>;
 
 /// Finds and reads files relative to the configuration file.
@@ -17,11 +18,12 @@ pub struct NamedFiles {
 }
 
 impl NamedFiles {
-    /// Relative to the folder of `file`, as in Prometheus.
+    /// Resolves paths relative to the folder of the configuration `file`, as Prometheus does.
     pub fn in_file(file: &Path, read: ReadText) -> NamedFiles {
         NamedFiles { folder: file.parent().map(Path::to_owned).unwrap_or_default(), read }
     }
 
+    /// Resolves a path that is written in the configuration file.
     pub fn path(&self, text: &str) -> PathBuf {
         self.folder.join(text)
     }

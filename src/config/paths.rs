@@ -26,6 +26,7 @@ pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
     }
 }
 
+/// Checks that `--hold-dir` can be a folder, and is not also the folder of a queue.
 pub fn judge_hold_dir(dir: &Path, endpoints: &[EndpointSetting]) -> Result<(), String> {
     let has_it = |it: &EndpointSetting| matches!(&it.delivery, Delivery::Queued(queue) if real(&queue.dir) == real(dir));
     if dir.as_os_str().is_empty() {
@@ -37,7 +38,8 @@ pub fn judge_hold_dir(dir: &Path, endpoints: &[EndpointSetting]) -> Result<(), S
     judge_folder(dir)
 }
 
-/// A missing folder is made at the start, unless a file is in the way.
+/// Checks that no file is in the way of a folder. A missing folder is fine: it is created at
+/// startup.
 fn judge_folder(dir: &Path) -> Result<(), String> {
     let file = dir.ancestors().find(|part| part.exists()).filter(|part| !part.is_dir());
     file.map_or(Ok(()), |file| Err(format!("'{}' is no folder", file.display())))
@@ -67,6 +69,7 @@ pub fn state(text: Option<&str>, faults: &mut Faults) -> Option<PathBuf> {
     Some(path)
 }
 
+/// Checks that `--state` names a readable state file, or a new one in an existing folder.
 fn judge_state(path: &Path) -> Result<(), String> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let shown = path.display();

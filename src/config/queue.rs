@@ -25,9 +25,10 @@ pub enum Delivery {
     Queued(QueueSetting),
 }
 
+/// The `queue` section of an endpoint in the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueSetting {
-    /// Folder of this queue alone.
+    /// The queue's folder, which no other queue may share.
     pub dir: PathBuf,
     /// Largest size on disk.
     pub bytes_max: u64,
@@ -90,6 +91,7 @@ const KEYS: &[&str] = &[
     "on_removed",
 ];
 
+/// Reads an endpoint's `delivery`, `queue` and `out_of_order` keys.
 pub fn delivery(
     section: &Section<'_>,
     named: &NamedFiles,
@@ -142,6 +144,7 @@ pub fn reject_small_queues<'d>(
     }
 }
 
+/// Reads a `queue` section.
 fn queue_of(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> QueueSetting {
     section.reject_unknown_keys(KEYS, &[], faults);
     if section.node("dir").is_none() {
@@ -183,6 +186,7 @@ fn queue_of(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Q
     }
 }
 
+/// Reads a queue's `sync` key: `always`, `never` or a duration.
 fn sync(section: &Section<'_>, faults: &mut Faults) -> Sync {
     let text = section.text("sync", faults);
     match text.as_deref().map(normalize_keyword).as_deref() {
@@ -199,6 +203,7 @@ fn sync(section: &Section<'_>, faults: &mut Faults) -> Sync {
     }
 }
 
+/// Reads a queue's `max_in_flight`, which defaults to 1.
 fn in_flight(section: &Section<'_>, faults: &mut Faults) -> usize {
     let text = section.text("max_in_flight", faults);
     let number = faults.number(&section.path("max_in_flight"), &text).unwrap_or(1);

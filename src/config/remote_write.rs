@@ -35,6 +35,7 @@ const KEYS: &[&str] = &[
     "out_of_order",
 ];
 
+/// Error message for a key that would change the data, which only the sending Prometheus can do.
 const SENDER_ONLY_REASON: &str = "can't be honoured: requests go on as they were sent. Set it in the \
                        Prometheus that sends";
 
@@ -57,6 +58,7 @@ const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
     ("enable_http2", &["true", "false"]),
 ];
 
+/// Prometheus' keys of a `remote_write` entry that are rejected, with their error messages.
 const REFUSED: &[RefusedKey] = &[
     ("write_relabel_configs", SENDER_ONLY_REASON),
     ("convert_nhcb_to_classic", SENDER_ONLY_REASON),
@@ -151,6 +153,7 @@ fn endpoint(
     }
 }
 
+/// Warns about keys that are ignored because they only concern the sending Prometheus.
 fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
     let given: Vec<_> =
         SENDER_ONLY_KEYS.iter().filter_map(|key| Some((*key, section.pair(key)?.0.line))).collect();
@@ -160,7 +163,8 @@ fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
     faults.warn_at(*line, format_args!("{keys}: no effect here; the place for that is the remote_write entry of the Prometheus that sends"));
 }
 
-/// As in Prometheus, requests go to the path of the URL. Without a path, they keep their own.
+/// Returns an endpoint with default settings for the section's `url`. As in Prometheus, requests go
+/// to the URL's path; if it has none, they keep their own.
 fn endpoint_at_url(section: &Section<'_>, faults: &mut Faults) -> EndpointSetting {
     if section.node("url").is_none() {
         section.fault("url", "is missing", faults);

@@ -6,6 +6,7 @@ use super::faults::{Faults, plain_key};
 use super::yaml::{YamlKey, YamlNode, YamlValue};
 use crate::base::word::{nearest, normalize_keyword};
 
+/// A YAML map of the configuration file, with its key path for error messages.
 pub struct Section<'n> {
     path: String,
     pairs: &'n [(YamlKey, YamlNode)],
@@ -183,6 +184,7 @@ pub fn text_of(node: &YamlNode) -> Result<&str, String> {
     }
 }
 
+/// Returns whether a character can't be part of a key, and probably separates it from its value.
 fn ends_key(c: char) -> bool {
     c == ':' || c == '=' || c.is_whitespace()
 }
@@ -199,6 +201,7 @@ pub fn missing_separator(key: &str) -> Option<&'static str> {
     })
 }
 
+/// Describes the type of a YAML value for an error message.
 fn kind(value: &YamlValue) -> &'static str {
     match value {
         YamlValue::Null => "empty",

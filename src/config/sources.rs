@@ -19,6 +19,7 @@ use crate::election::source::Weight;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 
+/// The key of a source rule that selects the sources to which the rule applies.
 const MATCH: &str = "match";
 
 /// Reads the flags, and adds the rules of the file.
@@ -126,6 +127,7 @@ pub fn source_rules(node: &YamlNode, faults: &mut Faults) -> SourceRules {
     SourceRules { rules }
 }
 
+/// Reads a source rule's `match` section: the user, certificate, name or network to match.
 fn rule_match(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
     if rule.node(MATCH).is_none() {
         rule.fault(MATCH, "is missing", faults);
@@ -160,6 +162,7 @@ fn name(section: &Section<'_>, key: &str, faults: &mut Faults) -> Option<String>
     Some(name)
 }
 
+/// Reads the weight and the group that a source rule assigns.
 fn rule_result(rule: &Section<'_>, faults: &mut Faults) -> RuleResult {
     if rule.node("weight").is_none() && rule.node("group").is_none() {
         rule.fault("weight", "is missing, and group too: give one of them", faults);
@@ -179,6 +182,7 @@ fn rule_result(rule: &Section<'_>, faults: &mut Faults) -> RuleResult {
     RuleResult { weight, group: group.map(|group| group.into_bytes().into()) }
 }
 
+/// Adds a fault if `name` is longer than `NAME_BYTES_MAX`.
 fn refuse_long(section: &Section<'_>, key: &str, name: &str, faults: &mut Faults) {
     if name.len() > NAME_BYTES_MAX {
         section.fault(key, format_args!("is longer than {NAME_BYTES_MAX} bytes"), faults);

@@ -16,6 +16,7 @@ use crate::tls::files::{
 use crate::tls::versions::TlsVersions;
 use crate::tls::{ClientTls, server_name};
 
+/// The TLS settings for connecting to a server, as in Prometheus' `tls_config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSetting {
     /// Trusted certificates; those of the system unless given.
@@ -30,10 +31,12 @@ pub struct TlsSetting {
     pub versions: TlsVersions,
 }
 
+/// An error in one key of a `tls_config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettingFault {
     /// Name of the field.
     pub key: &'static str,
+    /// The error message, worded to follow the key in a sentence.
     pub what: String,
 }
 
@@ -144,6 +147,7 @@ const KEYS: &[&str] = &[
 pub const MIN_VERSION: &str = "min_version";
 pub const MAX_VERSION: &str = "max_version";
 
+/// Prometheus' keys under `tls_config` that are not supported, with their error messages.
 const REFUSED: &[RefusedKey] = &[
     ("ca", "is not read from here: put it into a file, and use ca_file"),
     ("cert", "is not read from here: put it into a file, and use cert_file"),

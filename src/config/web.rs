@@ -29,10 +29,11 @@ const TLS_KEYS: &[&str] = &[
     "client_auth_type",
     MIN_VERSION,
     MAX_VERSION,
-    // Go itself does not read it any more.
+    // Accepted and ignored, as in Go.
     "prefer_server_cipher_suites",
 ];
 
+/// Keys under `tls_server_config` that are not supported, with their error messages.
 const TLS_REFUSED: &[RefusedKey] = &[
     ("cert", "is not read from here: put it into a file, and use cert_file"),
     ("key", "is not read from here: put it into a file, and use key_file"),
@@ -119,6 +120,7 @@ fn reject_enabled_rate_limit(root: &Section<'_>, faults: &mut Faults) {
     }
 }
 
+/// Builds a listener's TLS from `tls_server_config`, and adds the files that it names to `files`.
 fn tls_server(
     section: &Section<'_>,
     (named, node_certificate): (&NamedFiles, Option<&Arc<NodeCertificate>>),
@@ -170,6 +172,7 @@ fn tls_server(
     }
 }
 
+/// Reports an error in a certificate or key file under the key that names the file.
 fn of_file(
     section: &Section<'_>,
     TlsFileFault { file, problem: what }: TlsFileFault,
@@ -183,6 +186,7 @@ fn of_file(
     section.fault(key, what, faults);
 }
 
+/// Reads `basic_auth_users`, and returns the bcrypt hash of each user's password.
 fn hashes(section: &Section<'_>, faults: &mut Faults) -> HashMap<String, String> {
     let mut hashes = HashMap::new();
     for (name, node) in section.pairs() {

@@ -12,10 +12,10 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use crate::base::limits::{CONFIG_BYTES_MAX, CONFIG_DEPTH_MAX};
 use crate::base::text::decode;
 
-/// The value may be a secret, so there is no `Debug`.
+/// A YAML value with its line number. It may be a secret, so there is no `Debug`.
 #[derive(Clone)]
 pub struct YamlNode {
-    /// Starts at 1.
+    /// Line number in the file, starting at 1.
     pub line: usize,
     pub value: YamlValue,
 }
@@ -52,6 +52,7 @@ pub struct YamlKey {
 pub struct YamlFault {
     /// `None` if the fault is about the whole file.
     pub line: Option<usize>,
+    /// The error message.
     pub what: String,
 }
 
@@ -59,7 +60,8 @@ pub struct YamlFault {
 /// number of aliases.
 const NODE_BYTES: usize = 100;
 
-/// Legacy code pages are ambiguous, so the encoding is not guessed.
+/// Error message for a file that is not valid Unicode. Legacy code pages are ambiguous, so they are
+/// not guessed.
 const NO_TEXT: &str = "is not UTF-8: save the file in this encoding";
 
 /// Reads a file that holds one document.
@@ -95,6 +97,7 @@ fn fault(line: usize, what: impl ToString) -> YamlFault {
     YamlFault { line: Some(line), what: what.to_string() }
 }
 
+/// Decodes the file's bytes to text, and rejects control characters.
 fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, YamlFault> {
     let line_of = |before: &[u8]| 1 + memchr::memchr_iter(b'\n', before).count();
     let text = decode(bytes).map_err(|at| fault(line_of(&bytes[..at]), NO_TEXT))?;
@@ -147,22 +150,26 @@ fn find_missing_colon(text: &str, line: usize, info: &str) -> Option<YamlFault> 
     is_it.then(|| fault(at + 1, format_args!("is not YAML: {info}. {what}")))
 }
 
+/// Builds the tree of `YamlNode`s from the parser's events.
 #[derive(Default)]
 struct Builder {
     root: Option<YamlNode>,
     /// Open lists and maps, outermost first.
     open: Vec<OpenNode>,
+    /// The nodes that have a YAML anchor (`&name`), by the parser's ID of the anchor.
     anchored: HashMap<usize, YamlNode>,
     /// Bytes that aliases have copied.
     copied_bytes: usize,
 }
 
+/// A YAML list or map whose end has not been parsed yet.
 struct OpenNode {
     line: usize,
     anchor: usize,
     kind: OpenKind,
 }
 
+/// The content so far of an unfinished list or map.
 enum OpenKind {
     List(Vec<YamlNode>),
     /// The pairs so far, and a key whose value has not been read yet.
@@ -223,7 +230,8 @@ impl Builder {
         self.put(YamlNode { line: open.line, value }, open.anchor)
     }
 
-    /// An anchor is unknown inside itself, so there are no cycles.
+    /// Expands a YAML alias by copying the anchored node. An anchor is only registered when its
+    /// node is complete, so there are no cycles.
     fn put_copy(&mut self, anchor: usize, line: usize) -> Result<(), YamlFault> {
         let Some(node) = self.anchored.get(&anchor) else {
             return Err(fault(line, "is an alias ('*') of what holds it"));
@@ -236,6 +244,7 @@ impl Builder {
         self.put(node, 0)
     }
 
+    /// Adds a complete node to the innermost open list or map, or makes it the root.
     fn put(&mut self, node: YamlNode, anchor: usize) -> Result<(), YamlFault> {
         // 0 stands for no anchor.
         if anchor > 0 {
@@ -257,6 +266,7 @@ impl Builder {
     }
 }
 
+/// Converts a node in key position to a key. Only plain text is allowed, and no merge key.
 fn name_of(node: YamlNode) -> Result<YamlKey, YamlFault> {
     let line = node.line;
     match node.value {
@@ -269,8 +279,8 @@ fn name_of(node: YamlNode) -> Result<YamlKey, YamlFault> {
     }
 }
 
-/// The recursion is bounded: each level that aliases add was copied, and so counted, once for every
-/// level above it.
+/// Estimates the memory of a node and its children. The recursion is bounded: each level that
+/// aliases add was copied, and so counted, once for every level above it.
 fn bytes_of(node: &YamlNode) -> usize {
     NODE_BYTES
         + match &node.value {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+/// The keys and values of one profile in AWS' shared files.
 pub type Profile = BTreeMap<String, String>;
 
-/// The values may be secrets, so there is no `Debug`.
+/// AWS profiles by name. The values may be secrets, so there is no `Debug`.
 #[derive(Default)]
 pub struct Profiles(BTreeMap<String, Profile>);
 
@@ -21,6 +22,7 @@ impl Profiles {
         self.0.get(name)
     }
 
+    /// Merges in the profiles of an INI file. `name_of` maps a section title to its profile name.
     fn add(&mut self, text: &str, name_of: fn(&str) -> Option<&str>) {
         let (mut name, mut is_nested) = (None, false);
         for raw in text.lines() {
@@ -34,7 +36,7 @@ impl Profiles {
                 && !(is_nested && raw.starts_with([' ', '\t']))
             {
                 let value = value.trim().trim_matches('"');
-                // The settings of one service stand indented below its name.
+                // A key without a value begins an indented block for one service, which is skipped.
                 is_nested = value.is_empty();
                 let entry =
                     (!is_nested).then(|| (key.trim().to_ascii_lowercase(), value.to_owned()));

@@ -10,6 +10,7 @@ const PIECE_BYTES: usize = 16;
 /// Shorter secrets are not redacted, because they would match everywhere.
 const SECRET_BYTES_MIN: usize = 4;
 
+/// A renewable credential for an endpoint: a token, or AWS keys that sign each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credential {
     /// The value of `Authorization`.
@@ -48,6 +49,7 @@ fn lines_of(head: &[u8]) -> impl Iterator<Item = &[u8]> {
     head.split_inclusive(|byte| *byte == b'\n').filter(|line| *line != b"\r\n")
 }
 
+/// Returns the name of a header line.
 fn name_of(line: &[u8]) -> &[u8] {
     line.split(|byte| *byte == b':').next().unwrap_or_default()
 }

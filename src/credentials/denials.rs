@@ -30,12 +30,14 @@ impl DenialKey {
     }
 }
 
+/// How to treat a 401 or 403 from an endpoint whose credential is renewable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
     /// A new credential is needed.
     First,
     /// The denied credential was fetched before the first denial, so the renewal may still help.
     Outdated,
+    /// A credential fetched after the first denial was denied too, so renewing does not help.
     Final,
 }
 
@@ -44,7 +46,8 @@ pub enum Denial {
 pub struct Denials(BTreeMap<DenialKey, Millis>);
 
 impl Denials {
-    /// `fetched` is the time at which the issuer was asked for the denied credential.
+    /// Records and classifies a 401 or 403. `fetched` is the time at which the issuer was asked for
+    /// the denied credential.
     pub fn on_denied(&mut self, place: DenialKey, fetched: Millis, now: Millis) -> Denial {
         match self.0.get(&place) {
             Some(first) if fetched >= *first => Denial::Final,
@@ -59,6 +62,7 @@ impl Denials {
         }
     }
 
+    /// Forgets the denial for a tenant and path, because the endpoint has accepted a request there.
     pub fn on_taken(&mut self, place: DenialKey) {
         self.0.remove(&place);
     }

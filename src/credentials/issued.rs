@@ -9,9 +9,11 @@ use crate::wire::http::date::parse_rfc3339;
 use crate::wire::http::form;
 use crate::wire::http::url::{Scheme, Url};
 
-/// Azure's tokens have 2 KiB, and servers refuse heads of 16 or 32.
+/// Limit on a credential's length. Azure's tokens take 2 KiB, and servers refuse request heads over
+/// 16 or 32 KiB.
 const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
 
+/// A token or keys from an issuer, with their lifetime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued<T> {
     pub value: T,
@@ -81,6 +83,7 @@ pub fn aws_keys(body: &str, now: UnixMillis) -> Result<Issued<AwsKeys>, &'static
     Ok(Issued::new(value, end.map(left)))
 }
 
+/// Builds AWS keys, after checking that the parts sent in headers are valid there.
 pub fn keys(
     access_key: &str,
     secret_key: &str,

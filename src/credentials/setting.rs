@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::base::secret::Secret;
 use crate::wire::http::url::Url;
 
+/// The service from which an endpoint's expiring credentials are fetched, with its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Issuer {
     Aws(Aws),
@@ -28,6 +29,7 @@ impl Environment {
     }
 }
 
+/// An endpoint's `sigv4` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aws {
     pub region: Option<String>,
@@ -41,6 +43,7 @@ pub struct Aws {
     pub environment: Environment,
 }
 
+/// An endpoint's `oauth2` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuth2 {
     pub client_id: String,
@@ -57,6 +60,7 @@ pub enum ClientSecret {
     File(PathBuf),
 }
 
+/// An endpoint's `azuread` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Azure {
     pub identity: AzureIdentity,

@@ -17,6 +17,7 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// Headers to replace: a source that signs its own requests has computed them for another host.
 const REPLACED: [&str; 4] =
     ["authorization", "x-amz-date", "x-amz-security-token", "x-amz-content-sha256"];
+/// Headers whose names begin like this are covered by the signature, as is `Host`.
 const SIGNED_PREFIXES: [&str; 4] = ["content-", "x-amz-", "x-prometheus-", "retry-attempt"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,7 @@ pub struct AwsKeys {
     pub session_token: Option<Secret>,
 }
 
+/// Signs requests with AWS Signature Version 4.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signer {
     pub keys: AwsKeys,
@@ -104,6 +106,7 @@ fn normal_path(path: &str) -> String {
     format!("/{}{end}", parts.join("/"))
 }
 
+/// Returns the canonical query string of SigV4: escaped and sorted.
 fn normal_query(query: &str) -> String {
     let mut fields: Vec<_> = form::decode(query).map(|it| it.map(|it| form::escape(&it))).collect();
     fields.sort();

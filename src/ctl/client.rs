@@ -9,11 +9,11 @@ use crate::config::address::{ADMIN_PORT, port_alone};
 use crate::http_client::{Connection, basic_auth, request_head, tls_to};
 use crate::runtime::named_file;
 
-/// The listener answers at once; an overloaded machine may be slower.
+/// Timeout for connecting and for GET requests. It allows for an overloaded machine.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A reload may open a queue, which is read to its end.
+/// Timeout for POST requests. It is longer because a reload may have to scan a queue on disk.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// Far above the status of a node with as many groups and sources as possible.
+/// Limit on a response, far above the status of a node with the most groups and sources.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +29,7 @@ pub struct AdminAnswer {
 }
 
 impl AdminTarget<'_> {
+    /// Sends one request to the node's admin listener, and returns its response.
     pub fn ask(&self, method: AdminMethod, target: &str) -> io::Result<AdminAnswer> {
         let (is_tls, host_port) = match self.admin.strip_prefix("https://") {
             Some(host_port) => (true, with_port(host_port)),

@@ -111,6 +111,7 @@ fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
     }
 }
 
+/// Returns the path and query of the admin request for a `ctl` command.
 fn target(options: &Ctl) -> String {
     let folder = if options.series.is_some() { "/api/v1" } else { "/-" };
     let mut target = format!("{folder}/{}", options.act);
@@ -134,7 +135,7 @@ fn target(options: &Ctl) -> String {
     target
 }
 
-/// Waits until no group has an open request, and prints the result.
+/// Polls the status until the action has finished in all selected groups, and prints the result.
 fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
     let (begun, mut shown) = (Instant::now(), String::new());
     loop {
@@ -189,6 +190,7 @@ enum ActionProgress {
     Elsewhere,
 }
 
+/// Derives from a group's status JSON how far the requested action has got.
 fn action_progress(group: &Value, options: &Ctl) -> ActionProgress {
     if options.act == "handover" {
         return match group["lead"].as_str() {
@@ -249,6 +251,7 @@ fn fail(why: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// Prints a usage error, and returns the exit code for wrong arguments.
 fn misused(why: &str) -> ExitCode {
     print_error(why);
     ExitCode::from(USAGE)

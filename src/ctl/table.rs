@@ -15,6 +15,7 @@ const LOSSES_SHOWN: usize = 10;
 /// two cells.
 const TIMELINE_SYMBOLS: &str = " .=+?x";
 
+/// Renders the JSON of `/status` as the output of `highlander status`.
 pub fn status_text(document: &Value) -> String {
     let (mut out, now) = (String::new(), &document["now"]);
     let up = seconds(&document["up"]);
@@ -61,6 +62,7 @@ pub fn status_text(document: &Value) -> String {
     out
 }
 
+/// Appends the summary of samples, and a table of the targets that standbys filled in most.
 fn samples(document: &Value, out: &mut String) {
     if document["trial"] == true {
         out.push_str("This is a trial: nothing is stored.\n");
@@ -77,6 +79,7 @@ fn samples(document: &Value, out: &mut String) {
     }
 }
 
+/// Appends one group: its leader, a table of its sources, its findings and its timeline.
 fn group(group: &Value, now: &Value, out: &mut String) {
     let lead = match (text(&group["lead"]).as_str(), &group["relayed_to"]) {
         ("us", _) => "led here".to_owned(),
@@ -127,6 +130,7 @@ fn group(group: &Value, now: &Value, out: &mut String) {
     last_hour(&group["last_hour"], out);
 }
 
+/// Appends a group's timeline of the last hour, with one row for each source.
 fn last_hour(hour: &Value, out: &mut String) {
     let strip = |cells: &Value| {
         let cells: Vec<char> = text(cells).chars().collect();
@@ -143,6 +147,7 @@ fn last_hour(hour: &Value, out: &mut String) {
     }
 }
 
+/// Appends the first `LOSSES_SHOWN` entries of the list of data losses.
 fn losses(losses: &[Value], now: &Value, out: &mut String) {
     if !losses.is_empty() {
         let _ = writeln!(out, "\nlosses, {} of {}", losses.len().min(LOSSES_SHOWN), losses.len());
@@ -176,6 +181,7 @@ pub fn series_text(answer: &Value) -> String {
     out
 }
 
+/// Formats a number from the status, or `-` if it is null.
 fn count(value: &Value) -> String {
     if value.is_null() { "-".to_owned() } else { text(value) }
 }
@@ -196,6 +202,7 @@ fn endpoints(endpoints: &[Value], out: &mut String) {
     table(["name", "addresses", "queue", "said"], rows, out);
 }
 
+/// Appends a table of the recent failovers.
 fn handovers(handovers: &[Value], now: &Value, out: &mut String) {
     if handovers.is_empty() {
         return;
@@ -244,6 +251,7 @@ fn table<const N: usize>(
     }
 }
 
+/// Formats a JSON value for a terminal, without quotes or control characters. Null becomes empty.
 fn text(value: &Value) -> String {
     match value {
         Value::String(text) => plain(text).into_owned(),
@@ -261,6 +269,7 @@ fn seconds(value: &Value) -> String {
     }
 }
 
+/// Formats the time from `at` to `now`, or `-` if either is missing.
 fn since(now: &Value, at: &Value) -> String {
     match (now.as_i64(), at.as_i64()) {
         (Some(now), Some(at)) => seconds(&Value::from(now.saturating_sub(at).max(0))),

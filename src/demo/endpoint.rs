@@ -16,7 +16,7 @@ use super::result::{Arrivals, StoredSample};
 use super::sender::DISTANT_TARGET;
 use crate::wire::remote_write::{snappy, v1};
 
-/// Far above a scrape of the demo, which takes a few kilobytes.
+/// Limit on a decompressed request. A scrape of the demo takes only a few kilobytes.
 const DECODED_BYTES_MAX: usize = 1 << 20;
 
 /// A running endpoint with a thread of its own and one for each connection.
@@ -29,10 +29,13 @@ pub struct DemoEndpoint {
 /// How the endpoint responds to requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndpointBehavior {
+    /// Stores the samples in memory, so that the demo can count them.
     Keeps,
     /// Acknowledges requests without storing them, so that the demo can run for days.
     Takes,
+    /// Answers 429.
     Throttles,
+    /// Answers 400.
     Rejects,
 }
 

@@ -5,10 +5,10 @@
 
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 
-/// Far above the heads of the demo.
+/// Limit on a request's head, far above what the demo sends.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 
-/// Far above a scrape of the demo, which takes a few kilobytes.
+/// Limit on a request's body. A scrape of the demo takes only a few kilobytes.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl HttpMessage {
         Ok(Some(message))
     }
 
-    /// `name` is in lower case.
+    /// Returns the first value of a header. `name` must be in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str())
     }

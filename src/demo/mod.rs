@@ -24,7 +24,8 @@ use crate::cli::Cli;
 use crate::config::Config;
 use crate::server::{self, RunningServer};
 
-/// The sender with the highest weight scrapes first in each second, so it pushes first.
+/// The demo's three simulated replicas. The one with the highest weight scrapes first in each
+/// second, so it also pushes first.
 const PROFILES: [SenderProfile; 3] = [
     SenderProfile {
         name: "prometheus-a",
@@ -49,6 +50,7 @@ const PROFILES: [SenderProfile; 3] = [
     },
 ];
 
+/// Number of series that each demo sender scrapes, besides those of the distant target.
 const SERIES: usize = 100;
 const INTERVAL_MS: i64 = 1000;
 
@@ -59,18 +61,22 @@ const INTERVAL_MS: i64 = 1000;
 // expiry and some scrapes of the successor. After the return there is time for the returned sender's
 // promotion, and for some rounds in which a standby fills in the distant target.
 const START_DELAY_MS: i64 = 300;
+/// When the promoted sender is killed, from the start of the demo.
 const KILL_MS: i64 = 3_200;
+/// When the killed sender is restarted, from the start of the demo.
 const RETURN_MS: i64 = 9_200;
+/// When the senders stop scraping, from the start of the demo.
 const END_MS: i64 = 25_200;
 
-/// Time for the last answers.
+/// Time that the senders get after the last scrape to have their requests acknowledged.
 const DRAIN_TIMEOUT_MS: i64 = 2_000;
 
 const _: () = assert!(RETURN_MS - KILL_MS >= 3_000 + 3 * INTERVAL_MS, "expiry, tick, some scrapes");
 const _: () =
     assert!(START_DELAY_MS + END_MS + DRAIN_TIMEOUT_MS + 2_000 < 30_000, "with the shutdown");
 
-/// Shorter than the default of 5 s, so that the demo takes less than half a minute.
+/// The demo's `--health-expiry`. Shorter than the default of 5 s, so that the demo takes less than
+/// half a minute.
 const EXPIRY: &str = "3s";
 
 /// Plays the failover and prints the table. Succeeds only if samples were stored, none is missing,
@@ -86,6 +92,7 @@ pub fn run() -> ExitCode {
     }
 }
 
+/// Returns whether the demo stored samples without gaps, overlaps or a false `up` = 0.
 fn is_good(result: &DemoResult) -> bool {
     result.stored_total() > 0
         && result.missing == 0
@@ -93,6 +100,7 @@ fn is_good(result: &DemoResult) -> bool {
         && result.distant_down == 0
 }
 
+/// Runs the scripted failover, prints the table of results, and returns them.
 fn play_failover() -> Result<DemoResult, String> {
     let (endpoint, running, plan) = set_up(EndpointBehavior::Keeps, flags)?;
     let tallies = run_script(&plan);

@@ -37,6 +37,7 @@ pub struct ScrapePeriod {
     pub interval_ms: i64,
 }
 
+/// The demo's figures, counted from the samples that reached its endpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DemoResult {
     /// Stored samples by the number of their sender.
@@ -55,10 +56,11 @@ pub struct DemoResult {
 }
 
 impl DemoResult {
-    /// `series` is the number of series that should be there.
+    /// Counts the stored, missing and overlapping samples. `series` is the expected number of
+    /// series.
     pub fn of(arrivals: &Arrivals, series: usize, period: &ScrapePeriod) -> DemoResult {
         let stored = &arrivals.samples;
-        // The first scrape comes before any standby's, and the last one after all of theirs.
+        // Ignore the first and last intervals, in which a standby may have no scrape to fill in.
         let shared = period.start_ms + period.interval_ms..period.end_ms - period.interval_ms;
         let mut result = DemoResult {
             distant: stored.iter().filter(|sample| sample.is_distant).count(),
@@ -91,7 +93,7 @@ impl DemoResult {
     }
 }
 
-/// Spans between neighbours in time, with the period's ends among them.
+/// Returns the gaps between consecutive times, including those at both ends of the period.
 fn gaps(times: impl Iterator<Item = i64>, period: &ScrapePeriod) -> Vec<i64> {
     let mut times: Vec<i64> = times.chain([period.start_ms, period.end_ms]).collect();
     times.sort_unstable();

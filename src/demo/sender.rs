@@ -21,7 +21,7 @@ use crate::wire::remote_write::{snappy, v1};
 /// Longest wait for the proxy to connect, to take a request or to answer. A Prometheus waits for 30
 /// s, which is longer than the demo.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Far above the error messages of the proxy and of the demo's endpoint.
+/// Limit on a response, far above any error message of the proxy or the demo's endpoint.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// `instance` of the target that the sender with the highest weight cannot reach.
@@ -70,6 +70,7 @@ impl SenderTally {
     }
 }
 
+/// Handle to a simulated Prometheus replica that runs on its own thread.
 pub struct DemoSender {
     control: Arc<SenderControl>,
     thread: JoinHandle<SenderTally>,
@@ -91,7 +92,7 @@ impl DemoSender {
         self.end(SenderCommand::Kill)
     }
 
-    /// Takes effect with the next scrape.
+    /// Sets whether this sender can scrape the distant target, starting with its next scrape.
     pub fn set_reaches_distant_target(&self, reaches: bool) {
         self.control.state.lock().expect(NOT_POISONED).reaches_distant_target = reaches;
     }
@@ -114,6 +115,7 @@ struct SenderControl {
     changed: Condvar,
 }
 
+/// The part of a demo sender's state that the controlling thread can change.
 #[derive(Default)]
 struct SenderState {
     command: SenderCommand,
@@ -121,6 +123,7 @@ struct SenderState {
     reaches_distant_target: bool,
 }
 
+/// Tells a demo sender to keep running, to send its backlog and stop, or to die at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SenderCommand {
     #[default]
@@ -226,6 +229,7 @@ impl SenderThread {
         }
     }
 
+    /// Adds all scrapes that are due by `now_ms` to the backlog.
     fn scrape_until(&mut self, now_ms: i64) {
         let reaches = self.control.state.lock().expect(NOT_POISONED).reaches_distant_target;
         self.profile.reaches_distant_target = reaches;
@@ -293,6 +297,7 @@ const BACKOFF_MIN_MS: i64 = 30;
 /// Longest such wait, unless the answer asks for more.
 const BACKOFF_MAX_MS: i64 = 5000;
 
+/// The name, weight and scrape timing of one simulated replica in the demo.
 #[derive(Clone, Copy, Debug)]
 pub struct SenderProfile {
     /// `highlander_source` of the sender.
@@ -303,10 +308,12 @@ pub struct SenderProfile {
     pub weight: u64,
     /// Delay of its scrapes within each interval: replicas never scrape at the same moment.
     pub phase_ms: i64,
+    /// Whether the sender can scrape the one target that the demo makes unreachable for some.
     pub reaches_distant_target: bool,
 }
 
 impl SenderProfile {
+    /// Returns how many series this sender gets from the distant target: none if it can't reach it.
     fn distant_series(&self) -> usize {
         if self.reaches_distant_target { DISTANT_SERIES } else { 0 }
     }
@@ -354,7 +361,7 @@ fn request_head(
     )
 }
 
-/// Decides as a Prometheus does after so many attempts. `None` stands for a missing answer.
+/// Decides whether to retry a request, as Prometheus would. `None` means that no response came.
 fn judge_answer(answer: Option<&Response>, attempts: usize) -> PushOutcome {
     let doublings = u32::try_from(attempts.saturating_sub(1)).unwrap_or(u32::MAX).min(16);
     let backoff_ms = (BACKOFF_MIN_MS << doublings).min(BACKOFF_MAX_MS);

@@ -10,7 +10,7 @@ use super::sender::{DISTANT_TARGET, DemoSender, SenderPlan, SenderProfile};
 use super::{PROFILES, announce, flags, print, set_up};
 use crate::cli::Cli;
 
-/// Short enough to wait for: after it a standby gets 503 in an outage.
+/// The demo's `--hold-window`. Short, so that the user soon sees a standby get 503 in an outage.
 const HOLD_WINDOW: &str = "30s";
 
 const HELP: &str = "\
@@ -25,6 +25,7 @@ Type one of these, and watch the page:
   quit
 ";
 
+/// The interactive demo: two simulated replicas and a storage that typed commands break and mend.
 struct Playground {
     endpoint: DemoEndpoint,
     plan: SenderPlan,
@@ -32,7 +33,7 @@ struct Playground {
     replicas: [(SenderProfile, Option<DemoSender>); 2],
 }
 
-/// `admin` is the address of the page, if the user has named one.
+/// Runs the interactive demo. `admin` is the status page's address, if the user has named one.
 pub fn run(admin: Option<String>) -> ExitCode {
     match serve(admin.unwrap_or_else(|| "127.0.0.1:0".into())) {
         Ok(()) => ExitCode::SUCCESS,
@@ -76,7 +77,7 @@ fn serve(admin: String) -> Result<(), String> {
 }
 
 impl Playground {
-    /// Returns what was done, or `None` for an unknown command.
+    /// Carries out a typed command. Returns what was done, or `None` for an unknown command.
     fn obey(&mut self, words: &[&str]) -> Option<String> {
         let (mood, done) = match words {
             ["throttle"] => (EndpointBehavior::Throttles, "answers 429"),
@@ -89,6 +90,7 @@ impl Playground {
         Some(format!("demo: the storage {done}"))
     }
 
+    /// Applies `kill`, `start`, `cut` or `mend` to a replica, and describes its new state.
     fn change_replica(&mut self, verb: &str, name: &str) -> Option<String> {
         let (profile, sender) = self.replicas.iter_mut().find(|(it, _)| it.name == name)?;
         match verb {

@@ -50,8 +50,7 @@ impl TlsFault {
 
     fn of_certificate(error: &CertificateError) -> TlsFault {
         match error {
-            // A bad signature comes from an authority with the name of a trusted one, and another
-            // key.
+            // A bad signature means that the issuer has a trusted CA's name, but a different key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 TlsFault::UnknownIssuer
             }

@@ -35,7 +35,7 @@ pub enum ServerVerification {
     Skipped,
 }
 
-/// Role of a file.
+/// What a PEM file holds: trusted CAs, our certificate chain, or our private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsFile {
     Authority,
@@ -166,5 +166,5 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileFault> {
     })
 }
 
-/// Errors never quote a key file, not even a malformed line.
+/// Error message for a malformed file. It never quotes the file, which may hold a private key.
 const NOT_PEM: &str = "is not PEM";

@@ -66,11 +66,13 @@ impl NodeCertificate {
         ClientTls::new(config, ServerName::try_from(NODE_SERVER_NAME).expect("a name"))
     }
 
+    /// Returns whether a certificate's public key is derived from one of this cluster's keys.
     pub(super) fn is_node(&self, certificate: &CertificateDer<'_>) -> bool {
         public_key(certificate).is_some_and(|key| self.node_keys.contains(&key))
     }
 }
 
+/// Derives an Ed25519 key from `secret`, and makes a self-signed node certificate for it.
 fn make_certified_key(secret: &[u8], provider: &CryptoProvider) -> Result<CertifiedKey, String> {
     let seed = digest::digest(&digest::SHA256, secret);
     let key = PrivatePkcs8KeyDer::from([&PKCS8_PREFIX, seed.as_ref()].concat());

@@ -27,7 +27,9 @@ const BYTES_WITHOUT_DATA_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct TlsSession {
     tls: Connection,
+    /// `Some` once the session has ended: `Ok` after a close_notify, else the error.
     end: Option<Result<(), TlsFault>>,
+    /// Bytes received since the last application data.
     bytes_without_data: usize,
     position: RecordPosition,
 }
@@ -156,7 +158,8 @@ impl TlsSession {
         self.take_plain(plain, to);
         while !rest.is_empty() && self.end.is_none() && plain.len() < to {
             self.take(&mut rest);
-            // Even after an error, because the complete records before it are valid.
+            // Collect the data even after an error, because the complete records before it are
+            // valid.
             self.take_plain(plain, to);
         }
         let taken = sealed.len() - rest.len();
@@ -176,6 +179,7 @@ impl TlsSession {
         taken
     }
 
+    /// Feeds some received bytes to rustls, advances `rest`, and notes if the session has ended.
     fn take(&mut self, rest: &mut &[u8]) {
         let is_handshake = self.tls.is_handshaking();
         let state = match self.tls.read_tls(rest) {
@@ -195,6 +199,7 @@ impl TlsSession {
         self.end.get_or_insert(Err(fault));
     }
 
+    /// Moves decrypted data from rustls to `plain`, until that is `to` bytes long.
     fn take_plain(&mut self, plain: &mut Vec<u8>, to: usize) {
         let mut reader = self.tls.reader();
         // `fill_buf` fails when it needs more input, and returns no bytes after a close_notify.
@@ -207,6 +212,7 @@ impl TlsSession {
         }
     }
 
+    /// Ends the session if the peer keeps sending records without application data.
     fn count_without_data(&mut self, sealed_bytes: usize, opened_bytes: usize) {
         if opened_bytes > 0 || self.is_handshaking() {
             self.bytes_without_data = 0;
@@ -219,7 +225,7 @@ impl TlsSession {
     }
 }
 
-/// Largest size of this much data in records.
+/// Returns an upper bound on the size of `plain_bytes` once they are encrypted into TLS records.
 pub fn sealed_bytes_max(plain_bytes: usize) -> usize {
     plain_bytes + (plain_bytes / RECORD_BYTES + 1) * RECORD_EXTRA_BYTES
 }

@@ -38,8 +38,8 @@ impl ServerCertVerifier for TrustedVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.authorities.verify_server_cert(certificate, chain, name, ocsp, now) {
-            // A wrong time, signature or name has an error of its own and stays refused. Times are
-            // checked before the purposes of a certificate.
+            // A self-signed CA certificate fails with `Other`. A wrong time, signature or name has
+            // its own error and stays refused; the time is checked before `Other` can occur.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
                 if self.listed.contains(certificate) =>
             {

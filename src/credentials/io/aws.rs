@@ -20,13 +20,15 @@ use crate::wire::http::url::{Scheme, Url};
 
 /// Limit on a chain of `source_profile` references, which may form a cycle.
 const SOURCE_PROFILES_MAX: usize = 8;
-/// The SDK's default.
+/// Default duration of an assumed role's session, as in the AWS SDK.
 const ROLE_SECONDS: &str = "900";
 /// The credential endpoints of ECS and EKS. Any other must use TLS or a loopback address.
 const CONTAINER_HOSTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
 
+/// AWS keys from one provider, or the reason why it failed.
 type Found = Result<Issued<AwsKeys>, IssuerFault>;
 
+/// The inputs for looking up AWS keys from the SDK's credential providers.
 struct ProviderChain<'c> {
     setting: &'c Aws,
     environment: &'c Environment,
@@ -36,6 +38,7 @@ struct ProviderChain<'c> {
     region: &'c str,
 }
 
+/// An IAM role to assume, with the options of its STS session.
 #[derive(Default)]
 struct Role<'r> {
     arn: &'r str,
@@ -44,6 +47,7 @@ struct Role<'r> {
     seconds: Option<&'r str>,
 }
 
+/// Finds AWS keys and the region, assumes `role_arn` if it is set, and returns a SigV4 signer.
 pub fn fetch(setting: &Aws, client: &IssuerClient) -> Result<Issued<Signer>, IssuerFault> {
     let (environment, none) = (&setting.environment, Profile::new());
     let config = shared_file(environment, "AWS_CONFIG_FILE", "config")?;
@@ -80,6 +84,7 @@ pub fn fetch(setting: &Aws, client: &IssuerClient) -> Result<Issued<Signer>, Iss
 }
 
 impl ProviderChain<'_> {
+    /// Returns the keys of the first credential provider that is configured.
     fn first(&self) -> Found {
         if let Some((access_key, secret_key)) = &self.setting.keys {
             return static_keys(access_key, &secret_key.0, None);
@@ -107,7 +112,8 @@ impl ProviderChain<'_> {
         Some(static_keys(access_key, secret_key, self.environment.get("AWS_SESSION_TOKEN")))
     }
 
-    /// `depth` counts the profiles that have led to this one.
+    /// Returns the keys that a profile leads to. `depth` counts the `source_profile` references
+    /// followed so far.
     fn of_profile(&self, profile: &Profile, depth: usize) -> Found {
         let of = |key| value(profile, key);
         let role = of("role_arn").map(|arn| Role {
@@ -155,6 +161,7 @@ impl ProviderChain<'_> {
         }
     }
 
+    /// Fetches keys from the ECS or EKS credential endpoint. Returns `None` if none is configured.
     fn of_container(&self) -> Option<Found> {
         let relative = self.environment.get("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
         let url = relative.map(|path| format!("http://{}{path}", CONTAINER_HOSTS[0]));
@@ -188,6 +195,7 @@ impl ProviderChain<'_> {
         self.client.ask(&question, issued::aws_keys)
     }
 
+    /// Fetches keys from the EC2 instance metadata service.
     fn of_instance(&self) -> Found {
         let variable = |name: &str| {
             self.environment
@@ -232,6 +240,7 @@ impl ProviderChain<'_> {
         Ok(Issued { is_usable_after_expiry: true, ..self.client.ask(&question, issued::aws_keys)? })
     }
 
+    /// Exchanges the web identity token in `file` for the keys of a role.
     fn of_web_identity(&self, file: &str, role: &Role<'_>) -> Found {
         let token = read_secret(Path::new(file))?;
         self.ask_sts(
@@ -242,6 +251,7 @@ impl ProviderChain<'_> {
         )
     }
 
+    /// Calls STS `AssumeRole` with these keys, and returns the role's temporary keys.
     fn assume(&self, keys: AwsKeys, role: &Role<'_>) -> Found {
         let signer = Signer { keys, region: self.region.to_owned(), service: "sts".into() };
         let mut form = vec![

@@ -9,7 +9,7 @@ use crate::wire::http::form;
 const METADATA_SERVICE: &str = "http://169.254.169.254";
 const JWT_BEARER: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-/// `token_url` caches the result of the discovery from one token to the next.
+/// Fetches an Azure access token. `token_url` caches the discovered token endpoint between calls.
 pub fn fetch(
     setting: &Azure,
     client: &IssuerClient,

@@ -20,13 +20,15 @@ use crate::wire::http::url::{Scheme, Url, redacted};
 /// Timeout of one request, from the established connection to the end of the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For the name lookup and all addresses. A resolver tries its next name server after 5 s.
+/// Timeout for the DNS lookup and all connection attempts together. A resolver tries its next name
+/// server after 5 s.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(40);
-/// As in Go's client for OAuth 2.
+/// Limit on an issuer's response, as in Go's OAuth 2 client.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Enough for the longest explanations of Azure.
+/// Limit on a quoted error message of an issuer. Azure's longest ones fit.
 const MESSAGE_BYTES_MAX: usize = 600;
 
+/// A blocking HTTP client for the servers that issue tokens or keys.
 pub struct IssuerClient {
     pub tls: TlsForHost,
     pub proxies: ProxyRules,
@@ -46,8 +48,9 @@ pub struct IssuerRequest<'q> {
     pub is_local: bool,
 }
 
+/// The reason why no token or keys could be obtained.
 pub struct IssuerFault {
-    /// `None`: there was no answer.
+    /// The issuer's HTTP status, or `None` if there was no response.
     pub status: Option<u16>,
     pub message: String,
 }
@@ -111,6 +114,7 @@ impl IssuerClient {
         Err(io::Error::other("it redirects without end"))
     }
 
+    /// Sends one request over a new connection, through the proxy if one applies.
     fn exchange(&self, question: &IssuerRequest<'_>, url: &Url) -> io::Result<Response> {
         let proxy = self.proxies.of(url.scheme, &url.host, url.port).filter(|_| !question.is_local);
         let (host, port) = proxy.map_or((&url.host, url.port), |it| (&it.host, it.port));
@@ -141,6 +145,7 @@ pub fn read_secret(path: &Path) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 
+/// Formats the HTTP head of a request to an issuer, and signs it if required.
 fn head_of(question: &IssuerRequest<'_>, url: &Url, body: &[u8]) -> io::Result<Vec<u8>> {
     let (method, Url { authority, path, query, .. }) = (question.method, url);
     let (path, mark) =
@@ -154,6 +159,7 @@ fn head_of(question: &IssuerRequest<'_>, url: &Url, body: &[u8]) -> io::Result<V
     Ok(question.signed_by.map(|it| it.head_for(&head, body, unix_now())).unwrap_or(head))
 }
 
+/// Describes a connection error, worded to follow the issuer's URL in a sentence.
 fn message_of(error: &io::Error) -> String {
     match (error.get_ref().and_then(|it| it.downcast_ref()), error.kind()) {
         (Some(tls), _) => format!("fails: {}", TlsFault::of(tls, true).describe("the issuer")),

@@ -11,12 +11,14 @@ use crate::credentials::issued::{self, Issued};
 use crate::credentials::setting::{ClientSecret, OAuth2};
 use crate::wire::http::form::escape_field;
 
+/// Where an OAuth 2 token request carries the client's secret: in `Authorization` or in the form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecretPlace {
     Header,
     Form,
 }
 
+/// Fetches an OAuth 2 token. `known` remembers where the issuer accepts the client's secret.
 pub fn fetch(
     setting: &OAuth2,
     client: &IssuerClient,
@@ -35,6 +37,7 @@ pub fn fetch(
     token.inspect(|_| *known = Some(place))
 }
 
+/// Sends one token request, with the client's secret in `place`.
 fn ask(
     setting: &OAuth2,
     secret: &str,

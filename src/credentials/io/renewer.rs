@@ -35,9 +35,11 @@ const RENEWED_AT_LEAST_EVERY: Millis = Millis(3_600_000);
 #[derive(Clone, Debug)]
 pub struct CredentialRenewer {
     shared: Arc<Shared>,
+    /// Asks the renewal thread to fetch a new credential early.
     renewals: Sender<()>,
 }
 
+/// The state that the renewal thread shares with the requests that use the credential.
 #[derive(Debug, Default)]
 struct Shared {
     current: ArcSwapOption<Lease>,
@@ -50,11 +52,14 @@ struct Shared {
 #[derive(Debug)]
 pub struct Lease {
     pub credential: Credential,
+    /// When the issuer was asked for this credential.
     asked: Millis,
+    /// When the credential stops being used, shortly before it expires.
     used_until: Millis,
     is_usable_after_expiry: bool,
 }
 
+/// The state of the thread that fetches and renews one endpoint's credential.
 struct Fetcher {
     endpoint: String,
     issuer: Issuer,
@@ -88,6 +93,7 @@ impl CredentialRenewer {
         Ok(CredentialRenewer { shared, renewals })
     }
 
+    /// Returns the current credential, unless there is none or it is too close to its expiry.
     pub fn lease(&self, now: Millis) -> Option<Arc<Lease>> {
         self.shared
             .current
