@@ -182,24 +182,21 @@ impl Series {
 
     pub fn stored(&self) -> Stored {
         let value_time = self.stored.some().and_then(|newest| match newest.is_marker() {
-            true => self.ms_to_previous_value(),
+            true => self.previous_value_time(),
             false => Some(newest.time()),
         });
         Stored { newest: self.stored.some(), value_time, filled: None }
     }
 
     /// Returns the time of the last stored value before the newest sample.
-    fn ms_to_previous_value(&self) -> Option<i64> {
+    fn previous_value_time(&self) -> Option<i64> {
         let distance = self.past.unpack().ms_to_previous_value;
         (distance > 0).then(|| self.stored.time() - distance)
     }
 
     /// Returns the times of the last two stored values, unless a stale marker has followed.
     pub fn last_values(&self) -> Option<[i64; 2]> {
-        Some([
-            self.ms_to_previous_value().filter(|_| !self.stored.is_marker())?,
-            self.stored.time(),
-        ])
+        Some([self.previous_value_time().filter(|_| !self.stored.is_marker())?, self.stored.time()])
     }
 
     /// Returns whether more than one source, or another process, has stored samples of the series.
@@ -227,7 +224,7 @@ impl Series {
             self.stored = sample;
         } else if ahead < 0
             && !sample.is_marker()
-            && Some(sample.time()) > self.ms_to_previous_value()
+            && Some(sample.time()) > self.previous_value_time()
         {
             past.ms_to_previous_value = -ahead;
         }
