@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use highlander::cli::Cli;
 use highlander::config::Config;
@@ -41,7 +41,8 @@ impl Folder {
         let running = handle::RunningQueue::start(&dir, setting, Salt(1), Arc::new(|| {}));
         let running = running.expect("nobody else has it");
         let mut records = Vec::new();
-        while let Ok(entry) = running.outputs.requests.recv_timeout(Duration::from_millis(500)) {
+        for _ in 0..running.queue.depth().records() {
+            let entry = running.outputs.requests.recv_timeout(PATIENCE).expect("it is read");
             let (bytes, range) = entry.request.bytes();
             let head = &bytes[range.start..range.end - entry.request.body().len()];
             let head = String::from_utf8(head.to_vec()).expect("heads in tests are text");
