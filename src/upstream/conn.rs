@@ -481,6 +481,8 @@ mod tests {
     use std::net::TcpListener;
     use std::thread;
 
+    use socket2::{Domain, Socket, Type};
+
     use super::*;
     use crate::runtime::driver::{self, DriverChoice};
     use crate::upstream::conn::dial;
@@ -567,8 +569,10 @@ mod tests {
     #[test]
     fn what_takes_no_connections_is_an_error_of_the_dialling() {
         for choice in [DriverChoice::Auto, DriverChoice::Epoll] {
-            let closed = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-            let closed = closed.expect("a port");
+            // Bound but not listening: it refuses connections, and no other test can get its port.
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+            socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a port");
+            let closed = socket.local_addr().expect("it is bound").as_socket().expect("it is IP");
             let dialled =
                 driver::run(choice, |driver_kind| dial(closed, driver_kind)).expect("a loop");
             let error = dialled.map(drop).expect_err("nobody listens");

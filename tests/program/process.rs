@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use crate::support::unused_address;
+
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The process ends with the test.
@@ -133,7 +135,7 @@ fn push(stream: &mut TcpStream, query: &str) -> String {
 
 #[test]
 fn every_bad_value_is_named_at_once_and_nothing_is_bound() {
-    let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address");
+    let port = unused_address();
     let listen = port.to_string();
     let args = ["-l", &listen, "-r", "ftp://x", "-t", "0", "-e", "soon", "--driver", "kqueue"];
     let output = run(&args);

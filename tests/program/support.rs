@@ -17,6 +17,8 @@ use highlander::wire::remote_write::encoding::Decoder;
 use highlander::wire::remote_write::points::Counts;
 use highlander::wire::remote_write::protocol::Protocol;
 
+use crate::program::{LOCAL, free_port};
+
 /// Longer than any deliberate wait of a test; shorter than a person waits for a test.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -26,6 +28,12 @@ pub fn on_both_drivers(test: impl Fn(&str)) {
         eprintln!("driver: {driver}");
         test(driver);
     }
+}
+
+/// Returns an address at which nothing listens, unless this test starts to. A port from `bind` with
+/// port 0 won't do: once it is closed, the kernel may give it to the storage of another test.
+pub fn unused_address() -> SocketAddr {
+    SocketAddr::new(LOCAL, free_port())
 }
 
 /// The folder is empty at first and removed with the test.
@@ -307,9 +315,7 @@ impl Endpoint {
 
     /// A port at which nothing listens.
     pub fn nowhere() -> Endpoint {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = free.local_addr().expect("a bound socket");
-        Endpoint { address, got: Arc::default() }
+        Endpoint { address: unused_address(), got: Arc::default() }
     }
 
     /// Gives each connection to `part`, with its number.

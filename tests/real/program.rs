@@ -6,7 +6,7 @@
 //! always in the log of another program.
 
 use std::fs::{self, File};
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -139,8 +139,9 @@ pub fn fresh_dir(name: &str) -> PathBuf {
     dir
 }
 
-/// A free port of the loopback that is not handed out twice. It lies below the range from which the
-/// kernel takes the ports of outgoing connections, or one of those might be quicker.
+/// Returns a port of the loopback that is free for TCP and UDP, and is not handed out twice. It lies
+/// below the range from which the kernel picks ports for outgoing connections and for `bind` with
+/// port 0, so it stays free until its test uses it.
 pub fn free_port() -> u16 {
     const FIRST: u16 = 15_000;
     const COUNT: u16 = 15_000;
@@ -151,7 +152,7 @@ pub fn free_port() -> u16 {
         // Relaxed: a counter that guards nothing.
         let step = NEXT.fetch_add(1, Ordering::Relaxed);
         let port = FIRST + own.wrapping_mul(31).wrapping_add(step) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if TcpListener::bind((LOCAL, port)).is_ok() && UdpSocket::bind((LOCAL, port)).is_ok() {
             return port;
         }
     }

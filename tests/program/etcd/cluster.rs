@@ -1,6 +1,6 @@
 //! Two nodes of a cluster that take their leases from an etcd: only one of them forwards.
 
-use std::net::{SocketAddr as Address, UdpSocket};
+use std::net::SocketAddr as Address;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use highlander::runtime::metrics::Counter;
 use crate::etcd::node::{Node, config};
 use crate::etcd::relay::Relay;
 use crate::etcd::server::Server;
-use crate::support::{Endpoint, Proxy, push};
+use crate::support::{Endpoint, Proxy, push, unused_address};
 
 /// Two nodes; each reaches the etcd through a relay of its own, which can be cut.
 struct TwoNodes {
@@ -31,13 +31,7 @@ struct TwoNodes {
 impl TwoNodes {
     fn start(server: &Server) -> TwoNodes {
         let endpoint = Endpoint::storage();
-        let bind = || UdpSocket::bind("127.0.0.1:0").expect("a free port");
-        let sockets = [bind(), bind()];
-        let addresses: Vec<String> = sockets
-            .iter()
-            .map(|socket| socket.local_addr().expect("a bound socket").to_string())
-            .collect();
-        drop(sockets);
+        let addresses: Vec<String> = (0..2).map(|_| unused_address().to_string()).collect();
         let relays: Vec<Relay> = (0..2).map(|_| Relay::start(&server.host())).collect();
         let nodes = addresses.iter().zip(&relays).map(|(address, relay)| {
             Proxy::with("epoll", endpoint.address, |cli| {

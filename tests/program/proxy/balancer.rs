@@ -25,7 +25,7 @@ impl Balancer {
     /// Starts haproxy before `proxy`, with extra lines in the section of its servers, and options
     /// after the server.
     fn start(name: &str, proxy: SocketAddr, section: &str, server: &str) -> (Balancer, SocketAddr) {
-        let address = Endpoint::nowhere().address;
+        let address = unused_address();
         let config = format!(
             "defaults\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n\
              listen sources\n  bind {address}\n  {section}\n  server one {proxy} {server}\n"

@@ -16,24 +16,16 @@ use highlander::election::source::{GroupName, SourceName, Weight};
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::seal::{ClusterKeys, Seal, Stamp};
-use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::program::free_port;
 use crate::proxy::handover::{
     assert_filled_by_standby, await_hand_overs, now_ms, push_pair, stored, write,
 };
 use crate::support::*;
 
-/// A free port for each node's datagrams. The system gives these to nobody who asks for any port, and no two
-/// tests get the same.
+/// A free port for each node's datagrams.
 pub fn ports(count: usize) -> Vec<u16> {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let next = || {
-        10_000
-            + ((std::process::id() * 500 + TAKEN.fetch_add(1, Ordering::Relaxed)) % 20_000) as u16
-    };
-    let free =
-        std::iter::repeat_with(next).filter(|port| UdpSocket::bind(("127.0.0.1", *port)).is_ok());
-    free.take(count).collect()
+    (0..count).map(|_| free_port()).collect()
 }
 
 /// Makes a proxy the node at `place` among those with these ports.

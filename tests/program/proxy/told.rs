@@ -1,6 +1,6 @@
 //! Oddities of endpoints and replicas as an operator is told of them: in the log, and in the status.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use highlander::wire::remote_write::snappy;
@@ -20,9 +20,7 @@ struct Node {
 
 impl Node {
     fn start(endpoint: &Endpoint) -> Node {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let admin = free.local_addr().expect("a bound socket");
-        drop(free);
+        let admin = unused_address();
         let remote = format!("http://{}", endpoint.address);
         let args = ["--admin", &admin.to_string(), "--cores", "1", "-t", "200ms"];
         let (program, address) = Program::start(&remote, &args);

@@ -14,9 +14,7 @@ use crate::support::*;
 #[test]
 fn an_endpoint_that_refuses_is_a_502_and_is_found_again() {
     on_both_drivers(|driver| {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("a bound socket");
-        drop(listener);
+        let address = unused_address();
         let proxy = Proxy::start(driver, address);
         let mut client = proxy.connect();
         for _ in 0..3 {
