@@ -165,8 +165,6 @@ pub const RESOLVE_EVERY: Millis = Millis(30_000);
 pub const STATE_WRITE_DEADLINE: Millis = Millis(2_000);
 /// Interval at which every core checks its deadlines and reports that it is alive.
 pub const TICK_100MS: Millis = Millis(100);
-/// A core that has not ticked for this long is logged as stalled.
-pub const CORE_STALLED_AFTER: Millis = Millis(5_000);
 /// A 100 ms tick this late shows that the process was suspended or a core hung. No source is then
 /// declared lost, since its requests could not have been read.
 pub const STALL_THRESHOLD: Millis = Millis(700);
@@ -565,7 +563,7 @@ pub const QUEUE_BEHIND_AFTER: Millis = Millis(60_000);
 /// Faults of one kind that are listed individually. An endpoint that is down may stop each of a
 /// thousand groups.
 pub const FAULTS_SHOWN_MAX: usize = 10;
-/// A core that has not ticked for this long is stuck, and makes the process unhealthy.
+/// A core that has not ticked for this long is stuck: it is logged, and makes the process unhealthy.
 pub const CORE_STUCK: Millis = Millis(5_000);
 /// An operator's request for a group is given up after this: long enough for a source that scrapes
 /// once a minute.

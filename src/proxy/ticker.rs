@@ -9,9 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-use crate::base::limits::{
-    CORE_STALLED_AFTER, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
-};
+use crate::base::limits::{CORE_STUCK, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Event, NodeRole};
@@ -239,9 +237,13 @@ impl Ticker {
     /// Logs cores that have stalled or recovered. A hung event loop would be visible nowhere else.
     fn check_cores(&self, missed: &mut [bool], now: Millis) {
         for (core, missed) in self.cores.iter().zip(missed) {
+            // Cores that have shut down no longer tick.
+            if core.stops_at().is_some() {
+                continue;
+            }
             // Relaxed: the timestamp guards no other data.
             let last_tick = Millis(core.load.last_tick.load(Ordering::Relaxed));
-            let is_missed = now.since(last_tick) >= CORE_STALLED_AFTER;
+            let is_missed = now.since(last_tick) >= CORE_STUCK;
             if std::mem::replace(missed, is_missed) == is_missed {
                 continue;
             }

@@ -1,13 +1,18 @@
 //! Requests and samples that wait while their node stops.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
+use highlander::base::limits::CORE_STUCK;
+use highlander::runtime::metrics::Counter;
+
+use crate::process::Program;
+use crate::proxy::admin::{get, text};
 use crate::proxy::cluster;
 use crate::proxy::handover::now_ms;
 use crate::proxy::storage::*;
 use crate::support::*;
-use highlander::runtime::metrics::Counter;
 
 /// Stops a proxy in the background, and returns when it takes no more connections.
 fn begin_to_stop(proxy: Proxy) -> std::thread::JoinHandle<()> {
@@ -19,16 +24,24 @@ fn begin_to_stop(proxy: Proxy) -> std::thread::JoinHandle<()> {
     stopping
 }
 
-#[test]
-fn a_sample_of_the_promoted_source_that_waits_for_a_standby_is_sent_by_a_node_that_stops() {
-    let storage = Storage::start(|_| Verdict::take());
-    let rig = Rig::start(&storage, Way::Direct);
-    let (mut a, mut b, start) = (rig.proxy.connect(), rig.proxy.connect(), now_ms() - 60_000);
+/// The promoted source `a` sends four scrapes. The last one follows a gap, and waits for the standby
+/// `b` to fill it. Returns the times of the scrapes.
+fn push_with_a_gap(a: &mut Client, b: &mut Client) -> [i64; 4] {
+    let start = now_ms() - 60_000;
     let times = [0, 1000, 2000, 9000].map(|at| start + at);
     for at in times {
         assert_eq!(a.ask(&request("a", 2, "", &scrape(&["work"], at))).status, 204);
         assert_eq!(b.ask(&request("b", 1, "", &scrape(&["work"], start))).status, 204);
     }
+    times
+}
+
+#[test]
+fn a_sample_of_the_promoted_source_that_waits_for_a_standby_is_sent_by_a_node_that_stops() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = Rig::start(&storage, Way::Direct);
+    let (mut a, mut b) = (rig.proxy.connect(), rig.proxy.connect());
+    let times = push_with_a_gap(&mut a, &mut b);
     assert_eq!(storage.times("work"), times[..3], "the standby may fill the gap");
     rig.stop();
     assert_eq!(storage.times("work"), times);
@@ -48,4 +61,26 @@ fn a_request_that_still_waits_for_a_leader_at_the_end_of_the_shutdown_gets_503()
     let answer = source.answer();
     assert_eq!((answer.status, &answer.body[..]), (503, &b"highlander: shutting down\n"[..]));
     stopping.join().expect("it stops");
+}
+
+/// One core keeps trying to send what is held, long after the other has finished.
+#[test]
+fn a_core_that_has_finished_its_shutdown_is_not_reported_as_stuck() {
+    static IS_DOWN: AtomicBool = AtomicBool::new(false);
+    let storage = Storage::start(|_| match IS_DOWN.load(Ordering::Relaxed) {
+        true => Verdict::refuse(500, "down"),
+        false => Verdict::take(),
+    });
+    let (remote, admin) = (format!("http://{}", storage.endpoint.address), unused_address());
+    let args = ["--cores", "2", "--admin", &admin.to_string(), "--shutdown-timeout", "60s"];
+    let (mut program, address) = Program::start(&remote, &args);
+    push_with_a_gap(&mut Client::connect(address), &mut Client::connect(address));
+    IS_DOWN.store(true, Ordering::Relaxed);
+    program.signal("TERM");
+    sleep(Duration::from(CORE_STUCK) + Duration::from_secs(2));
+    let health = get(&mut Client::connect(admin), "/-/healthy");
+    assert_eq!(health.status, 200, "{}", text(&health));
+    program.signal("TERM");
+    assert_eq!(program.exit_code(), Some(130), "it was still shutting down");
+    assert_eq!(program.lines.iter().find(|line| line.contains("has not moved")), None);
 }
