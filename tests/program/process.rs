@@ -395,6 +395,28 @@ fn a_signal_ends_it_with_0_and_a_second_one_at_once() {
 }
 
 #[test]
+fn a_core_that_hangs_is_logged_and_so_is_its_recovery() {
+    let mut strace = Command::new("strace");
+    // With -D the program itself is our child. Only its core waits in epoll.
+    strace.args([
+        "-D",
+        "-f",
+        "--seccomp-bpf",
+        "-qq",
+        "-o",
+        "/dev/null",
+        "-e",
+        "trace=/^epoll_p?wait",
+    ]);
+    strace.args(["-e", "inject=/^epoll_p?wait:delay_exit=10s:when=1"]);
+    strace.arg(env!("CARGO_BIN_EXE_highlander"));
+    let args = ["--cores", "1", "--driver", "epoll"];
+    let (program, _) = Program::start_by(strace, &format!("http://{}", storage()), &args);
+    program.line_with("core 0 has not moved for");
+    program.line_with("core 0 moves again");
+}
+
+#[test]
 fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
     let state = dir.join(format!("state-{}", std::process::id()));
