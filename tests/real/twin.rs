@@ -18,7 +18,7 @@ use crate::pair::FIRST_PUSH_MAX;
 use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::proxy::{Place, Proxy};
-use crate::recorder::{Labels, REPLICA_LABEL, Recorder};
+use crate::recorder::{Labels, REPLICA_LABEL, Recorded, Recorder};
 use crate::scenes::serve_pages;
 use crate::stage::{arrived, note};
 use crate::target::now_ms;
@@ -95,6 +95,17 @@ fn samples(recorder: &Recorder, period: &Range<i64>) -> BTreeSet<(Labels, i64, u
     all
 }
 
+/// Counts the samples older than `from` that the proxy sent after it, and that the direct copy lacks. A series that
+/// the standby continued while the replicas were still unknown can get its stale marker that late.
+fn filled_late(proxied: &Recorder, direct: &Recorder, from: i64) -> usize {
+    let directly = samples(direct, &(0..from));
+    let count = |(labels, samples): (Labels, Vec<Recorded>)| {
+        let late = samples.iter().filter(|it| it.time < from && it.answered_ms >= from);
+        late.filter(|it| !directly.contains(&(labels.clone(), it.time, it.bits))).count()
+    };
+    proxied.record().into_iter().map(count).sum()
+}
+
 fn await_push(recorder: &Recorder, replica: usize) {
     let deadline = Instant::now() + 2 * FIRST_PUSH_MAX;
     while !recorder.record().into_values().flatten().any(|it| it.replica == Some(replica)) {
@@ -167,7 +178,8 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
             .all(|it| count(&through, it) > 20)
     );
     assert!(count(&samples(&pushed, &period), "targets_down") > 0, "the standby has failed");
-    assert_eq!(sum("highlander_source_samples_filled_total"), filled);
+    let filled_before_period = filled + filled_late(&proxied, &direct, from) as f64;
+    assert_eq!(sum("highlander_source_samples_filled_total"), filled_before_period);
     assert_eq!(sum("highlander_source_samples_missed_total"), 0.0);
     assert_eq!(storage.metric("prometheus_tsdb_out_of_order_samples_total"), 0.0);
     // The standby's failing target is a fault of its own.
