@@ -108,6 +108,7 @@ impl Pair {
     fn new() -> Pair {
         let settings = LedgerSettings {
             hold_window: Millis(60_000),
+            gap_wait: Millis(600_000),
             out_of_order: OutOfOrder::Refused,
             uses_fast_path: true,
         };
@@ -155,7 +156,7 @@ impl Pair {
             ledger.on_tick(now);
             self.labels.on_tick(usize::MAX, now);
         }
-        while ledger.has_due(now) {
+        while ledger.has_due() {
             if let Some(batch) = ledger.poll_batch(now) {
                 ledger.on_answer(batch, Answer::Stored, now);
             }

@@ -132,9 +132,14 @@ pub struct Cli {
     pub merge: Option<String>,
 
     /// longest time that a sample waits for another source, and the most that a
-    /// source runs ahead of the storage (default 2m)
+    /// standby runs ahead of the storage (default 2m)
     #[argh(option, arg_name = "duration")]
     pub hold_window: Option<String>,
+
+    /// longest time that the promoted source waits while standbys fill a time in
+    /// which it was away (default 10m)
+    #[argh(option, arg_name = "duration")]
+    pub gap_wait: Option<String>,
 
     /// memory for ledgers and held requests, over all groups (default 512MiB)
     #[argh(option, arg_name = "size")]

@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use crate::base::limits::MESSAGE_BYTES_MAX;
 use crate::base::limits::{
     BODY_BYTES_MAX, CONNECTIONS_MAX, CORES_LIMIT, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX,
-    GROUPS_CONFIGURABLE_MAX, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_DIR_BYTES_MAX, HOLD_WINDOW,
+    GAP_WAIT, GROUPS_CONFIGURABLE_MAX, GROUPS_MAX, HOLD_BYTES_MAX, HOLD_DIR_BYTES_MAX, HOLD_WINDOW,
     LARGE_BODIES_BYTES_MAX, SOURCES_CONFIGURABLE_MAX, SOURCES_MAX,
 };
 use crate::base::text::{plain, shortened};
@@ -83,6 +83,8 @@ pub struct Config {
     pub merge: MergeMode,
     /// Longest time that a sample waits for another source.
     pub hold_window: Millis,
+    /// Longest time that the promoted source waits while standbys fill a gap of its own.
+    pub gap_wait: Millis,
     /// Memory for ledgers and held requests.
     pub hold_bytes_max: usize,
     /// Folder in which held requests outlive the process.
@@ -168,6 +170,7 @@ impl Config {
                 ],
             ),
             hold_window: faults.duration("--hold-window", &cli.hold_window, HOLD_WINDOW.0),
+            gap_wait: faults.duration("--gap-wait", &cli.gap_wait, GAP_WAIT.0),
             hold_bytes_max: faults.size("--hold-memory", &cli.hold_memory, HOLD_BYTES_MAX),
             hold_dir: cli.hold_dir.as_ref().map(PathBuf::from),
             hold_dir_bytes_max: faults.size(

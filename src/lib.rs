@@ -5,30 +5,35 @@
 //! standby's scrape is stored whole. The [`ledger`] decides, and [`proxy`] lists the steps of a
 //! request. `docs/architecture.md` has the threads, the rule and the main design decisions.
 //!
-//! # The promises
+//! # The order of duties
 //!
-//! Tests with real programs and simulations with injected faults check each of them.
+//! Where two duties conflict, the lower one yields, and what it loses is counted.
 //!
-//! 1. **Complete.** A scrape that any replica has delivered is stored, except for the limits that
-//!    `docs/failover.md` lists.
-//! 2. **Acknowledged means placed.** A 2xx is sent only when each sample of the request has been
+//! 1. **The promoted source flows as if it wrote directly.** Each of its samples is sent unless its
+//!    round is stored, and nobody else can hold it up for longer than [`ledger::waits`] allows.
+//! 2. **A query sees no state that no replica had:** a target shows one replica's scrape.
+//! 3. **What only a standby has is filled in,** if the standby is in time for it.
+//! 4. **No round is stored twice.**
+//!
+//! The simulations compare with senders that write directly. Duty 1 is a law there: a seed that
+//! breaks it fails. Duties 2 to 4 are rates, which are zero with one fault at a time and a standby
+//! that keeps up. `tests/simulations/rates.rs` has their ceilings, and `docs/failover.md` the limits.
+//!
+//! # What holds besides
+//!
+//! 1. **Acknowledged means placed.** A 2xx is sent only when each sample of the request has been
 //!    acknowledged by the endpoints, is held, or is covered by a better source's scrape. Held
 //!    requests survive a crash only in the [`journal`]: with `--hold-dir`, or on the next leader.
-//! 3. **Once.** A series gets one sample for each round, and a target shows the series of one
-//!    replica's scrape. After a request without a response, or a leader's failure, samples may be
-//!    sent again; `docs/cluster.md` says when another replica's may be stored as well.
-//! 4. **In order.** The timestamps of a series never go back at an endpoint, if the source itself
-//!    sends in order and the endpoint is not configured to accept late samples.
-//! 5. **Bounded.** Every buffer has a limit ([`base::limits`]). At a limit the response is 503 with
+//! 2. **In order.** A standby's sample is not sent after a newer one of its series, unless the
+//!    endpoints are configured to accept that. About the promoted source's, the storage decides.
+//! 3. **Bounded.** Every buffer has a limit ([`base::limits`]). At a limit the response is 503 with
 //!    Retry-After, so that the sender's WAL keeps the data. A Prometheus would drop it after a 429.
-//! 6. **Byte for byte.** A healthy promoted source's request and its response pass unchanged,
+//! 4. **Byte for byte.** A healthy promoted source's request and its response pass unchanged,
 //!    except for `Host`, hop-by-hop headers, `X-Highlander-Instance` and the `highlander_*`
 //!    parameters. A body is re-encoded only to remove replica labels, to send a part of it, or for
 //!    an endpoint that refuses zstd, version 2.0 or an invalid series ([`upstream`]).
-//! 7. **Any payload.** The election works for any HTTP request. Requests that are not remote write
+//! 5. **Any payload.** The election works for any HTTP request. Requests that are not remote write
 //!    are forwarded only for the promoted source.
-//! 8. **Never worse than writing directly.** Within the same limits, a storage eventually gets what
-//!    it would have accepted from a Prometheus. A 5xx is never a reason to drop a valid sample.
 //!
 //! # Glossary
 //!
@@ -44,6 +49,7 @@
 //! | ledger | a group's table of the newest stored sample of each series, with the samples that are held |
 //! | round | one scrape interval of a series, which gets one sample |
 //! | covered, filled, passed, late | fates of a standby's sample: its round is stored; it is stored in a gap; the promoted source lacks its series on purpose; it came after newer ones were stored |
+//! | hole, gap | rounds of one series that the promoted source lacks; rounds in which it was away, and has no `up` |
 //! | low mark | the time before which nothing is held, and no promoted source has anything left to send |
 //! | journal | records of held and sent requests, for a restart (`--hold-dir`) or as *copies* for the next leader |
 

@@ -35,6 +35,7 @@ fn run(uses_fast_path: bool, bytes: &[u8]) -> Vec<String> {
     let out_of_order = choices.one_of(&[OutOfOrder::Refused, OutOfOrder::Allowed]);
     let mut ledger = GroupLedger::new(LedgerSettings {
         hold_window: Millis(60_000),
+        gap_wait: Millis(120_000),
         out_of_order,
         uses_fast_path,
     });

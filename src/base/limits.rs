@@ -257,9 +257,6 @@ pub const REPLAYS_IN_FLIGHT_MAX: usize = 64;
 pub const REPLAY_BACKOFF_FIRST: Millis = Millis(30);
 /// Maximum backoff before a held request is retried.
 pub const REPLAY_BACKOFF_MAX: Millis = Millis(5_000);
-/// A request that its sender has dropped after a 429 is retried until the 429s have lasted this
-/// long. That outlasts a burst, but fresh data waits meanwhile.
-pub const THROTTLED_WAIT_MAX: Millis = Millis(30_000);
 /// Past hand-overs that are remembered for the status page.
 pub const HANDOVERS_REMEMBERED_MAX: usize = 256;
 /// Largest decoded body unless `--max-decoded` says otherwise.
@@ -268,6 +265,10 @@ pub const DECODED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// that a source runs ahead of the storage. It exceeds `--health-expiry-max`, so that a hung source
 /// is declared lost before any wait for it times out.
 pub const HOLD_WINDOW: Millis = Millis(120_000);
+/// Default of `--gap-wait`: the longest that the promoted source waits while standbys fill a time in
+/// which it was away. A standby that sends twelve times as fast as it scrapes delivers the two hours
+/// of a Prometheus' WAL in that time.
+pub const GAP_WAIT: Millis = Millis(600_000);
 /// Default of `--hold-memory`: memory for the ledgers and their held requests, over all groups.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Default of `--hold-dir-size`. Held requests may fill `--hold-memory`, sent ones stay for `--hold-window`, and files

@@ -55,6 +55,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("max_body", Text(|cli| &mut cli.max_body)),
     ("merge", Text(|cli| &mut cli.merge)),
     ("hold_window", Text(|cli| &mut cli.hold_window)),
+    ("gap_wait", Text(|cli| &mut cli.gap_wait)),
     ("hold_memory", Text(|cli| &mut cli.hold_memory)),
     ("hold_dir", Path(|cli| &mut cli.hold_dir)),
     ("hold_dir_size", Text(|cli| &mut cli.hold_dir_size)),

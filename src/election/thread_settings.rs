@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use crate::base::limits::{CONNECTIONS_MAX, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX, HOLD_WINDOW};
+use crate::base::limits::{
+    CONNECTIONS_MAX, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX, GAP_WAIT, HOLD_WINDOW,
+};
 use crate::base::time::Millis;
 use crate::election::expiry::Expiry;
 use crate::election::source::MergeMode;
@@ -30,6 +32,8 @@ pub struct ThreadSettings {
     pub takes_late_samples: bool,
     /// The longest that a sample waits for another source, `--hold-window`.
     pub hold_window: Millis,
+    /// The longest that the promoted source waits for a gap of its own to be filled, `--gap-wait`.
+    pub gap_wait: Millis,
     /// Whether `--replica-labels` is set.
     pub has_replica_labels: bool,
     /// The largest message that a body may decode to, `--max-decoded`.
@@ -51,6 +55,7 @@ impl Default for ThreadSettings {
             is_mirror: false,
             takes_late_samples: false,
             hold_window: HOLD_WINDOW,
+            gap_wait: GAP_WAIT,
             has_replica_labels: false,
             decoded_bytes_max: DECODED_BYTES_MAX,
             connections_max: CONNECTIONS_MAX,

@@ -10,12 +10,14 @@
 
 mod admission;
 mod dispatch;
+mod failures;
 mod fast_path;
 mod following;
 pub mod inspection;
 mod intake;
 mod invariants;
 mod losses;
+mod overtaking;
 pub mod transfer;
 
 use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
@@ -30,13 +32,15 @@ use crate::ledger::state::counters::Counters;
 use crate::ledger::state::gaps::Gaps;
 use crate::ledger::state::held::{HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::outage::Outage;
 use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
-use crate::ledger::state::retries::{Backoff, Fingerprint};
+use crate::ledger::state::retries::Fingerprint;
 use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{RankedSource, Slot, Sources, required_watermark};
 use crate::ledger::state::table::{PARTS, SeriesTable};
 use crate::ledger::state::targets::{Scope, Targets};
+use crate::ledger::waits::Waits;
 use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
@@ -56,8 +60,10 @@ const SPARSE_PARTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerSettings {
-    /// The longest wait for another source, and the most that a source may be ahead of the stored samples.
+    /// The longest wait for another source, and the most that a standby may be ahead of the stored samples.
     pub hold_window: Millis,
+    /// The longest that the promoted source waits while standbys fill a time in which it was away.
+    pub gap_wait: Millis,
     pub out_of_order: OutOfOrder,
     /// Enables shortcuts for healthy replicas, which change no decision. Only tests turn this off.
     pub uses_fast_path: bool,
@@ -83,8 +89,11 @@ pub enum Admission {
         batch: Option<Batch>,
         /// Some samples wait, so the request has to be written to the journal.
         is_held: bool,
+        /// The response waits until the request is released, for
+        /// [`PACED_MAX`](crate::ledger::state::pacing::PACED_MAX) at most.
+        is_paced: bool,
     },
-    /// 503: the request would queue behind samples that await a retry, or behind its own backlog.
+    /// 503: the request would queue behind samples that await a retry.
     Behind,
     /// 503: the source is a hold window ahead of the stored samples.
     Ahead,
@@ -103,6 +112,8 @@ pub struct Batch {
     index: RequestIndex,
     /// The original request, if its source is waiting for the response.
     forwarded: Option<Push>,
+    /// When the endpoints had last taken a request, as this batch was built.
+    taken_at: Option<Millis>,
 }
 
 /// Summary of an incoming request, made before its samples are added.
@@ -115,8 +126,6 @@ struct Push {
     /// For a backlog request, one of its last samples. A newer sample of that series shows that the
     /// sender's shard has moved on.
     tail: Option<Tail>,
-    /// The source has not sent these samples before, judging by the middle one.
-    is_new: bool,
 }
 
 /// The combined response of all endpoints.
@@ -245,7 +254,15 @@ pub struct GroupLedger {
     held: HeldRequests,
     /// Recent time ranges in which no sample of a series was stored.
     gaps: Gaps,
-    backoff: Backoff,
+    outage: Outage,
+    /// The series whose next sample of the promoted source is sent as a probe.
+    probe: Option<SeriesIndex>,
+    batches_in_flight: usize,
+    /// A promoted source has an overdue request, as of the last tick.
+    has_overdue: bool,
+    ticked_at: Millis,
+    /// The absences being filled, and whether an outage was ongoing, at that tick.
+    at_last_tick: (usize, bool),
     newest_stored: Option<UnixMillis>,
     /// Series that a standby's fill has started, and that now need a generated stale marker.
     orphans: Vec<Orphan>,
@@ -257,9 +274,6 @@ pub struct GroupLedger {
     unnamed: Vec<(u32, Scope)>,
     /// The number of samples that await a retry, in [`State::Refused`].
     refused: usize,
-    /// The group counts as catching up until this time: one hold window after the ledger last
-    /// accepted new samples from a source's backlog.
-    catches_up_until: Millis,
     /// How many partitions of the series table have been due for a sweep since the process started.
     partitions_swept: u64,
 }
@@ -267,7 +281,7 @@ pub struct GroupLedger {
 impl GroupLedger {
     /// Creates a leader's ledger, assuming that nothing has been stored yet.
     pub fn new(settings: LedgerSettings) -> GroupLedger {
-        let (table, targets, sources, held, gaps, backoff) = Default::default();
+        let (table, targets, sources, held, gaps, outage) = Default::default();
         GroupLedger {
             settings,
             role: LedgerRole::Leads,
@@ -286,14 +300,18 @@ impl GroupLedger {
             sources,
             held,
             gaps,
-            backoff,
+            outage,
+            probe: None,
+            batches_in_flight: 0,
+            has_overdue: false,
+            ticked_at: Millis(0),
+            at_last_tick: (0, false),
             newest_stored: None,
             orphans: Vec::new(),
             survey: Survey::default(),
             missed: ListedMisses::default(),
             unnamed: Vec::new(),
             refused: 0,
-            catches_up_until: Millis(0),
             partitions_swept: 0,
         }
     }
@@ -301,7 +319,7 @@ impl GroupLedger {
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
     /// change, and before a source's first request.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
-        self.sources.on_election(ranked);
+        self.sources.on_election(ranked, self.present);
         self.held.set_ready_where(|_| true);
     }
 
@@ -353,7 +371,7 @@ impl GroupLedger {
     pub fn forget_series(&mut self) {
         assert!(self.held.iter().next().is_none(), "a held sample names its series");
         (self.table, self.targets, self.gaps, self.survey) = Default::default();
-        self.counters = Counters::default();
+        (self.counters, self.probe) = Default::default();
     }
 
     /// Returns a source's index in this ledger. Panics if the election has not reported the source.
@@ -361,52 +379,82 @@ impl GroupLedger {
         self.sources.slot_of(source).expect("the election has named the source")
     }
 
+    #[inline(always)]
+    fn waits(&self) -> Waits<'_> {
+        let LedgerSettings { hold_window, gap_wait, .. } = self.settings;
+        Waits { hold_window, gap_wait, leads_since: self.leads_since, outage: &self.outage }
+    }
+
     /// Collects the state that the deduplication rule needs to decide about one series.
     #[inline(always)]
     fn rule(&self, index: SeriesIndex, stored: Stored) -> Rule<'_> {
         let GroupLedger { table, held, sources, gaps, targets, .. } = self;
-        let LedgerSettings { hold_window, out_of_order, .. } = self.settings;
         Rule {
             series: &table[index],
             stored,
-            owner: stored.newest.filter(|_| self.counters.is_per_replica(index)).map(Stamp::source),
+            is_per_replica: self.counters.is_per_replica(index),
             held,
             sources,
             gaps,
             targets,
             tracked_since: self.tracked_since,
             role: self.role,
-            is_closing: self.is_closing,
-            hold_window,
-            leads_since: self.leads_since,
+            is_hurried: self.is_closing,
+            waits: self.waits(),
             inherited_until: self.inherited_until,
-            out_of_order,
+            out_of_order: self.settings.out_of_order,
         }
     }
 
     /// Settles the waiting samples of a series that are covered by what the endpoints have acknowledged.
     fn drop_covered(&mut self, index: SeriesIndex, now: Millis) {
         while let Some(link) = self.table[index].held.some() {
-            // Forget a stored timestamp that lies in the future. It would make all current samples
-            // look redundant until the clock reaches it.
-            if self.held[link].time <= self.present + CLOCK_AHEAD_TOLERANCE_MS {
-                self.table[index].forget_after(self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
-            }
+            self.forget_future(link);
+            let is_past = || self.table[index].stored().is_past(self.held.stamp(link));
             let may_end = match self.held[link].state {
                 State::Waiting => true,
                 // The leader has sent this sample, and may know the scrape interval better than a
                 // follower. So keep the sample until one at least as new is stored.
-                State::Refused(_) => {
-                    self.role == LedgerRole::Follows
-                        && self.table[index].stored().is_past(self.held.stamp(link))
+                State::Refused(_) if self.role == LedgerRole::Follows => is_past(),
+                State::Refused(_) if is_past() && self.is_overtaken(link) => {
+                    self.on_overtaken(link);
+                    continue;
                 }
-                State::InFlight | State::Settled => false,
+                State::Refused(_) | State::InFlight | State::Settled => false,
             };
-            if !may_end || !self.rule(index, self.table[index].stored()).is_covered(link) {
+            let stored = self.table[index].stored();
+            if !may_end || !self.rule(index, stored).is_covered(link) || self.is_due(link, stored) {
                 return;
             }
             self.on_covered(link, now);
         }
+    }
+
+    /// Forgets a stored timestamp that lies in the future. It would make this current sample look
+    /// redundant. A standby that lags behind an exporter whose clock is ahead sends current timestamps
+    /// too, so a standby's sample counts only if its own clock has gone back.
+    fn forget_future(&mut self, link: Link) {
+        let (HeldSample { series, time, .. }, source) =
+            (self.held[link], self.held[link.request].source);
+        let (series, future) =
+            (&mut self.table[series], self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
+        let has_gone_back = series.newest_of(source).is_some_and(|it| it.time() > future)
+            && self.held.chain(link).all(|it| self.held[it].time <= future);
+        let is_hidden = series.stored().newest.is_some_and(|it| it.time() > future);
+        if time <= self.present + CLOCK_AHEAD_TOLERANCE_MS
+            && (has_gone_back || is_hidden && self.sources.is_promoted(source))
+        {
+            series.forget_after(future, source);
+        }
+    }
+
+    /// Returns whether a refused sample that is older than the stored one is given up: it is a
+    /// standby's, and the endpoints refuse it in particular or take no late samples.
+    fn is_overtaken(&self, link: Link) -> bool {
+        let request = &self.held[link.request];
+        !self.sources.is_promoted(request.source)
+            && !self.held[link].is_backfill
+            && (request.retry.is_singled_out || self.settings.out_of_order == OutOfOrder::Refused)
     }
 
     /// Removes a held sample from its series, marks it as settled, and counts the outcome. A
@@ -448,19 +496,19 @@ impl GroupLedger {
 
     /// Call this several times a second.
     pub fn on_tick(&mut self, now: Millis) {
+        self.check_deadlines(now);
+        if self.refused > 0 && self.role == LedgerRole::Leads {
+            self.forget_abandoned(now);
+        }
         let has_passed = |(source, required_watermark): &(Slot, i64)| {
             self.sources[*source].has_passed(*required_watermark)
         };
+        // In an outage a deadline moves on with the clock.
+        let is_stopped = self.outage.is_ongoing();
         self.held.set_ready_where(|request| {
-            now >= request.due || request.awaited.iter().any(has_passed)
+            now >= request.due && (!is_stopped || request.awaits_retry)
+                || request.awaited.iter().any(has_passed)
         });
-        self.sources.iter_mut().for_each(|source| source.awaited_up_to = None);
-        for (source, required_watermark) in
-            self.held.iter().flat_map(|(_, request)| &request.awaited)
-        {
-            let awaited = &mut self.sources[*source].awaited_up_to;
-            *awaited = Some(*required_watermark).max(*awaited);
-        }
         let due = now.0 / SWEEP_EVERY.0;
         let parts = self.partitions_swept.max(due.saturating_sub(PARTS as u64))..due;
         let parts = parts.map(|part| part as usize % PARTS);
@@ -688,10 +736,15 @@ impl GroupLedger {
     }
 
     /// Returns the low mark: no older sample is held, or still to come from a promoted source.
+    /// Of a source that sends `up`, only its scrapes count, and not an exporter's old timestamps.
     pub fn low_mark(&self) -> Option<UnixMillis> {
         let watermarks =
-            self.sources.promoted().filter_map(|it| self.sources[it].watermark()).min()?;
-        Some(UnixMillis(self.held.iter().fold(watermarks, |low, (_, it)| low.min(it.oldest))))
+            self.sources.promoted().filter_map(|it| self.sources[it].scrapes_watermark()).min()?;
+        let held = self.held.iter().map(|(_, it)| match self.sources[it.source].scrapes_since {
+            Some(_) => it.oldest.max(it.reached),
+            None => it.oldest,
+        });
+        Some(UnixMillis(held.fold(watermarks, i64::min)))
     }
 
     /// Returns whether every unsettled sample is in flight, with its source awaiting the response.
@@ -709,13 +762,13 @@ impl GroupLedger {
     }
 
     /// Returns the oldest request with samples to send or retry.
-    pub fn oldest_ready_or_deferred(&self) -> Option<RequestId> {
-        self.held.oldest_ready_or_deferred()
+    pub fn oldest_unsent(&self) -> Option<RequestId> {
+        self.held.oldest_unsent()
     }
 
     /// Returns whether the endpoints' last response was a retryable error.
     pub fn is_failing(&self) -> bool {
-        self.backoff.is_failing()
+        self.outage.failing_for(self.ticked_at).is_some()
     }
 
     /// Returns how long this batch is retried if the endpoints respond with 401, 403 or 404.

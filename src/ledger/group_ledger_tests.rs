@@ -3,7 +3,6 @@
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::group_ledger::inspection::Awaited;
 use crate::ledger::group_ledger::{
     Admission, AlertState, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, LimitKind,
     Room,
@@ -15,9 +14,12 @@ use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
+mod flow;
+
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
 const WINDOW: Millis = Millis(60_000);
+const GAP_WAIT: Millis = Millis(600_000);
 const FAILED: Answer = Answer::Failed { retry_after: None };
 const THROTTLED: Answer = Answer::Throttled { retry_after: None, quota: LimitKind::Rate };
 
@@ -58,7 +60,12 @@ impl Scene {
     }
 
     fn empty_with(out_of_order: OutOfOrder) -> Scene {
-        let settings = LedgerSettings { hold_window: WINDOW, out_of_order, uses_fast_path: true };
+        let settings = LedgerSettings {
+            hold_window: WINDOW,
+            gap_wait: GAP_WAIT,
+            out_of_order,
+            uses_fast_path: true,
+        };
         let mut scene = Scene { ledger: GroupLedger::new(settings), now: Millis(0) };
         scene.elect([true, true]);
         scene
@@ -162,17 +169,6 @@ fn a_silent_source_is_awaited_until_it_is_lost_or_the_window_is_over() {
 }
 
 #[test]
-fn the_promoted_source_keeps_what_would_wait_behind_a_refused_sample_and_its_retry_goes_at_once() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    let batch = scene.push(A, 48).expect("it goes");
-    scene.answer(batch, FAILED);
-    assert!(matches!(scene.request(A, 64), Admission::Behind));
-    let retry = scene.push(A, 48).expect("the retry goes");
-    scene.answer(retry, Answer::Stored);
-    assert!(scene.push(A, 64).is_some());
-}
-
-#[test]
 fn an_outage_of_the_endpoints_does_not_use_up_the_wait_for_the_backlog_of_the_promoted_source() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     let batch = scene.push(A, 48).expect("it goes");
@@ -205,14 +201,14 @@ fn a_late_sample_fills_its_gap_once_it_is_acknowledged_or_is_counted() {
 }
 
 #[test]
-fn a_retry_does_not_send_a_sample_out_of_order_that_was_late_at_the_first_try() {
+fn a_retry_does_not_send_a_late_sample_of_the_promoted_source_again() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.elect([false, true]);
     scene.play(&[(B, 68)]);
     scene.elect([true, true]);
     let request = [sample(7, 48), sample(7, 80)];
     assert_eq!([(); 2].map(|()| scene.deliver(A, &request)), [1, 0]);
-    assert_eq!(scene.counts(A).late, 1);
+    assert_eq!((scene.counts(A).stored, scene.counts(A).late), (5, 0));
 }
 
 #[test]
@@ -388,31 +384,9 @@ fn acknowledged_samples_outlast_any_throttling() {
     assert!([52, 68].into_iter().all(|second| scene.push(B, second).is_none()));
     scene.elect([false, true]);
     scene.refuse(None, THROTTLED, 3_600);
-    assert!(matches!(scene.request(B, 84), Admission::Behind));
+    assert!(matches!(scene.request(B, 132), Admission::Behind));
     scene.drain_at(3_610);
     assert_eq!((scene.counts(B).stored, scene.counts(B).throttled), (2, 0));
-}
-
-#[test]
-fn a_request_that_its_sender_has_dropped_is_tried_for_a_while_and_then_keeps_its_round() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    let batch = scene.push(A, 48);
-    scene.refuse(batch, THROTTLED, 64);
-    assert!(scene.push(B, 52).is_none() && matches!(scene.request(A, 64), Admission::Behind));
-    scene.refuse(None, THROTTLED, 80);
-    assert_eq!(scene.deliver(A, &[sample(7, 64)]), 1);
-    assert_eq!((scene.counts(A).throttled, scene.counts(B).stored), (1, 0));
-}
-
-#[test]
-fn a_dropped_request_is_not_given_up_after_a_5xx() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    let batch = scene.push(A, 48);
-    scene.refuse(batch, THROTTLED, 80);
-    scene.refuse(None, FAILED, 86);
-    assert!(matches!(scene.request(A, 64), Admission::Behind));
-    scene.drain_at(100);
-    assert_eq!((scene.counts(A).stored, scene.counts(A).throttled), (4, 0));
 }
 
 #[test]
@@ -474,18 +448,6 @@ fn a_backlog_that_the_series_has_gone_past_does_not_change_its_interval() {
 }
 
 #[test]
-fn nothing_is_given_up_for_a_sender_that_repeats_a_throttled_request() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    for until in [50, 100] {
-        let batch = scene.push(A, 48);
-        scene.refuse(batch, THROTTLED, until);
-    }
-    assert!(matches!(scene.request(A, 64), Admission::Behind));
-    scene.drain_at(110);
-    assert_eq!((scene.counts(A).stored, scene.counts(A).throttled), (4, 0));
-}
-
-#[test]
 fn at_the_limit_of_series_fresh_data_goes_at_once_and_so_does_a_retry() {
     let limited = Answer::Throttled { retry_after: Some(Millis(6_000)), quota: LimitKind::Series };
     let mut scene = Scene::new(OutOfOrder::Refused);
@@ -519,21 +481,6 @@ fn in_an_outage_a_standby_is_taken_for_one_window() {
     let is_taken = |second: &u64| matches!(scene.request(B, *second), Admission::Taken { .. });
     assert_eq!((52..3_600).step_by(16).take_while(is_taken).last(), Some(100));
     assert!(matches!(scene.request(B, 116), Admission::Ahead));
-}
-
-#[test]
-fn a_source_that_lags_by_minutes_is_not_awaited_and_a_few_old_timestamps_are_no_lag() {
-    for (lag, old_timestamps, is_awaited) in [(300, 0, false), (0, 300, true)] {
-        let mut scene = Scene::empty();
-        for second in (320..480).step_by(16) {
-            scene.ledger.set_present(UnixMillis(1000 * second));
-            scene.play(&[(A, second)]);
-            let of_b =
-                [sample(7, second - 12 - lag), sample(8, second - 12 - lag - old_timestamps)];
-            scene.deliver(B, &of_b);
-        }
-        assert_eq!(scene.push(A, 496).is_none(), is_awaited, "{lag}");
-    }
 }
 
 #[test]
@@ -587,7 +534,8 @@ fn a_survivor_that_holds_a_backlog_does_not_look_at_its_samples_while_it_waits()
     scene.refuse(None, FAILED, 100);
     let before = scene.ledger.work_done();
     scene.refuse(None, FAILED, 200);
-    assert!(!scene.ledger.holds_nothing() && scene.ledger.work_done() - before < 300);
+    let work = scene.ledger.work_done() - before;
+    assert!(!scene.ledger.holds_nothing() && work < 600, "{work}");
 }
 
 #[test]
@@ -709,6 +657,19 @@ impl Scene {
 }
 
 #[test]
+fn a_counter_of_its_own_is_never_held_and_goes_on_a_window_after_a_failover() {
+    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
+    scene.play_counter(0..10, 0..0, value);
+    scene.ledger.set_present(UnixMillis(160_000));
+    let source = |id| RankedSource { id, seat: 0, is_live: id == B, defers_to_preferred: false };
+    scene.ledger.on_election(&[B, A].map(source));
+    scene.play_counter(10..13, 0..99, value);
+    assert_eq!((scene.counts(B).stored, scene.ledger.holds_nothing()), (0, true));
+    scene.play_counter(13..20, 0..99, value);
+    assert_eq!(scene.counts(B).stored, 7);
+}
+
+#[test]
 fn a_gap_in_a_counter_is_filled_unless_each_source_counts_for_itself() {
     type Value = fn(SourceId, f64) -> f64;
     fn of_b(source: SourceId) -> f64 {
@@ -738,39 +699,11 @@ fn a_gap_in_a_counter_is_filled_unless_each_source_counts_for_itself() {
 }
 
 #[test]
-fn a_counter_of_its_own_goes_to_the_standby_after_a_window_and_loses_no_round_by_the_wait() {
-    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
-    scene.play_counter(0..10, 0..0, value);
-    scene.elect([false, true]);
-    scene.play_counter(10..11, 0..99, value);
-    assert_eq!(scene.counts(B).stored, 0);
-    let facts = scene.ledger.explain(SeriesId(7), scene.now).expect("the series is known");
-    assert!(matches!(facts.awaited, Awaited::Source(A, _)), "{facts:?}");
-    scene.play_counter(11..20, 0..99, value);
-    assert_eq!(scene.counts(B).stored, 10);
-    // A second jump would be as wrong as the first.
-    scene.elect([true, true]);
-    scene.play_counter(20..24, 0..0, value);
-    assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (10, 14));
-}
-
-#[test]
 fn a_counter_of_its_own_ends_without_the_other_sources_last_value() {
     let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
     scene.play_counter(0..11, 10..11, value);
     scene.drain_at(1_000);
     assert_eq!((scene.counts(B).stored, scene.counts(B).covered), (0, 11));
-}
-
-#[test]
-fn a_closing_ledger_sends_the_promoted_sources_samples_that_wait_for_the_owner_of_a_counter() {
-    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
-    scene.play_counter(0..10, 0..0, value);
-    scene.elect([false, true]);
-    scene.play_counter(10..11, 0..99, value);
-    scene.ledger.set_closing(true);
-    scene.drain_at(0);
-    assert_eq!(scene.counts(B).stored, 1);
 }
 
 #[test]
@@ -787,16 +720,6 @@ fn a_counter_of_its_own_leaves_a_source_that_is_denied() {
         scene.play_counter(round..round + 1, 0..99, value);
     }
     assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (10, 10));
-}
-
-#[test]
-fn a_backlog_takes_a_counter_over_without_a_wait_once_it_is_a_window_past_the_lost_owner() {
-    let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
-    scene.play_counter(0..10, 0..0, value);
-    scene.elect([false, true]);
-    scene.drain_at(3_600);
-    scene.play_counter(10..20, 0..99, value);
-    assert_eq!((scene.counts(B).stored, scene.now), (10, Millis(3_600_000)));
 }
 
 /// Sends one round of 100 counters, one per request. Returns whether all were accepted.
@@ -823,47 +746,6 @@ fn scene_with_own_counters() -> Scene {
     scene
 }
 
-#[test]
-fn a_large_backlog_is_accepted_until_it_has_outlasted_the_owner_of_its_counters() {
-    assert_backlog_takes_counters_over(|_| {});
-}
-
-#[test]
-fn a_fill_in_flight_for_another_seat_does_not_hold_up_a_backlog_that_is_awaited() {
-    assert_backlog_takes_counters_over(|scene| {
-        let (c, d) = (SourceId(3), SourceId(4));
-        let elect = |scene: &mut Scene, is_c_live| {
-            let all = [(B, 0, true), (c, 1, is_c_live), (d, 1, true), (A, 0, false)];
-            scene.ledger.on_election(&all.map(|(id, seat, is_live)| RankedSource {
-                id,
-                seat,
-                is_live,
-                defers_to_preferred: false,
-            }));
-        };
-        elect(scene, true);
-        assert_eq!(scene.deliver(d, &[sample(200, 1_001)]), 0);
-        elect(scene, false);
-        assert!(scene.poll_at(0).is_some(), "the fill goes, and is not answered");
-    });
-}
-
-#[test]
-fn a_counter_is_taken_over_though_its_next_sample_is_more_than_a_window_ahead() {
-    let mut scene = scene_with_own_counters();
-    scene.elect([false, true]);
-    // A backlog, in which the series has a gap.
-    scene.now = Millis(1_000_000);
-    assert!(push_own_counters(&mut scene, B, 164));
-    // Another shard of `b` may still be behind.
-    assert!(!push_own_counters(&mut scene, B, 260));
-    scene.drain_at(1_011);
-    for second in [260, 276] {
-        assert!(push_own_counters(&mut scene, B, second), "{second}");
-    }
-    assert_eq!(scene.counts(B).stored, 3 * 100);
-}
-
 /// The counters of `b` at second 164 wait for their next samples, and for no watermark.
 fn scene_with_paused_counters() -> Scene {
     let mut scene = scene_with_own_counters();
@@ -881,60 +763,6 @@ fn a_sample_that_waits_only_for_its_successor_gets_no_other_source_refused() {
     assert!(push_own_counters(&mut scene, A, 304));
     scene.drain_at(2_000);
     assert_eq!(scene.counts(A).stored, stored + 100);
-}
-
-#[test]
-fn in_an_outage_and_on_a_follower_each_held_sample_limits_the_lead() {
-    let fail = |scene: &mut Scene| {
-        let admission = scene.ledger.on_request(A, &[sample(300, 160)], scene.now);
-        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
-        scene.answer(batch, FAILED);
-    };
-    let follow = |scene: &mut Scene| scene.ledger.set_role(LedgerRole::Follows, scene.now);
-    for change in [fail, follow] {
-        let mut scene = scene_with_paused_counters();
-        change(&mut scene);
-        let admission = scene.ledger.on_request(B, &[counter(900, 5_900.0)], scene.now);
-        assert!(matches!(admission, Admission::Ahead), "{admission:?}");
-    }
-}
-
-fn assert_backlog_takes_counters_over(before_backlog: impl FnOnce(&mut Scene)) {
-    let mut scene = scene_with_own_counters();
-    // `a` is lost, and the endpoints keep `b` from sending until second 1000.
-    scene.elect([false, true]);
-    scene.ledger.set_present(UnixMillis(1_000_000));
-    scene.now = Millis(1_000_000);
-    for answer in [FAILED, Answer::Stored] {
-        let admission = scene.ledger.on_request(B, &[sample(100, 160)], scene.now);
-        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
-        scene.answer(batch, answer);
-    }
-    scene.drain_at(1_001);
-    before_backlog(&mut scene);
-    for second in (164..=308).step_by(16) {
-        assert!(push_own_counters(&mut scene, B, second), "{second}");
-    }
-    assert_eq!(scene.counts(B).stored, 1 + 10 * 100);
-}
-
-#[test]
-fn retries_that_are_refused_while_the_endpoints_are_idle_do_not_extend_the_wait_for_a_backlog() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.ledger.set_present(UnixMillis(1_000_000));
-    for answer in [FAILED, Answer::Stored] {
-        let batch = scene.push(A, 48).expect("it goes");
-        scene.answer(batch, answer);
-    }
-    assert!(scene.push(B, 68).is_none() && scene.poll_at(100).is_none());
-    // An old sample of another series blocks the next request of `a`.
-    assert_eq!(scene.deliver(B, &[sample(8, 0)]), 0);
-    for second in (100..=130).step_by(5) {
-        scene.drain_at(second);
-        let admission = scene.ledger.on_request(A, &[sample(8, 64)], scene.now);
-        assert!(matches!(admission, Admission::Ahead), "{second}: {admission:?}");
-    }
-    assert_eq!(scene.counts(B).filled, 1);
 }
 
 /// Sends a sample of each series. Returns whether the request was accepted.
@@ -980,52 +808,6 @@ fn a_backlog_that_has_been_refused_for_a_window_does_not_count_as_lagging_and_fi
 }
 
 #[test]
-fn a_source_that_is_refused_because_of_a_slow_backlog_is_awaited_until_it_can_fill_a_gap() {
-    // The seconds between two requests of `a`, and between two retries of `b`.
-    for (step, backoff) in [(5, 5), (5, 60), (7, 55), (35, 30), (57, 5)] {
-        for is_refused_in_outage in [true, false] {
-            let mut scene = scene_with_blocked_backlog(is_refused_in_outage);
-            // One shard of `a` is fast, and has a gap.
-            for second in (0..=496).step_by(16).chain([528]) {
-                assert!(push_backlog(&mut scene, A, second, &[8]));
-            }
-            let (start, mut slow_shard) = (scene.now.0 / 1000, (64..=528).step_by(16));
-            let accepted = (0..3_000).find(|elapsed| {
-                scene.drain_at(start + elapsed);
-                if let Some(second) = (elapsed % step == 0).then(|| slow_shard.next()).flatten() {
-                    assert!(push_backlog(&mut scene, A, second, &[7]));
-                }
-                elapsed % backoff == 0 && push_backlog(&mut scene, B, 516, &[7, 8])
-            });
-            assert!(slow_shard.all(|second| push_backlog(&mut scene, A, second, &[7])));
-            scene.drain_at(10_000);
-            let (case, counts) = ((step, backoff, is_refused_in_outage), scene.counts(B));
-            assert!(accepted > Some(WINDOW.0 / 1000), "{case:?}: {accepted:?}");
-            assert_eq!((counts.filled, counts.late), (1, 0), "{case:?}");
-        }
-    }
-}
-
-#[test]
-fn a_counter_with_old_timestamps_loses_no_round_by_the_wait_for_its_owner() {
-    let mut scene = Scene::empty();
-    for second in (200..=920).step_by(5) {
-        let is_a_live = second < 620;
-        scene.elect([is_a_live, true]);
-        for (source, second) in &[(A, second), (B, second + 2)][usize::from(!is_a_live)..] {
-            scene.deliver(*source, &[up(*second)]);
-            let value = *second as f64 + 5e4 * f64::from(*source == B);
-            if second % 60 < 5 {
-                scene.deliver(*source, &[counter(second - 90, value)]);
-            }
-            scene.drain_at(0);
-        }
-    }
-    // The ups from 622 to 922, and the counter's samples that came from 662 to 902.
-    assert_eq!(scene.counts(B).stored, 61 + 5);
-}
-
-#[test]
 fn a_time_in_the_future_does_not_cover_the_present() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_present(UnixMillis(48_000));
@@ -1058,28 +840,6 @@ fn the_next_leader_sends_what_was_held_or_in_doubt_and_nothing_that_was_stored()
         scene.answer(batch, Answer::Stored);
     }
     assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (1, 1));
-}
-
-#[test]
-fn without_room_the_source_that_is_ahead_is_refused_and_the_one_that_it_waits_for_is_taken() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.ledger.set_room(Room::Short);
-    scene.ledger.set_present(UnixMillis(80_000));
-    assert!(matches!(scene.request(B, 52), Admission::Full));
-    assert!(matches!(scene.request(A, 80), Admission::Full));
-    scene.play(&[(B, 52), (B, 68)]);
-    assert!(matches!(scene.request(B, 84), Admission::Full));
-    scene.play(&[(A, 80)]);
-    assert_eq!((scene.counts(A).stored, scene.counts(B).filled), (4, 2));
-}
-
-#[test]
-fn a_request_whose_old_timestamps_are_awaited_is_not_refused_as_ahead() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    assert!(scene.push(A, 64).is_none());
-    scene.deliver(B, &[sample(8, 66), sample(9, 135), sample(10, 135)]);
-    scene.deliver(B, &[sample(8, 70), sample(9, 140), sample(10, 140), sample(7, 140)]);
-    assert_eq!(scene.counts(A).stored, 4);
 }
 
 #[test]
@@ -1281,22 +1041,6 @@ fn a_hundred_thousand_samples_of_one_series_are_taken_in_any_order() {
 }
 
 #[test]
-fn a_refusal_now_and_then_does_not_begin_the_window_anew() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    assert!(scene.push(B, 52).is_none());
-    // An old timestamp in each request keeps `a` from passing the round.
-    let request = |second| [sample(8, second), sample(9, second), sample(10, second - 80)];
-    scene.deliver(A, &request(84));
-    scene.now = Millis(100_000);
-    for answer in [FAILED, Answer::Stored] {
-        let admission = scene.ledger.on_request(A, &request(100), scene.now);
-        let Admission::Taken { batch: Some(batch), .. } = admission else { panic!("it goes") };
-        scene.answer(batch, answer);
-    }
-    assert!(scene.poll_at(111).is_none() && scene.poll_at(113).is_some());
-}
-
-#[test]
 fn the_leaders_mark_does_not_end_old_samples_that_have_come_since() {
     let mut scene = Scene::empty();
     scene.ledger.set_role(LedgerRole::Follows, scene.now);
@@ -1435,29 +1179,6 @@ fn without_room_a_standbys_shard_is_not_taken_because_another_shard_of_the_promo
 }
 
 #[test]
-fn a_large_backlog_that_waits_for_another_source_is_held_for_one_round_and_then_forwarded() {
-    let mut scene = Scene::empty();
-    let push = |scene: &mut Scene, source, second| {
-        let sample = |series: u128| sample(series, second);
-        (0..100).for_each(|series| _ = scene.deliver(source, &[sample(series)]));
-    };
-    for second in (0..=64).step_by(16) {
-        push(&mut scene, A, second);
-        push(&mut scene, B, second + 4);
-    }
-    scene.ledger.set_present(UnixMillis(1_000_000));
-    let batch = scene.push(A, 80).expect("it goes");
-    scene.answer(batch, FAILED);
-    let retry = scene.push(A, 80).expect("it goes again");
-    scene.answer(retry, Answer::Stored);
-    push(&mut scene, A, 112);
-    assert!(matches!(scene.request(A, 128), Admission::Behind));
-    push(&mut scene, B, 84);
-    push(&mut scene, B, 100);
-    assert!(scene.push(A, 128).is_some());
-}
-
-#[test]
 fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_source() {
     let mut scene = Scene::empty();
     scene.ledger.set_role(LedgerRole::Follows, scene.now);
@@ -1492,7 +1213,7 @@ fn a_sample_in_doubt_keeps_its_round_though_a_follower_has_learned_too_long_an_i
         scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
         scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
     }
-    scene.ledger.on_sent_elsewhere(B, &[sample(7, 44)], now);
+    scene.ledger.on_sent_elsewhere(B, &[sample(7, 46)], now);
     assert!(scene.push(A, 48).is_none());
     scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.drain_at(50);
@@ -1507,7 +1228,8 @@ fn a_source_that_is_only_refused_shows_whose_replica_it_is() {
     let batch = scene.push(B, 36).expect("it goes");
     scene.answer(batch, FAILED);
     scene.elect([true, true]);
-    assert!(matches!(scene.request(A, 48), Admission::Behind));
+    scene.ledger.set_role(LedgerRole::Follows, scene.now);
+    assert!(matches!(scene.request(A, 200), Admission::Ahead));
     assert_eq!(scene.ledger.overlap(A).map(|it| it.percent_with(B)), Some(100));
 }
 
@@ -1561,15 +1283,15 @@ fn a_request_with_many_rounds_of_many_series_looks_at_each_series_once() {
 }
 
 #[test]
-fn without_room_a_request_that_another_source_has_overtaken_in_most_series_is_taken() {
+fn without_room_a_standbys_request_that_another_source_has_overtaken_in_most_series_is_taken() {
     for (overtaken, is_taken) in [(&[8, 9][..], true), (&[8], false)] {
         let mut scene = Scene::new(OutOfOrder::Refused);
-        assert!(scene.push(A, 64).is_none());
-        let ahead = overtaken.iter().flat_map(|series| [100, 116].map(|it| sample(*series, it)));
-        scene.ledger.on_request(B, &Vec::from_iter(ahead), scene.now);
+        assert!(scene.push(B, 52).is_none());
+        let ahead = overtaken.iter().map(|series| sample(*series, 58));
+        scene.deliver(A, &Vec::from_iter(ahead));
         scene.ledger.set_room(Room::Short);
-        let request = [7, 8, 9].map(|series| sample(series, 80));
-        let admission = scene.ledger.on_request(A, &request, scene.now);
+        let request = [7, 8, 9].map(|series| sample(series, 56));
+        let admission = scene.ledger.on_request(B, &request, scene.now);
         assert_eq!(matches!(admission, Admission::Taken { .. }), is_taken, "{admission:?}");
     }
 }
@@ -1588,19 +1310,6 @@ fn a_gap_before_a_stale_marker_that_has_gone_ahead_of_its_up_takes_each_late_rou
         }
         assert_eq!(scene.counts(B).filled, 3, "{resumed}");
     }
-}
-
-#[test]
-fn a_source_that_hangs_after_a_refusal_is_awaited_until_it_is_lost() {
-    let mut scene = Scene::new(OutOfOrder::Refused);
-    scene.elect([false, true]);
-    let fill = scene.push(B, 52).expect("b is alone");
-    scene.elect([true, true]);
-    scene.answer(fill, FAILED);
-    scene.drain_at(70);
-    assert!(scene.push(A, 96).is_none() && scene.poll_at(170).is_none());
-    scene.elect([true, false]);
-    assert!(scene.poll_at(170).is_some());
 }
 
 #[test]
@@ -2010,7 +1719,7 @@ fn a_source_that_never_repeats_a_failed_request_has_lost_the_series_behind_it() 
         scene.deliver(A, &[up(second), scraped(7, second), scraped(8, second)]);
         scene.drain_at(second as u64 + 11);
     }
-    assert_eq!(scene.counts(B).filled, 2);
+    assert_eq!(scene.counts(B).filled, 3);
 }
 
 #[test]

@@ -19,13 +19,20 @@
 //! missed something: between two good scrapes of that source it is skipped (*passed*). A sample is
 //! *settled* once it is stored, discarded or given up. [`rule`] has the details.
 //!
-//! A series holds at most one `--hold-window` of samples, or two if old timestamps are involved. In
-//! a longer outage the senders get 503 and keep the backlog themselves.
+//! The promoted source [comes first](crate#the-order-of-duties). Its [`waits`] have deadlines that
+//! nothing renews, and then its samples overtake whatever a standby has before them.
+//!
+//! A series holds about one `--hold-window` of samples. In a longer outage the senders get 503 and
+//! keep the backlog themselves.
 //!
 //! # Rejected alternatives
 //!
 //! Acknowledging a standby's requests for as long as the storage is down would exhaust any amount
 //! of memory, and acknowledged samples would then have to be dropped.
+//!
+//! Refusing the promoted source whenever it is a window ahead of a waiting sample would let a slow
+//! standby fill everything. But one series could then stop the group, and for good if the storage
+//! refuses that series.
 //!
 //! Choosing between whole sources needs no series table, but has to guess from pauses and rates
 //! whether the promoted source is missing data. Storing all replicas is complete, but doubles the
@@ -40,13 +47,15 @@
 //! | --- | --- |
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series is sent next? | [`rule`] |
+//! | How long does it wait? | [`waits`], [`state::absence`], [`state::outage`] |
+//! | What ends the wait of the promoted source? | `group_ledger/overtaking.rs`, [`state::pacing`] |
 //! | Which scrapes has a source made? | [`state::scrapes`], [`state::targets`] |
 //! | Which counters have a different total on each replica? | [`state::counters`] |
 //! | What is known of a series, and how is it found? | [`state::series`], [`state::table`] |
 //! | What is the interval of a series? | [`state::intervals`] |
 //! | How far has a source progressed? | [`state::sources`], [`state::progress`], [`state::clocks`] |
 //! | Where are samples held? | [`state::held`], [`state::link`] |
-//! | What follows a 5xx or a 429? | [`state::retries`] |
+//! | What follows a 5xx or a 429? | `group_ledger/failures.rs`, [`state::retries`] |
 //! | When is a request refused with 503? | `group_ledger/admission.rs`, [`io::memory`] |
 //! | How does another node take over? | [`group_ledger::transfer`], [`io::driver::transfer`] |
 //! | What happens to a late sample? | [`state::gaps`] |
@@ -56,7 +65,7 @@
 //! | How is it connected to request bodies, the election and the cores? | [`io`] |
 //!
 //! Everything outside `io` is free of I/O. `tests/simulations/ledger` drives that code, and
-//! `tests/judge` checks the result; its `verdict.rs` lists the limits of the rule.
+//! its `law.rs` checks duty 1.
 
 pub mod group_ledger;
 #[cfg(test)]
@@ -67,3 +76,4 @@ pub mod rule;
 #[cfg(test)]
 mod rule_tests;
 pub mod state;
+pub mod waits;

@@ -43,24 +43,22 @@
 //!
 //! A standby's sample also waits until the scrapes of the better sources are known.
 //!
-//! The wait ends after `--hold-window`, unless the awaited source is
-//! [behind](crate::ledger::state::progress) because of the endpoints. A source that lags by more
-//! than the window for other reasons is not awaited at all.
+//! [`waits`](crate::ledger::waits) has the deadlines.
 //!
 //! # Exceptions
 //!
 //! A [counter](crate::ledger::state::counters) with a different total on each replica is never
-//! filled. It stays with its *owner*, the source of its newest stored sample, until the owner has
-//! been away for a whole window.
+//! filled or held. It comes from its *owner*, the promoted source. After a failover it stays with
+//! the former source for a window, so that a restart does not make it jump twice.
 //!
 //! A sample that is older than the newest stored one is covered, unless it is *late*: the first to
 //! arrive for a round in a gap. A late sample is sent at once if the endpoints accept out-of-order
-//! samples, and is otherwise counted as lost. See also [`TrackedSince`].
+//! samples or it is the promoted source's, and is otherwise counted as lost. See also [`TrackedSince`].
 
 use crate::base::limits::SENDER_RETRIES_WITHIN;
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
-use crate::ledger::state::gaps::Gaps;
+use crate::ledger::state::gaps::{GapKind, Gaps};
 use crate::ledger::state::held::{HeldRequests, HeldSample, SHORT_CHAIN_MAX, State};
 use crate::ledger::state::intervals::{Interval, PackedInterval};
 use crate::ledger::state::link::Link;
@@ -68,6 +66,7 @@ use crate::ledger::state::scrapes::{Presence, PresenceQuery};
 use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{BATCH_WAIT_MS, Slot, Source, Sources, required_watermark};
 use crate::ledger::state::targets::{Scope, Targets};
+use crate::ledger::waits::Waits;
 use crate::wire::remote_write::samples::Kind;
 
 /// Held samples to search for a better source's next sample. Usually covers a whole hold window.
@@ -108,8 +107,6 @@ pub struct FastPath {
     pub time_min: i64,
     /// Later timestamps may come from a wrong clock.
     pub time_max: i64,
-    /// Some source has a backlog, which series with their own timestamps must wait for.
-    pub has_backlog: bool,
 }
 
 impl FastPath {
@@ -155,8 +152,7 @@ pub enum Next {
     Nothing,
     /// Send this sample. Carries the interval that was used to choose it.
     Goes(Link, PackedInterval),
-    /// Skip this sample: a better source's good scrape of the round lacks the series, or another
-    /// source owns the series.
+    /// Skip this sample: a better source's good scrape of the round lacks the series.
     Passed {
         link: Link,
         /// The series is still active in the storage, and needs a stale marker with this timestamp.
@@ -176,8 +172,8 @@ pub struct Rule<'r> {
     pub series: &'r Series,
     /// The series' stored state, or what it will be once the samples in flight are acknowledged.
     pub stored: Stored,
-    /// The only source whose samples may be stored. `None`: any source's may.
-    pub owner: Option<Slot>,
+    /// The series is a counter that each replica counts for itself.
+    pub is_per_replica: bool,
     pub held: &'r HeldRequests,
     pub sources: &'r Sources,
     /// Recent time ranges in which no sample of a series was stored.
@@ -186,12 +182,10 @@ pub struct Rule<'r> {
     /// The time up to which the storage may have samples that the ledger has never seen.
     pub tracked_since: TrackedSince,
     pub role: LedgerRole,
-    /// The promoted sources' samples no longer wait for other sources, as at shutdown. See
-    /// [`GroupLedger::set_closing`](crate::ledger::group_ledger::GroupLedger::set_closing).
-    pub is_closing: bool,
-    pub hold_window: Millis,
-    /// When this process last became the group's leader.
-    pub leads_since: Millis,
+    /// Nothing waits that the promoted source has reached: its wait has ended early, or the ledger
+    /// [is closing](crate::ledger::group_ledger::GroupLedger::set_closing).
+    pub is_hurried: bool,
+    pub waits: Waits<'r>,
     /// Another process may have acknowledged samples up to this time, which this one has never seen.
     pub inherited_until: i64,
     pub out_of_order: OutOfOrder,
@@ -211,7 +205,7 @@ impl Rule<'_> {
         } else if self.stored.is_past(sample) {
             return !self.is_sent_out_of_order(link, newest);
         }
-        let is_owners = self.owner == Some(sample.source());
+        let is_owners = self.owner(link).is_some();
         // The storage may have stored a value without acknowledging it, and then denied the retry.
         let has_ended = newest.is_marker() && !self.was_denied_after(sample.source(), newest);
         if sample.is_marker() && (has_ended || !is_owners && self.goes_on(link)) {
@@ -248,7 +242,7 @@ impl Rule<'_> {
                 || self.gaps.gap_containing(series, time, interval).is_some()
         };
         let is_usual = kind == Kind::Value
-            && self.owner.is_none()
+            && !self.is_per_replica
             && !self.series.has_sample_after(fast_path.time_max)
             && (time > stored || is_standby && (time == stored || !may_be_lost()));
         is_usual
@@ -266,8 +260,7 @@ impl Rule<'_> {
         let interval = packed.unpack()?;
         let round = RelativeRound::of(oldest.time, stored, interval);
         let is_value = |it: &HeldSample| (it.state, it.kind) == (State::Waiting, Kind::Value);
-        let qualifies = self.owner.is_none()
-            && (self.series.estimator.is_scraped() || !fast_path.has_backlog)
+        let qualifies = !self.is_per_replica
             && sample.next == Link::NONE
             && round != RelativeRound::Stored
             && is_value(sample);
@@ -304,17 +297,19 @@ impl Rule<'_> {
         let Some(oldest) = needed.next() else { return Next::Nothing };
         if self.stored.is_past(self.held.stamp(oldest)) {
             return self.next_if_late(oldest, now);
-        } else if let Some(next) = self.next_for_non_owner(oldest, now) {
-            return next;
+        } else if self.owner(oldest).is_some() {
+            return Next::Goes(oldest, self.packed_interval(oldest));
         }
         let (link, by_rounds) = self.choose(oldest, needed, now);
         let HeldSample { time, kind, .. } = self.held[link];
-        let has_promoted = self
-            .series
-            .newest()
-            .any(|it| it.time() >= time && self.sources.is_promoted(it.source()));
-        let holds =
-            |it: &Next| !(self.is_closing && has_promoted) || matches!(it, Next::Passed { .. });
+        let has_reached = |time| {
+            self.series
+                .newest()
+                .any(|it| it.time() >= time && self.sources.is_promoted(it.source()))
+        };
+        let has_promoted = has_reached(time);
+        let is_hurried = self.is_hurried && has_reached(self.held[first].time);
+        let holds = |it: &Next| !is_hurried || matches!(it, Next::Passed { .. });
         let next = match by_rounds.filter(holds) {
             Some(waits) if !has_promoted && kind != Kind::StaleMarker => Some(waits),
             // Once the promoted source has reached this time, the scrapes are checked first. They
@@ -337,7 +332,6 @@ impl Rule<'_> {
                 && interval.is_some_and(|it| self.leaves_gap(oldest, it))
         };
         let (link, awaited) = match self.held[oldest].kind {
-            _ if self.owner == Some(self.held[oldest.request].source) => (oldest, None),
             Kind::StaleMarker if self.ends_on_purpose(oldest) && !leaves_gap() => (oldest, None),
             Kind::StaleMarker => (oldest, self.awaited_by_marker(oldest, interval, now)),
             Kind::Value | Kind::Down => {
@@ -363,7 +357,7 @@ impl Rule<'_> {
     /// sent: no better source has scraped its round, or one has lost the sample in transit.
     fn next_by_scrapes(&self, link: Link, now: Millis) -> Option<Next> {
         let (sample, passed) = (self.held.stamp(link), Next::Passed { link, ends: None });
-        if self.owner.is_some() || self.held[link.request].is_own {
+        if self.held[link.request].is_own {
             return None;
         }
         if sample.is_marker()
@@ -810,7 +804,7 @@ impl Rule<'_> {
     }
 
     /// Like `interval`, but in the 16-bit form.
-    fn packed_interval(&self, link: Link) -> PackedInterval {
+    pub fn packed_interval(&self, link: Link) -> PackedInterval {
         let (estimator, HeldSample { interval, scope, .. }) =
             (self.series.estimator, self.held[link]);
         Some(estimator.interval().min(interval))
@@ -818,53 +812,23 @@ impl Rule<'_> {
             .unwrap_or_else(|| self.targets.interval(scope))
     }
 
-    /// Returns the source that this per-replica counter stays with, unless the sample comes from
-    /// it.
-    fn other_owner(&self, link: Link) -> Option<Slot> {
-        self.owner.filter(|it| *it != self.held[link.request].source)
-    }
-
-    /// Returns whether another source owns the series, and has sent a sample at least as new.
-    fn is_passed_by_owner(&self, link: Link) -> bool {
-        let owner = self.other_owner(link).filter(|it| !self.sources[*it].is_denied);
-        let newest = owner.and_then(|it| self.series.newest_of(it));
-        newest.is_some_and(|it| it.time() >= self.held[link].time)
-    }
-
-    /// Decides about a sample whose series another source owns. `None`: the sample's source takes
-    /// the series over.
-    fn next_for_non_owner(&self, link: Link, now: Millis) -> Option<Next> {
-        // At shutdown, ignore the series' owner: the next process would not know the owner either.
-        let owner = self.other_owner(link).filter(|_| !self.is_closing)?;
-        let (own, interval) = (self.held[link.request].source, self.interval(link));
-        let (interval_ms, gap) = interval.map_or((0, 0), |it| (it.ms, it.gap));
-        // A source gets 503 once it is a window ahead of this sample, so stop one round earlier.
-        let window = ahead_ms_max(self.series, self.hold_window) - gap;
-        let end = self.stored.newest?.time().saturating_add(window);
-        let has_outlasted = self.series.newest_of(own).is_some_and(|it| it.time() > end);
-        let Source { is_live, is_denied, .. } = self.sources[owner];
-        let due = self.due(link, interval);
-        let wait = match has_outlasted {
-            true if !is_live || is_denied => None,
-            true => self
-                .wait_unless_passed(link, (owner, required_watermark(end, interval_ms)), due, now)
-                .map(|(awaited, due)| (Some(awaited), due)),
-            // Wait for the source's own first sample after `end`, which may be a whole round later.
-            // It may have an old timestamp, so passing the watermark does not end this wait.
-            false => {
-                let (time, arrived) = (self.held[link].time, self.held[link.request].arrived);
-                let until = required_watermark(end.saturating_add(interval_ms), interval_ms);
-                let due = due.max(arrived.after(Millis(until.max(time).abs_diff(time))));
-                let awaited = (!self.sources[own].has_passed(until)).then_some((own, until));
-                self.wait_for(link, (own, until), due, now).map(|due| (awaited, due))
-            }
+    /// Returns the only source whose samples of a per-replica counter are stored at this sample's
+    /// time. `None`: any source's are.
+    fn owner(&self, link: Link) -> Option<Slot> {
+        let last = self.stored.newest.filter(|_| self.is_per_replica)?.source();
+        let promoted = self.sources.promoted_in_seat_of(last);
+        let Some(promoted) = promoted.filter(|it| self.series.newest_of(*it).is_some()) else {
+            return Some(last);
         };
-        match wait {
-            Some((awaited, due)) => Some(Next::Waits { link, awaited, due }),
-            None if has_outlasted || self.held[link].kind == Kind::StaleMarker => None,
-            // The series has ended on both sources, and one last value would make the counter jump.
-            None => Some(Next::Passed { link, ends: None }),
-        }
+        let Source { predecessor, is_denied, .. } = self.sources[promoted];
+        let is_recent = |(_, until): (Slot, i64)| {
+            self.held[link].time <= until.saturating_add(self.waits.window_ms())
+        };
+        (!is_denied).then_some(if predecessor.is_some_and(is_recent) { last } else { promoted })
+    }
+
+    fn is_passed_by_owner(&self, link: Link) -> bool {
+        self.owner(link).is_some_and(|it| it != self.held[link.request].source)
     }
 }
 
@@ -901,7 +865,7 @@ impl Rule<'_> {
             interval.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
         // While sources reconnect, one shard may have a gap that the first request did not show.
         let is_return =
-            self.held[link.request].arrived < self.leads_since.after(SENDER_RETRIES_WITHIN);
+            self.held[link.request].arrived < self.waits.leads_since.after(SENDER_RETRIES_WITHIN);
         let own_hole =
             Some(sample.time()).filter(|it| is_return && *it > self.tracked_since.gapless_until);
         let hole_end =
@@ -931,17 +895,7 @@ impl Rule<'_> {
             });
             wait(other, until).filter(|_| !has_spoken)
         };
-        // Until the rounds are known, any backlog may contain the series' start or fill a gap.
-        let has_rounds = self.stored.newest.is_some()
-            && self.series.estimator.is_confirmed()
-            && !self.has_own_timestamps(link);
-        let by_backlog = |other: Slot| {
-            let is_behind = self.series.newest_of(other).is_none_or(|it| it.time() < sample.time())
-                && self.sources[other].backlog.awaited_until(sample.time(), now).is_some();
-            wait(other, sample.time() - 1).filter(|_| is_behind)
-        };
-        self.others(own)
-            .find_map(|it| by_rounds(it).or_else(|| (!has_rounds).then(|| by_backlog(it))?))
+        self.others(own).find_map(by_rounds)
     }
 
     /// Returns the latest time of a sample that would fill the gap before this one.
@@ -1049,9 +1003,8 @@ impl Rule<'_> {
             // not show how far the rule has come. Wait for one more evaluation.
             let may_have_offset = !self.series.estimator.is_scraped()
                 && !self.sources[better].backlog.is_backlog(time);
-            let due = self.held[link.request]
-                .arrived
-                .after(Millis(required_watermark(interval_ms, interval_ms).unsigned_abs()));
+            let span = Millis(required_watermark(interval_ms, interval_ms).unsigned_abs());
+            let due = self.waits.after(&self.held[link.request], span);
             (may_have_offset && now < due).then_some(Next::Waits { link, awaited: None, due })
         })
     }
@@ -1086,14 +1039,10 @@ impl Rule<'_> {
             return Some(Next::Waits { link, awaited: None, due });
         }
         // With a long scrape interval, the evidence takes more than a window to arrive.
-        let evidence_due = self.held[link.request]
-            .arrived
-            .max(self.leads_since)
-            .after(Millis(3 * interval_ms.unsigned_abs()));
-        let due = self.due(link, interval).max(evidence_due);
-        let end =
-            self.wait_for(link, (slot, required_watermark), due, now).filter(|_| source.is_live)?;
-        // A wait for a backlog can last hours, so check periodically whether the `up` has arrived.
+        let rounds = Millis(3 * interval_ms.unsigned_abs());
+        let due = self.due(link, interval).max(self.waits.after(&self.held[link.request], rounds));
+        let end = self.wait_for(link, slot, due, now).filter(|_| source.is_live)?;
+        // An `up` wakes no request, so check periodically whether it has arrived.
         // Check most often if a sample of the promoted source is held up: this one, or a new stale
         // marker behind it, whose `up` arrives with the next batch.
         let is_promoted = |it: Link| self.sources.is_promoted(self.held[it.request].source);
@@ -1123,7 +1072,7 @@ impl Rule<'_> {
             // requests would get 503 before it got there.
             age => {
                 let gap = self.series.estimator.interval().unpack().map_or(0, |it| it.gap);
-                let lead = ahead_ms_max(self.series, self.hold_window) - gap;
+                let lead = self.waits.lead_ms_max(self.series) - gap;
                 self.held[link]
                     .time
                     .saturating_add(lead)
@@ -1143,11 +1092,7 @@ impl Rule<'_> {
 
     /// Returns the time at which a sample has waited for a whole window.
     fn due(&self, link: Link, interval: Option<Interval>) -> Millis {
-        let interval_ms = Millis(interval.map_or(0, |interval| interval.ms.unsigned_abs()));
-        self.held[link.request]
-            .arrived
-            .max(self.leads_since)
-            .after(interval_ms.max(self.hold_window))
+        self.waits.deadline(&self.held[link.request], interval)
     }
 
     /// Returns the other live sources that share the seat of `own`, or have sent the series. May
@@ -1170,37 +1115,25 @@ impl Rule<'_> {
         if self.sources[source].has_passed(watermark) {
             return None;
         }
-        Some(((source, watermark), self.wait_for(link, (source, required_watermark), due, now)?))
+        Some(((source, watermark), self.wait_for(link, source, due, now)?))
     }
 
-    /// Returns the deadline of the wait for a source that has not passed the required watermark.
-    /// `None`: the wait is over, or pointless.
-    fn wait_for(
-        &self,
-        link: Link,
-        (source, required_watermark): (Slot, i64),
-        due: Millis,
-        now: Millis,
-    ) -> Option<Millis> {
-        let Source { backlog, newest, .. } = &self.sources[source];
-        // Compare with the stored sample, not the clock: a source that lags far behind the present
-        // may be the one that this series is being stored from.
-        let is_far_behind = |stored: Stamp| {
-            stored.time() > *newest && stored.time().abs_diff(*newest) > self.hold_window.0
-        };
-        if backlog.lags(self.hold_window, now) && self.stored.newest.is_some_and(is_far_behind) {
-            return None;
+    /// Returns the deadline of the wait for a source. `None`: the wait is over, or pointless.
+    fn wait_for(&self, link: Link, source: Slot, due: Millis, now: Millis) -> Option<Millis> {
+        let own = self.held[link.request].source;
+        let gap_ends =
+            || self.waits.gap_ends((self.series, self.held[link].time), &self.sources[own], now);
+        if let Some(end) = self.sources.is_promoted(own).then(gap_ends).flatten() {
+            return Some(end);
         }
-        // A source that is over a hold window ahead of the series' oldest held sample gets 503, so
-        // never wait for it to get further. Held samples that precede one in the current batch are
-        // about to be settled, and do not count as the oldest.
-        let oldest = self.series.held.some().filter(|_| self.stored == self.series.stored());
-        let oldest = self.held[oldest.unwrap_or(link)].time;
-        let window_end = oldest.saturating_add(ahead_ms_max(self.series, self.hold_window));
-        // Results of a rule with a `query_offset` arrive in requests with a later position.
-        let age = self.age_ms(link, source);
-        let until = required_watermark.saturating_add(age).min(window_end);
-        Some(due).filter(|due| now < *due).or_else(|| backlog.awaited_until(until, now))
+        let awaited = &self.sources[source];
+        let backlog_recheck = || {
+            let is_promoted = source != own && awaited.is_live && self.sources.is_promoted(source);
+            let is_replica = self.sources[own].replicas.contains(&source) && is_promoted;
+            self.waits.backlog_recheck(awaited, self.held[link].time, now).filter(|_| is_replica)
+        };
+        let is_awaited = now < due && !(awaited.is_left_behind && source != own);
+        is_awaited.then_some(due).or_else(backlog_recheck)
     }
 }
 
@@ -1214,16 +1147,46 @@ impl Rule<'_> {
         // on the first attempt.
         let (sample, request) = (self.held.stamp(link), &self.held[link.request]);
         let is_last = newest.source() == sample.source()
-            && request.arrived >= self.leads_since
+            && request.arrived >= self.waits.leads_since
             && sample.time() > self.sources[sample.source()].duplicates_until;
         let has_rival = || self.series.is_mixed() || self.better_sources(link).next().is_some();
         let is_own = is_last && !(request.is_retry && has_rival());
-        let may_fill = is_own || self.out_of_order == OutOfOrder::Allowed;
+        let is_promoted = self.sources.is_promoted(sample.source());
+        let may_fill = is_own || is_promoted || self.out_of_order == OutOfOrder::Allowed;
         let is_backfill =
             is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
-        (may_fill && self.late_round_presence(link).is_some() || is_backfill)
-            && !request.is_own
-            && self.role == LedgerRole::Leads
+        let is_lacked = self.late_round_presence(link).is_some()
+            || is_promoted && self.is_round_lacked(link, newest);
+        (may_fill && is_lacked || is_backfill) && !request.is_own && self.role == LedgerRole::Leads
+    }
+
+    /// Returns whether nothing shows that the storage has the round of the promoted source's
+    /// out-of-order sample. Of a stale marker: that no stored sample follows it within a round.
+    fn is_round_lacked(&self, link: Link, newest: Stamp) -> bool {
+        let (HeldSample { kind, series, time, follows_value, is_passed_over, .. }, request) =
+            (self.held[link], &self.held[link.request]);
+        let is_first_hand = self.sources.preferred_source(request.source, time) == request.source
+            && request.arrived >= self.waits.leads_since
+            && (time > self.sources[request.source].duplicates_until.max(self.tracked_since.time)
+                || request.is_inherited)
+            && (time < newest.time() || newest.is_marker() && kind != Kind::StaleMarker)
+            && !(is_passed_over || self.is_passed_by_owner(link));
+        let is_certain =
+            !self.targets.may_interval_be_too_long(self.held[link].scope, self.series.estimator);
+        let Some(interval) = self.interval(link).filter(|_| is_first_hand && is_certain) else {
+            return is_first_hand && !request.is_retry;
+        };
+        let gap = self.gaps.gap_containing(series, time, interval).map(|([_, end], _)| end);
+        let is_open = self.stored.value_time.is_none_or(|it| time > it + interval.half());
+        let before_first = self.series.known_since().filter(|it| time + interval.half() < *it);
+        let unknown = (time < self.gaps.forgotten_until()).then_some(newest.time());
+        // Only a recorded gap shows that the first attempt has not delivered it.
+        let unrecorded = unknown.or(before_first).filter(|_| !request.is_retry);
+        let end = gap.or(is_open.then_some(newest.time())).or(unrecorded);
+        end.is_some_and(|end| {
+            kind != Kind::StaleMarker
+                || (follows_value || request.is_retry) && end - time > interval.gap
+        })
     }
 
     /// Decides about a sample that is older than the newest stored one, but not covered.
@@ -1261,7 +1224,11 @@ impl Rule<'_> {
         let is_last = sample.time + interval.ms > newest.time();
         match () {
             () if !may_be_late => None,
-            () if self.gaps.gap_containing(sample.series, sample.time, interval).is_some() => {
+            () if self
+                .gaps
+                .gap_containing(sample.series, sample.time, interval)
+                .is_some_and(|(_, kind)| kind == GapKind::Missed) =>
+            {
                 Some(Presence::Missed)
             }
             () if !is_in_open_gap() => None,
@@ -1354,12 +1321,4 @@ impl Rule<'_> {
     fn initial_gap_end(&self, source: Slot) -> Option<i64> {
         self.sources[source].first.filter(|first| *first > self.tracked_since.gapless_until)
     }
-}
-
-/// Returns how far a source may be ahead of a series' oldest held sample, in milliseconds.
-pub fn ahead_ms_max(series: &Series, hold_window: Millis) -> i64 {
-    // The rule looks up to three rounds ahead, however short the window is.
-    let rounds =
-        series.estimator.interval().unpack().map_or(0, |it| required_watermark(3 * it.ms, it.ms));
-    rounds.max(hold_window.0.try_into().unwrap_or(i64::MAX))
 }

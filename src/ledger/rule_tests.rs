@@ -56,6 +56,7 @@ impl Pair {
     fn play(scrape: impl Fn(SourceId, i64, i64) -> Vec<Sample>) -> Pair {
         let settings = LedgerSettings {
             hold_window: Millis(120_000),
+            gap_wait: Millis(600_000),
             out_of_order: OutOfOrder::Refused,
             uses_fast_path: true,
         };

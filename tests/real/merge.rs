@@ -226,7 +226,7 @@ fn miss_different_things(name: &'static str, nodes: usize) {
     }
     assert!(run.before_storage.record().values().flatten().any(|it| it.status == 429));
     assert!(run.metric("highlander_source_samples_filled_total", "") > 0.0);
-    for cause in ["rejected", "denied", "throttled"] {
+    for cause in ["rejected", "denied", "refused"] {
         let part = format!("cause=\"{cause}\"");
         assert_eq!(run.metric("highlander_source_samples_missed_total", &part), 0.0, "{cause}");
     }

@@ -35,6 +35,10 @@ enum Limit {
     PartOfScrape,
     /// A replica has read a value more than half an interval after the time that it has given the sample.
     ReadLate,
+    /// The promoted replica has dropped its sample of that round after a 429, and has moved on.
+    Throttled,
+    /// The replica's scrape before this one failed, and was off schedule after a standstill.
+    AfterPause,
 }
 
 /// The records and events of a run.
@@ -154,7 +158,7 @@ impl SceneVerdict {
                     (sample, Some(Limit::FirstOrLastScrape))
                 }
                 Finding::Missing { sample, .. } | Finding::FalseMarker { goes_on: sample, .. } => {
-                    (sample, series.limit_of(sample, lost))
+                    (sample, series.limit_of(sample, lost).or(series.limit_of_round(sample)))
                 }
                 Finding::Doubled(_, sample) => (sample, series.limit_of(sample, &[])),
                 Finding::OutOfOrder { sample, .. } | Finding::MissingMarker(sample) => {
@@ -177,7 +181,8 @@ impl SceneVerdict {
             let reach = series.interval_ms() / 2 - series.jitter_at(down.time);
             let is_up = |it: &&Recorded| it.value() == 1.0 && (it.time - down.time).abs() < reach;
             if let Some(up) = series.acknowledged.iter().find(is_up) {
-                let limit = series.limit_of(for_judge(up), lost);
+                let limit =
+                    series.limit_of(for_judge(up), lost).or(series.limit_of_round(for_judge(up)));
                 self.note(&[series], down.time, limit, &"down, though a replica reached it");
             }
         }
@@ -313,6 +318,22 @@ impl<'w> Witness<'w> {
         acknowledged.retain(Recorded::is_acknowledged);
         acknowledged.dedup_by_key(|it| (it.time, it.replica));
         Witness { labels, job, pushed, acknowledged, stored, deviations }
+    }
+
+    /// Returns the limit that another push in the round of a missing sample shows.
+    fn limit_of_round(&self, sample: Sample) -> Option<Limit> {
+        let interval = self.interval_ms();
+        self.pushed.iter().find_map(|it| {
+            let is_stored = self.stored.iter().any(|other| for_judge(other) == for_judge(it));
+            let before = sample.time - it.time;
+            if it.replica == Some(sample.replica) {
+                (it.is_marker() && (1..interval * 9 / 10).contains(&before))
+                    .then_some(Limit::AfterPause)
+            } else {
+                (it.status == 429 && !is_stored && before.abs() < interval)
+                    .then_some(Limit::Throttled)
+            }
+        })
     }
 
     /// Lists the pushes near a time, as `b-163!>840:204*`: replica, time, `!` for a stale marker, the time and the

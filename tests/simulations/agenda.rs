@@ -39,6 +39,11 @@ impl<H> Agenda<H> {
         self.soon[slot] = new;
     }
 
+    /// Returns the time of the next event.
+    pub fn next_at(&self) -> Option<u64> {
+        self.soon.last().map(|it| (it >> 64) as u64)
+    }
+
     /// Returns the next event, unless it is later than `now`.
     pub fn next_until(&mut self, now: u64) -> Option<(u64, H)> {
         let next = self.soon.pop_if(|it| (*it >> 64) as u64 <= now)?;

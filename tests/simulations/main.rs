@@ -8,8 +8,10 @@ mod cluster;
 mod dice;
 #[path = "../judge/mod.rs"]
 mod judge;
+mod lateness;
 mod ledger;
 mod queue;
+mod rates;
 mod seeds;
 #[path = "../support/time.rs"]
 mod time;

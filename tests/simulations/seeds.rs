@@ -2,6 +2,8 @@
 
 use std::fmt::Debug;
 
+use crate::rates::Tally;
+
 /// A simulation, as its environment variables and its command name it.
 pub struct Seeds {
     /// The environment variables begin with this.
@@ -12,6 +14,11 @@ pub struct Seeds {
 impl Seeds {
     fn number(&self, name: &str) -> Option<u64> {
         std::env::var(format!("{}_{name}", self.prefix)).ok()?.parse().ok()
+    }
+
+    /// Returns whether the environment asks for no seeds of its own.
+    pub fn is_default(&self) -> bool {
+        self.asked(1) == [0]
     }
 
     /// The seeds that the environment asks for, or the first `count`.
@@ -32,6 +39,17 @@ impl Seeds {
         count: u64,
         run: impl Fn(u64) -> Result<T, String> + Sync,
     ) -> Vec<T> {
+        let (results, failed) = self.run_all(count, run);
+        assert!(failed.is_empty(), "{} seeds failed: {failed:?}", failed.len());
+        results
+    }
+
+    /// Returns the results, and the seeds that have failed.
+    fn run_all<T: Send>(
+        &self,
+        count: u64,
+        run: impl Fn(u64) -> Result<T, String> + Sync,
+    ) -> (Vec<T>, Vec<u64>) {
         let seeds = self.asked(count);
         let count = seeds.len();
         // A test's thread has its name.
@@ -50,8 +68,57 @@ impl Seeds {
         });
         let failed: Vec<u64> = results.iter().filter_map(|it| it.as_ref().err().copied()).collect();
         println!("{count} seeds, {} failed", failed.len());
+        (results.into_iter().flatten().collect(), failed)
+    }
+
+    /// Asserts that no seed fails, and that the world's rates are below their ceilings.
+    pub fn assert_world(
+        &self,
+        world: &str,
+        count: u64,
+        run: impl Fn(u64) -> Result<Tally, String> + Sync,
+    ) {
+        let is_listed = self.number("FINDINGS").is_some();
+        let listing = |seed| {
+            let tally = run(seed)?;
+            if is_listed && tally.has_findings() {
+                println!("seed {seed}: {tally:?}");
+            }
+            Ok(tally)
+        };
+        let (tallies, failed) = self.run_all(count, listing);
+        tallies.into_iter().sum::<Tally>().assert_below_ceilings(world, self.is_default(), count);
         assert!(failed.is_empty(), "{} seeds failed: {failed:?}", failed.len());
-        results.into_iter().flatten().collect()
+    }
+
+    /// Asserts that each mutation fails a seed, or raises a rate over the run without one.
+    pub fn assert_all_noticed<M: Copy + Debug>(
+        &self,
+        count: u64,
+        (none, all): (M, &[M]),
+        run: impl Fn(u64, M) -> Result<Tally, String>,
+    ) {
+        let usual = Vec::from_iter((0..count).map(|seed| run(seed, none).unwrap_or_default()));
+        let mut escaped = Vec::new();
+        for mutation in all {
+            let (mut found, mut expected) = (Tally::default(), Tally::default());
+            let noticed = (0..count).zip(&usual).find_map(|(seed, usual)| {
+                match guarded(|| run(seed, *mutation)) {
+                    Ok(tally) => {
+                        (found, expected) =
+                            ([found, tally].into_iter().sum(), [expected, *usual].into_iter().sum())
+                    }
+                    Err(what) => return Some(format!("seed {seed}: {what}")),
+                }
+                // Single runs differ by chance.
+                found.rise_over(&expected).filter(|_| (seed + 1).is_multiple_of(count / 2))
+            });
+            match noticed {
+                Some(what) => println!("{mutation:?}: {}", what.lines().next().unwrap_or_default()),
+                None => escaped.push(*mutation),
+            }
+        }
+        assert!(escaped.is_empty(), "not caught: {escaped:?}");
     }
 
     /// Prints the violation and the command that runs the seed again.

@@ -1,32 +1,48 @@
 //! Builds batches of the samples that may be sent, and handles the endpoints' responses.
 
 use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
-use crate::base::limits::SENDER_BACKOFF_MAX;
+use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
-use crate::ledger::rule::{LedgerRole, Next};
-use crate::ledger::state::held::{HeldRequest, HeldSample, RetryCause, State};
+use crate::ledger::rule::{LedgerRole, Next, Rule};
+use crate::ledger::state::gaps::GapKind;
+use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RetryCause, State};
+use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::series::Stored;
 
 /// Roughly the number of samples that one poll may visit. After an election a whole backlog is
 /// ready, and must not stall other groups.
 const POLLED_WORK_MAX: u64 = 10_000;
 
+/// Why a request is examined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trigger {
+    /// Its source gets the response to the batch.
+    Arrival,
+    Poll,
+}
+
+/// The part of a series' held samples that a batch is built from. Late samples are sent apart and
+/// last: they must not delay fresh ones, and a storage may reject a whole request for one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    InOrder,
+    Late,
+}
+
 impl GroupLedger {
     /// Returns whether [`GroupLedger::poll_batch`] has requests to look at.
-    pub fn has_due(&self, now: Millis) -> bool {
-        self.role == LedgerRole::Leads && !self.backoff.is_paused(now) && self.held.has_ready()
+    pub fn has_due(&self) -> bool {
+        self.role == LedgerRole::Leads && self.held.has_ready()
     }
 
     /// Returns the next batch of held samples. Call this after each input and tick, for as long as
     /// [`GroupLedger::has_due`] is true.
     pub fn poll_batch(&mut self, now: Millis) -> Option<Batch> {
         let work_max = self.work_done() + POLLED_WORK_MAX;
-        while self.has_due(now) && self.work_done() < work_max {
+        while self.has_due() && self.work_done() < work_max {
             let index = self.held.poll_ready()?;
-            let request = &mut self.held[index];
-            if now < request.retry_deadline && self.sources[request.source].is_live {
-                (request.awaited, request.due) = (Vec::new(), request.retry_deadline);
-            } else if !self.held.defer(index, self.series_in_flight(index)) {
+            if !self.held.defer(index, self.series_in_flight(index)) {
                 self.held.pin(index);
                 for place in 0..self.held[index].samples.len() {
                     let HeldSample { state, series, .. } = self.held[index].samples[place];
@@ -34,7 +50,7 @@ impl GroupLedger {
                         self.drop_covered(series, now);
                     }
                 }
-                let batch = self.batch_of(index, Vec::new(), now);
+                let batch = self.batch_of(index, Vec::new(), Trigger::Poll, now);
                 self.held.unpin(index);
                 if batch.is_some() {
                     self.sources[self.held[index].source].replays += 1;
@@ -53,37 +69,25 @@ impl GroupLedger {
         series.find(|it| self.table[*it].flight.is_in_flight())
     }
 
-    /// Returns the first sample from `first` on that awaits a retry. There must be none before
-    /// `first`.
-    pub(super) fn first_awaiting_retry(&mut self, index: SeriesIndex, first: Link) -> Option<Link> {
-        let flight = &mut self.table[index].flight;
-        if !flight.has_refused() {
-            return None;
-        }
-        let refused = self.held.chain(first).find(|it| self.held[*it].state.is_refused());
-        if refused.is_none() {
-            flight.clear_refused();
-        }
-        refused
-    }
-
     /// Builds a batch from `places` and all other samples of a pinned request that may be sent now,
     /// and records what the remaining samples wait for.
     pub(super) fn batch_of(
         &mut self,
         index: RequestIndex,
         mut places: Vec<u32>,
+        trigger: Trigger,
         now: Millis,
     ) -> Option<Batch> {
         if self.role == LedgerRole::Follows {
             return None;
         }
         let request = &mut self.held[index];
-        (request.awaited, request.due) = (Vec::new(), Millis(u64::MAX));
+        (request.awaited, request.due, request.awaits_retry) =
+            (Vec::new(), Millis(u64::MAX), false);
         let (count, fast_path) = (request.samples.len(), self.fast_path(index));
         self.held.add_work_done(count);
         // A small sender's backlog has many rounds of a few series per request: visit each once.
-        let mut seen = Vec::new();
+        let (mut seen, mut with_late) = (Vec::new(), Vec::new());
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
             // Also visit the series of settled samples: another source's held sample may have been
@@ -97,10 +101,17 @@ impl GroupLedger {
                 && self.table[series].flight.mark_visited()
             {
                 seen.push(series);
-                self.advance(series, Some((index, &mut places)), now);
+                self.advance(series, Lane::InOrder, Some((index, &mut places)), now);
+                with_late.extend(self.has_late(series).then_some(series));
             }
         }
         seen.into_iter().for_each(|series| self.table[series].flight.clear_visited());
+        // A source must not get the 400 for samples that have become late here.
+        let may_add_late = places.is_empty()
+            && (trigger == Trigger::Poll || self.settings.out_of_order == OutOfOrder::Allowed);
+        for series in with_late {
+            self.advance(series, Lane::Late, may_add_late.then_some((index, &mut places)), now);
+        }
         if places.is_empty() {
             return None;
         }
@@ -110,45 +121,115 @@ impl GroupLedger {
         let sent_until = &mut self.sources[*source].sent_until;
         *sent_until = newest.min(self.present).max(*sent_until);
         self.held.pin(index);
-        Some(Batch { request: self.held[index].id, places, index, forwarded: None })
+        self.batches_in_flight += 1;
+        let (request, taken_at) = (self.held[index].id, self.outage.taken_at());
+        Some(Batch { request, places, index, forwarded: None, taken_at })
     }
 
-    /// Applies the rule to a series. Samples that may be sent join `batch` if they belong to its
-    /// request; otherwise their request is marked ready.
+    /// Returns whether a sample is older than the stored one, and not merely sent out of order by
+    /// the promoted source itself.
+    fn is_late(&self, link: Link) -> bool {
+        let (sample, source) = (&self.held[link], self.held[link.request].source);
+        self.table[sample.series].stored().is_past(self.held.stamp(link))
+            && !(sample.is_backfill && self.sources.is_promoted(source))
+    }
+
+    fn has_late(&self, index: SeriesIndex) -> bool {
+        self.table[index].held.some().is_some_and(|first| self.is_late(first))
+    }
+
+    /// Returns the oldest held sample of a series in this lane.
+    fn first_in(&self, index: SeriesIndex, lane: Lane) -> Link {
+        let mut chain = self.held.chain(self.table[index].held);
+        chain.find(|it| lane == Lane::Late || !self.is_late(*it)).unwrap_or(Link::NONE)
+    }
+
+    /// Decides about the held samples of a series from `first` on: a retry goes first, and otherwise
+    /// the rule chooses. The promoted source's deadlines overrule both.
+    fn next(&mut self, index: SeriesIndex, (first, stored): (Link, Stored), now: Millis) -> Next {
+        let Some(first) = first.some() else { return Next::Nothing };
+        let overtaker = self.overtaker(index, first, now);
+        let is_last_call = overtaker.is_some_and(|it| {
+            let request = &self.held[it.request];
+            self.refused == 0
+                && self.waits().is_last_call(request, &self.sources[request.source], now)
+        });
+        if let Some(link) = overtaker.filter(|_| !is_last_call) {
+            self.held[link].is_overtaking |= link != first;
+            return Next::Goes(link, self.rule(index, stored).packed_interval(link));
+        }
+        if let Some(link) = self.first_refused(index, first) {
+            let due = self.retry_due(link);
+            self.held[link.request].awaits_retry |=
+                (now.after(Millis(1))..Millis(u64::MAX)).contains(&due);
+            return match now < due {
+                true => Next::Waits { link, awaited: None, due },
+                false => Next::Goes(link, self.held[link].interval),
+            };
+        }
+        let mut next = self.rule(index, stored).next(first, now);
+        if let Next::Waits { link, awaited, due } = next {
+            next = match overtaker.map(|_| now).or_else(|| self.early_end(index, first, now)) {
+                Some(end) if now >= end => {
+                    awaited.into_iter().for_each(|(source, _)| self.leave_behind(source));
+                    Rule { is_hurried: true, ..self.rule(index, stored) }.next(first, now)
+                }
+                end => Next::Waits { link, awaited, due: end.map_or(due, |it| it.min(due)) },
+            };
+        }
+        let overruling = self.overruling((first, stored), next);
+        overruling
+            .map_or(next, |link| Next::Goes(link, self.rule(index, stored).packed_interval(link)))
+    }
+
+    /// Advances a series. Samples that may be sent join `batch` if they belong to its request;
+    /// otherwise their request is marked ready.
     fn advance(
         &mut self,
         index: SeriesIndex,
+        lane: Lane,
         mut batch: Option<(RequestIndex, &mut Vec<u32>)>,
         now: Millis,
     ) {
-        let series = &self.table[index];
-        if series.held == Link::NONE || series.flight.is_in_flight() {
+        if self.table[index].flight.is_in_flight() {
             return;
         }
-        let (mut first, mut stored, mut goes) = (series.held, series.stored(), false);
+        while let Some(link) = self.first_refused(index, self.table[index].held)
+            && self.has_moved_on(link)
+        {
+            self.forget(link.request, now);
+        }
+        let (mut first, mut stored) = (self.first_in(index, lane), self.table[index].stored());
+        let (mut goes, mut overtakes) = (false, false);
         loop {
-            let next = match self.first_awaiting_retry(index, first) {
-                Some(refused) => Next::Goes(refused, self.held[refused].interval),
-                None => self.rule(index, stored).next(first, now),
-            };
-            match (next, &mut batch) {
+            match (self.next(index, (first, stored), now), &mut batch) {
                 (Next::Nothing, _) => break,
+                (Next::Goes(link, _), _) if lane == Lane::Late && goes && !self.is_late(link) => {
+                    break;
+                }
                 (Next::Goes(link, interval), Some((request, places)))
                     if link.request == *request =>
                 {
+                    overtakes |= self.held[link].is_overtaking;
                     if self.held[link].state.is_refused() {
                         self.refused -= 1;
                         self.table[index].flight.remove_refused();
-                    } else {
+                    } else if !overtakes {
                         self.held.pass_over(first, link, stored.newest);
                     }
                     let interval = self.table[index].estimator.if_confirmed(interval);
-                    (self.held[link].state, self.held[link].interval) = (State::InFlight, interval);
+                    let sample = &mut self.held[link];
+                    (sample.state, sample.interval, sample.is_overtaking) =
+                        (State::InFlight, interval, overtakes);
                     places.push(link.place);
                     (first, stored) = (self.held[link].next, stored.with(self.held.stamp(link)));
+                    self.probe.take_if(|it| *it == index);
                     goes = true;
                 }
-                (Next::Goes(link, _), _) => break self.held.set_ready(link.request),
+                (Next::Goes(link, _), _) => {
+                    self.held[link].is_overtaking = false;
+                    break self.held.set_ready(link.request);
+                }
                 // The rule skips this sample on the assumption that the batch will be stored. The
                 // storage may refuse the batch, so keep the sample, and go on to the next one.
                 (Next::Passed { link, ends }, _) if goes => {
@@ -167,7 +248,7 @@ impl GroupLedger {
                         return self.table[index].flight.set_in_flight();
                     }
                     self.drop_covered(index, now);
-                    first = self.table[index].held;
+                    first = self.first_in(index, lane);
                 }
                 (Next::Waits { link, awaited, due }, _) => {
                     break self.held[link.request].on_waiting(awaited, due);
@@ -180,7 +261,8 @@ impl GroupLedger {
     }
 
     pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
-        let Batch { index: request, places, forwarded, .. } = batch;
+        let Batch { index: request, places, forwarded, taken_at, .. } = batch;
+        self.batches_in_flight -= 1;
         let source = self.held[request].source;
         match forwarded {
             Some(push) => self.on_source_answered(request, push, answer, now),
@@ -196,16 +278,16 @@ impl GroupLedger {
             }
             Answer::Failed { .. } => false,
         };
-        match answer {
-            Answer::Failed { retry_after } => self.backoff.on_refused(retry_after, now),
-            Answer::Throttled { retry_after, .. } if !is_final => {
-                self.backoff.on_throttled(retry_after, now);
+        let is_probe_due = match answer {
+            Answer::Failed { retry_after } | Answer::Throttled { retry_after, .. } if !is_final => {
+                self.on_failed(request, (retry_after, taken_at), now)
             }
             _ => {
-                self.backoff.on_taken();
-                self.sources[source].is_denied = answer == Answer::Denied;
+                self.outage.on_taken(now);
+                (self.sources[source].is_denied, self.probe) = (answer == Answer::Denied, None);
+                false
             }
-        }
+        };
         if is_final && matches!(answer, Answer::Throttled { .. }) {
             self.note_given_up(request, &places);
         }
@@ -237,12 +319,22 @@ impl GroupLedger {
             match answer {
                 Answer::Denied => self.on_denied(link),
                 _ if is_final => self.on_decided(link, answer, now),
+                _ if std::mem::take(&mut self.held[link].is_overtaking) => {
+                    self.held[link].state = State::Waiting;
+                    self.outage.begin(now);
+                }
                 Answer::Throttled { .. } => self.on_refused(link, RetryCause::Throttled),
                 _ => self.on_refused(link, RetryCause::Failed),
             }
         }
         let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
         series.iter().for_each(|index| self.table[*index].flight.on_answered());
+        if is_probe_due {
+            self.choose_probe(if self.sources.is_promoted(source) { &[] } else { &series });
+        }
+        if !is_final {
+            self.give_up_if_hopeless(request, now);
+        }
         self.reexamine_series(series, now);
         self.held.unpin(request);
     }
@@ -256,19 +348,22 @@ impl GroupLedger {
         now: Millis,
     ) {
         let request = &mut self.held[index];
-        let (slot, position) = (request.source, request.position);
-        let source = &mut self.sources[slot];
+        let source = &mut self.sources[request.source];
         source.on_answered(fingerprint.oldest, request.oldest_scraped, tail, now);
         if let Answer::Failed { .. } | Answer::Throttled { .. } = answer {
             source.scraped.on_push(request.oldest_scraped.unwrap_or(fingerprint.oldest), tail, now);
         }
         match answer {
-            Answer::Stored | Answer::Rejected => return source.retries.on_decided(fingerprint),
-            Answer::Denied => return,
-            Answer::Failed { .. } => {
-                source.retries.on_failed(fingerprint);
-                request.retry_deadline = now.after(SENDER_BACKOFF_MAX.times(2));
+            Answer::Stored | Answer::Rejected | Answer::Denied => {
+                // The source will not send the samples that are still held again.
+                request.custody = Custody::Ledger;
+                source.backlog.advanced_at = self.outage.clock(now);
+                if answer != Answer::Denied {
+                    source.retries.on_decided(fingerprint);
+                }
+                return;
             }
+            Answer::Failed { .. } => source.retries.on_failed(fingerprint),
             Answer::Throttled { retry_after, .. } => {
                 source
                     .retries
@@ -280,27 +375,7 @@ impl GroupLedger {
                 }
             }
         }
-        self.on_delayed(slot, position, now);
-    }
-
-    /// Gives up throttled samples, as their sender has. The storage may have them, so they still
-    /// cover their rounds.
-    pub(super) fn give_up_throttled(&mut self, request: RequestIndex, places: &[u32], now: Millis) {
-        self.note_given_up(request, places);
-        let mut links: Vec<_> = places.iter().map(|&place| Link { request, place }).collect();
-        links.sort_by_key(|link| self.held[*link].time);
-        let series = links.iter().map(|link| self.held[*link].series).collect();
-        let answer = Answer::Throttled { retry_after: None, quota: LimitKind::Rate };
-        links.into_iter().for_each(|link| self.on_decided(link, answer, now));
-        self.reexamine_series(series, now);
-    }
-
-    /// Remembers which samples of a request were dropped after a 429, in case the sender retries
-    /// it.
-    fn note_given_up(&mut self, request: RequestIndex, places: &[u32]) {
-        if let HeldRequest { source, throttled: Some(fingerprint), .. } = self.held[request] {
-            self.sources[source].retries.on_given_up(fingerprint, places.iter().copied());
-        }
+        source.backlog.on_told_to_retry(self.present);
     }
 
     /// Re-examines series whose samples were just settled or marked for a retry.
@@ -309,21 +384,27 @@ impl GroupLedger {
             self.table[index].minute = minute_of(now);
             self.drop_covered(index, now);
             if self.role == LedgerRole::Leads {
-                self.advance(index, None, now);
+                self.advance(index, Lane::InOrder, None, now);
+                if self.has_late(index) {
+                    self.advance(index, Lane::Late, None, now);
+                }
             }
         }
     }
 
     /// Settles a sample after a final response. Its round counts as stored, even if it was
     /// rejected.
-    fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
+    pub(super) fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
         let (sample, HeldSample { series: index, interval, .. }) =
             (self.held.stamp(link), self.held[link]);
         let (series, time) = (&self.table[index], sample.time());
-        if let Some(interval) = series.estimator.interval_or(interval)
-            && self.rule(index, series.stored()).may_border_gap(link, interval)
-        {
-            self.close_round(index, time, interval, now);
+        let is_own = series.stored().newest.is_some_and(|it| it.source() == sample.source());
+        let may_border_gap =
+            |it: &Interval| self.rule(index, series.stored()).may_border_gap(link, *it);
+        if let Some(interval) = series.estimator.interval_or(interval).filter(may_border_gap) {
+            self.close_round(index, (time, GapKind::Missed), interval, now);
+        } else if !(sample.is_marker() || is_own && self.sources.is_promoted(sample.source())) {
+            self.close_round(index, (time, GapKind::Intentional), self.safe_interval(link), now);
         }
         self.table[index].on_stored(sample);
         self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
@@ -332,6 +413,10 @@ impl GroupLedger {
             let promoted = self.sources[sample.source()].replicas[0];
             let HeldSample { scope, kind, .. } = self.held[link];
             self.targets.on_filled(scope, (index, kind, time), promoted);
+            if self.waits().absence_ends(&self.sources[promoted], now).is_some() {
+                let clock = self.outage.clock(now);
+                self.sources[promoted].absence.iter_mut().for_each(|it| it.on_filled(time, clock));
+            }
         }
         if let Answer::Throttled { .. } = answer {
             self.missed.throttled.add(time, (self.held[link.request].id, link.place));
@@ -344,13 +429,5 @@ impl GroupLedger {
                 counts.filled += u64::from(is_filled);
             }
         });
-    }
-
-    /// Marks a sample as awaiting a retry.
-    pub(super) fn on_refused(&mut self, link: Link, cause: RetryCause) {
-        self.held[link].state = State::Refused(cause);
-        self.refused += 1;
-        self.table[self.held[link].series].flight.add_refused();
-        self.held.set_ready(link.request);
     }
 }

@@ -66,16 +66,16 @@ impl GroupLedger {
             && self.role == LedgerRole::Leads
             && !self.is_closing
             && self.refused == 0
+            && !self.has_overdue
+            && self.probe.is_none()
             && !self.held.has_long_chains()
             && self.sources[best].rank == 0
             && self.sources[best].is_live;
-        let has_backlog = self.sources.known().any(|it| it.backlog.may_be_awaited());
         let predecessor =
             self.sources[best].predecessor.filter(|(it, _)| self.sources[*it].is_live);
         is_fast_path.then_some(FastPath {
             source,
             promoted: best,
-            has_backlog,
             time_min: predecessor.map_or(i64::MIN, |(_, until)| until),
             time_max: self.present + CLOCK_AHEAD_TOLERANCE_MS,
         })
@@ -96,6 +96,12 @@ impl GroupLedger {
             (self.held[link], self.held.stamp(link));
         let series = &mut self.table[series];
         let previous = series.value_before(sample).filter(|_| kind == Kind::Value)?;
+        // Only `link_sample` notices an absence.
+        series
+            .estimator
+            .interval()
+            .unpack()
+            .filter(|it| sample.time() - previous.time() <= it.gap)?;
         let before = self.held.place_in_short_chain(series.held, sample)?;
         let history =
             History { sample, previous, estimator: series.estimator, scope, ups: cache.ups };

@@ -8,7 +8,7 @@ use super::{GroupLedger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::rule::LedgerRole;
-use crate::ledger::state::held::{RequestId, RetryCause, State};
+use crate::ledger::state::held::{Custody, RequestId, RetryCause, State};
 use crate::ledger::state::link::Link;
 use crate::ledger::state::series::Stamp;
 use crate::wire::remote_write::samples::Sample;
@@ -35,9 +35,13 @@ impl GroupLedger {
             }
         }
         series.into_iter().for_each(|series| self.drop_covered(series, now));
-        let id = self.held[request].id;
-        self.held.unpin(request);
-        id
+        self.send_later(request)
+    }
+
+    /// Records that another process had acknowledged the samples that it has sent in this request.
+    pub fn on_acknowledged_elsewhere(&mut self, request: RequestId) {
+        let found = self.held.iter().find(|(_, it)| it.id == request).map(|(index, _)| index);
+        found.into_iter().for_each(|index| self.held[index].custody = Custody::Ledger);
     }
 
     /// Records samples for which another process got a final response.

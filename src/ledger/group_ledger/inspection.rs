@@ -92,12 +92,7 @@ impl GroupLedger {
             Some(_) if self.role == LedgerRole::Follows => Awaited::Leader,
             Some(_) if series.flight != SendState::IDLE => Awaited::Endpoints,
             Some(first) => match rule.next(first, now) {
-                Next::Waits { link, awaited: Some((source, _)), due } => {
-                    // A per-replica counter stays with one source, its owner. If the sample waits
-                    // for its own source, report the owner as awaited, since the owner may still
-                    // return.
-                    let is_own = source == self.held[link.request].source;
-                    let source = rule.owner.filter(|_| is_own).unwrap_or(source);
+                Next::Waits { awaited: Some((source, _)), due, .. } => {
                     Awaited::Source(self.sources[source].id, due)
                 }
                 Next::Goes(..) => Awaited::Endpoints,

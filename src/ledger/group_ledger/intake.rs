@@ -1,18 +1,23 @@
 //! Adds the samples of an incoming request to their series.
 
+use super::admission::Obstacles;
+use super::dispatch::Trigger;
 use super::fast_path::ScrapeCache;
 use super::{
     Admission, Batch, CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, Orphan, Push, Room, minute_of, time_of,
 };
+use crate::base::limits::SENDER_LAG_MAX;
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
-use crate::ledger::rule::LedgerRole;
-use crate::ledger::state::held::{HeldSample, RequestId, State};
+use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::absence::Absence;
+use crate::ledger::state::gaps::GapKind;
+use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RequestId, State};
 use crate::ledger::state::intervals::{Interval, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
-use crate::ledger::state::retries::Fingerprint;
+use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::{Slot, required_watermark};
 use crate::ledger::state::table::{EntryPredictor, PREFETCHED_MAX};
@@ -57,22 +62,18 @@ impl GroupLedger {
     pub fn on_request(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        if let Some(Push { fingerprint, position, tail, .. }) = push
-            && let Some(refusal) =
-                self.refusal(source, samples, (fingerprint.oldest, position), now)
-        {
-            self.sources[source].retries.on_failed(fingerprint);
-            self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
-            self.count_refused_overlap(source, samples, now);
-            // Keep waiting for a refused source only while the cause of the refusal is making
-            // progress. Otherwise two sources could wait for each other forever.
-            let is_catching_up = now < self.catches_up_until;
-            if is_catching_up || self.is_sending(source) || self.role == LedgerRole::Follows {
-                self.on_delayed(source, position, now);
+        let met = match push.map(|push| (push, self.admit(source, samples, push, now))) {
+            Some((Push { fingerprint, tail, .. }, Err(refusal))) => {
+                self.sources[source].retries.on_failed(fingerprint);
+                self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
+                self.sources[source].backlog.on_told_to_retry(self.present);
+                self.count_refused_overlap(source, samples, now);
+                return refusal;
             }
-            return refusal;
-        }
-        self.take(source, samples, (push, ArrivalRoute::Source), now)
+            Some((_, Ok(met))) => Some(met),
+            None => None,
+        };
+        self.take(source, samples, (push, ArrivalRoute::Source), met, now)
     }
 
     /// Adds a request that another process has acknowledged, and that therefore can't be refused.
@@ -84,17 +85,7 @@ impl GroupLedger {
     ) -> Admission {
         let source = self.slot(source);
         let push = self.note_push(source, samples, now);
-        self.take(source, samples, (push, ArrivalRoute::Held), now)
-    }
-
-    /// Records that the endpoints or a catch-up keep a source from getting past this position.
-    pub(super) fn on_delayed(&mut self, source: Slot, position: i64, now: Millis) {
-        let due = now.after(self.settings.hold_window);
-        let source = &mut self.sources[source];
-        source.backlog.on_delayed(position, self.present, due);
-        if !source.is_live {
-            source.backlog.on_lost();
-        }
+        self.take(source, samples, (push, ArrivalRoute::Held), None, now)
     }
 
     /// Records a source's progress. Returns `None` for a request without samples.
@@ -107,16 +98,16 @@ impl GroupLedger {
         // An exporter that keeps repeating an old timestamp is not a backlog.
         let middle = &samples[samples.len() / 2];
         let is_new = self.newest_sent(source, middle) < Some(time_of(middle));
-        let in_time = self.present.saturating_sub(self.window_ms());
+        self.note_first_request(source, oldest, now);
         let (table, known) = (&self.table, &mut self.sources[source]);
-        (known.first, known.newest) = (known.first.or(Some(oldest)), known.newest.max(newest));
+        (known.position, known.newest) = (position, known.newest.max(newest));
         let reached = newest.min(self.present + CLOCK_AHEAD_TOLERANCE_MS);
         if reached > known.reached {
             (known.reached, known.reached_at) = (reached, now);
         }
-        known.backlog.on_request(known.newest < in_time, now);
         if is_new {
             known.backlog.on_position(position, now);
+            known.backlog.advanced_at = self.outage.clock(now);
         }
         known.retries.on_request(fingerprint, now);
         let last =
@@ -126,7 +117,60 @@ impl GroupLedger {
             table[series].newest_of(source).is_some_and(|it| it.time() > time)
         };
         known.on_push(oldest, tail, is_followed, now);
-        Some(Push { fingerprint, position, tail, is_new })
+        // The watermark is that of the slowest shard, a few seconds ago.
+        let current = self.present - 2 * SENDER_LAG_MAX.0 as i64;
+        known.pacing.on_request(known.scrapes_watermark() >= Some(current), now);
+        Some(Push { fingerprint, position, tail })
+    }
+
+    /// Records a source's first request since tracking began, and the absence before it.
+    fn note_first_request(&mut self, source: Slot, oldest: i64, now: Millis) {
+        let TrackedSince { time, gapless_until } = self.tracked_since;
+        if self.sources[source].first.is_none() && oldest > gapless_until {
+            self.note_absence(source, [time, oldest], None, now);
+        }
+        self.sources[source].first.get_or_insert(oldest);
+    }
+
+    /// Records that a source has nothing between two timestamps.
+    fn note_absence(
+        &mut self,
+        source: Slot,
+        times: [i64; 2],
+        interval: Option<Interval>,
+        now: Millis,
+    ) {
+        let new = Absence::between(times, interval, self.outage.clock(now));
+        let is_being_filled = self.is_leading_source(source)
+            && self.waits().absence_ends(&self.sources[source], now).is_some();
+        let absence = &mut self.sources[source].absence;
+        *absence = Some(absence.map_or(new, |it| it.with(new, is_being_filled)));
+    }
+
+    /// Records an absence if a sample follows rounds that its source has no `up` for. Call this
+    /// before the sample is added to its series.
+    fn check_absence(&mut self, link: Link, role: Role, now: Millis) -> Option<()> {
+        let (HeldSample { series, scope, time, .. }, source) =
+            (self.held[link], self.held[link.request].source);
+        let series = &self.table[series];
+        // A transferred table already names the samples that follow it.
+        let before = match series.newest_of(source).filter(|it| it.time() < time) {
+            Some(own) => Some(own).filter(|it| !it.is_marker())?,
+            None => series.stored().newest?,
+        };
+        let interval =
+            series.estimator.interval().unpack().filter(|it| time - before.time() > it.gap)?;
+        self.targets.is_interval_certain(scope, series.estimator).then_some(())?;
+        let is_away = match self.sources[source].scrapes_since {
+            _ if role == Role::Up => true,
+            None => series.estimator.is_exact(),
+            // The `up` may be in a shard that comes later.
+            Some(_) => {
+                series.estimator.is_scraped()
+                    && !self.targets.has_scraped_since(scope, source, before.time() + 1)
+            }
+        };
+        is_away.then(|| self.note_absence(source, [before.time(), time], Some(interval), now))
     }
 
     /// Adds an accepted request to the ledger, and builds a batch of the samples to send at once.
@@ -135,14 +179,9 @@ impl GroupLedger {
         source: Slot,
         samples: &[Sample],
         (push, via): (Option<Push>, ArrivalRoute),
+        met: Option<Obstacles>,
         now: Millis,
     ) -> Admission {
-        if let Some(Push { position, is_new: true, .. }) = push
-            && self.sources[source].backlog.is_backlog(position)
-        {
-            self.catches_up_until = now.after(self.settings.hold_window);
-            self.sources[source].backlog.await_next(position, self.catches_up_until);
-        }
         let (index, untracked, unusual) = self.link_request(source, samples, (push, via), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {
@@ -150,17 +189,22 @@ impl GroupLedger {
                 self.held.set_ready(index);
                 None
             }
-            false => self.batch_of(index, untracked, now),
+            false => self.batch_of(index, untracked, Trigger::Arrival, now),
         };
         let batch = batch.map(|batch| Batch { forwarded: push, ..batch });
         if let Some(Push { fingerprint, .. }) = push.filter(|_| batch.is_some()) {
             self.sources[source].on_forwarded(fingerprint.oldest, self.held[index].oldest_scraped);
+            if via == ArrivalRoute::Source {
+                self.held[index].custody = Custody::Sender;
+            }
         }
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
         let (request, is_held) = (self.held[index].id, self.held[index].samples.iter().any(waits));
-        self.held[index].has_waited = is_held;
+        let is_paced =
+            met.is_some_and(|met| self.is_paced(source, met, batch.is_some())) && is_held;
+        (self.held[index].has_waited, self.held[index].is_paced) = (is_held, is_paced);
         self.held.unpin(index);
-        Admission::Taken { request, batch, is_held }
+        Admission::Taken { request, batch, is_held, is_paced }
     }
 
     /// Returns whether a standby is retrying a request that the ledger has given up. Its samples
@@ -188,14 +232,14 @@ impl GroupLedger {
     ) -> RequestId {
         let (index, ..) =
             self.link_request(self.slot(source), samples, (None, ArrivalRoute::Sent), now);
-        self.held[index].is_own = true;
+        (self.held[index].is_own, self.held[index].custody) = (true, Custody::Ledger);
         self.send_later(index)
     }
 
     /// Adds the stale markers for one list from [`GroupLedger::take_orphans`], in the same order.
     pub fn on_orphans(&mut self, orphans: &[Orphan], now: Millis) -> RequestId {
         let markers = orphans.iter().map(|it| it.sample).collect();
-        let index = self.held.add(orphans[0].source, markers, now);
+        let index = self.held.add(orphans[0].source, markers, now, self.outage.stopped());
         self.sources[orphans[0].source].held_requests += 1;
         for (place, Orphan { sample, .. }) in (0..).zip(orphans) {
             let link = Link { request: index, place };
@@ -207,8 +251,9 @@ impl GroupLedger {
     }
 
     /// Queues a newly added request for `poll_batch`, and returns its ID.
-    fn send_later(&mut self, index: RequestIndex) -> RequestId {
+    pub(super) fn send_later(&mut self, index: RequestIndex) -> RequestId {
         let request = self.held[index].id;
+        self.held[index].has_waited = true;
         self.held.set_ready(index);
         self.held.unpin(index);
         request
@@ -230,13 +275,17 @@ impl GroupLedger {
         let minute = minute_of(now);
         let FoundSamples { samples: found, untracked, is_retry, has_repeats } =
             self.find_series(source, samples, may_grow, minute);
-        let request = self.held.add(source, found, now);
+        let request = self.held.add(source, found, now, self.outage.stopped());
+        if via == ArrivalRoute::Sent {
+            self.held[request].custody = Custody::Sender;
+        }
         self.held.add_work_done(samples.len());
         self.sources[source].held_requests += 1;
         self.unnamed.clear();
         self.own_counter = None;
         self.held.set_position(request, push.map_or(self.held[request].oldest, |it| it.position));
-        self.held[request].is_retry = is_retry;
+        (self.held[request].is_retry, self.held[request].is_inherited) =
+            (is_retry, via == ArrivalRoute::Held);
         let taken_until = &mut self.sources[source].taken_until;
         *taken_until = samples.last().map_or(*taken_until, |it| time_of(it).max(*taken_until));
         // Samples that were given up after a 429 count as stored. If the sender retries them after
@@ -278,6 +327,12 @@ impl GroupLedger {
                     _ => Timing::default(),
                 };
                 let timing = Timing { spans_gap: timing.spans_gap || may_span_gap, ..timing };
+                if is_present
+                    && via != ArrivalRoute::Sent
+                    && !(is_retry && via == ArrivalRoute::Source)
+                {
+                    self.check_absence(link, role, now);
+                }
                 is_older = self.link_sample(link, timing, is_retry, now);
                 self.held[link].is_backfill |=
                     given_up.as_ref().is_some_and(|it| it.has(link.place));
@@ -371,6 +426,7 @@ impl GroupLedger {
             is_backfill: false,
             follows_value: true,
             is_passed_over: false,
+            is_overtaking: false,
         }
     }
 
@@ -429,7 +485,7 @@ impl GroupLedger {
                 || !self.targets.has_up(self.held[link].scope))
             && let Some((values, interval)) = series.last_values().zip(interval.unpack())
         {
-            self.gaps.on_stored(index, values, interval, now);
+            self.gaps.on_stored(index, (values, GapKind::Missed), interval, now);
         }
         let interval = own_interval
             .map_or(interval, |interval_ms| interval.min(PackedInterval::of(interval_ms)));
@@ -450,14 +506,23 @@ impl GroupLedger {
                 self.held.inherit_interval(link);
             }
             // An earlier copy of the sample is in flight, and stays held until it is stored. The
-            // retry gets a 2xx, so that copy must not be given up after a 429.
+            // retry gets a 2xx, so that copy is the ledger's to deliver.
             Some((twin, HeldSample { state: State::InFlight, .. })) => {
-                self.held[twin.request].throttled = None;
+                self.held[twin.request].custody = Custody::Ledger;
                 self.held.settle(link);
             }
             // A retry replaces the first attempt, so that its source gets the endpoints' response.
             Some((twin, first_try)) => {
                 self.held[link] = HeldSample { kind: self.held[link].kind, ..first_try };
+                let HeldRequest { retry, custody, .. } = self.held[twin.request];
+                let request = &mut self.held[link.request];
+                if retry.has_failed() {
+                    request.retry = Retry { due: Millis(0), ..retry };
+                }
+                // Another process has sent samples that it had acknowledged.
+                if custody == Custody::Ledger {
+                    request.custody = custody;
+                }
                 self.held.unlink(&mut series.held, twin);
                 self.held.link(&mut series.held, link);
                 self.held.settle(twin);

@@ -1,12 +1,13 @@
 //! Settles the samples that are not sent, and counts the rounds that are lost as a result.
 //!
-//! A lost round closes its part of the [gap](crate::ledger::state::gaps), as a stored round would.
-//! So it is counted once, however many replicas and retries deliver it. The count may be off by a
+//! A lost round is marked in its [gap](crate::ledger::state::gaps), which stays open for the promoted
+//! source. So it is counted once, however many replicas and retries deliver it. The count may be off by a
 //! round at each end of a gap.
 
 use super::{GroupLedger, Orphan};
 use crate::base::time::Millis;
 use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::gaps::GapKind;
 use crate::ledger::state::held::HeldSample;
 use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::link::{Link, SeriesIndex};
@@ -25,15 +26,16 @@ impl GroupLedger {
         if rule.is_late(link)
             && rule.stored.newest.is_some_and(|it| time + interval.half() < it.time())
         {
-            self.close_round(series, time, interval, now);
+            if !self.gaps.on_lost(series, time, interval) {
+                self.close_round(series, (time, GapKind::Missed), interval, now);
+            }
             self.table[series].on_lost(time);
             self.missed.late.add(time, (self.held[link.request].id, link.place));
             return self.end(link, |counts| counts.late += 1);
         }
         if let Some(first) = rule.first_stored_after(link, interval) {
             self.gaps.open_initial_gap(series, first, interval, now);
-            if self.gaps.gap_containing(series, time, interval).is_some() {
-                self.gaps.fill(series, time, interval, now);
+            if self.gaps.on_lost(series, time, interval) {
                 return self.end(link, |counts| counts.before_first += 1);
             }
         }
@@ -44,13 +46,13 @@ impl GroupLedger {
     pub(super) fn close_round(
         &mut self,
         series: SeriesIndex,
-        time: i64,
+        (time, kind): (i64, GapKind),
         interval: Interval,
         now: Millis,
     ) {
         match self.table[series].stored().value_time {
             Some(newest) if time > newest => {
-                self.gaps.on_stored(series, [newest, time], interval, now)
+                self.gaps.on_stored(series, ([newest, time], kind), interval, now)
             }
             Some(_) => self.gaps.fill(series, time, interval, now),
             None => {}

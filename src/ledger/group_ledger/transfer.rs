@@ -15,7 +15,7 @@ use crate::base::limits::COPIES_BATCH_BYTES;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::rule::TrackedSince;
-use crate::ledger::state::held::{HeldRequest, RequestId, State};
+use crate::ledger::state::held::{Custody, HeldRequest, RequestId, State};
 use crate::ledger::state::series::EXPORTED_BYTES;
 use crate::ledger::state::sources::Slot;
 use crate::ledger::state::table::FREE;
@@ -118,7 +118,8 @@ impl GroupLedger {
         is_last.then_some(tracked_since)
     }
 
-    /// Returns the unsettled samples of the requests that match, oldest request first.
+    /// Returns the unsettled samples of the requests that match, oldest request first. A request
+    /// that was never acknowledged is left to its sender.
     pub fn unsettled(&self, is_meant: impl Fn(RequestId) -> bool) -> Vec<Unsettled> {
         let of = |held: &HeldRequest| {
             let places = (0..).zip(&held.samples);
@@ -130,8 +131,12 @@ impl GroupLedger {
                 in_doubt: in_doubt.map(|(place, _)| place).collect(),
             }
         };
-        let mut all: Vec<_> =
-            self.held.iter().filter(|it| is_meant(it.1.id)).map(|it| of(it.1)).collect();
+        let mut all: Vec<_> = self
+            .held
+            .iter()
+            .filter(|it| it.1.custody == Custody::Ledger && is_meant(it.1.id))
+            .map(|it| of(it.1))
+            .collect();
         all.sort_unstable_by_key(|it| it.request);
         all
     }

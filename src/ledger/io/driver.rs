@@ -17,7 +17,7 @@ use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 
-use crate::base::limits::{HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
+use crate::base::limits::{GAP_WAIT, HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, LeadTransfer};
@@ -101,8 +101,13 @@ pub struct LedgerStatus {
 pub enum IntakeOutcome {
     /// The source gets the endpoints' response to `outgoing`, or 204 if there is none. A held
     /// request must be written to the journal first.
-    Taken { outgoing: Option<Outgoing>, is_held: bool },
-    /// The request would queue behind samples that await a retry, or behind its own backlog.
+    Taken {
+        outgoing: Option<Outgoing>,
+        is_held: bool,
+        /// The response waits for this request, see [`LedgerDriver::is_held`].
+        paced: Option<RequestId>,
+    },
+    /// The request would queue behind samples that await a retry.
     Behind,
     /// The request's source is a window ahead of the stored samples.
     Ahead,
@@ -301,6 +306,7 @@ impl LedgerDriver {
     ) -> LedgerDriver {
         let settings = LedgerSettings {
             hold_window: HOLD_WINDOW,
+            gap_wait: GAP_WAIT,
             out_of_order: OutOfOrder::Refused,
             uses_fast_path: true,
         };
@@ -439,7 +445,7 @@ impl LedgerDriver {
                 self.body_bytes += body.bytes();
                 self.unread.push_back(body);
             }
-            return IntakeOutcome::Taken { outgoing, is_held: !is_promoted };
+            return IntakeOutcome::Taken { outgoing, is_held: !is_promoted, paced: None };
         };
         self.correct_clock(source, &mut reading.samples);
         let admission = match pusher {
@@ -450,8 +456,10 @@ impl LedgerDriver {
                 self.ledger.on_request(source.id, &reading.samples, at.now)
             }
         };
-        let (id, batch, is_held) = match admission {
-            Admission::Taken { request, batch, is_held } => (request, batch, is_held),
+        let (id, batch, is_held, is_paced) = match admission {
+            Admission::Taken { request, batch, is_held, is_paced } => {
+                (request, batch, is_held, is_paced)
+            }
             Admission::Behind => return IntakeOutcome::Behind,
             Admission::Ahead => return IntakeOutcome::Ahead,
             Admission::Full => return IntakeOutcome::Full,
@@ -491,7 +499,20 @@ impl LedgerDriver {
         };
         let outgoing = goes.then(|| forwarded(&body, content, batch));
         self.keep(id, body);
-        IntakeOutcome::Taken { outgoing, is_held }
+        IntakeOutcome::Taken { outgoing, is_held, paced: is_paced.then_some(id) }
+    }
+
+    /// Returns whether a request still has unsettled samples. The response to a
+    /// [paced](crate::ledger::state::pacing) request waits for that to end.
+    pub fn is_held(&self, request: RequestId) -> bool {
+        self.bodies.contains_key(&request)
+    }
+
+    /// Gives up the acknowledged samples that the endpoints refuse, and returns their number.
+    pub fn skip(&mut self, at: Moment) -> u64 {
+        let samples = self.ledger.skip(at.now);
+        self.release();
+        samples
     }
 
     /// Stores a request's body until the ledger releases the request.
@@ -535,8 +556,7 @@ impl LedgerDriver {
 
     /// Returns whether there are samples to send that no longer wait for any source.
     pub fn has_unsent(&self) -> bool {
-        self.ledger.role() != LedgerRole::Follows
-            && self.ledger.oldest_ready_or_deferred().is_some()
+        self.ledger.role() != LedgerRole::Follows && self.ledger.oldest_unsent().is_some()
     }
 
     /// Returns the next request to send from held data. Only the group's home core calls this.
@@ -551,7 +571,7 @@ impl LedgerDriver {
     /// Returns whether [`LedgerDriver::poll_outgoing`], which does bounded work per call, has more
     /// to do.
     pub fn has_due(&self, now: Millis) -> bool {
-        self.ledger.has_due(now) && self.may_send(now)
+        self.ledger.has_due() && self.may_send(now)
     }
 
     fn may_send(&self, now: Millis) -> bool {

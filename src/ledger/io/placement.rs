@@ -88,9 +88,15 @@ impl Placement {
             self.shared_series_percent(id, other) < Some(REPLICA_OVERLAP_PERCENT_MIN)
                 && so_far >= Some(REPLICA_OVERLAP_PERCENT_MIN)
         };
-        // While the endpoints fail, a source retries its first requests, which show few series.
-        let is_held_up =
-            |other: SourceId| ledger.is_failing() && !self.overlap_counts.contains_key(&other);
+        // While the endpoints fail, a source retries its first requests, which show few series. A
+        // replica's would at least be among this source's.
+        let shares_any = |other: SourceId| {
+            self.overlap_counts[&id].has_any_with(other)
+                || ledger.overlap(other).is_some_and(|it| it.has_any_with(id))
+        };
+        let is_held_up = |other: SourceId| {
+            ledger.is_failing() && !self.overlap_counts.contains_key(&other) && shares_any(other)
+        };
         let can_compare = promoted.is_none_or(|(_, it)| {
             it.newest_sample().is_some() && !is_undecided(it.id) && !is_held_up(it.id)
         });

@@ -19,11 +19,16 @@ pub struct SampleCounts {
     /// Discarded samples that are older than the first sample that the ledger stored of their
     /// series, counted once per round. The storage may have those rounds from earlier.
     pub before_first: u64,
+    /// A standby's samples that were given up, because the storage answered them with 5xx or 429
+    /// while it took the promoted source's.
+    pub refused: u64,
+    /// Samples that an operator has given up.
+    pub skipped: u64,
 }
 
 impl SampleCounts {
     /// Returns the samples that the storage may lack, by the label of their cause.
-    pub fn missed(&self) -> [(&'static str, u64); 6] {
+    pub fn missed(&self) -> [(&'static str, u64); 8] {
         [
             ("rejected", self.rejected),
             ("denied", self.denied),
@@ -32,6 +37,8 @@ impl SampleCounts {
             // A series that the promoted source lacks on purpose is no loss. Dashboards may still ask for the label.
             ("withheld", 0),
             ("before_first", self.before_first),
+            ("refused", self.refused),
+            ("skipped", self.skipped),
         ]
     }
 }

@@ -2,12 +2,14 @@
 
 use crate::ledger::state::held::RequestId;
 
-/// Discarded samples that are reported to operators as lost, by cause: they arrived too late, or
-/// were dropped after a 429.
+/// Discarded samples that are reported to operators as lost, by cause.
 #[derive(Debug, Default)]
 pub struct ListedMisses {
     pub late: Missed,
     pub throttled: Missed,
+    /// A standby's samples that the endpoints kept refusing.
+    pub refused: Missed,
+    pub skipped: Missed,
 }
 
 /// The samples that were given up for one reason.

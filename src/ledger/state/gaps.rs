@@ -3,6 +3,9 @@
 //! A sample that is older than the stored one is nearly always covered. But it may be the only
 //! sample for a round that was no longer awaited, for example because its source was lost. Only the
 //! recorded gaps distinguish the two cases.
+//!
+//! A gap may look intentional, as after a standby's stale marker. That says nothing against a sample
+//! of the promoted source, so such gaps are recorded too, and count only for that source.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,13 +22,29 @@ const GAP_BYTES: usize = 80;
 /// Start of a gap that has no stored sample before it; earlier than any timestamp.
 const NO_BEGIN: i64 = -2 * Stamp::TIME_MAX;
 
+/// Whether rounds are missing in a gap, as far as the rule could tell when it was recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapKind {
+    Missed,
+    Intentional,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    begin: i64,
+    /// Up to this time the rounds are absent on purpose, or have been counted as lost.
+    settled_until: i64,
+}
+
 /// The recent time ranges in which no sample of a series was stored, for all series of a group.
 #[derive(Debug, Default)]
 pub struct Gaps {
     /// The start of each gap, keyed by series and end. Both are times of stored samples.
-    begins: BTreeMap<(SeriesIndex, i64), i64>,
+    begins: BTreeMap<(SeriesIndex, i64), Gap>,
     /// The keys of `begins`, oldest first. Some of these gaps have since been filled.
     order: VecDeque<(Millis, SeriesIndex, i64)>,
+    /// The latest end of a gap that was evicted.
+    forgotten_until: Option<i64>,
 }
 
 impl Gaps {
@@ -34,17 +53,29 @@ impl Gaps {
     pub fn on_stored(
         &mut self,
         series: SeriesIndex,
-        [begin, end]: [i64; 2],
+        ([begin, end], kind): ([i64; 2], GapKind),
         interval: Interval,
         now: Millis,
     ) {
+        let settled_until = if kind == GapKind::Missed { NO_BEGIN } else { end };
+        self.insert(series, (Gap { begin, settled_until }, end), interval, now);
+    }
+
+    fn insert(
+        &mut self,
+        series: SeriesIndex,
+        (gap, end): (Gap, i64),
+        interval: Interval,
+        now: Millis,
+    ) {
+        let begin = gap.begin;
         if end - begin <= interval.gap {
             return;
         }
         if let Some((&key, _)) = self.begins.range((series, begin + 1)..(series, end)).next() {
             self.begins.remove(&key);
         }
-        if self.begins.insert((series, end), begin).is_none() {
+        if self.begins.insert((series, end), gap).is_none() {
             if self.order.len() == GAPS_MAX {
                 self.forget_oldest();
             }
@@ -58,9 +89,12 @@ impl Gaps {
         series: SeriesIndex,
         time: i64,
         interval: Interval,
-    ) -> Option<[i64; 2]> {
-        let (&(_, end), &begin) = self.begins.range((series, time)..=(series, i64::MAX)).next()?;
-        (time - begin > interval.half() && end - time > interval.half()).then_some([begin, end])
+    ) -> Option<([i64; 2], GapKind)> {
+        let (&(_, end), &Gap { begin, settled_until }) =
+            self.begins.range((series, time)..=(series, i64::MAX)).next()?;
+        let kind = if time > settled_until { GapKind::Missed } else { GapKind::Intentional };
+        (time - begin > interval.half() && end - time > interval.half())
+            .then_some(([begin, end], kind))
     }
 
     /// Records the time before a series' first stored sample as a gap, unless already recorded.
@@ -72,18 +106,28 @@ impl Gaps {
         now: Millis,
     ) {
         let oldest = self.begins.range((series, i64::MIN)..=(series, i64::MAX)).next();
-        if oldest.is_none_or(|(_, begin)| *begin != NO_BEGIN) {
-            self.on_stored(series, [NO_BEGIN, first], interval, now);
+        if oldest.is_none_or(|(_, it)| it.begin != NO_BEGIN) {
+            self.on_stored(series, ([NO_BEGIN, first], GapKind::Missed), interval, now);
         }
     }
 
-    /// Splits a gap at a late sample that was stored, or counted as lost.
+    /// Splits a gap at a late sample that was stored.
     pub fn fill(&mut self, series: SeriesIndex, time: i64, interval: Interval, now: Millis) {
-        if let Some([begin, end]) = self.gap_containing(series, time, interval) {
-            self.begins.remove(&(series, end));
-            self.on_stored(series, [begin, time], interval, now);
-            self.on_stored(series, [time, end], interval, now);
+        if let Some(([_, end], _)) = self.gap_containing(series, time, interval)
+            && let Some(gap) = self.begins.remove(&(series, end))
+        {
+            self.insert(series, (gap, time), interval, now);
+            self.insert(series, (Gap { begin: time, ..gap }, end), interval, now);
         }
+    }
+
+    /// Records that a round of a gap, and all before it, need not be counted as lost again. Returns
+    /// whether it had to be.
+    pub fn on_lost(&mut self, series: SeriesIndex, time: i64, interval: Interval) -> bool {
+        let missed =
+            self.gap_containing(series, time, interval).filter(|it| it.1 == GapKind::Missed);
+        let gap = missed.and_then(|([_, end], _)| self.begins.get_mut(&(series, end)));
+        gap.map(|it| it.settled_until = time + interval.half()).is_some()
     }
 
     /// Evicts the oldest gaps while `is_due(recorded_at, end)` is true. A gap must not outlive its
@@ -95,9 +139,16 @@ impl Gaps {
     }
 
     fn forget_oldest(&mut self) {
-        if let Some((_, series, end)) = self.order.pop_front() {
-            self.begins.remove(&(series, end));
+        if let Some((_, series, end)) = self.order.pop_front()
+            && self.begins.remove(&(series, end)).is_some()
+        {
+            self.forgotten_until = self.forgotten_until.max(Some(end));
         }
+    }
+
+    /// Returns the time before which a round may be missing although no gap contains it.
+    pub fn forgotten_until(&self) -> i64 {
+        self.forgotten_until.unwrap_or(i64::MIN)
     }
 
     pub fn bytes(&self) -> usize {

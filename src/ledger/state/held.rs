@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::base::time::Millis;
 use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
-use crate::ledger::state::retries::Fingerprint;
+use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::Slot;
 use crate::ledger::state::targets::Scope;
@@ -75,9 +75,21 @@ pub struct HeldSample {
     pub follows_value: bool,
     /// The rule has chosen a newer sample over this one, so it cannot fill a gap.
     pub is_passed_over: bool,
+    /// The sample is in flight ahead of a standby's earlier ones. If it fails, those keep their turn.
+    pub is_overtaking: bool,
 }
 
 const _: () = assert!(size_of::<HeldSample>() == 32);
+
+/// Who must see to it that a request is delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Custody {
+    /// The source waits for the endpoints' response, or got a 5xx or a 429. A request that another
+    /// process has sent, and has not held, counts too.
+    Sender,
+    /// The source has got a 2xx.
+    Ledger,
+}
 
 #[derive(Debug)]
 pub struct HeldRequest {
@@ -87,8 +99,9 @@ pub struct HeldRequest {
     pub samples: Vec<HeldSample>,
     /// Number of unsettled samples plus [pins](HeldRequests::pin).
     unsettled: usize,
-    /// Timestamp of the oldest sample.
+    /// Timestamps of the oldest and the newest sample.
     pub oldest: i64,
+    pub newest: i64,
     /// Timestamp of the oldest sample that carries the time of a scrape.
     pub oldest_scraped: Option<i64>,
     /// The time that the source's scrapes had reached on arrival. Earlier samples count as having
@@ -103,12 +116,22 @@ pub struct HeldRequest {
     deferrals: u8,
     /// The source has sent these samples before.
     pub is_retry: bool,
+    /// Another process has held this request.
+    pub is_inherited: bool,
     /// The proxy generated this request: its stale markers end series that no source will end.
     pub is_own: bool,
     /// Some samples could not be sent immediately.
     pub has_waited: bool,
-    /// The source got a 5xx, and is expected to retry the request by this time.
-    pub retry_deadline: Millis,
+    /// The source's response waits until the samples are sent. See [`pacing`](super::pacing).
+    pub is_paced: bool,
+    /// The promoted source's samples may wait no longer, as of the last tick.
+    pub is_overdue: bool,
+    pub custody: Custody,
+    pub retry: Retry,
+    /// Some samples wait for the ledger's next attempt.
+    pub awaits_retry: bool,
+    /// The length of the group's [outages](super::outage) before the request arrived.
+    pub stopped_before: Millis,
     /// The sources that the samples wait for, each with the earliest
     /// [required watermark](crate::ledger::state::sources::required_watermark).
     pub awaited: Vec<(Slot, i64)>,
@@ -117,6 +140,11 @@ pub struct HeldRequest {
 }
 
 impl HeldRequest {
+    /// Returns whether the request has failed without having been acknowledged.
+    pub fn is_senders_business(&self) -> bool {
+        self.custody == Custody::Sender && self.retry.has_failed()
+    }
+
     /// Records that a sample waits until `due`, or until the awaited source passes the watermark.
     pub fn on_waiting(&mut self, awaited: Option<(Slot, i64)>, due: Millis) {
         self.due = self.due.min(due);
@@ -164,12 +192,19 @@ impl HeldRequests {
     /// Adds a request, which is kept at least until `unpin`. Its samples are not linked into their
     /// series yet. Samples that are already settled are mere placeholders that keep the indices
     /// valid.
-    pub fn add(&mut self, source: Slot, samples: Vec<HeldSample>, arrived: Millis) -> RequestIndex {
+    pub fn add(
+        &mut self,
+        source: Slot,
+        samples: Vec<HeldSample>,
+        arrived: Millis,
+        stopped_before: Millis,
+    ) -> RequestIndex {
         self.next_id += 1;
         self.bytes += size_of::<HeldRequest>() + size_of_val(&samples[..]);
         let unsettled = samples.iter().filter(|it| it.state != State::Settled);
-        let (unsettled, oldest) =
-            unsettled.fold((1, i64::MAX), |(count, oldest), it| (count + 1, it.time.min(oldest)));
+        let (unsettled, oldest, newest) = unsettled.fold((1, i64::MAX, i64::MIN), |all, it| {
+            (all.0 + 1, it.time.min(all.1), it.time.max(all.2))
+        });
         let request = HeldRequest {
             id: RequestId(self.next_id),
             source,
@@ -179,15 +214,22 @@ impl HeldRequests {
             awaited: Vec::new(),
             due: Millis(u64::MAX),
             oldest,
+            newest,
             oldest_scraped: None,
             reached: i64::MIN,
             position: i64::MAX,
             throttled: None,
             deferrals: 0,
             is_retry: false,
+            is_inherited: false,
             is_own: false,
             has_waited: false,
-            retry_deadline: Millis(0),
+            is_paced: false,
+            is_overdue: false,
+            custody: Custody::Ledger,
+            retry: Retry::default(),
+            awaits_retry: false,
+            stopped_before,
         };
         let index = self.free.pop().unwrap_or_else(|| {
             self.all.push(None);
@@ -434,9 +476,11 @@ impl HeldRequests {
         }
     }
 
-    /// Returns the oldest request that is ready or deferred.
-    pub fn oldest_ready_or_deferred(&self) -> Option<RequestId> {
-        self.deferred.keys().map(|(_, id)| id).chain(self.ready.keys().next()).min().copied()
+    /// Returns the oldest request that is ready, deferred, or pauses before a retry.
+    pub fn oldest_unsent(&self) -> Option<RequestId> {
+        let pausing = self.iter().filter(|(_, it)| it.awaits_retry).map(|(_, it)| &it.id);
+        let deferred = self.deferred.keys().map(|(_, id)| id);
+        deferred.chain(self.ready.keys().next()).chain(pausing).min().copied()
     }
 
     /// Returns the ID of the newest request.

@@ -279,6 +279,12 @@ impl IntervalEstimator {
         self.distances()[3].0 > 0
     }
 
+    /// Returns whether the interval has been seen twice, and so is not that of an off-schedule scrape.
+    pub fn has_recurred(&self) -> bool {
+        let shortest = self.shortest();
+        shortest.0 > 0 && self.distances().iter().filter(|it| **it == shortest).count() > 1
+    }
+
     /// Returns whether every distance is a multiple of the interval, so that a long one proves
     /// missed scrapes. The timestamps of cAdvisor's samples and vmagent's stale markers match no
     /// scrape.

@@ -1,5 +1,6 @@
 //! The data that the [rule](super::rule) reads: series, targets and their scrapes, sources, and held requests.
 
+pub mod absence;
 pub mod clocks;
 pub mod counters;
 pub mod gaps;
@@ -7,7 +8,9 @@ pub mod held;
 pub mod intervals;
 pub mod label_watch;
 pub mod link;
+pub mod outage;
 pub mod overlap;
+pub mod pacing;
 pub mod progress;
 pub mod retries;
 pub mod scrapes;

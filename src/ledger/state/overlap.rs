@@ -72,6 +72,11 @@ impl<S: Copy + Eq> OverlapCount<S> {
         (common.map_or(0, |(_, count)| *count) * 100 / self.samples.max(1)) as usize
     }
 
+    /// Returns whether the other source sends any of the series too.
+    pub fn has_any_with(&self, other: S) -> bool {
+        self.common.iter().any(|(known, _)| *known == other)
+    }
+
     /// Returns the sources that send most of the series too.
     pub fn sharing(&self) -> Vec<S> {
         self.common.iter().filter(|it| 2 * it.1 > self.samples).map(|it| it.0).collect()

@@ -1,4 +1,4 @@
-//! How far a source has come, and why it is behind.
+//! How far a source has come.
 //!
 //! # Watermark
 //!
@@ -11,24 +11,13 @@
 //!
 //! # Backlog
 //!
-//! A source may be behind because of the endpoints, or for reasons of its own.
-//!
-//! After an hour's outage a standby has an hour of samples in its WAL, which may fill an hour that
-//! the promoted source has lost. The wait for that standby must outlast `--hold-window`. A standby
-//! on a slow link can be an hour behind too, but waiting for it would only delay the promoted
-//! source.
-//!
-//! The wait for a backlog is extended when the ledger accepts new samples of it. A refused request
-//! extends it too, if held samples wait for the endpoints or for the leader, or if new samples of any
-//! backlog were accepted within the last window. So retries alone prolong no wait by more than a
-//! window, and a held sample and the request that it blocks cannot wait for each other forever.
+//! The samples that a source had when it was last told to retry are its *backlog*.
 //!
 //! A request's *position* is the time that its remote-write shard has reached. Unlike the request's
 //! oldest sample, it is not affected by a few old timestamps.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::limits::SENDER_BACKOFF_MAX;
 use crate::base::time::Millis;
 use crate::ledger::state::link::SeriesIndex;
 
@@ -130,7 +119,7 @@ impl Watermark {
 /// Every shard of a source pushes within this time, even after vmagent's longest backoff.
 const SHARDS_PUSH_WITHIN: Millis = Millis(60_000);
 
-/// Tracks how far a source is behind and why, to decide how long other samples wait for it.
+/// Tracks how far a source is behind.
 #[derive(Debug, Default)]
 pub struct Backlog {
     /// The lowest timestamp that a shard had reached in the previous minute-long period; then the
@@ -138,21 +127,14 @@ pub struct Backlog {
     slowest: (Option<i64>, Option<(Millis, i64)>),
     /// Wall-clock time of the last delay. Older samples count as backlog.
     backlog_until: Option<i64>,
-    /// The deadline of the wait for each delayed request, and its position. Both ascend.
-    delays: VecDeque<(Millis, i64)>,
-    /// Since when all of the source's samples have been older than the window, without any delay
-    /// caused by the endpoints.
-    lags_since: Option<Millis>,
-    /// The source was asked to retry, and has neither pushed nor been declared lost since.
-    is_retry_expected: bool,
+    /// When new samples last arrived or were stored, on the [clock that an outage stops](super::outage).
+    pub advanced_at: Millis,
 }
 
 impl Backlog {
-    /// Records a request that was refused because the endpoints are failing or catching up. Its
-    /// retry is awaited until `due`.
-    pub fn on_delayed(&mut self, position: i64, present: i64, due: Millis) {
-        (self.backlog_until, self.is_retry_expected) = (Some(present), true);
-        self.await_next(position, due);
+    /// Records that the source was told to retry a request.
+    pub fn on_told_to_retry(&mut self, present: i64) {
+        self.backlog_until = Some(present);
     }
 
     /// Records the timestamp that a shard has reached with a request of new samples, accepted or
@@ -164,9 +146,6 @@ impl Backlog {
             }
             (_, last) => (last.map(|(_, slowest)| slowest), Some((now, position))),
         };
-        if self.is_backlog(position) {
-            self.lags_since = None;
-        }
     }
 
     /// Returns whether a request at this position has had to wait for the endpoints.
@@ -178,52 +157,6 @@ impl Backlog {
     pub fn slowest_position(&self) -> Option<i64> {
         let (before, last) = self.slowest;
         last.map(|(_, slowest)| slowest.min(before.unwrap_or(slowest)))
-    }
-
-    /// Awaits the request that continues from this position until `due`.
-    pub fn await_next(&mut self, position: i64, due: Millis) {
-        while self.delays.back().is_some_and(|(_, later)| *later >= position) {
-            self.delays.pop_back();
-        }
-        self.delays.push_back((due, position));
-        self.lags_since = None;
-    }
-
-    /// Records a request. `is_late` means that even the source's newest sample is older than the
-    /// window.
-    pub fn on_request(&mut self, is_late: bool, now: Millis) {
-        while self.delays.front().is_some_and(|(due, _)| *due <= now) {
-            self.delays.pop_front();
-        }
-        self.is_retry_expected = false;
-        self.lags_since = is_late.then(|| self.lags_since.unwrap_or(now));
-    }
-
-    /// Records that the source was declared lost. A source that comes back gets a new window to
-    /// catch up.
-    pub fn on_lost(&mut self) {
-        (self.lags_since, self.is_retry_expected) = (None, false);
-    }
-
-    /// Returns the deadline for samples up to `time`, if the endpoints have kept the source from
-    /// sending them.
-    pub fn awaited_until(&self, time: i64, now: Millis) -> Option<Millis> {
-        let earlier = self.delays.partition_point(|(_, position)| *position <= time);
-        let (due, _) = *self.delays.get(earlier.checked_sub(1)?)?;
-        // The election may take longer than a window to declare a hanging source lost.
-        Some(due)
-            .filter(|due| now < *due)
-            .or(self.is_retry_expected.then(|| now.after(SENDER_BACKOFF_MAX)))
-    }
-
-    /// Returns false if [`Backlog::awaited_until`] would return `None` for every time.
-    pub fn may_be_awaited(&self) -> bool {
-        !self.delays.is_empty()
-    }
-
-    /// Returns whether the source has had a whole window to catch up, and has not.
-    pub fn lags(&self, window: Millis, now: Millis) -> bool {
-        self.lags_since.is_some_and(|since| now.since(since) >= window)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Retries after a 5xx or a 429: those that a source owes, and the ledger's own [`Backoff`].
+//! Retries after a 5xx or a 429: those that a source owes, and the ledger's own [`Retry`].
 //!
 //! A shard sends nothing else until its request is accepted. So a refused request that is never
 //! retried shows that the source has restarted, and has lost the samples queued behind it. Another
@@ -139,66 +139,41 @@ impl Retries {
     }
 }
 
-/// The pause before a group's held samples are sent again, and how long errors have lasted.
-#[derive(Debug, Default)]
-pub struct Backoff {
-    pause: Millis,
-    paused_until: Millis,
-    /// Time of the first error since the endpoints last accepted a request.
-    failing_since: Option<Millis>,
-    /// Time of the first 429 in a streak, and the time until which another 429 extends the streak.
-    throttled: Option<(Millis, Millis)>,
+/// The failures of one held request, and when it is tried again.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retry {
+    /// The time of the first failure, or of the last one in an outage. `None`: it has not failed.
+    pub failing_since: Option<Millis>,
+    pub failed_at: Millis,
+    pub due: Millis,
+    pub pause: Millis,
+    /// The endpoints have taken another request between two failures of this one.
+    pub is_singled_out: bool,
 }
 
-impl Backoff {
-    pub fn is_paused(&self, now: Millis) -> bool {
-        now < self.paused_until
-    }
-
-    /// Returns whether the endpoints' last response was a retryable error.
-    pub fn is_failing(&self) -> bool {
+impl Retry {
+    pub fn has_failed(&self) -> bool {
         self.failing_since.is_some()
     }
 
-    /// Returns how long every request to the endpoints has been failing.
-    pub fn failing_for(&self, now: Millis) -> Option<Millis> {
-        self.failing_since.map(|since| now.since(since))
-    }
-
-    /// Like [`Backoff::is_failing`], and also true between the 429s of a rate limit.
-    pub fn is_refusing(&self, now: Millis) -> bool {
-        self.is_failing() || self.throttled_for(now).is_some()
-    }
-
-    /// Returns the time for which the endpoints have been throttling.
-    pub fn throttled_for(&self, now: Millis) -> Option<Millis> {
-        self.throttled.filter(|(_, end)| now <= *end).map(|(since, _)| now.since(since))
-    }
-
-    /// Resets the backoff after a final response from the endpoints.
-    pub fn on_taken(&mut self) {
-        (self.pause, self.failing_since) = (Millis(0), None);
-    }
-
-    /// Doubles the pause after a retryable error, and honours `Retry-After`.
-    pub fn on_refused(&mut self, retry_after: Option<Millis>, now: Millis) {
-        self.failing_since.get_or_insert(now);
-        // Requests that were in flight together have failed together.
-        if !self.is_paused(now) {
-            self.pause = self.pause.times(2).clamp(REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX);
-        }
+    /// Doubles the pause, and honours `Retry-After`. `taken_at` is the last success of another
+    /// request before this attempt.
+    pub fn on_failed(
+        &mut self,
+        retry_after: Option<Millis>,
+        taken_at: Option<Millis>,
+        is_outage: bool,
+        now: Millis,
+    ) {
+        self.is_singled_out |= self.has_failed() && taken_at > self.failing_since;
+        self.failing_since = self.failing_since.filter(|_| !is_outage).or(Some(now));
+        self.pause = self.pause.times(2).clamp(REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX);
         let pause = self.pause.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
-        self.paused_until = self.paused_until.max(now.after(pause));
+        (self.failed_at, self.due) = (now, now.after(pause));
     }
 
-    pub fn on_throttled(&mut self, retry_after: Option<Millis>, now: Millis) {
-        // A sender that drops throttled requests does not back off, and its 429s must not postpone
-        // the held requests forever.
-        if !self.is_paused(now) || self.throttled_for(now).is_none() {
-            self.on_refused(retry_after, now);
-        }
-        let since = now.since(self.throttled_for(now).unwrap_or_default());
-        // Some requests get through any rate limit, so a single success does not end the streak.
-        self.throttled = Some((since, self.paused_until.after(REPLAY_BACKOFF_MAX.times(2))));
+    /// Returns whether the request has kept failing for this long, while the endpoints took others.
+    pub fn is_refused_alone_for(&self, span: Millis) -> bool {
+        self.is_singled_out && self.failing_since.is_some_and(|it| self.failed_at.since(it) >= span)
     }
 }

@@ -279,14 +279,18 @@ impl Series {
         }
     }
 
-    /// Forgets the samples after `time`: their source's clock was wrong.
-    pub fn forget_after(&mut self, time: i64) {
+    /// Forgets the stored sample, and the newest of `source`, if they are after `time`: a clock was
+    /// wrong.
+    pub fn forget_after(&mut self, time: i64, source: Slot) {
         if self.stored.time() > time {
             self.stored = Stamp::NONE;
             self.past =
                 StoredHistory { is_mixed: self.is_mixed(), ..StoredHistory::default() }.pack();
         }
-        self.newest.iter_mut().filter(|it| it.time() > time).for_each(|it| *it = Stamp::NONE);
+        self.newest
+            .iter_mut()
+            .filter(|it| it.time() > time && it.source() == source)
+            .for_each(|it| *it = Stamp::NONE);
     }
 
     /// Returns the time of the first stored value. The ledger does not know what the storage has before it.

@@ -7,7 +7,10 @@
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::reports::counts::SampleCounts;
+use crate::ledger::reports::flow::RefusalStreak;
+use crate::ledger::state::absence::Absence;
 use crate::ledger::state::overlap::OverlapCount;
+use crate::ledger::state::pacing::Pacing;
 use crate::ledger::state::progress::{Backlog, Tail, Watermark};
 use crate::ledger::state::retries::Retries;
 
@@ -65,10 +68,17 @@ pub struct Source {
     pub scraped: Watermark,
     /// The refused requests that the source is expected to retry.
     pub retries: Retries,
-    /// How far the source is behind, and whether the endpoints caused that.
+    /// How far the source is behind.
     pub backlog: Backlog,
-    /// The latest [`required_watermark`] that a held sample waits for this source to pass, as of the last tick.
-    pub awaited_up_to: Option<i64>,
+    /// The [position](crate::ledger::state::progress#backlog) of its latest request, accepted or not.
+    pub position: i64,
+    /// The latest rounds for which the source has no `up`.
+    pub absence: Option<Absence>,
+    /// A wait for this standby has run out, and none begins until it has caught up.
+    pub is_left_behind: bool,
+    pub pacing: Pacing,
+    /// Its refusals while it is promoted, for the status.
+    pub flow: RefusalStreak,
     /// The oldest timestamp in the source's first request since this node began tracking the group.
     pub first: Option<i64>,
     /// The newest timestamp in any of the source's requests.
@@ -148,6 +158,11 @@ impl Source {
         (self.oldest.time() != i64::MIN).then_some(self.oldest.time())
     }
 
+    /// Like [`Source::watermark`], but an exporter's or a rule's old timestamps do not hold it back.
+    pub fn scrapes_watermark(&self) -> Option<i64> {
+        Some(self.watermark()? + self.old_timestamps_ms())
+    }
+
     /// Returns how far old timestamps, as from a rule with a `query_offset`, hold the watermark
     /// back.
     pub fn old_timestamps_ms(&self) -> i64 {
@@ -179,11 +194,11 @@ pub struct Sources(Vec<Source>);
 
 impl Sources {
     /// Updates the ranks from all sources that the election knows, best first.
-    pub fn on_election(&mut self, ranked: &[RankedSource]) {
+    pub fn on_election(&mut self, ranked: &[RankedSource], present: i64) {
         let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
         let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
         for source in self.0.iter_mut().filter(|source| !is_known(source)) {
-            (source.rank, source.is_live, source.replicas) = (usize::MAX, false, Vec::new());
+            (source.rank, source.is_live) = (usize::MAX, false);
         }
         let mut slots = Vec::with_capacity(ranked.len());
         for (rank, source) in ranked.iter().enumerate() {
@@ -193,21 +208,21 @@ impl Sources {
                 (source.seat, source.defers_to_preferred);
             if !source.is_live {
                 self[slot].back_since = None;
-                self[slot].backlog.on_lost();
             }
             slots.push(slot);
         }
-        for (source, slot) in ranked.iter().zip(&slots) {
+        // A forgotten source has replicas too. Without them it would count as promoted.
+        for source in &mut self.0 {
             let is_replica = |other: &RankedSource| {
                 other.seat == source.seat && other.is_live && other.id != source.id
             };
             let replicas = ranked.iter().zip(&slots).filter(|(other, _)| is_replica(other));
-            self[*slot].replicas = replicas.map(|(_, slot)| *slot).collect();
+            source.replicas = replicas.map(|(_, slot)| *slot).collect();
         }
         for (seat, old) in before {
             if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
                 let is_replica = self[old].seat == seat;
-                self[new].predecessor = is_replica.then_some((old, self[old].reached));
+                self[new].predecessor = is_replica.then_some((old, self[old].reached.min(present)));
             }
         }
     }
@@ -241,7 +256,11 @@ impl Sources {
             scraped: Watermark::NONE,
             retries: Retries::default(),
             backlog: Backlog::default(),
-            awaited_up_to: None,
+            position: i64::MIN,
+            absence: None,
+            is_left_behind: false,
+            pacing: Pacing::default(),
+            flow: RefusalStreak::default(),
             held_requests: 0,
             replays: 0,
             counts,
@@ -282,8 +301,13 @@ impl Sources {
         self.0.iter().filter(|source| source.rank != usize::MAX)
     }
 
+    /// Returns every slot, including unused ones.
+    pub fn all(&self) -> impl Iterator<Item = Slot> + use<> {
+        (0..self.0.len() as u16).map(Slot)
+    }
+
     pub fn live(&self) -> impl Iterator<Item = Slot> {
-        (0..self.0.len() as u16).map(Slot).filter(|slot| self[*slot].is_live)
+        self.all().filter(|slot| self[*slot].is_live)
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Source> {
@@ -314,6 +338,11 @@ impl Sources {
         self.0.iter().any(|it| it.replays > 0 && it.seat == self[slot].seat)
     }
 
+    /// Returns whether a batch of held samples is in flight for another source in this source's seat.
+    pub fn has_fills_for(&self, slot: Slot) -> bool {
+        self.all().any(|it| it != slot && self[it].replays > 0 && self[it].seat == self[slot].seat)
+    }
+
     /// Returns whether another live source in this source's current or last seat may have valid
     /// credentials. A source that is only expected does not count: it may never appear.
     pub fn has_undenied_replica(&self, slot: Slot) -> bool {
@@ -324,7 +353,7 @@ impl Sources {
     /// Returns a time after which only `own` has sent samples of a series to the endpoints. `newest_of` gives the
     /// newest sample of each sender that the series remembers.
     pub fn others_sent_until(&self, own: Slot, newest_of: impl Fn(Slot) -> Option<i64>) -> i64 {
-        let others = (0..self.0.len() as u16).map(Slot).filter(|it| *it != own);
+        let others = self.all().filter(|it| *it != own);
         let until = |other: Slot| match newest_of(other) {
             Some(newest) => Some(newest.min(self[other].sent_until)),
             None => (self[other].seat == self[own].seat).then_some(self[other].sent_until),

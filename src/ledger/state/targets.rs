@@ -290,6 +290,19 @@ impl Targets {
         all.any(|it| it.estimator.is_confirmed() && it.estimator.interval() == interval)
     }
 
+    /// Returns whether a series' interval has been seen twice, in the series or in its target's `up`.
+    pub fn is_interval_certain(&self, scope: Scope, series: IntervalEstimator) -> bool {
+        let ups = self.target(scope).scrapes.iter().filter(|it| it.up != SeriesIndex::NONE);
+        let mut ups = ups.map(|it| it.estimator);
+        ups.clone().all(|it| it.has_recurred())
+            && (series.has_recurred() || ups.any(|it| it.interval() == series.interval()))
+    }
+
+    /// Returns whether a series' interval may still be the distance across a gap.
+    pub fn may_interval_be_too_long(&self, scope: Scope, series: IntervalEstimator) -> bool {
+        !series.is_confirmed() && !self.is_interval_certain(scope, series)
+    }
+
     /// Returns whether a better source has scraped the round of a sample.
     pub fn presence(&self, scope: Scope, question: PresenceQuery) -> Presence {
         let all = &self.target(scope).scrapes;

@@ -4,7 +4,9 @@
 //! source gets the endpoint's response. If only some are, they are re-encoded, and the endpoint's
 //! 2xx is replaced by our own, with the counts of the whole request.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use crate::base::limits::SENDER_LAG_MAX;
 use crate::cluster::io::cluster_sync::ClusterMode;
@@ -17,6 +19,8 @@ use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message, OutgoingC
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::{IntakeOutcome, LedgerDriver, Outgoing, Path};
 use crate::ledger::io::registry::LedgerHandle;
+use crate::ledger::state::held::RequestId;
+use crate::ledger::state::pacing::PACED_MAX;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::{CoreHandle, ReaderPlace};
 use crate::proxy::fan_out::{self, FanOutResult, RetryOwner, SourceAnswer};
@@ -68,6 +72,8 @@ struct LedgerAdmission {
     to_send: Option<(Outgoing, WriteRequest)>,
     /// The ledger holds some of the request's samples for a later decision.
     is_held: bool,
+    /// The response waits until the held samples of this request are sent.
+    paced: Option<RequestId>,
     /// The request's numbers of samples, histograms and exemplars, for a 2.0 response.
     counts: Option<Counts>,
     /// The whole request as the ledger stores it. Some series may have had a label restored.
@@ -103,18 +109,23 @@ impl SourceConn {
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
         };
-        let LedgerAdmission { to_send, is_held, counts, request } =
+        let LedgerAdmission { to_send, is_held, paced, counts, request } =
             self.ask_ledger(arrival).await?;
         let (seat, source) = (self.resolver.group(), self.resolver.source());
         // A slow or failing disk must not block the promoted source's data.
         let is_promoted = self.resolver.is_promoted();
         let wait = if is_promoted { WriteWait::WhileFast } else { WriteWait::UntilWritten };
-        let recorded = (is_held && core.journal.is_enabled())
-            .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
-        let answer = match to_send {
-            Some((outgoing, request)) => Some(self.send_batch(outgoing, &request, is_held).await?),
-            None => None,
+        let (answer, is_acknowledged) = match to_send {
+            Some((outgoing, request)) => {
+                let (answer, outcome) = self.send_batch(outgoing, &request, is_held).await;
+                (Some(answer?), !matches!(outcome, Answer::Failed { .. }))
+            }
+            None => (None, true),
         };
+        // Only now: the next process would retry a recorded request for good, although its sender
+        // has got a 5xx and may have been mended since.
+        let recorded = (is_held && is_acknowledged && core.journal.is_enabled())
+            .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
         match recorded {
             Some(Ok((written, copy))) => {
                 written.wait(&core).await?;
@@ -125,6 +136,9 @@ impl SourceConn {
             Some(Err(refusal)) if !is_promoted => return Err(refusal.into()),
             Some(Err(_)) | None => {}
         }
+        if let Some(request) = paced.filter(|_| is_acknowledged) {
+            self.wait_until_sent(request).await;
+        }
         drop(in_flight);
         if let Some(answer) = answer {
             return self.answer_forwarded((inbound, &write), answer, counts).await;
@@ -133,6 +147,22 @@ impl SourceConn {
         core.handle.counters.add(Counter::Covered, u64::from(!is_held));
         let outcome = if is_held { RequestOutcome::Held } else { RequestOutcome::Covered };
         self.answer_write((inbound, &write), counts, outcome).await
+    }
+
+    /// Delays the response to a [paced](crate::ledger::state::pacing) request.
+    async fn wait_until_sent(&self, request: RequestId) {
+        let (core, shared) = (&self.core, self.resolver.ledger());
+        let due = core.now().after(PACED_MAX);
+        poll_fn(|context| {
+            let is_sent = shared.ledger.try_lock().is_some_and(|it| !it.is_held(request));
+            if is_sent || core.cached_now() >= due {
+                return Poll::Ready(());
+            }
+            // The 100 ms tick wakes the core.
+            core.parked.add(context.waker());
+            Poll::Pending
+        })
+        .await;
     }
 
     /// Decodes the request, lets the ledger decide, and encodes the samples to send.
@@ -173,7 +203,7 @@ impl SourceConn {
         outgoing: Outgoing,
         request: &WriteRequest,
         is_held: bool,
-    ) -> SourceAnswer {
+    ) -> (SourceAnswer, Answer) {
         let SourceConn { core, resolver, slot, .. } = self;
         let (seat, is_part) = (resolver.group(), outgoing.content != OutgoingContent::Whole);
         core.handle.counters.add(Counter::Filtered, u64::from(is_part));
@@ -188,14 +218,15 @@ impl SourceConn {
             fan_out::send(core, slot, seat, recorded_for, (request, RetryOwner::Ledger)).await;
         self.yield_if_catching_up().await;
         core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
-        match answer {
+        let answer = match answer {
             // The endpoint's 2xx covers only a part of the request, so we respond ourselves.
             Ok(Some((upstream, head))) if is_part && outcome == Answer::Stored => {
                 exchange::discard(&core.send_context(&core.config()), upstream, &head);
                 Ok(None)
             }
             answer => answer,
-        }
+        };
+        (answer, outcome)
     }
 }
 
@@ -249,8 +280,8 @@ impl Arrival {
         reader: &mut BodyReader,
     ) -> Result<LedgerAdmission, Refusal> {
         let Arrival { request, opened, written, core, .. } = self;
-        let (outgoing, is_held) = match intake {
-            IntakeOutcome::Taken { outgoing, is_held } => (outgoing, is_held),
+        let (outgoing, is_held, paced) = match intake {
+            IntakeOutcome::Taken { outgoing, is_held, paced } => (outgoing, is_held, paced),
             IntakeOutcome::Behind => return Err(Refusal::Behind),
             IntakeOutcome::TransferInProgress => return Err(Refusal::NoLeader),
             refused @ (IntakeOutcome::Ahead | IntakeOutcome::Full) => {
@@ -269,7 +300,7 @@ impl Arrival {
             // A decoded message can always be encoded. An undecodable request is sent unchanged.
             (outgoing, written.unwrap_or_else(|| request.clone()))
         });
-        Ok(LedgerAdmission { to_send, is_held, counts, request })
+        Ok(LedgerAdmission { to_send, is_held, paced, counts, request })
     }
 
     /// Restores the replica label on the series at these indices. Returns `None` if the label can't

@@ -191,9 +191,8 @@ fn the_last_sample_of_a_round_outlasts_a_time_in_which_all_replicas_are_denied()
     tokens.set(&["Bearer of-nobody"]);
     assert_eq!([pair.push("b", 6, "good"), pair.push("a", 6, "good")], [204, 401]);
     until("it is tried again and again", || storage.requests() >= 7 + 3);
-    assert_eq!(pair.push("a", 7, "good"), 503);
+    assert_eq!(pair.push("a", 7, "good"), 204);
     tokens.set(&["Bearer good"]);
-    pair.deliver("a", 7, "good");
     until("all arrive", || pair.rounds(&storage) == Vec::from_iter(0..8));
     pair.rig.stop();
 }

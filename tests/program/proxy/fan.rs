@@ -313,10 +313,11 @@ pub fn leave_in_doubt(proxy: &Proxy, status: &AtomicUsize) -> (Client, i64) {
     (b, start)
 }
 
-/// Samples that are stored after [`leave_in_doubt`] and one more scrape of the other source.
+/// Samples that are stored after [`leave_in_doubt`] and one more scrape of the other source. The
+/// doubtful request was not acknowledged, so it is forgotten, and the other source fills its round.
 pub fn after_doubt(start: i64) -> Vec<(i64, f64)> {
     let of_a = (0..6).map(|scrape| (start + scrape * 1000, 1.0));
-    let of_b = (5..7).map(|scrape| (start + scrape * 1000 + 600, 2.0));
+    let of_b = (4..7).map(|scrape| (start + scrape * 1000 + 600, 2.0));
     of_a.chain(of_b).collect()
 }
 
@@ -336,7 +337,7 @@ fn a_hand_over_sends_on_to_all_and_waits_for_all() {
         assert_eq!(b.ask(&write("b", 1, Protocol::V1, start + 6600, 2.0)).status, 204);
         let expected = after_doubt(start);
         for endpoint in [&one, &other] {
-            // The doubtful request comes again unchanged, before any newer one.
+            // A fill comes again until both have it, before any newer one.
             let mut stored = stored(endpoint);
             stored.dedup();
             assert_eq!(stored, expected);

@@ -149,6 +149,11 @@ impl Plan {
         });
         let of_series = |name: String| (1..=SCRAPES).map(move |at| (name.clone(), at));
         let all: BTreeSet<Point> = names(SERIES).into_iter().flat_map(of_series).collect();
+        // A retry that meets the proxy's own attempt is acknowledged and held, and so is what follows it.
+        until(&format!("SEED={seed} {way:?}: all is stored\n{self:?}"), || {
+            sleep(Duration::from_millis(50));
+            storage.points().len() >= all.len()
+        });
         let stored = storage.points();
         let wrong: Vec<_> = all.symmetric_difference(&stored).collect();
         assert!(wrong.is_empty(), "SEED={seed} {way:?}: missing or foreign: {wrong:?}\n{self:?}");

@@ -48,7 +48,9 @@ fn read_v1(body: &[u8]) -> Vec<Point> {
     v1::walk(body, &mut |series| {
         let number = series.labels().find(|(name, _)| *name == b"i").map(|(_, value)| value);
         let number = number.and_then(number_of).expect("the simulation writes it");
-        all.extend(series.samples().map(|sample| point(number, sample.timestamp_ms, sample.value)));
+        all.extend(
+            series.samples().filter_map(|sample| point(number, sample.timestamp_ms, sample.value)),
+        );
     })
     .expect("the simulation writes it");
     all
@@ -76,7 +78,7 @@ fn read_v2(body: &[u8]) -> Option<Vec<Point>> {
             let value = part(1).map_or(Ok(0.0), |value| value.double()).ok()?;
             // Time 0 is left out, as every zero is.
             let time = part(2).map_or(Ok(0), |time| time.int64()).ok()?;
-            all.push(point(number_of(pair[1])?, time, value));
+            all.extend(point(number_of(pair[1])?, time, value));
         }
     }
     Some(all)
@@ -86,8 +88,8 @@ fn number_of(text: &[u8]) -> Option<usize> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// The value shows whether the sample has come through unharmed.
-fn point(series: usize, at: i64, value: f64) -> Point {
-    assert!(value as i64 == at, "a value was changed: {value} at {at}");
-    Point { series, at }
+/// The value shows whether the sample has come through unharmed. A stale marker of the proxy's is no point.
+fn point(series: usize, at: i64, value: f64) -> Option<Point> {
+    assert!(value.is_nan() || value as i64 == at, "a value was changed: {value} at {at}");
+    (!value.is_nan()).then_some(Point { series, at })
 }

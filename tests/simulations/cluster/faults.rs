@@ -1,6 +1,7 @@
 //! Faults of a run, and their repair.
 
 use crate::cluster::disturbances::Cause;
+use crate::cluster::endpoint::Mood;
 use crate::cluster::group::Group;
 use crate::cluster::node::{Node, Relayed};
 use crate::cluster::plan::{Fault, LOST_PERCENT_HEAVY, Leased};
@@ -22,7 +23,7 @@ impl World {
             Fault::Kill(place) => self.kill(place),
             Fault::KillAll => (0..self.plan.nodes).for_each(|place| self.kill(place)),
             Fault::Vanish(place) => {
-                self.bury(place, Cause::Failed(place));
+                self.bury(place);
                 self.places[place].has_vanished = true;
                 self.places[place].folder = None;
             }
@@ -54,6 +55,9 @@ impl World {
             Fault::Reach(replica) => {
                 self.queues_of(replica).for_each(|queue| self.queues[queue].cut = false);
                 self.send_all(replica);
+            }
+            Fault::Slow(replica, pause) => {
+                self.queues_of(replica).for_each(|queue| self.queues[queue].pause = pause);
             }
             Fault::Endpoint(mood) => self.mood = mood,
             Fault::StopSender(length) => self.armed = Some(length),
@@ -88,18 +92,23 @@ impl World {
     fn note_disturbance(&mut self, fault: Fault) {
         let (all, now) = (&mut self.disturbances, self.now);
         match fault {
-            Fault::Stop(place, until) => {
-                all.add(Cause::Failed(place), now..=until);
-                if self.plan.leased == Leased::Not {
-                    all.prolong_splits(now..=until);
-                }
-            }
+            Fault::Stop(place, until) => all.add(Cause::Absent(place), now..until),
             Fault::Cut(..) => all.begin(Cause::Cut, now),
             Fault::Mend => all.end(Cause::Cut, now),
             Fault::Lose(LOST_PERCENT_HEAVY) => all.begin(Cause::Lossy, now),
             Fault::Lose(_) => all.end(Cause::Lossy, now),
             Fault::Freeze(it) | Fault::Isolate(it) => all.begin(Cause::Away(it), now),
             Fault::Thaw(it) | Fault::Reach(it) => all.end(Cause::Away(it), now),
+            Fault::Endpoint(mood) => {
+                all.end(Cause::Outage, now);
+                match mood {
+                    Mood::Well | Mood::Slow | Mood::Rejecting => all.add(Cause::Other, now..now),
+                    _ => all.begin(Cause::Outage, now),
+                }
+            }
+            Fault::GiveAway | Fault::Reshard(..) | Fault::Slow(..) => {
+                all.add(Cause::Other, now..now)
+            }
             _ => {}
         }
     }
@@ -127,7 +136,7 @@ impl World {
 
     /// A planned stop has come to its end, and the node is started again.
     pub fn on_stopped(&mut self, place: usize) {
-        self.bury(place, Cause::Absent(place));
+        self.bury(place);
         self.reset(place, 15);
         let starts = self.now + self.plan.dice.between(1_000, 12_000);
         self.plan.calm = self.plan.calm.max(starts);
@@ -137,7 +146,7 @@ impl World {
 
     /// Ends a process: every peer of its connections notices.
     pub fn kill(&mut self, place: usize) {
-        self.bury(place, Cause::Failed(place));
+        self.bury(place);
         self.reset(place, 15);
     }
 
@@ -163,9 +172,8 @@ impl World {
         }
     }
 
-    pub fn bury(&mut self, place: usize, cause: Cause) {
-        self.disturbances.begin(cause, self.now);
-        self.disturbances.end(Cause::ShortOfMemory(place), self.now);
+    pub fn bury(&mut self, place: usize) {
+        self.disturbances.begin(Cause::Absent(place), self.now);
         if let Some(node) = self.places[place].node.take() {
             for (group, record) in self.plan.groups.iter().zip(&mut self.records) {
                 record.steps += node.steps(*group);
@@ -197,7 +205,9 @@ impl World {
         let group = self.group_of(replica);
         for number in self.queues_of(replica) {
             if queue == Queue::Lost {
-                self.records[group as usize].died_with_sender.extend(self.queues[number].unsent());
+                self.records[group as usize]
+                    .died_with_sender
+                    .extend(self.queues[number].unsent().map(|it| (*it, self.now)));
                 self.twin_queues[replica].clear();
             }
             self.queues[number].crash(queue);

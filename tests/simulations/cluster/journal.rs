@@ -220,12 +220,6 @@ impl Node {
         }
         let news = Records::of(bytes, COPY_SALT).filter_map(|it| news_of(&it));
         for (group, news) in news.filter(|_| taken.is_ok()) {
-            let news = match news {
-                News::Held(points) | News::Sent(_, points) if id.is_transfer => {
-                    News::Transferred(points)
-                }
-                news => news,
-            };
             self.outs.push(Out::Learned(group, news));
         }
         self.outs.push(Out::Copied(from, id, taken.map_err(drop)));
@@ -275,12 +269,12 @@ impl Node {
 }
 
 fn news_of(record: &Record<'_>) -> Option<(Group, News)> {
-    let RecordContent { kind, protocol, id, body, .. } = record.content;
+    let RecordContent { kind, protocol, body, .. } = record.content;
     let news = match kind {
-        RecordKind::Held | RecordKind::HeldWithLabels => News::Held(read(protocol, body)),
-        RecordKind::Sent => News::Sent(id, read(protocol, body)),
-        RecordKind::Answered => News::Answered(id),
-        RecordKind::Source | RecordKind::Table => return None,
+        RecordKind::Held | RecordKind::HeldWithLabels | RecordKind::Sent => {
+            News::Inherited(read(protocol, body))
+        }
+        RecordKind::Answered | RecordKind::Source | RecordKind::Table => return None,
     };
     Some((Group::of(&record.source.group), news))
 }

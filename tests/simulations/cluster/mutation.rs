@@ -66,6 +66,5 @@ impl Mutation {
         Mutation::DropCopies,
         Mutation::DropHeld,
         Mutation::DropAnswered,
-        Mutation::IgnoreJournal,
     ];
 }

@@ -6,7 +6,6 @@ use highlander::base::limits::{COPIES_DEADLINE, LEADER_WAIT_TIMEOUT, TRANSFER_BA
 use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::wire::seal::Stamp;
 
-use crate::cluster::disturbances::Cause;
 use crate::cluster::endpoint::Mood;
 use crate::cluster::group::Group;
 use crate::cluster::journal::CopyId;
@@ -15,8 +14,10 @@ use crate::cluster::plan::Fault;
 use crate::cluster::requests::{Conn, Origin};
 use crate::cluster::sender::Point;
 use crate::cluster::world::{At, Happens, ToNode, World, is_traced};
+use crate::lateness::{GRACE, push_period};
 
 pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
+const SKIPPED_AFTER: u64 = 3_000;
 const REMOTE_TIMEOUT: u64 = 3_000;
 /// The timeout for a node that has taken the connection, and for one that has not.
 const RELAY_TIMEOUT: u64 = 3 * REMOTE_TIMEOUT + LEADER_WAIT_TIMEOUT.0;
@@ -42,7 +43,7 @@ impl World {
             println!("{}: node {} chooses job {job} of {group:?} {points:?}", self.now, at.0);
         }
         self.check_lead(at.0, group);
-        self.records[group as usize].on_chosen((at, job), points, self.now);
+        self.records[group as usize].on_chosen((at, job), points);
         if let Some(length) = self.armed.take() {
             self.plan.calm = self.plan.calm.max(self.now + length);
             self.fault(Fault::Stop(at.0, self.now + length));
@@ -81,7 +82,6 @@ impl World {
             self.after(timeout.0, failed);
         } else if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             self.after(delay, Happens::ToNode((to, it.lives), ToNode::Copies(at, id, bytes)));
-            self.copying.insert((at, id), self.now);
             self.after(timeout.0, failed);
         } else {
             self.after(delay, failed);
@@ -89,10 +89,7 @@ impl World {
     }
 
     pub fn answer_copy(&mut self, from: At, to: At, id: CopyId, result: Result<(), ()>) {
-        let (left, delay) = (self.copying.remove(&(to, id)).unwrap_or(self.now), self.delay());
-        if !id.is_transfer && self.now + delay >= left + COPIES_DEADLINE.0 {
-            self.disturbances.add(Cause::Slow, left..=self.now + delay);
-        }
+        let delay = self.delay();
         if self.is_joined(from.0, to.0) {
             self.after(delay, Happens::ToNode(to, ToNode::Copied(id, result)));
         }
@@ -146,9 +143,30 @@ impl World {
         }
     }
 
+    /// The storage refuses a sample for ever. If the promoted source was acknowledged for it, an operator skips it
+    /// once that source is mended.
+    fn on_poison(&mut self, at: At, point: Point) {
+        let (record, now) = (&mut self.records[Group::Main as usize], self.now);
+        if !record.is_promoted(point.replica()) || !record.acknowledged.contains(&point) {
+            return;
+        }
+        push_period(&mut record.stuck[point.replica()], now.saturating_sub(GRACE)..now);
+        if self.plan.poisoned.iter().all(|(_, time)| time.end <= now) {
+            record.skips.push(now + SKIPPED_AFTER);
+            // A skip leaves the samples that are in flight.
+            for later in (1_000..=SKIPPED_AFTER).step_by(1_000) {
+                self.after(later, Happens::ToNode(at, ToNode::Skip));
+            }
+        }
+    }
+
     pub fn reach(&mut self, at: At, group: Group, job: u64) {
-        let mood = self.mood_of(group);
-        self.records[group as usize].on_reached((at, job), mood);
+        let points = &self.records[group as usize].jobs[&(at, job)];
+        let poison =
+            points.iter().copied().find(|it| group == Group::Main && self.plan.is_poison(it));
+        let mood = if poison.is_some() { Mood::Failing } else { self.mood_of(group) };
+        poison.into_iter().for_each(|point| self.on_poison(at, point));
+        self.records[group as usize].on_reached((at, job), mood, self.now);
         let (answer, delay) = match mood {
             Mood::Well => (Answer::Stored, self.delay()),
             Mood::Slow => (Answer::Stored, self.plan.dice.between(300, 2500)),

@@ -20,7 +20,7 @@ use highlander::cluster::swim::OutgoingDatagram;
 use highlander::election::expiry::Expiry;
 use highlander::election::group_state::{GroupRegistry, GroupState};
 use highlander::election::group_view::NodeRole;
-use highlander::election::source::{GroupId, GroupName};
+use highlander::election::source::{GroupId, GroupName, SourceName};
 use highlander::election::thread_settings::ThreadSettings;
 use highlander::ledger::io::body_reader::BodyReader;
 use highlander::ledger::io::context::{LedgerContext, Moment};
@@ -37,7 +37,7 @@ use crate::cluster::group::Group;
 use crate::cluster::journal::{CopyId, Journal};
 use crate::cluster::mutation::Mutation;
 use crate::cluster::plan::{Leased, Plan};
-use crate::cluster::record::{News, Told};
+use crate::cluster::record::News;
 use crate::cluster::requests::Requests;
 use crate::cluster::sender::Point;
 use crate::cluster::world::{At, is_traced};
@@ -45,6 +45,7 @@ use crate::time::SimulatedTime;
 
 pub const EXPIRY: Expiry = Expiry { expiry: Millis(5_000), expiry_max: Millis(12_000) };
 pub const HOLD_WINDOW: Millis = Millis(30_000);
+pub const GAP_WAIT: Millis = Millis(120_000);
 const TICK: u64 = 1000;
 
 /// Effects of a node on the world.
@@ -112,8 +113,6 @@ pub struct Node {
     pub inbox: Vec<(Stamp, Vec<u8>)>,
     /// The simulated time, the same for all nodes.
     pub world: u64,
-    /// The state of each group's data as the node had been told it when it last took the lead.
-    pub told: [Told; Group::ALL.len()],
     pub is_mirror: bool,
     /// A planned stop has begun.
     pub is_terminated: bool,
@@ -143,6 +142,7 @@ impl Node {
             tick: Millis(TICK),
             expiry: EXPIRY,
             hold_window: HOLD_WINDOW,
+            gap_wait: GAP_WAIT,
             is_mirror: plan.mode == ClusterMode::Mirror,
             ..ThreadSettings::default()
         };
@@ -184,7 +184,6 @@ impl Node {
             outs: Vec::new(),
             inbox: Vec::new(),
             world: born,
-            told: Default::default(),
             is_mirror: plan.mode == ClusterMode::Mirror,
             is_terminated: false,
             is_draining: false,
@@ -275,6 +274,23 @@ impl Node {
     /// The view says that the node leads, and the node acts on it.
     pub fn leads(&self, group: Group) -> bool {
         self.group(group).is_some_and(|group| group.may_send(|| self.now()))
+    }
+
+    /// Returns the promoted replica of each of a group's seats.
+    pub fn promoted(&self, group: Group) -> Vec<usize> {
+        let seats = self.group(group).map(|it| self.groups.seats_of(&it)).unwrap_or_default();
+        let name = |seat: &Arc<GroupState>| match seat.source_name(seat.view().promoted?.source)? {
+            SourceName::Named(name) => Some(usize::from(name[0] - b'a')),
+            SourceName::Address(..) | SourceName::Connection(..) => None,
+        };
+        seats.iter().filter_map(name).collect()
+    }
+
+    /// Gives up the main group's refused samples, as an operator does.
+    pub fn skip(&mut self) {
+        if let Some(group) = self.group(Group::Main) {
+            self.ledgers.of(&group).ledger.lock_blocking().skip(self.moment());
+        }
     }
 
     /// Moves the main group's lead to another node, as an operator does.
@@ -377,12 +393,6 @@ impl Node {
         mut status: Option<Box<highlander::cluster::group_status::GroupStatus>>,
         now: Millis,
     ) {
-        if lead == Led::ThisNode {
-            let low_mark = status.as_ref().and_then(|status| status.low_mark);
-            let newest = self.member.leadership().progress(group).map(|it| it.newest.0);
-            self.told[Group::of(group) as usize] =
-                Told { low_mark: low_mark.map(|it| it.0), newest };
-        }
         if let Some(status) = status.as_mut().filter(|_| self.mutation == Mutation::IgnoreFloor) {
             status.low_mark = None;
         }
@@ -487,6 +497,7 @@ impl Node {
             }
         }
         self.member.leadership().assert_invariants();
+        self.answer_paced();
         self.wake();
     }
 }

@@ -1,12 +1,14 @@
 //! Events that follow from a seed.
 
+use std::ops::Range;
+
 use highlander::cluster::io::cluster_sync::ClusterMode;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::cluster::endpoint::Mood;
 use crate::cluster::group::Group;
 use crate::cluster::mutation::Mutation;
-use crate::cluster::sender::{Queue, Sender, Source};
+use crate::cluster::sender::{Point, Queue, REPLICAS_MAX, SERIES_MAX, Sender, Source};
 use crate::dice::Dice;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ pub enum Fault {
     /// A Prometheus scrapes and reaches no node.
     Isolate(usize),
     Reach(usize),
+    /// A Prometheus pauses for so long after each request from now on.
+    Slow(usize, u64),
     Endpoint(Mood),
     /// An operator makes the leader give the group to another node.
     GiveAway,
@@ -87,6 +91,10 @@ pub struct Plan {
     pub is_unbalanced: bool,
     /// In mirror mode, the replicas that have no `remote_write` entry for a node.
     pub unreached: Vec<(usize, usize)>,
+    /// The storage answers 500 for ever to the last series of each of these replicas, as scraped in this time.
+    pub poisoned: Vec<(usize, Range<u64>)>,
+    /// The rates count the rounds from this time on.
+    pub judged_from: i64,
     pub hash_seed: u64,
     pub dice: Dice,
 }
@@ -124,6 +132,8 @@ impl Plan {
             calm: 0,
             is_unbalanced: dice.chance(15),
             unreached: Vec::new(),
+            poisoned: Vec::new(),
+            judged_from: 0,
             hash_seed: seed,
             dice: dice.clone(),
         };
@@ -153,7 +163,12 @@ impl Plan {
 
     /// No node fails. All are restarted in turn, perhaps in an outage with a dead source, or sources reach one mirror.
     pub fn without_failed_nodes(seed: u64, mutation: Mutation) -> Plan {
-        let mut plan = Plan { faults: Vec::new(), lost_percent: 0, ..Plan::of(seed, mutation) };
+        let mut plan = Plan {
+            faults: Vec::new(),
+            lost_percent: 0,
+            judged_from: FIRST as i64,
+            ..Plan::of(seed, mutation)
+        };
         let dice = &mut plan.dice;
         let (at, node) =
             (FIRST + dice.between(10_000, 20_000), dice.between(0, plan.nodes as u64 - 1) as usize);
@@ -196,6 +211,75 @@ impl Plan {
         plan
     }
 
+    /// All nodes are killed in an outage, and only their `--hold-dir` has what they have acknowledged.
+    pub fn with_all_killed_in_an_outage(seed: u64, mutation: Mutation) -> Plan {
+        let mut plan = Plan { has_hold_dir: true, ..Plan::of(seed, mutation) };
+        let dice = &mut plan.dice;
+        let begin = FIRST + dice.between(5_000, 15_000);
+        let killed = begin + dice.between(10_000, 25_000);
+        plan.calm = killed + dice.between(5_000, 15_000);
+        plan.faults = vec![
+            (begin, Fault::Endpoint(Mood::Failing)),
+            (killed, Fault::CrashPromoted),
+            (killed, Fault::KillAll),
+            (killed + dice.between(300, 3_000), Fault::Mend),
+            (plan.calm, Fault::Endpoint(Mood::Well)),
+        ];
+        plan
+    }
+
+    /// Like [`Plan::of`], with samples that the storage refuses for ever, a slow replica, a series that only
+    /// one replica has, or a ruler.
+    pub fn with_hindrances(seed: u64) -> Plan {
+        let mut plan = Plan { groups: &[Group::Main], ..Plan::of(seed, Mutation::None) };
+        plan.sources.retain(|it| it.sender.group == Group::Main);
+        let dice = &mut plan.dice;
+        let last = plan.sources.len() - 1;
+        plan.sources[last].series.end += usize::from(dice.chance(30));
+        let mut replica = dice.between(0, last as u64) as usize;
+        if dice.chance(25) {
+            let sender = Sender { replica: REPLICAS_MAX - 1, ..plan.sources[0].sender };
+            // A ruler's number in its group is its place in the plan.
+            plan.sources
+                .resize(REPLICAS_MAX - 1, Source { series: 0..0, ..plan.sources[0].clone() });
+            let ruler = Source {
+                sender,
+                phase: 0,
+                series: SERIES_MAX - 1..SERIES_MAX,
+                ..plan.sources[0].clone()
+            };
+            plan.sources.push(ruler);
+            replica = REPLICAS_MAX - 1;
+        }
+        let begin = dice.one_of(&[0, FIRST, 3 * FIRST]);
+        let end = begin + dice.between(5_000, 90_000);
+        if dice.chance(70) {
+            plan.poisoned.push((replica, begin..end));
+            // The sender is mended and restarted, or switched off for long.
+            let back = end + dice.one_of(&[500, 3_000, 60_000]);
+            plan.faults.extend([
+                (end, Fault::Crash(replica, Queue::Lost)),
+                (back, Fault::Restart(replica)),
+            ]);
+        } else {
+            plan.faults.extend([
+                (begin, Fault::Slow(replica, dice.one_of(&[500, 3_000]))),
+                (end, Fault::Slow(replica, 0)),
+            ]);
+        }
+        plan.calm = plan.faults.iter().map(|(at, _)| *at).fold(plan.calm, u64::max);
+        plan
+    }
+
+    /// Returns whether the storage refuses a sample of the main group for ever.
+    pub fn is_poison(&self, point: &Point) -> bool {
+        self.poisoned.iter().any(|(replica, time)| {
+            point.replica() == *replica
+                && point.series + 1 == self.sources[*replica].series.end
+                && time.contains(&(point.at as u64 + REPLICAS_MAX as u64))
+        })
+    }
+
     fn add_sources(&mut self, dice: &mut Dice, group: Group, count: usize) {
         let one_weight = dice.chance(60);
         let (shards, batch_max) = (dice.one_of(&[1, 2, 3]), dice.one_of(&[1, 3, 8]));
@@ -206,6 +290,7 @@ impl Plan {
             self.sources.push(Source {
                 sender: Sender { group, replica, weight },
                 phase: dice.between(0, self.interval - 1),
+                series: 0..self.series,
                 shards,
                 protocol: if dice.chance(70) { Protocol::V1 } else { Protocol::V2 },
                 batch_max,

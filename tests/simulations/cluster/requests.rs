@@ -12,6 +12,8 @@ use highlander::election::io::publish::publish;
 use highlander::election::source::{Payload, SourceName, Weight};
 use highlander::election::source_state::{SenderReaction, SourceState};
 use highlander::ledger::io::driver::{IntakeOutcome, Path};
+use highlander::ledger::state::held::RequestId;
+use highlander::ledger::state::pacing::PACED_MAX;
 use highlander::wire::http::reply::MISDIRECTED;
 use highlander::wire::remote_write::write_request::WriteRequest;
 
@@ -48,6 +50,10 @@ pub struct Received {
     /// The answer, once the endpoint has given it or has no part in it.
     pub status: Option<u16>,
     pub awaits_copy: bool,
+    /// The request is held, and is recorded once the endpoint has answered for its other samples.
+    pub is_unrecorded: bool,
+    /// The ledger's name of a paced request, and the end of its delay once that has begun.
+    paced: Option<(RequestId, Option<Millis>)>,
     group: Arc<GroupState>,
     due: Millis,
 }
@@ -137,6 +143,8 @@ impl Node {
             source: source.clone(),
             status: None,
             awaits_copy: false,
+            is_unrecorded: false,
+            paced: None,
             group: group.clone(),
             due: now.after(LEADER_WAIT_TIMEOUT),
         };
@@ -214,34 +222,59 @@ impl Node {
             path,
             at,
         );
-        let IntakeOutcome::Taken { outgoing, is_held } = intake else {
+        let IntakeOutcome::Taken { outgoing, is_held, paced } = intake else {
             self.outs.push(Out::Learned(sender.group, News::Refused(points)));
             return self.answer(id, 503);
         };
-        if seat.view().is_promoted(source.id) {
-            self.outs.push(Out::Learned(sender.group, News::OfPromoted(points.clone())));
-        }
         self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
         source.on_sent(core);
-        let awaits_copy = is_held && self.record_held(id, core, (seat, &source), &push);
         if let Some(received) = self.requests.received.get_mut(&id) {
-            (received.awaits_copy, received.status) =
-                (awaits_copy, outgoing.is_none().then_some(204));
+            (received.is_unrecorded, received.paced) = (is_held, paced.map(|it| (it, None)));
         }
         match outgoing {
             Some(outgoing) => self.send_forwarded(id, core, seat, outgoing, is_held),
-            None => self.answer_if_done(id),
+            None => self.on_status(id, 204),
         }
     }
 
-    /// Answers a request that waits neither for the endpoint nor for its copy.
+    /// The answer to a request is known. One that is held is recorded, unless its source will repeat it.
+    pub fn on_status(&mut self, id: u64, status: u16) {
+        let Some(received) = self.requests.received.get(&id).cloned() else { return };
+        let Received { source, core, push, .. } = &received;
+        let seat = self.seat_of(&received.group, source);
+        let awaits_copy = received.is_unrecorded
+            && status < 500
+            && self.record_held(id, *core, (&seat, source), push);
+        let paced = received
+            .paced
+            .filter(|_| status < 500)
+            .map(|it| (it.0, Some(self.now().after(PACED_MAX))));
+        self.requests
+            .received
+            .insert(id, Received { status: Some(status), awaits_copy, paced, ..received });
+        self.answer_if_done(id);
+    }
+
+    /// Answers a request that waits neither for the endpoint, nor for its copy, nor for its held samples.
     pub fn answer_if_done(&mut self, id: u64) {
-        if let Some(Received { status: Some(status), awaits_copy: false, source, core, .. }) =
+        let Some(received @ Received { status: Some(status), awaits_copy: false, .. }) =
             self.requests.received.get(&id)
+        else {
+            return;
+        };
+        let is_held =
+            |request| self.ledgers.of(&received.group).ledger.lock_blocking().is_held(request);
+        if received.paced.is_none_or(|(request, due)| due <= Some(self.now()) || !is_held(request))
         {
-            source.on_returned(*core);
+            received.source.on_returned(received.core);
             self.answer(id, *status);
         }
+    }
+
+    pub fn answer_paced(&mut self) {
+        let paced =
+            self.requests.received.iter().filter(|(_, it)| it.paced.is_some()).map(|(id, _)| *id);
+        Vec::from_iter(paced).into_iter().for_each(|id| self.answer_if_done(id));
     }
 
     pub fn park(&mut self, id: u64) {

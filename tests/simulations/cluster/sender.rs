@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
 use highlander::wire::remote_write::protocol::Protocol;
@@ -29,6 +30,7 @@ pub struct Source {
     pub sender: Sender,
     /// The first scrape's place within the interval.
     pub phase: u64,
+    pub series: Range<usize>,
     pub shards: usize,
     pub protocol: Protocol,
     pub batch_max: usize,
@@ -79,6 +81,9 @@ pub struct Shard {
     /// The number of the attempt whose answer is awaited.
     pub awaited: Option<u64>,
     pub backoff: u64,
+    /// The beginning of the last attempt.
+    pub tried_at: u64,
+    pub paused_until: u64,
 }
 
 impl Shard {
@@ -105,6 +110,8 @@ pub struct Replica {
     pub frozen: bool,
     pub cut: bool,
     pub generation: u64,
+    /// The pause after each request, as on a thin line.
+    pub pause: u64,
     pub shards: Vec<Shard>,
     protocol: Protocol,
     batch_max: usize,
@@ -117,6 +124,7 @@ impl Replica {
             frozen: false,
             cut: false,
             generation: 0,
+            pause: 0,
             shards: shards(source.shards),
             protocol: source.protocol,
             batch_max: source.batch_max,
@@ -222,7 +230,7 @@ pub fn encode(points: &[Point], protocol: Protocol) -> WriteRequest {
     request(protocol, message)
 }
 
-const SERIES_MAX: usize = 10;
+pub const SERIES_MAX: usize = 10;
 const DIGITS: [u8; SERIES_MAX] = *b"0123456789";
 
 /// Appends a series with one sample, as the field with this number. The labels are encoded already.

@@ -19,7 +19,6 @@ use crate::cluster::journal::Waiter;
 use crate::cluster::mutation::Mutation;
 use crate::cluster::network::UNANSWERED;
 use crate::cluster::node::{Node, Out};
-use crate::cluster::record::News;
 
 pub struct Job {
     /// The request whose source waits for the answer.
@@ -126,7 +125,6 @@ impl Node {
             Answer::Denied | Answer::Failed { .. } => 503,
         };
         if status < 429 {
-            self.outs.push(Out::Learned(Group::of(&job.seat.name), News::Returned(number)));
             self.record_job(&job, RecordContent::sent(&job.request, &[]).answered(), None);
         }
         let shared = self.ledgers.of(&job.seat);
@@ -134,7 +132,6 @@ impl Node {
             shared.ledger.lock_blocking().on_answer(outgoing, answer, self.moment());
         }
         let Some(id) = job.received else { return self.send_due(&shared) };
-        self.requests.received.entry(id).and_modify(|received| received.status = Some(status));
-        self.answer_if_done(id);
+        self.on_status(id, status);
     }
 }

@@ -27,8 +27,9 @@ impl World {
 
     /// A target keeps its place in the interval when its Prometheus restarts.
     pub fn scrape_all(&mut self, replica: usize, first: u64) {
-        for series in 0..self.plan.series {
-            let offset = (series as u64 * self.plan.interval) / self.plan.series as u64;
+        for series in self.plan.sources[replica].series.clone() {
+            let offset =
+                (series % self.plan.series) as u64 * self.plan.interval / self.plan.series as u64;
             self.at(first + offset, Happens::Scrape(replica, series));
         }
     }
@@ -57,12 +58,17 @@ impl World {
         if source.generation != generation || !source.is_running() || source.cut {
             return;
         }
-        if source.shards.get(shard).is_none_or(|shard| shard.awaited.is_some()) {
+        if source
+            .shards
+            .get(shard)
+            .is_none_or(|it| it.awaited.is_some() || self.now < it.paused_until)
+        {
             return;
         }
         let Some(push) = source.load(shard).map(|batch| batch.push.clone()) else { return };
         self.tickets += 1;
-        source.shards[shard].awaited = Some(self.tickets);
+        (source.shards[shard].awaited, source.shards[shard].tried_at) =
+            (Some(self.tickets), self.now);
         let ticket = self.tickets;
         let late = self.now + SENDER_TIMEOUT;
         self.at(late, Happens::Answer((queue, shard, ticket), 504));
@@ -126,6 +132,9 @@ impl World {
 
     pub fn answer(&mut self, who: Who, status: u16) {
         let (queue, shard, ticket) = who;
+        let group = self.group_of(self.replica_of(queue));
+        let mirror = self.places[queue % self.plan.nodes].node.as_ref().filter(|it| it.is_mirror);
+        let is_to_leader = status >= 500 && mirror.is_none_or(|node| node.leads(group));
         let source = &mut self.queues[queue];
         let generation = source.generation;
         let awaited = source.shards.get(shard).and_then(|shard| shard.awaited);
@@ -138,14 +147,28 @@ impl World {
         }
         let settings = &self.plan.sources[queue / self.per_replica];
         let record = &mut self.records[settings.sender.group as usize];
-        if status == 429 {
-            record.throttled.extend(source.shards[shard].sending().iter().map(|it| (*it, queue)));
+        let shard_state = &mut source.shards[shard];
+        let is_poisoned = status >= 500
+            && group == Group::Main
+            && shard_state.sending().iter().any(|it| self.plan.is_poison(it));
+        if is_poisoned || status == 429 && !settings.retries_throttled {
+            shard_state
+                .sending()
+                .iter()
+                .for_each(|it| _ = record.ended.entry(*it).or_insert(self.now));
         }
-        let (points, delay) = source.shards[shard].on_answer(status, settings);
+        let (points, backoff) = shard_state.on_answer(status, settings);
+        let delay = backoff + source.pause;
+        if source.pause > 0 {
+            shard_state.paused_until = self.now + delay;
+        }
+        if is_to_leader && !is_poisoned {
+            record.refused[settings.sender.replica].push(shard_state.tried_at..self.now + delay);
+        }
         if is_traced() && status >= 300 {
             println!("{}: queue {queue} shard {shard} is told {status}", self.now);
         }
-        record.on_acknowledged(&points, queue);
+        record.acknowledged.extend(points);
         self.after(delay, Happens::Send(queue, shard, generation));
         if matches!(status, 502 | 504) {
             // The shard opens a new connection.

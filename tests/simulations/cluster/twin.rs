@@ -3,6 +3,7 @@
 //! A twin has no batches and no round trips, so it is the best that a sender could do.
 
 use crate::cluster::endpoint::Mood;
+use crate::cluster::group::Group;
 use crate::cluster::world::World;
 
 impl World {
@@ -15,6 +16,9 @@ impl World {
         let group = self.group_of(replica);
         let mood = self.mood_of(group);
         let queued = &mut self.twin_queues[replica];
+        if group == Group::Main && queued.iter().any(|it| self.plan.is_poison(it)) {
+            return;
+        }
         self.records[group as usize].twins.extend(queued.iter().filter(|it| mood.stores(it)));
         let is_repeated = match mood {
             Mood::Well | Mood::Slow | Mood::Rejecting => false,

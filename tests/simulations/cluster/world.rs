@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use highlander::cluster::group_status::GroupLeader;
 use highlander::cluster::io::cluster_sync::ClusterMode;
-use highlander::election::source::SourceName;
 use highlander::ledger::group_ledger::Answer;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::seal::Stamp;
@@ -19,7 +18,8 @@ use crate::cluster::plan::{Fault, Plan};
 use crate::cluster::record::Record;
 use crate::cluster::requests::{Conn, Origin};
 use crate::cluster::sender::{Point, Replica, Sender};
-use crate::cluster::verdict::{Limit, verdict};
+use crate::cluster::{law, verdict};
+use crate::rates::Tally;
 
 /// A node's number and its generation, which a restart raises.
 pub type At = (usize, u64);
@@ -52,6 +52,8 @@ pub enum ToNode {
     Returned(u64, Answer),
     RelayAnswered(u64, u16),
     RelayFailed(u64),
+    /// An operator gives up the refused samples.
+    Skip,
 }
 
 /// A machine on which a node runs, or does not.
@@ -90,8 +92,6 @@ pub struct World {
     pub relaying: BTreeMap<Relayed, usize>,
     /// Connections between nodes that were accepted.
     pub links: BTreeSet<NodeConn>,
-    /// The time at which each batch of copies has left its node.
-    pub copying: BTreeMap<(At, CopyId), u64>,
     /// The mood of the main group's storage.
     pub mood: Mood,
     /// One for each group.
@@ -152,7 +152,6 @@ impl World {
             conns: BTreeMap::new(),
             relaying: BTreeMap::new(),
             links: BTreeSet::new(),
-            copying: BTreeMap::new(),
             mood: Mood::Well,
             records: plan.groups.iter().map(|_| Record::default()).collect(),
             disturbances: Disturbances::default(),
@@ -164,7 +163,7 @@ impl World {
         }
     }
 
-    pub fn run(&mut self) -> Result<Vec<Limit>, String> {
+    pub fn run(&mut self) -> Result<Tally, String> {
         if is_traced() {
             println!("{:?}", self.plan);
         }
@@ -193,20 +192,18 @@ impl World {
                 return Err(format!("at {at} ms: {violation}"));
             }
         }
-        let mut limits = Vec::new();
-        for &group in self.plan.groups {
-            limits.extend(self.judge(group).map_err(|what| format!("{group:?}: {what}"))?);
-        }
-        Ok(limits)
+        let judge = |group: &Group| self.judge(*group).map_err(|what| format!("{group:?}: {what}"));
+        self.plan.groups.iter().map(judge).chain([Ok(Tally::ONE_RUN)]).sum()
     }
 
-    fn judge(&self, group: Group) -> Result<Vec<Limit>, String> {
+    fn judge(&self, group: Group) -> Result<Tally, String> {
         let record @ Record { steps, traffic, .. } = &self.records[group as usize];
         let steps = steps + self.nodes().map(|node| node.steps(group)).sum::<u64>();
         if steps > STEPS_PER_SAMPLE_MAX * traffic {
             return Err(format!("{steps} steps for {traffic} samples"));
         }
-        verdict(&self.plan, &self.disturbances, group, record)
+        law::check(&self.plan, &self.disturbances, (group, record), self.now)?;
+        verdict::tally(&self.plan, record)
     }
 
     fn check(&mut self) {
@@ -321,7 +318,7 @@ impl World {
         }
         let Some(node) = &mut self.places[place].node else { return };
         node.enter(self.now);
-        let is_gossip = matches!(what, ToNode::Gossip);
+        let (is_gossip, is_beat) = (matches!(what, ToNode::Gossip), matches!(what, ToNode::Beat));
         let mut next_gossip = None;
         match what {
             ToNode::Gossip => {
@@ -346,21 +343,21 @@ impl World {
             }),
             ToNode::Returned(job, outcome) => node.on_returned(job, outcome),
             ToNode::RelayAnswered(serial, status) => node.on_relay_answered(serial, status),
+            ToNode::Skip => node.skip(),
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
         let has_stopped = is_gossip && node.has_stopped();
         if node.is_terminated {
             self.plan.calm = self.plan.calm.max(self.now);
         } else if is_gossip && node.member.is_ready(node.now()) {
-            self.disturbances.end(Cause::Failed(place), self.now);
             self.disturbances.end(Cause::Absent(place), self.now);
         }
-        match node.ledgers.context.memory.is_nearly_full() {
-            true => self.disturbances.begin(Cause::ShortOfMemory(place), self.now),
-            false => self.disturbances.end(Cause::ShortOfMemory(place), self.now),
-        }
         for (&group, record) in self.plan.groups.iter().zip(&mut self.records) {
-            record.on_step(at, node.leads(group).then_some(node.told[group as usize]), self.now);
+            let leads = node.leads(group);
+            record.on_step(at, leads, self.now);
+            if leads && is_beat {
+                record.on_promoted(&node.promoted(group), self.now);
+            }
         }
         if let Some(due) =
             next_gossip.filter(|due| is_gossip || *due < self.places[place].next_gossip)
@@ -467,9 +464,5 @@ impl World {
 
 /// The main group's promoted source, as a node sees it.
 pub fn promoted_source(node: &Node) -> Option<usize> {
-    let group = node.group(Group::Main)?;
-    match group.source_name(group.view().promoted?.source)? {
-        SourceName::Named(name) => Some(usize::from(name[0] - b'a')),
-        SourceName::Address(..) | SourceName::Connection(..) => None,
-    }
+    node.promoted(Group::Main).first().copied()
 }

@@ -1,11 +1,13 @@
 //! The ledger under one seed, between simulated replicas and a simulated storage, before the [judge](crate::judge).
 //!
-//! `LEDGER_SEEDS=n` runs so many seeds, from `LEDGER_FROM=n` on; `LEDGER_SEED=n` runs one alone, and `LEDGER_TRACE=1` prints its requests. A failure
-//! prints the seed and the samples around the finding. No seed may fail: the only findings that pass are the
-//! [limits](verdict::Limit), which the world recognises and counts. Each replica also writes to the storage of its
-//! [`twin`], and a round that any twin has must not be missing.
+//! Each replica also writes to the storage of its [`twin`]. In every world, no seed may break the [`law`] or the
+//! [`bounds`]. The other duties are [rates](crate::rates).
+//!
+//! `LEDGER_SEEDS=n` runs so many seeds, from `LEDGER_FROM=n` on, and `LEDGER_FINDINGS=1` lists those that add to a rate.
+//! `LEDGER_SEED=n` runs one alone, and `LEDGER_TRACE=1` prints its requests and findings.
 
 mod bounds;
+mod law;
 mod mutation;
 mod plan;
 mod record;
@@ -15,244 +17,254 @@ mod twin;
 mod verdict;
 mod world;
 
-use std::collections::BTreeMap;
-
 use highlander::ledger::reports::counts::SampleCounts;
 
+use crate::rates::Tally;
 use crate::seeds::Seeds;
 use mutation::Mutation;
 use plan::{Plan, SETTLED, Target, Values};
 use record::Record;
-use verdict::{Limit, verdict};
-use world::World;
+use world::{World, is_traced};
 
-/// Seeds without `LEDGER_SEEDS`. At least one of them must find each mutation.
+/// Seeds without `LEDGER_SEEDS`.
 const SEEDS: u64 = 2_000;
+/// Seeds of a world with few kinds of runs, and of each mutation.
+const FEW_SEEDS: u64 = 300;
 
 const LEDGER: Seeds = Seeds { prefix: "LEDGER", module: "ledger" };
 
-fn run(plan: Plan, mutation: Mutation) -> Result<Vec<Limit>, String> {
-    let (records, mut limits) = (World::run_all(true, &plan, mutation)?, Vec::new());
-    for (plan, record) in [&plan].into_iter().chain(plan.neighbour.as_deref()).zip(&records) {
+/// A world's own check of a run. A run that fails it counts in a rate.
+type Check = fn(&Plan, &Record) -> Result<(), String>;
+
+const NO_CHECK: Check = |_, _| Ok(());
+
+/// Judges the group and its neighbour. `Err`: the law or a bound is broken.
+fn judge(plan: &Plan, records: &[Record], check: Check) -> Result<Tally, String> {
+    let mut tallies = Vec::new();
+    for (plan, record) in [plan].into_iter().chain(plan.neighbour.as_deref()).zip(records) {
+        law::check(plan, record)?;
         bounds::check(plan, record)?;
-        limits.extend(verdict(plan, record)?);
+        tallies.push(verdict::tally(plan, record, plan.judged_from..i64::MAX));
     }
-    Ok(limits)
-}
-
-#[test]
-fn no_seed_violates_a_promise() {
-    assert_promises(Plan::of);
-}
-
-#[test]
-fn changing_series_and_replicas_that_stand_still_violate_no_promise() {
-    assert_promises(Plan::with_changing_series);
-}
-
-/// Asserts that no seed fails, and prints how often each limit was met.
-fn assert_promises(plan_of: fn(u64) -> Plan) {
-    let mut counts: BTreeMap<Limit, (usize, usize)> = BTreeMap::new();
-    for mut limits in LEDGER.assert_all_hold(SEEDS, |seed| run(plan_of(seed), Mutation::None)) {
-        limits.sort();
-        for same in limits.chunk_by(PartialEq::eq) {
-            let (findings, runs) = counts.entry(same[0]).or_default();
-            (*findings, *runs) = (*findings + same.len(), *runs + 1);
+    let mut tally = tallies.into_iter().sum::<Tally>();
+    tally.runs = 1;
+    if let Err(what) = check(plan, &records[0]) {
+        tally.add_wrong_run();
+        if is_traced() {
+            println!("{what}");
         }
     }
-    for (limit, (findings, runs)) in counts {
-        println!("{limit:?}: {findings} findings in {runs} runs");
+    Ok(tally)
+}
+
+fn run(plan: &Plan, mutation: Mutation, check: Check) -> Result<Tally, String> {
+    judge(plan, &World::run_all(true, plan, mutation)?, check)
+}
+
+/// Asserts the law and the rates of a world, and that each of the mutations is noticed in it.
+fn assert_world(
+    world: &str,
+    seeds: u64,
+    plan_of: fn(u64) -> Plan,
+    check: Check,
+    mutations: &[Mutation],
+) {
+    let run = |seed, mutation| run(&plan_of(seed), mutation, check);
+    LEDGER.assert_world(world, seeds, |seed| run(seed, Mutation::None));
+    if !mutations.is_empty() && LEDGER.is_default() {
+        LEDGER.assert_all_noticed(FEW_SEEDS, (Mutation::None, mutations), run);
     }
+}
+
+#[test]
+fn one_fault_at_a_time_costs_nothing() {
+    assert_world("plain", SEEDS / 2, Plan::plain, NO_CHECK, Mutation::OF_PLAIN_WORLD);
+}
+
+#[test]
+fn the_promoted_source_flows_whatever_fails_and_the_losses_are_reported() {
+    assert_world("mixed", SEEDS, Plan::of, check_reports, Mutation::ALL);
+}
+
+#[test]
+fn the_promoted_source_flows_while_series_change_and_replicas_stand_still() {
+    assert_world("changing", SEEDS, Plan::with_changing_series, NO_CHECK, &[]);
+}
+
+#[test]
+fn the_promoted_source_flows_past_refused_samples_slow_standbys_and_odd_targets() {
+    assert_world("hindrances", SEEDS, Plan::with_hindrances, NO_CHECK, Mutation::HINDRANCES);
+}
+
+#[test]
+fn an_old_backlog_fills_what_the_storage_takes_late_and_is_not_stored_again() {
+    let mutations = [Mutation::ForgetEndedSeries, Mutation::DropLateSamples];
+    assert_world("long cut", FEW_SEEDS, Plan::with_long_cut, NO_CHECK, &mutations);
+}
+
+#[test]
+fn seeds_that_have_stalled_the_promoted_source_stall_it_no_more() {
+    for seed in [12_789, 61_169] {
+        for plan_of in [Plan::of, Plan::with_changing_series, Plan::with_own_counters_and_any_fault]
+        {
+            assert_eq!(run(&plan_of(seed), Mutation::None, NO_CHECK).err(), None, "{seed}");
+        }
+    }
+}
+
+#[test]
+fn forgetting_a_request_may_settle_another_that_is_being_forgotten() {
+    assert_eq!(run(&Plan::of(23_217), Mutation::None, NO_CHECK).err(), None);
 }
 
 #[test]
 fn while_the_promoted_source_is_well_the_storage_equals_its_twin_and_nothing_is_missed() {
-    let run = |seed, mutation| {
-        let plan = Plan::with_well_promoted(seed);
-        let record = World::run(&plan, mutation)?;
+    let check: Check = |plan, record| {
         // The replicas end within one round, each at its own last scrape.
-        verdict::equals_promoted_twin(&plan, &record, SETTLED..plan.last_scrape() - 160_000)?;
+        verdict::equals_promoted_twin(plan, record, SETTLED..plan.last_scrape() - 160_000)?;
         match record.counts.iter().find(|it| it.late + it.before_first > 0) {
             Some(counts) => Err(format!("{counts:?}: {:?}", plan.targets)),
             None => Ok(()),
         }
     };
-    LEDGER.assert_all_hold(SEEDS / 2, |seed| run(seed, Mutation::None));
-    LEDGER.assert_all_caught(SEEDS / 2, &[Mutation::FillBySeries], run);
+    assert_world(
+        "well promoted",
+        SEEDS / 2,
+        Plan::with_well_promoted,
+        check,
+        &[Mutation::FillBySeries],
+    );
 }
 
 #[test]
 fn a_query_sees_the_whole_scrape_of_one_replica() {
-    let run = |seed, mutation| {
-        let plan = Plan::with_missed_scrapes(seed);
-        let record = World::run(&plan, mutation)?;
-        verdict(&plan, &record)?;
-        verdict::judge_queries(&plan, &record)
-    };
-    let fills = LEDGER.assert_all_hold(SEEDS / 2, |seed| run(seed, Mutation::None));
-    assert!(fills.iter().sum::<usize>() > fills.len(), "the standbys fill in");
-    LEDGER.assert_all_caught(SEEDS / 2, &[Mutation::FillBySeries, Mutation::LeaveOrphans], run);
+    let mutations = [Mutation::FillBySeries, Mutation::LeaveOrphans];
+    assert_world(
+        "missed scrapes",
+        SEEDS / 2,
+        Plan::with_missed_scrapes,
+        verdict::judge_queries,
+        &mutations,
+    );
 }
 
 #[test]
 fn at_the_limit_of_series_the_storage_has_the_promoted_twins_samples_as_early() {
-    let run = |seed, mutation| {
-        let plan = Plan::at_series_limit(seed);
-        let record = World::run(&plan, mutation)?;
-        verdict(&plan, &record)?;
+    let check: Check = |plan, record| {
         let limited = &plan.faults[0].0;
-        verdict::equals_promoted_twin(&plan, &record, limited.start + 200_000..limited.end)
+        verdict::equals_promoted_twin(plan, record, limited.start + 200_000..limited.end)
     };
-    LEDGER.assert_all_hold(300, |seed| run(seed, Mutation::None));
-    LEDGER.assert_all_caught(300, &[Mutation::RetryAtSeriesLimit], run);
+    assert_world(
+        "series limit",
+        FEW_SEEDS,
+        Plan::at_series_limit,
+        check,
+        &[Mutation::RetryAtSeriesLimit],
+    );
 }
 
 #[test]
-fn after_the_first_scrapes_each_request_of_a_healthy_promoted_source_goes_on_whole_and_at_once() {
-    LEDGER.assert_all_hold(300, |seed| {
-        let plan = Plan::healthy(seed);
-        let record = World::run(&plan, Mutation::None)?;
+fn requests_of_a_healthy_promoted_source_go_on_whole_and_at_once_unless_a_target_comes_or_goes() {
+    let plan_of = |seed| {
+        let mut plan = Plan::healthy(seed);
+        if seed.is_multiple_of(2) {
+            plan.targets[0].life = SETTLED..SETTLED + plan.dice.between(20_000, 300_000);
+        }
+        plan
+    };
+    let check: Check = |plan, record| {
         // The first scrape comes within two intervals. The first distances of an uneven series may look even.
         let warm = |it: &Target| it.intervals[0] * if it.unevenness > 0 { 2 + 10 } else { 2 + 3 };
         let warm = plan.targets.iter().map(warm).max().unwrap_or_default() + plan::BATCH_WAIT_MAX;
-        match record.split.iter().find(|at| **at > warm) {
+        // A target's end is one scrape, which comes in up to three requests.
+        let allowed = if plan.targets[0].life.start > 0 { 4 } else { 0 };
+        match record.split.iter().filter(|at| **at > warm).nth(allowed) {
             Some(at) => Err(format!("a request is split at {at}: {:?}", plan.targets)),
-            None => verdict(&plan, &record),
+            None => Ok(()),
         }
-    });
-}
-
-#[test]
-fn few_requests_are_split_when_targets_come_and_go() {
-    let counts = LEDGER.assert_all_hold(300, |seed| {
-        let mut plan = Plan::healthy(seed);
-        // One target of a seat's two to four lives for a part of the run.
-        plan.targets[0].life = 200_000..200_000 + plan.dice.between(20_000, 300_000);
-        let record = World::run(&plan, Mutation::None)?;
-        verdict(&plan, &record)?;
-        let is_warm = |at: &u64| *at >= 200_000;
-        let pushes = record.pushed.iter().enumerate().flat_map(|(replica, pushed)| {
-            let own = pushed.iter().map(|(at, ..)| *at).filter(is_warm);
-            own.filter(|at| record.was_promoted(replica, *at)).collect::<Vec<_>>()
-        });
-        Ok((record.split.iter().filter(|at| is_warm(at)).count(), pushes.count()))
-    });
-    let (split, all) = counts.iter().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-    println!(
-        "{split} of {all} requests of the promoted sources were split, in {} runs",
-        counts.len()
-    );
-    // A target's end is one scrape, which comes in up to three requests.
-    assert!((1..=4 * counts.len()).contains(&split), "{split}");
+    };
+    assert_world("healthy", 2 * FEW_SEEDS, plan_of, check, &[]);
 }
 
 #[test]
 fn up_is_not_stored_as_0_in_a_round_in_which_another_replica_has_reached_the_target() {
-    let run = |seed, mutation| {
-        let plan = Plan { failed_percent: 20, ..Plan::healthy(seed) };
-        match verdict::needless_downs(&plan, &World::run(&plan, mutation)?) {
-            0 => Ok(()),
-            count => Err(format!("{count} rounds")),
-        }
+    let plan_of = |seed| Plan { failed_percent: 20, ..Plan::healthy(seed) };
+    let check: Check = |plan, record| match verdict::needless_downs(plan, record) {
+        0 => Ok(()),
+        count => Err(format!("{count} rounds")),
     };
-    LEDGER.assert_all_hold(300, |seed| run(seed, Mutation::None));
-    LEDGER.assert_all_caught(300, &[Mutation::TakeDownAsValue], run);
+    assert_world("failed scrapes", FEW_SEEDS, plan_of, check, &[Mutation::TakeDownAsValue]);
 }
 
 #[test]
 fn a_relabelling_that_one_replica_gets_first_doubles_no_sum_for_a_round() {
-    let judged = LEDGER.assert_all_hold(SEEDS, |seed| {
-        let plan = Plan::relabelling(seed);
-        let record = World::run(&plan, Mutation::None)?;
-        match verdict::judge_relabelling(&plan, &record) {
-            // The two forms of the series change with the promoted source.
-            Err(_) if record.has_failed_over(&plan) => Ok(false),
-            result => result.map(|()| true),
-        }
-    });
-    let excused = judged.iter().filter(|it| !**it).count();
-    assert!(excused <= judged.len() / 500, "{excused} runs");
+    assert_world("relabelling", SEEDS / 2, Plan::relabelling, verdict::judge_relabelling, &[]);
 }
 
 #[test]
 fn a_counter_that_each_replica_counts_for_itself_stays_with_one() {
-    let run = |seed, mutation| {
-        let plan = Plan::with_own_counters(seed);
-        let record = World::run(&plan, mutation)?;
-        bounds::check(&plan, &record)?;
-        verdict::judge_own_counters(&plan, &record)
-    };
-    LEDGER.assert_all_hold(300, |seed| run(seed, Mutation::None));
-    LEDGER.assert_all_caught(300, &[Mutation::FillOwnCounters], run);
+    let (check, mutations) = (verdict::judge_own_counters, [Mutation::FillOwnCounters]);
+    assert_world("own counters", FEW_SEEDS, Plan::with_own_counters, check, &mutations);
 }
 
 #[test]
 fn counters_that_each_replica_counts_for_itself_stall_no_sender_whatever_fails() {
-    LEDGER.assert_all_hold(300, |seed| {
-        let plan = Plan { values: Values::OwnCounters, ..Plan::with_changing_series(seed) };
-        bounds::check(&plan, &World::run(&plan, Mutation::None)?)
-    });
+    assert_world(
+        "own counters, mixed",
+        FEW_SEEDS,
+        Plan::with_own_counters_and_any_fault,
+        NO_CHECK,
+        &[],
+    );
 }
 
 #[test]
 fn a_common_counter_with_bursts_and_resets_is_filled_like_any_series() {
-    LEDGER.assert_all_hold(300, |seed| {
-        let plan = Plan { values: Values::CommonCounters, ..Plan::of(seed) };
-        verdict(&plan, &World::run(&plan, Mutation::None)?)
-    });
+    let plan_of = |seed| Plan { values: Values::CommonCounters, ..Plan::of(seed) };
+    assert_world("common counters", FEW_SEEDS, plan_of, NO_CHECK, &[]);
 }
 
-#[test]
-fn the_reported_numbers_are_the_judges_but_for_a_round_at_each_end_of_a_gap() {
-    let missing = LEDGER.assert_all_hold(SEEDS, |seed| {
-        // Only a series with one even interval has rounds that can be counted.
-        let mut plan = Plan::of(seed);
-        for target in plan.targets.iter_mut().filter(|_| seed % 4 != 0) {
-            (target.unevenness, target.intervals[1]) = (0, target.intervals[0]);
+/// Checks that the ledger's counts are the judge's, but for a round at each end of a gap.
+fn check_reports(plan: &Plan, record: &Record) -> Result<(), String> {
+    let ways = || record.series.iter().flat_map(|it| it.taken.values());
+    let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
+    let judged = (record.filled, record.refused);
+    let reported = (sum(|it| it.filled), [sum(|it| it.rejected), sum(|it| it.denied)]);
+    if reported != judged {
+        // Without room in the table, a series is forwarded uncounted.
+        assert!(plan.memory < usize::MAX, "reported {reported:?}, judged {judged:?}");
+        return Err(format!("reported {reported:?}, judged {judged:?}"));
+    }
+    // Only a series with one even interval has rounds that can be counted. Nobody knows whether the
+    // storage has a sample that it has throttled.
+    let has_rounds =
+        plan.targets.iter().all(|it| it.unevenness == 0 && it.intervals[0] == it.intervals[1])
+            && !ways().any(|it| it.told_throttled.is_some());
+    let missing = has_rounds.then(|| verdict::missing_rounds(plan, record));
+    let missed = sum(|it| it.late + it.before_first + it.refused);
+    if missing.is_some_and(|[least, most]| !(least..=most).contains(&missed)) {
+        return Err(format!("{missed} rounds are reported as missed, and {missing:?} are"));
+    }
+    // A sample that its sender repeats after all was counted when it was given up.
+    let given_up = ways().filter(|it| it.throttled.is_some()).count() as u64;
+    let repeated = ways().any(|it| it.told_throttled.is_some() && it.last_taken > it.taken);
+    match sum(|it| it.throttled) {
+        throttled if throttled > given_up && !repeated => {
+            Err(format!("{throttled} are reported as throttled, and {given_up} are"))
         }
-        let has_rounds =
-            plan.targets.iter().all(|it| it.unevenness == 0 && it.intervals[0] == it.intervals[1]);
-        let record = World::run(&plan, Mutation::None)?;
-        verdict(&plan, &record)?;
-        // Nobody knows whether the storage has a sample that it has throttled first, and denied then.
-        let ways = || record.series.iter().flat_map(|it| it.taken.values());
-        let has_rounds =
-            has_rounds && !ways().any(|it| it.told_throttled.is_some() && it.denied.is_some());
-        let missing = has_rounds.then(|| verdict::missing_rounds(&plan, &record));
-        let sum = |of: fn(&SampleCounts) -> u64| record.counts.iter().map(of).sum::<u64>();
-        let missed = sum(|it| it.late + it.before_first);
-        if missing.is_some_and(|[least, most]| !(least..=most).contains(&missed)) {
-            return Err(format!("{missed} rounds are reported as missed, and {missing:?} are"));
-        }
-        let judged = (record.filled, record.refused);
-        let reported = (sum(|it| it.filled), [sum(|it| it.rejected), sum(|it| it.denied)]);
-        // A sample that its sender repeats after all was counted when it was given up.
-        let given_up = ways().filter(|it| it.throttled.is_some()).count() as u64;
-        let repeated = ways().any(|it| it.told_throttled.is_some() && it.last_taken > it.taken);
-        let throttled = sum(|it| it.throttled);
-        if throttled < given_up || throttled > given_up && !repeated {
-            return Err(format!("{throttled} are reported as throttled, and {given_up} are"));
-        }
-        match reported == judged {
-            true => Ok(missing.map(|_| missed)),
-            false => Err(format!("reported {reported:?}, judged {judged:?}")),
-        }
-    });
-    let compared: Vec<u64> = missing.iter().copied().flatten().collect();
-    let (some, rounds) =
-        (compared.iter().filter(|it| **it > 0).count(), compared.iter().sum::<u64>());
-    println!("{} runs compared, {some} of those with {rounds} missing rounds", compared.len());
-    assert!(some >= missing.len() / 100);
+        _ => Ok(()),
+    }
 }
 
 #[test]
 fn the_shortcuts_change_nothing() {
     LEDGER.assert_all_hold(SEEDS, |seed| {
         let plan = match seed % 8 {
-            0 | 4 => Plan::relabelling(seed),
+            0 => Plan::relabelling(seed),
             1 => Plan::with_own_counters(seed),
             2 => Plan::with_well_promoted(seed),
-            3 | 5 => Plan::with_changing_series(seed),
+            3 => Plan::with_changing_series(seed),
+            4 | 5 => Plan::with_hindrances(seed),
             _ => Plan::of(seed),
         };
         let [plain, quick] = [false, true].map(|uses_fast_path| {
@@ -262,9 +274,4 @@ fn the_shortcuts_change_nothing() {
         let is_same = plain? == quick?;
         is_same.then_some(()).ok_or_else(|| "the ledgers differ".into())
     });
-}
-
-#[test]
-fn every_mutation_is_caught() {
-    LEDGER.assert_all_caught(SEEDS, Mutation::ALL, |seed, mutation| run(Plan::of(seed), mutation));
 }

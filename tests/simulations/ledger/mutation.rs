@@ -1,11 +1,12 @@
 //! Planted faults: each tells the ledger something wrong, and the judge must find what follows.
 
 use highlander::base::out_of_order::OutOfOrder;
+use highlander::base::time::UnixMillis;
 use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Kind, Role, Sample, TargetId};
 
-use crate::ledger::plan::Plan;
+use crate::ledger::plan::{Origin, Plan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
@@ -47,27 +48,58 @@ pub enum Mutation {
     FillBySeries,
     /// A series that only a filled scrape had stays open.
     LeaveOrphans,
+    /// A request that its sender got a 5xx for is the ledger's to deliver.
+    OwnFailedRequests,
+    /// Each wait lasts ten windows, as if it were renewed.
+    RenewWaits,
+    /// The promoted source is refused once it is a window ahead of a live standby.
+    RefuseAheadOfStandby,
+    /// A Retry-After pauses the whole group.
+    PauseGroup,
+    /// A ruler is the promoted source of everybody.
+    AwaitRuler,
+    /// An exporter's clock that is ahead counts as the first replica's.
+    TakeExportersClock,
 }
 
 impl Mutation {
-    pub const ALL: &[Mutation] = &[
+    pub const OF_PLAIN_WORLD: &[Mutation] = &[
         Mutation::TakeFailureAsStored,
-        Mutation::TakeThrottledAsStored,
         Mutation::TakeDeniedAsStored,
         Mutation::ForgetDoubts,
-        Mutation::RetryRejected,
         Mutation::TakeMarkersAsValues,
         Mutation::TakeDownAsValue,
         Mutation::AwaitNoStandby,
         Mutation::WaitOneStep,
+    ];
+
+    pub const ALL: &[Mutation] = &[
+        Mutation::TakeThrottledAsStored,
+        Mutation::RetryRejected,
         Mutation::SendLateSamples,
-        Mutation::DropLateSamples,
         Mutation::DropThrottled,
         Mutation::TakeAnyLead,
         Mutation::HurryWithoutRoom,
         Mutation::WalkChains,
-        Mutation::ForgetEndedSeries,
     ];
+
+    /// Ways to hold up the promoted source, or to replace its samples.
+    pub const HINDRANCES: &[Mutation] = &[
+        Mutation::OwnFailedRequests,
+        Mutation::RenewWaits,
+        Mutation::RefuseAheadOfStandby,
+        Mutation::PauseGroup,
+        Mutation::AwaitRuler,
+        Mutation::TakeExportersClock,
+    ];
+
+    pub fn hold_window(self, plan: &Plan) -> u64 {
+        match self {
+            Mutation::WaitOneStep => 0,
+            Mutation::RenewWaits => 10 * plan.hold_window,
+            _ => plan.hold_window,
+        }
+    }
 
     pub fn answer(self, answer: Answer) -> Answer {
         match (self, answer) {
@@ -86,8 +118,12 @@ impl Mutation {
         }
     }
 
-    pub fn sample(self, sample: Sample, replica: usize) -> Sample {
+    pub fn sample(self, sample: Sample, replica: usize, plan: &Plan) -> Sample {
         match (self, sample.kind) {
+            (Mutation::TakeExportersClock, _) if replica == 0 => {
+                let ahead = plan.targets.iter().map(|it| it.skew).max().unwrap_or_default();
+                Sample { time: UnixMillis(sample.time.0 - ahead), ..sample }
+            }
             (Mutation::TakeMarkersAsValues, Kind::StaleMarker)
             | (Mutation::TakeDownAsValue, Kind::Down) => Sample { kind: Kind::Value, ..sample },
             (Mutation::FillOwnCounters, _) if sample.role == Role::Counter => {
@@ -100,10 +136,15 @@ impl Mutation {
         }
     }
 
-    pub fn ranked(self, ranked: &[RankedSource]) -> Vec<RankedSource> {
+    pub fn ranked(self, ranked: &[RankedSource], plan: &Plan) -> Vec<RankedSource> {
         let mut ranked = ranked.to_vec();
         if self == Mutation::AwaitNoStandby {
             ranked.iter_mut().skip(1).for_each(|source| source.is_live = false);
+        }
+        let ruler = plan.targets.iter().find(|it| it.origin == Origin::Ruler);
+        if let Some(ruler) = ruler.filter(|_| self == Mutation::AwaitRuler) {
+            ranked.sort_by_key(|it| (!it.is_live, it.seat != ruler.seat));
+            ranked.iter_mut().filter(|it| it.seat == ruler.seat).for_each(|it| it.seat = 0);
         }
         ranked
     }

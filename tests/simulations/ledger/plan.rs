@@ -32,6 +32,12 @@ pub enum Fault {
     Frozen(usize),
     /// A replica's first shard loses all that it is given.
     LosingShard(usize),
+    /// A replica pauses for so long after each request, as on a thin line.
+    Slow(usize, u64),
+    /// A replica sends each sample so much later.
+    Lagging(usize, u64),
+    /// The storage answers 500 for ever to a series of this target, as a replica scrapes it now.
+    Poisoned(usize, usize),
     /// A replica does not reach a target.
     Blind(usize, usize),
     /// A replica has not loaded a target: it has no `up` of it either.
@@ -63,6 +69,8 @@ pub enum Origin {
     ScrapeWithoutUp,
     /// The first series says that the replica's last scrape of another target has failed. The others are that scrape's.
     Rule { watched: usize, offset: u64, labels: RuleLabels },
+    /// They are the results of a sender that scrapes nothing.
+    Ruler,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +93,8 @@ pub struct Target {
     pub life: Range<u64>,
     /// The exporter gives its samples times of their own, up to so much before the scrape.
     pub unevenness: u64,
+    /// The exporter gives its samples times of their own, from a clock that is so far ahead.
+    pub skew: i64,
     /// Only the replicas of this seat scrape it.
     pub seat: u32,
     /// The time from which each replica has the target's last series in place of the one before. Empty: all
@@ -168,11 +178,16 @@ pub struct Plan {
     pub failed_percent: u64,
     pub slow_percent: u64,
     pub hold_window: u64,
+    pub gap_wait: u64,
+    /// The longest Retry-After of a 429. The senders do not heed it.
+    pub retry_after: u64,
     pub out_of_order: OutOfOrder,
     /// `--hold-memory`, which the group shares with its neighbour.
     pub memory: usize,
     /// A group whose storage is well.
     pub neighbour: Option<Box<Plan>>,
+    /// The rates count the rounds from this time on.
+    pub judged_from: i64,
     pub dice: Dice,
 }
 
@@ -200,6 +215,7 @@ impl Plan {
                 changes: 0,
                 life: 0..u64::MAX,
                 unevenness: if dice.chance(15) { interval / 2 } else { 0 },
+                skew: 0,
                 seat: number % seats,
                 relabelled: Vec::new(),
             }
@@ -213,6 +229,8 @@ impl Plan {
             failed_percent: 0,
             slow_percent: 0,
             hold_window: dice.one_of(&[60_000, 120_000]),
+            gap_wait: 600_000,
+            retry_after: 2_000,
             out_of_order: dice.one_of(&[
                 OutOfOrder::Refused,
                 OutOfOrder::Refused,
@@ -220,6 +238,7 @@ impl Plan {
             ]),
             memory: usize::MAX,
             neighbour: None,
+            judged_from: i64::MIN,
             dice,
         }
     }
@@ -289,6 +308,121 @@ impl Plan {
             plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
         }
         plan
+    }
+
+    /// One fault at a time, and replicas that keep up.
+    pub fn plain(seed: u64) -> Plan {
+        let mut plan = Plan { judged_from: SETTLED as i64, ..Plan::healthy(seed) };
+        plan.targets.iter_mut().for_each(|it| it.unevenness = 0);
+        let last = [plan.senders.len(), plan.targets.len()].map(|count| count as u64 - 1);
+        let (dice, mut begin) = (&mut plan.dice, SETTLED);
+        for _ in 0..2 {
+            let [replica, target] = last.map(|last| dice.between(0, last) as usize);
+            let fault = dice.one_of(&[
+                Fault::Dead(replica),
+                Fault::Cut(replica),
+                Fault::Blind(replica, target),
+                Fault::Down(target),
+                Fault::Denied(replica),
+                Fault::Failing,
+                Fault::Mute,
+            ]);
+            begin += dice.between(0, 30_000);
+            let longest = dice.one_of(&[10_000, 40_000, 180_000]);
+            let end = begin + dice.between(1_000, longest);
+            plan.faults.push((begin..end, fault));
+            begin = end + plan.hold_window + 60_000;
+        }
+        plan
+    }
+
+    /// A replica returns with a backlog. It has scrapes that the others have failed, and a target that
+    /// has ended too long ago to be remembered otherwise.
+    pub fn with_long_cut(seed: u64) -> Plan {
+        let mut plan =
+            Plan { judged_from: SETTLED as i64, failed_percent: 2, ..Plan::healthy(seed) };
+        let replica = plan.dice.between(0, plan.senders.len() as u64 - 1) as usize;
+        let end = SETTLED + plan.dice.between(900_000, 1_500_000);
+        plan.faults.push((SETTLED..end, Fault::Cut(replica)));
+        let ended = Target { life: 0..SETTLED + 120_000, ..plan.targets[0].clone() };
+        plan.targets.push(ended);
+        plan
+    }
+
+    /// Like [`Plan::of`] or [`Plan::with_changing_series`], with all that could hold up the promoted source.
+    pub fn with_hindrances(seed: u64) -> Plan {
+        let mut plan =
+            if seed.is_multiple_of(2) { Plan::of(seed) } else { Plan::with_changing_series(seed) };
+        // Fewer of the usual faults leave the new ones time to show.
+        let kept = plan.dice.between(0, 3) as usize;
+        plan.faults.drain(..plan.faults.len().saturating_sub(kept));
+        (plan.gap_wait, plan.retry_after) =
+            (plan.dice.one_of(&[120_000, 600_000]), plan.dice.one_of(&[2_000, 60_000]));
+        plan.add_odd_targets();
+        let last = [plan.senders.len(), plan.targets.len()].map(|count| count as u64 - 1);
+        for _ in 0..plan.dice.between(1, 4) {
+            let dice = &mut plan.dice;
+            let [replica, target] = last.map(|last| dice.between(0, last) as usize);
+            let (pause, lag) =
+                (dice.one_of(&[300, 2_000, 10_000]), dice.one_of(&[30_000, 200_000]));
+            let (begin, longest) =
+                (dice.between(0, CALM), dice.one_of(&[10_000, 180_000, 400_000]));
+            let time = begin..begin + dice.between(1_000, longest);
+            let fault = dice.one_of(&[
+                Fault::Poisoned(replica, target),
+                Fault::Poisoned(replica, target),
+                Fault::Slow(replica, pause),
+                Fault::Slow(replica, pause),
+                Fault::Lagging(replica, lag),
+                Fault::Down(target),
+                Fault::Unloaded(replica, target),
+                Fault::Blind(replica, target),
+                Fault::Failing,
+            ]);
+            if let Fault::Poisoned(..) = fault {
+                // The sender is mended and restarted, or switched off.
+                let away = dice.one_of(&[500, 3_000, 300_000]);
+                plan.faults.push((time.end..time.end + away, Fault::Dead(replica)));
+            }
+            let is_lasting =
+                matches!(fault, Fault::Down(_) | Fault::Unloaded(..)) && dice.chance(50);
+            plan.faults.push((if is_lasting { 0..2 * CALM } else { time }, fault));
+        }
+        plan
+    }
+
+    /// May add a target that is scraped every few minutes, one with a wrong clock, and a ruler.
+    fn add_odd_targets(&mut self) {
+        let dice = &mut self.dice;
+        let usual = Target {
+            origin: Origin::Scrape,
+            flips_after: None,
+            has_housekeeping: false,
+            intervals: [15_000; 2],
+            changes: 0,
+            life: 0..u64::MAX,
+            unevenness: 0,
+            skew: 0,
+            seat: 0,
+            relabelled: Vec::new(),
+        };
+        if dice.chance(30) {
+            self.targets
+                .push(Target { intervals: [dice.one_of(&[120_000, 300_000]); 2], ..usual.clone() });
+        }
+        if dice.chance(30) {
+            let skew: i64 = dice.one_of(&[120_000, 20_000, -45_000, -300_000]);
+            self.targets.push(Target {
+                skew,
+                life: skew.min(0).unsigned_abs()..u64::MAX,
+                ..usual.clone()
+            });
+        }
+        if dice.chance(30) {
+            let seat = self.senders.iter().map(|it| it.seat + 1).max().unwrap_or_default();
+            self.targets.push(Target { origin: Origin::Ruler, seat, ..usual });
+            self.senders.push(Sender { seat, shards: 1, ..self.senders[0].clone() });
+        }
     }
 
     /// Gives some targets series that come and go, and makes rules of others. A seat's first target stays one.
@@ -433,6 +567,10 @@ impl Plan {
             plan.faults.push((begin..begin + dice.between(1_000, longest), fault));
         }
         plan
+    }
+
+    pub fn with_own_counters_and_any_fault(seed: u64) -> Plan {
+        Plan { values: Values::OwnCounters, ..Plan::with_changing_series(seed) }
     }
 
     /// Returns the value of a series beside `up`: a counter that rises in bursts, and is reset now and then.

@@ -1,7 +1,7 @@
 //! Everything that the world has seen of a run.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::ledger::reports::counts::SampleCounts;
@@ -23,7 +23,9 @@ pub struct Way {
     pub request_from: i64,
     /// The first time that it left the proxy.
     pub sent: Option<u64>,
-    pub last_sent: u64,
+    /// The first time at which the storage had it, or gave an answer that ends it without a proxy too.
+    pub delivered: Option<u64>,
+    pub is_acknowledged: bool,
     pub denied: Option<u64>,
     /// The time of the storage's last answer, unless that was a 5xx.
     pub decided: Option<u64>,
@@ -35,7 +37,6 @@ pub struct Way {
     pub is_stored: bool,
     /// The storage may have it, and the proxy has not been told.
     pub is_in_doubt: bool,
-    pub was_in_doubt: bool,
     /// The proxy has made this stale marker itself.
     pub is_made: bool,
 }
@@ -45,7 +46,7 @@ pub struct SeriesRecord {
     pub taken: BTreeMap<Sample, Way>,
     /// Stored, rejected and throttled samples, in the order of arrival. A repeat of one in doubt is left out.
     pub stored: Vec<Sample>,
-    /// The samples that the storages of the twins have, each with the time of its arrival.
+    /// The samples that the storages of the twins have, each with the time of its last arrival.
     pub twins: BTreeMap<Sample, u64>,
 }
 
@@ -55,17 +56,10 @@ pub struct Record {
     /// The ticks of each target, by replica.
     pub ticks: Vec<Vec<Vec<Tick>>>,
     pub elections: Vec<(u64, Vec<RankedSource>)>,
-    /// Arrival, oldest and newest sample of each request, by replica.
-    pub pushed: Vec<Vec<(u64, i64, i64)>>,
-    /// The times at which the proxy has told each replica to try again.
-    pub delayed: Vec<Vec<u64>>,
-    /// The last time at which a sender had a backlog: through the proxy, and writing directly.
-    pub behind_until: [u64; 2],
-    /// The time that each shard of a twin has spent on requests that it dropped after a 429.
-    pub twin_dropped: BTreeMap<(usize, usize), u64>,
-    /// The first time at which the series of all groups have filled the memory, and half of it.
-    pub tables_full: Option<u64>,
-    pub tables_half_full: Option<u64>,
+    /// The periods in which the storage refused acknowledged samples of a promoted source for ever, by replica.
+    pub stuck: Vec<Vec<Range<u64>>>,
+    /// The times at which an operator has skipped the refused samples.
+    pub skips: Vec<u64>,
     /// The number of samples that were pushed to the proxy or sent by it, and the ledger's visits to samples.
     pub traffic: u64,
     pub steps: u64,
@@ -83,18 +77,22 @@ fn sample_of(replica: usize, point: &Point) -> Sample {
     Sample { time: point.time, replica, is_marker: point.kind == Kind::StaleMarker }
 }
 
+/// Returns each seat with its promoted replica.
+pub fn promoted(ranked: &[RankedSource]) -> impl Iterator<Item = (u32, usize)> {
+    let is_first = |(place, it): &(usize, &RankedSource)| {
+        ranked[..*place].iter().all(|other| other.seat != it.seat)
+    };
+    ranked.iter().enumerate().filter(is_first).map(|(_, it)| (it.seat, it.id.0 as usize))
+}
+
 impl Record {
     pub fn new(plan: &Plan) -> Record {
         Record {
             series: vec![SeriesRecord::default(); plan.targets.len() * SERIES_OF_TARGET],
             ticks: Vec::new(),
             elections: Vec::new(),
-            pushed: vec![Vec::new(); plan.senders.len()],
-            delayed: vec![Vec::new(); plan.senders.len()],
-            behind_until: [0; 2],
-            twin_dropped: BTreeMap::new(),
-            tables_full: None,
-            tables_half_full: None,
+            stuck: vec![Vec::new(); plan.senders.len()],
+            skips: Vec::new(),
             traffic: 0,
             steps: 0,
             split: Vec::new(),
@@ -108,19 +106,26 @@ impl Record {
         self.elections.push((now, ranked.to_vec()));
     }
 
-    pub fn on_pushed(&mut self, replica: usize, points: &[Point], now: u64) {
-        let times = || points.iter().map(|it| it.time);
-        self.pushed[replica].extend(times().min().zip(times().max()).map(|it| (now, it.0, it.1)));
-        self.traffic += points.len() as u64;
-    }
-
     pub fn on_twin_stored(&mut self, replica: usize, point: &Point, now: u64) {
-        self.series[point.series].twins.entry(sample_of(replica, point)).or_insert(now);
+        self.series[point.series].twins.insert(sample_of(replica, point), now);
     }
 
     /// The sender of these samples gets a 429.
     pub fn on_told_throttled(&mut self, replica: usize, points: &[Point], now: u64) {
         points.iter().for_each(|point| self.way_of(replica, point).told_throttled = Some(now));
+    }
+
+    /// The storage has ended a request for its sender: that drops it, or repeats it until it is mended.
+    pub fn on_ended(&mut self, replica: usize, points: &[Point], now: u64) {
+        points.iter().for_each(|it| _ = self.way_of(replica, it).delivered.get_or_insert(now));
+    }
+
+    pub fn on_acknowledged(&mut self, replica: usize, points: &[Point]) {
+        points.iter().for_each(|point| self.way_of(replica, point).is_acknowledged = true);
+    }
+
+    pub fn is_acknowledged(&mut self, replica: usize, point: &Point) -> bool {
+        self.way_of(replica, point).is_acknowledged
     }
 
     /// `goes` of the request's samples go on at once.
@@ -137,10 +142,10 @@ impl Record {
                 told_throttled: None,
                 is_stored: false,
                 sent: None,
-                last_sent: 0,
+                delivered: None,
+                is_acknowledged: false,
                 denied: None,
                 is_in_doubt: false,
-                was_in_doubt: false,
                 is_made: false,
             };
             self.series[point.series]
@@ -170,8 +175,7 @@ impl Record {
     pub fn on_sent(&mut self, replica: usize, points: &[Point], now: u64) {
         self.traffic += points.len() as u64;
         for point in points {
-            let way = self.way_of(replica, point);
-            (way.sent, way.last_sent) = (way.sent.or(Some(now)), now);
+            self.way_of(replica, point).sent.get_or_insert(now);
         }
     }
 
@@ -203,10 +207,12 @@ impl Record {
             // A sender that repeats a request after a 429 would do so without the proxy too.
             let is_senders_repeat = way.is_stored && way.told_throttled.is_some();
             way.is_stored |= reply.stores(point, plan) || answer == Answer::Rejected;
+            if way.is_stored || answer == Answer::Denied || fault == Some(Fault::SeriesLimit) {
+                way.delivered.get_or_insert(now);
+            }
             // A throttled sample keeps its round: nobody knows whether the storage has it.
             let is_in_doubt =
                 fault == Some(Fault::Mute) || matches!(answer, Answer::Throttled { .. });
-            way.was_in_doubt |= is_in_doubt;
             let (sample, has_no_round) =
                 (sample_of(replica, point), answer == Answer::Denied && !way.is_stored);
             if has_no_round && std::mem::take(&mut way.is_in_doubt) {
@@ -243,12 +249,21 @@ impl Record {
             .map(|(_, ranked)| &ranked[..])
     }
 
-    /// Returns whether the first seat's promoted source has changed since the first relabelling.
-    pub fn has_failed_over(&self, plan: &Plan) -> bool {
-        let since = plan.targets[0].relabelled.iter().min().copied().unwrap_or_default();
-        let first = self.elections.partition_point(|(at, _)| *at < since).saturating_sub(1);
-        let promoted = |ranked: &[RankedSource]| Some(ranked.iter().find(|it| it.seat == 0)?.id);
-        self.elections[first..].windows(2).any(|two| promoted(&two[0].1) != promoted(&two[1].1))
+    /// Returns each replica's periods as the promoted source of its seat.
+    pub fn terms(&self) -> Vec<(usize, Range<u64>)> {
+        let (mut all, mut current) = (Vec::<(usize, Range<u64>)>::new(), BTreeMap::new());
+        for (at, ranked) in &self.elections {
+            for (seat, replica) in promoted(ranked) {
+                match current.get(&seat).map(|it: &usize| &mut all[*it]) {
+                    Some((same, _)) if *same == replica => continue,
+                    Some((_, time)) => time.end = *at,
+                    None => {}
+                }
+                current.insert(seat, all.len());
+                all.push((replica, *at..u64::MAX / 2));
+            }
+        }
+        all
     }
 
     /// Returns whether one replica was live and ranked above another at any moment of this time.

@@ -18,6 +18,8 @@ pub struct Point {
     pub series: usize,
     pub time: i64,
     pub kind: Kind,
+    /// The storage answers 500 to each request with this sample.
+    pub is_poison: bool,
 }
 
 /// The truth about one tick of a replica's scrape loop or rule.
@@ -37,13 +39,14 @@ pub enum Outcome {
     Skipped,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Shard {
     /// With the times at which they were queued.
     queue: VecDeque<(u64, Point)>,
     /// The request that is sent until it has a final answer.
     out: Vec<Point>,
-    out_since: u64,
+    /// The number of samples that have left the queue.
+    sent: usize,
     /// The try whose answer the shard waits for.
     awaited: Option<u64>,
     backoff: u64,
@@ -82,14 +85,17 @@ pub struct Replica {
 }
 
 /// One `remote_write` entry.
+#[derive(Clone)]
 pub struct Queue {
     replica: usize,
     sender: Sender,
     shards: Vec<Shard>,
     tries: u64,
     is_frozen: bool,
-    /// No shard has a sample.
-    is_empty: bool,
+    /// The pause after each request.
+    pause: u64,
+    /// No shard sends a request before this time, unless it gets a sample or an answer.
+    idle_until: u64,
 }
 
 /// One try of a request.
@@ -98,6 +104,8 @@ pub struct Try {
     pub replica: usize,
     pub shard: usize,
     number: u64,
+    /// Decides the round trip of a full batch. A backlog then takes as long in the twin.
+    pub luck: Option<u64>,
 }
 
 impl Replica {
@@ -125,10 +133,23 @@ impl Replica {
                 shards,
                 tries: 0,
                 is_frozen: false,
-                is_empty: true,
+                pause: 0,
+                idle_until: 0,
             }
         });
         Replica { number, sender, loops: loops.collect(), idle_until: 0, proxied, direct }
+    }
+
+    /// Returns the time before which the replica does nothing, unless it gets an answer.
+    pub fn idle_until(&self) -> u64 {
+        self.idle_until.min(self.proxied.idle_until).min(self.direct.idle_until)
+    }
+
+    /// Makes the twin go on from where the replica is. What it had to keep as a standby is not its
+    /// twin's head start.
+    pub fn on_promoted(&mut self) {
+        self.direct = Queue { idle_until: 0, ..self.proxied.clone() };
+        self.direct.shards.iter_mut().for_each(|shard| shard.awaited = None);
     }
 
     /// Returns the ticks of each target.
@@ -143,7 +164,17 @@ impl Replica {
         }
         let [is_dead, is_frozen, is_losing] = [Fault::Dead, Fault::Frozen, Fault::LosingShard]
             .map(|it| plan.has(it(self.number), now));
-        (self.proxied.is_frozen, self.direct.is_frozen) = (is_frozen, is_frozen);
+        let (mut pause, mut lag) = (0, 0);
+        for fault in plan.faults_at(now) {
+            match fault {
+                Fault::Slow(replica, ms) if replica == self.number => pause = ms,
+                Fault::Lagging(replica, ms) if replica == self.number => lag = ms,
+                _ => {}
+            }
+        }
+        for queue in [&mut self.proxied, &mut self.direct] {
+            (queue.is_frozen, queue.pause, queue.idle_until) = (is_frozen, pause, 0);
+        }
         if is_dead {
             let shards = self.proxied.shards.iter_mut().chain(&mut self.direct.shards);
             shards.for_each(|shard| *shard = Shard::default());
@@ -160,10 +191,9 @@ impl Replica {
             for point in ended.flat_map(|it| it.points) {
                 let shard = point.series % self.sender.shards;
                 for queue in [&mut self.proxied, &mut self.direct] {
-                    queue.is_empty = false;
-                    queue.shards[shard]
-                        .queue
-                        .extend((shard > 0 || !is_losing).then_some((now, point)));
+                    let queue = &mut queue.shards[shard].queue;
+                    let queued = queue.back().map_or(0, |it| it.0).max(now + lag);
+                    queue.extend((shard > 0 || !is_losing).then_some((queued, point)));
                 }
             }
             let due = it.next;
@@ -194,7 +224,7 @@ impl Replica {
         let target = &plan.targets[number];
         let watched = match target.origin {
             Origin::Rule { watched, .. } => Some(self.loops[watched].ticks.last().copied()),
-            Origin::Scrape | Origin::ScrapeWithoutUp => None,
+            Origin::Scrape | Origin::ScrapeWithoutUp | Origin::Ruler => None,
         };
         let it = &mut self.loops[number];
         let is_loaded =
@@ -208,7 +238,8 @@ impl Replica {
             // A reload replaces the loop. The old one writes its markers more than a round later, and the new
             // one may begin too late for this round.
             let series = number * SERIES_OF_TARGET + OLD;
-            let marker = Point { series, time: time as i64, kind: Kind::StaleMarker };
+            let marker =
+                Point { series, time: time as i64, kind: Kind::StaleMarker, is_poison: false };
             let points = Vec::from_iter(std::mem::take(&mut it.had[OLD]).then_some(marker));
             it.running.push(Scrape { ends: time + (it.next - due) * 11 / 10, points });
             if dice.chance(50) {
@@ -231,7 +262,10 @@ impl Replica {
             false => Outcome::Unloaded,
         };
         let tick = Tick { time: time as i64 - target.offset(), outcome, has };
-        let points = it.on_tick(tick, number, target, dice);
+        let mut points = it.on_tick(tick, number, target, dice);
+        if plan.has(Fault::Poisoned(self.number, number), due) {
+            points.iter_mut().for_each(|it| it.is_poison = it.series % SERIES_OF_TARGET == NEW);
+        }
         // A scrape and the age of an exporter's own times together stay within the scrape's timeout.
         let timeout = (it.next - due).min(SCRAPE_MAX).saturating_sub(target.unevenness + 200);
         let lasts = match dice.chance(plan.slow_percent) {
@@ -271,7 +305,9 @@ impl ScrapeLoop {
             let (kind, time) = match (tick.has[place], had) {
                 (false, false) => continue,
                 // Prometheus marks no series as stale that has times of its own.
-                (false, true) if place > 0 && target.unevenness > 0 => continue,
+                (false, true) if place > 0 && (target.unevenness > 0 || target.skew != 0) => {
+                    continue;
+                }
                 (false, true) => (Kind::StaleMarker, tick.time),
                 (true, _) if place == 0 && tick.outcome == Outcome::Failed => {
                     (Kind::Down, tick.time)
@@ -280,61 +316,84 @@ impl ScrapeLoop {
                 (true, _) if is_repeated => continue,
                 (true, _) => {
                     let early = dice.between(0, target.unevenness) as i64;
-                    (Kind::Value, stamp.map_or((tick.time - early).max(before + 1), |it| it as i64))
+                    let time = stamp.map_or((tick.time - early).max(before + 1), |it| it as i64);
+                    (Kind::Value, time + target.skew)
                 }
             };
-            points.push(Point { series: number * SERIES_OF_TARGET + place, time, kind });
+            points.push(Point {
+                series: number * SERIES_OF_TARGET + place,
+                time,
+                kind,
+                is_poison: false,
+            });
         }
         points
     }
 }
 
+impl Shard {
+    /// Returns when the shard sends its next request.
+    fn due(&self, Sender { batch_max, batch_wait, .. }: &Sender) -> u64 {
+        let waited = self.queue.front().map_or(u64::MAX, |(queued, _)| queued + batch_wait);
+        let full = self.queue.get(batch_max - 1).map_or(u64::MAX, |(queued, _)| *queued);
+        match self.awaited {
+            Some(_) => u64::MAX,
+            None if self.out.is_empty() => waited.min(full).max(self.paused_until),
+            None => self.paused_until,
+        }
+    }
+}
+
 impl Queue {
-    /// Returns a request that a shard sends now.
-    pub fn poll_request(&mut self, now: u64) -> Option<(Try, Vec<Point>)> {
-        if self.is_empty {
+    /// Returns a request that a shard sends now. [`Queue::points`] has its samples.
+    pub fn poll_request(&mut self, now: u64) -> Option<Try> {
+        if now < self.idle_until {
             return None;
         }
-        let Sender { batch_max, batch_wait, .. } = self.sender;
-        let is_due = |it: &Shard| {
-            let has_waited = it.queue.front().is_some_and(|(queued, _)| now >= queued + batch_wait);
-            let has_batch = !it.out.is_empty() || has_waited || it.queue.len() >= batch_max;
-            has_batch && it.awaited.is_none() && now >= it.paused_until
+        let dues = self
+            .shards
+            .iter()
+            .map(|it| if self.is_frozen { u64::MAX } else { it.due(&self.sender) });
+        let Some(place) = dues.clone().position(|due| due <= now) else {
+            self.idle_until = dues.min().unwrap_or(u64::MAX);
+            return None;
         };
-        let place = self.shards.iter().position(is_due).filter(|_| !self.is_frozen)?;
-        let shard = &mut self.shards[place];
+        let (shard, batch_max) = (&mut self.shards[place], self.sender.batch_max);
         if shard.out.is_empty() {
-            shard.out_since = shard.queue[0].0;
-            shard.out =
-                shard.queue.drain(..batch_max.min(shard.queue.len())).map(|(_, it)| it).collect();
+            let count = shard.queue.iter().take(batch_max).take_while(|it| it.0 <= now).count();
+            shard.out.extend(shard.queue.drain(..count).map(|(_, it)| it));
+            shard.sent += count;
         }
         self.tries += 1;
         shard.awaited = Some(self.tries);
-        Some((Try { replica: self.replica, shard: place, number: self.tries }, shard.out.clone()))
+        let luck = (shard.out.len() == batch_max)
+            .then_some((shard.sent / batch_max * 64 + place * 8 + self.replica) as u64);
+        Some(Try { replica: self.replica, shard: place, number: self.tries, luck })
     }
 
-    /// An answer has come, or the connection has failed, which counts as a 503.
-    pub fn on_status(&mut self, tried: Try, status: u16, now: u64) {
+    /// Returns the samples of a try, unless its sender has died since.
+    pub fn points(&self, tried: Try) -> &[Point] {
+        let shard = &self.shards[tried.shard];
+        if shard.awaited == Some(tried.number) { &shard.out } else { &[] }
+    }
+
+    /// An answer comes at this time, or the connection fails, which counts as a 503.
+    pub fn on_status(&mut self, tried: Try, status: u16, at: u64) {
         let shard = &mut self.shards[tried.shard];
         if shard.awaited.take_if(|it| *it == tried.number).is_none() {
             return;
         }
         if status >= 500 || status == 429 && self.sender.retries_throttled {
             shard.backoff = (2 * shard.backoff).clamp(30, 5_000);
-            shard.paused_until = now + shard.backoff;
         } else {
-            (shard.out, shard.backoff) = Default::default();
-            self.is_empty = self.oldest().is_none();
+            shard.backoff = 0;
+            shard.out.clear();
         }
+        (shard.paused_until, self.idle_until) = (at + shard.backoff + self.pause, 0);
     }
 
-    /// Returns the time at which the oldest sample without a final answer was queued.
-    pub fn oldest(&self) -> Option<u64> {
-        let of = |it: &Shard| match it.out.is_empty() {
-            true => it.queue.front().map(|(queued, _)| *queued),
-            false => Some(it.out_since),
-        };
-        if self.is_empty { None } else { self.shards.iter().filter_map(of).min() }
+    pub fn is_empty(&self) -> bool {
+        self.shards.iter().all(|it| it.out.is_empty() && it.queue.is_empty())
     }
 
     pub fn is_waiting(&self) -> bool {

@@ -7,6 +7,9 @@ use crate::dice::Dice;
 use crate::ledger::plan::{Fault, Plan};
 use crate::ledger::replica::{Point, SERIES_OF_TARGET};
 
+/// The time after which a request to a mute storage is given up.
+const TIMEOUT: u64 = 10_000;
+
 #[derive(Clone, Copy, Debug)]
 pub struct Reply {
     pub answer: Answer,
@@ -15,13 +18,15 @@ pub struct Reply {
 
 impl Reply {
     pub fn to(replica: usize, points: &[Point], plan: &Plan, now: u64, dice: &mut Dice) -> Reply {
-        let retry_after = dice.chance(30).then_some(Millis(2_000));
+        let retry_after = dice.chance(30).then_some(Millis(plan.retry_after));
         let fault = plan.faults_at(now).find(|fault| match *fault {
             Fault::Denied(denied) => denied == replica,
             Fault::Throttling(percent) | Fault::ThrottlingPart(percent) => dice.chance(percent),
             Fault::SeriesLimit => points.iter().any(|it| is_over_limit(it, plan)),
             other => matches!(other, Fault::Failing | Fault::Mute | Fault::Rejecting),
         });
+        let is_poisoned = points.iter().any(|it| it.is_poison);
+        let fault = if is_poisoned { Some(Fault::Poisoned(replica, 0)) } else { fault };
         let answer = match fault {
             None => Answer::Stored,
             Some(Fault::Denied(_)) => Answer::Denied,
@@ -43,6 +48,17 @@ impl Reply {
             Some(Fault::SeriesLimit) => !is_over_limit(point, plan),
             Some(_) => false,
         }
+    }
+
+    /// Returns the times to the storage and back. `luck` is the sender's [own](super::replica::Try).
+    pub fn delays(luck: Option<u64>, dice: &mut Dice) -> [u64; 2] {
+        let mut own = luck.map(Dice::new);
+        [(); 2].map(|()| own.as_mut().unwrap_or(dice).delay())
+    }
+
+    /// Returns when the answer comes, or the request is given up.
+    pub fn answered(self, reached: u64, delay: u64) -> u64 {
+        reached + if self.fault == Some(Fault::Mute) { TIMEOUT } else { delay }
     }
 
     pub fn status(self) -> u16 {

@@ -6,30 +6,30 @@ use super::replica::SERIES_OF_TARGET;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
 use highlander::ledger::group_ledger::{
-    Admission, Answer, Batch, GroupLedger, LedgerSettings, Orphan, Room,
+    Admission, Answer, Batch, GroupLedger, LedgerSettings, Orphan,
 };
 use highlander::ledger::io::memory::{HoldMemory, MemoryUse};
 use highlander::ledger::state::held::RequestId;
+use highlander::ledger::state::pacing::PACED_MAX;
 use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 
 use crate::agenda::Agenda;
 use crate::dice::Dice;
+use crate::lateness::{GRACE, push_period};
 use crate::ledger::mutation::Mutation;
 use crate::ledger::plan::{Fault, Origin, Plan, RuleLabels, Values};
-use crate::ledger::record::Record;
+use crate::ledger::record::{Record, promoted};
 use crate::ledger::replica::{Point, Replica, Try};
 use crate::ledger::storage::Reply;
 use crate::ledger::twin;
 
 pub const STEP: u64 = 100;
-/// The time after which a request to a mute storage is given up.
-const TIMEOUT: u64 = 10_000;
+/// While no sender does anything, the ledger is ticked only this often.
+const IDLE_STEP: u64 = 5 * STEP;
 /// A source that is silent for longer than two of its longest pauses and this is lost.
 const HEALTH_EXPIRY: u64 = 5_000;
-/// A sender has a backlog if a sample has waited for so long: more than a round, which a full memory may cost.
-const BACKLOG_MIN: u64 = 45_000;
 /// Bytes of a sample in a body.
 const SAMPLE_BYTES: usize = 40;
 /// The ledger's invariants are checked after this time, which is no multiple of an interval.
@@ -37,14 +37,14 @@ const CHECKED_EVERY: u64 = 97 * STEP;
 /// A run ends at the latest after so many times its scrapes.
 const LENGTH_TIMES_MAX: u64 = 10;
 
-fn is_traced() -> bool {
+pub fn is_traced() -> bool {
     static TRACED: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
     *TRACED.get_or_init(|| std::env::var("LEDGER_TRACE").is_ok())
 }
 
 enum Happens {
-    /// A batch reaches the storage. With the try of the sender that waits for the answer.
-    Reaches(Batch, Option<Try>),
+    /// A batch reaches the storage. With the try of the sender that waits, and the delay of the answer.
+    Reaches(Batch, Option<Try>, u64),
     Answered(Batch, Option<Try>, Reply),
 }
 
@@ -71,14 +71,17 @@ pub struct World<'p> {
     ledger: GroupLedger,
     /// The requests that the ledger has not released, each with its replica.
     bodies: BTreeMap<RequestId, (usize, Vec<Point>)>,
+    /// The paced requests, each with its try, its answer once that is known, and the time of its arrival.
+    paced: Vec<(RequestId, Try, Option<u16>, u64)>,
+    /// The newest sample of each replica's latest request.
+    newest: Vec<i64>,
+    /// The end of the last Retry-After.
+    paused_until: u64,
+    checked_at: u64,
     record: Record,
 }
 
 impl<'p> World<'p> {
-    pub fn run(plan: &Plan, mutation: Mutation) -> Result<Record, String> {
-        Ok(World::run_all(true, plan, mutation)?.swap_remove(0))
-    }
-
     /// Returns the record of the group, and then that of its neighbour.
     pub fn run_all(
         uses_fast_path: bool,
@@ -89,14 +92,20 @@ impl<'p> World<'p> {
         let plans = [plan].into_iter().chain(plan.neighbour.as_deref());
         let new = |plan| World::new(uses_fast_path, plan, mutation, &memory, last_scrape);
         let mut worlds: Vec<World<'_>> = plans.map(new).collect();
-        for now in (0..LENGTH_TIMES_MAX * last_scrape).step_by(STEP as usize) {
+        let mut now = 0;
+        while now < LENGTH_TIMES_MAX * last_scrape {
             worlds.iter_mut().for_each(|world| world.step(now));
             // By then every source is lost, and nothing has a reason to wait.
-            let is_over =
-                |it: &World<'_>| now >= it.busy_until.max(last_scrape) + 2 * it.plan.hold_window;
+            let is_over = |it: &World<'_>| {
+                now >= it.busy_until.max(last_scrape)
+                    + if it.bodies.is_empty() { 30_000 } else { 8 * it.plan.hold_window }
+                    && it.replicas.iter().all(|it| it.proxied.is_empty())
+            };
             if worlds.iter().all(is_over) {
                 return worlds.into_iter().map(World::finish).collect();
             }
+            let next = worlds.iter().map(World::next_event).fold(now + IDLE_STEP, u64::min);
+            now = next.next_multiple_of(STEP).max(now + STEP);
         }
         Err("the senders never get rid of their samples".into())
     }
@@ -111,8 +120,7 @@ impl<'p> World<'p> {
         let mut dice = plan.dice.clone();
         let replicas =
             (0..plan.senders.len()).map(|it| Replica::new(it, plan, &mut dice)).collect();
-        let hold_window =
-            Millis(if mutation == Mutation::WaitOneStep { 0 } else { plan.hold_window });
+        let (hold_window, gap_wait) = (Millis(mutation.hold_window(plan)), Millis(plan.gap_wait));
         World {
             plan,
             mutation,
@@ -131,12 +139,23 @@ impl<'p> World<'p> {
             elects_at: 0,
             ledger: GroupLedger::new(LedgerSettings {
                 hold_window,
+                gap_wait,
                 out_of_order: mutation.out_of_order(plan),
                 uses_fast_path,
             }),
             bodies: BTreeMap::new(),
+            paced: Vec::new(),
+            newest: vec![0; plan.senders.len()],
+            paused_until: 0,
+            checked_at: 0,
             record: Record::new(plan),
         }
+    }
+
+    /// Returns the time before which nothing happens but ticks.
+    fn next_event(&self) -> u64 {
+        let senders = self.replicas.iter().map(Replica::idle_until);
+        senders.chain(self.agenda.next_at()).fold(self.elects_at, u64::min)
     }
 
     fn finish(mut self) -> Result<Record, String> {
@@ -152,22 +171,65 @@ impl<'p> World<'p> {
 
     fn on(&mut self, happens: Happens) {
         match happens {
-            Happens::Reaches(batch, tried) => self.on_reached(batch, tried),
-            Happens::Answered(batch, tried, reply) => {
-                let (replica, points) = self.points_of(&batch);
-                if reply.answer == Answer::Stored {
-                    self.record.on_taken_by_storage(replica, &points, &self.ranked);
-                } else if tried.is_some() && reply.status() == 429 {
-                    self.record.on_told_throttled(
-                        replica,
-                        &self.bodies[&batch.request].1,
-                        self.now,
-                    );
-                }
-                self.ledger.on_answer(batch, self.mutation.answer(reply.answer), Millis(self.now));
-                tried.into_iter().for_each(|tried| self.answer(tried, reply.status()));
-                self.busy_until = self.now;
-            }
+            Happens::Reaches(batch, tried, back) => self.on_reached(batch, tried, back),
+            Happens::Answered(batch, tried, reply) => self.on_answered(batch, tried, reply),
+        }
+    }
+
+    fn on_answered(&mut self, batch: Batch, tried: Option<Try>, reply: Reply) {
+        let ((replica, points), request, now) = (self.points_of(&batch), batch.request, self.now);
+        let (is_poison, status) =
+            (matches!(reply.fault, Some(Fault::Poisoned(..))), reply.status());
+        let whole = &self.bodies[&request].1;
+        if reply.answer == Answer::Stored {
+            self.record.on_taken_by_storage(replica, &points, &self.ranked);
+        } else if tried.is_some() && status == 429 {
+            self.record.on_told_throttled(replica, whole, now);
+        }
+        if tried.is_some()
+            && (is_poison || status == 429 && !self.plan.senders[replica].retries_throttled)
+        {
+            self.record.on_ended(replica, whole, now);
+        }
+        if let Answer::Throttled { retry_after: Some(pause), .. } = reply.answer {
+            self.paused_until = now + pause.0;
+        }
+        let owned =
+            (self.mutation == Mutation::OwnFailedRequests && tried.is_some() && status >= 500)
+                .then(|| whole.clone());
+        self.ledger.on_answer(batch, self.mutation.answer(reply.answer), Millis(now));
+        if let Some(points) = owned {
+            let samples = self.samples_of(replica, &points);
+            let admission =
+                self.ledger.on_acknowledged(SourceId(replica as u64), &samples, Millis(now));
+            self.on_admission(admission, (replica, None), points);
+        }
+        if is_poison
+            && points.iter().any(|it| it.is_poison && self.record.is_acknowledged(replica, it))
+        {
+            self.on_stuck(replica);
+        }
+        match self.paced.iter_mut().find(|it| it.0 == request && tried.is_some()) {
+            Some((_, _, answer, since)) => (*answer, *since) = (Some(status), now),
+            None => tried.into_iter().for_each(|tried| self.answer(tried, status)),
+        }
+        self.busy_until = now;
+    }
+
+    /// The storage refuses acknowledged samples for ever. Once their sender is mended, an operator skips
+    /// them if it is the promoted source, and otherwise only at the end.
+    fn on_stuck(&mut self, replica: usize) {
+        let (now, is_promoted) = (self.now, self.record.was_promoted(replica, self.now));
+        if is_promoted {
+            push_period(&mut self.record.stuck[replica], now.saturating_sub(GRACE)..now);
+        }
+        let is_mended = !self
+            .plan
+            .faults_at(now)
+            .any(|it| matches!(it, Fault::Poisoned(of, _) if of == replica));
+        if is_promoted && is_mended || now > self.last_scrape {
+            self.record.skips.push(now);
+            self.ledger.skip(Millis(now));
         }
     }
 
@@ -183,17 +245,11 @@ impl<'p> World<'p> {
             let replica = &mut self.replicas[number];
             replica.scrape(self.plan, now, self.last_scrape, &mut self.dice);
             twin::write_directly(replica, self.plan, &mut self.record, &mut self.twin_dice, now);
-            let oldest = [&replica.proxied, &replica.direct].map(|it| it.oldest());
-            for (until, oldest) in self.record.behind_until.iter_mut().zip(oldest) {
-                if oldest.is_some_and(|it| now > it + BACKLOG_MIN) {
-                    *until = now;
-                }
-            }
-            self.busy_until = oldest[0].map_or(self.busy_until, |_| now);
-            while let Some((tried, points)) = self.replicas[number].proxied.poll_request(now) {
+            while let Some(tried) = self.replicas[number].proxied.poll_request(now) {
+                self.busy_until = now;
                 match self.plan.has(Fault::Cut(number), now) {
                     true => self.answer(tried, 503),
-                    false => self.on_request(tried, points),
+                    false => self.on_request(tried),
                 }
             }
         }
@@ -203,7 +259,8 @@ impl<'p> World<'p> {
         self.ledger.on_tick(Millis(now));
         while self.ledger.poll_overlap_count(Millis(now)).is_some() {}
         self.poll();
-        if now.is_multiple_of(CHECKED_EVERY) {
+        if now >= self.checked_at + CHECKED_EVERY {
+            self.checked_at = now;
             self.ledger.assert_invariants();
         }
     }
@@ -236,15 +293,9 @@ impl<'p> World<'p> {
         let used = MemoryUse { table, held: self.ledger.bytes() - table + self.body_bytes };
         self.memory.change(std::mem::replace(&mut self.used, used), used);
         let room = self.memory.room_for(used);
-        if room == Room::Full {
-            self.record.tables_full.get_or_insert(self.now);
-        }
         self.ledger.set_room(room);
         let keeps_ended = self.memory.has_room_for_ended_series();
         self.ledger.set_keeps_ended(keeps_ended && self.mutation != Mutation::ForgetEndedSeries);
-        if !keeps_ended {
-            self.record.tables_half_full.get_or_insert(self.now);
-        }
         self.ledger.set_closing(
             self.mutation == Mutation::HurryWithoutRoom && self.memory.is_nearly_full(),
         );
@@ -278,7 +329,11 @@ impl<'p> World<'p> {
         self.ranked.sort_by_key(|it| (!it.is_live, !is_wanted(it)));
         if self.ranked != before {
             self.record.on_election(&self.ranked, self.now);
-            self.ledger.on_election(&self.mutation.ranked(&self.ranked));
+            self.ledger.on_election(&self.mutation.ranked(&self.ranked, self.plan));
+            for new in promoted(&self.ranked).filter(|it| !promoted(&before).any(|old| old == *it))
+            {
+                self.replicas[new.1].on_promoted();
+            }
         }
     }
 
@@ -287,7 +342,9 @@ impl<'p> World<'p> {
             (point.series / SERIES_OF_TARGET, point.series.is_multiple_of(SERIES_OF_TARGET));
         let of = |number: usize| TargetId(number as u64 + 1);
         let (target, role) = match self.plan.targets[number].origin {
-            Origin::Rule { labels: RuleLabels::NoTarget, .. } => (TargetId::NONE, Role::Plain),
+            Origin::Rule { labels: RuleLabels::NoTarget, .. } | Origin::Ruler => {
+                (TargetId::NONE, Role::Plain)
+            }
             Origin::Rule { labels: RuleLabels::OfWatched, watched, .. } => {
                 (of(watched), Role::Plain)
             }
@@ -306,14 +363,20 @@ impl<'p> World<'p> {
                 self.plan.value(replica, point.series, point.time).to_bits(),
             ),
         };
-        self.mutation.sample(sample, replica)
+        self.mutation.sample(sample, replica, self.plan)
     }
 
-    fn on_request(&mut self, tried: Try, points: Vec<Point>) {
+    fn samples_of(&self, replica: usize, points: &[Point]) -> Vec<Sample> {
+        points.iter().map(|it| self.sample_of(replica, it)).collect()
+    }
+
+    fn on_request(&mut self, tried: Try) {
+        let points = self.replicas[tried.replica].proxied.points(tried).to_vec();
         self.heard[tried.replica] = Some(self.now);
         self.elect();
-        let samples = Vec::from_iter(points.iter().map(|it| self.sample_of(tried.replica, it)));
-        self.record.on_pushed(tried.replica, &points, self.now);
+        let samples = self.samples_of(tried.replica, &points);
+        self.newest[tried.replica] = points.last().map_or(0, |it| it.time);
+        self.record.traffic += points.len() as u64;
         self.release();
         let (source, now) = (SourceId(tried.replica as u64), Millis(self.now));
         if self.mutation == Mutation::WalkChains {
@@ -325,29 +388,47 @@ impl<'p> World<'p> {
             {
                 self.ledger.on_acknowledged(source, &samples, now)
             }
+            Mutation::PauseGroup if self.now < self.paused_until => Admission::Behind,
+            Mutation::RefuseAheadOfStandby if self.is_ahead_of_standby(tried.replica) => {
+                Admission::Ahead
+            }
             _ => self.ledger.on_request(source, &samples, now),
         };
         if is_traced() {
-            let (oldest, used) = (points.iter().map(|it| it.time).min(), self.used);
-            println!(
-                "{}: {} pushes {} from {oldest:?}, {used:?} of {}: {admission:?}",
-                self.now,
-                tried.replica,
-                points.len(),
-                self.memory.taken()
-            );
+            let points = Vec::from_iter(points.iter().map(|it| (it.series, it.time)));
+            let room = self.memory.room_for(self.used);
+            println!("{}: {} pushes {points:?}, {room:?}: {admission:?}", self.now, tried.replica);
         }
-        match admission {
-            Admission::Behind | Admission::Ahead | Admission::Full => self.answer(tried, 503),
-            Admission::Taken { request, batch, .. } => {
-                let goes = batch.as_ref().map_or(0, |it| it.places.len());
-                self.record.on_taken(tried.replica, &points, goes, self.now);
-                self.body_bytes += points.len() * SAMPLE_BYTES;
-                self.bodies.insert(request, (tried.replica, points));
-                match batch {
-                    Some(batch) => self.send(batch, Some(tried)),
-                    None => self.answer(tried, 204),
-                }
+        self.on_admission(admission, (tried.replica, Some(tried)), points);
+    }
+
+    fn is_ahead_of_standby(&self, replica: usize) -> bool {
+        let seat = self.plan.senders[replica].seat;
+        let mut others = self.ranked.iter().filter(|it| it.is_live && it.seat == seat);
+        others.any(|it| {
+            self.newest[it.id.0 as usize] + (self.plan.hold_window as i64) < self.newest[replica]
+        })
+    }
+
+    fn on_admission(
+        &mut self,
+        admission: Admission,
+        (replica, tried): (usize, Option<Try>),
+        points: Vec<Point>,
+    ) {
+        let Admission::Taken { request, batch, is_paced, .. } = admission else {
+            return tried.into_iter().for_each(|tried| self.answer(tried, 503));
+        };
+        let goes = batch.as_ref().map_or(0, |it| it.places.len());
+        self.record.on_taken(replica, &points, goes, self.now);
+        self.body_bytes += points.len() * SAMPLE_BYTES;
+        self.bodies.insert(request, (replica, points));
+        let paced = tried.filter(|_| is_paced);
+        self.paced.extend(paced.map(|it| (request, it, batch.is_none().then_some(204), self.now)));
+        match batch {
+            Some(batch) => self.send(batch, tried),
+            None => {
+                tried.filter(|_| !is_paced).into_iter().for_each(|tried| self.answer(tried, 204))
             }
         }
     }
@@ -357,7 +438,10 @@ impl<'p> World<'p> {
         self.elects_at = 0;
         if !is_cut {
             self.heard[tried.replica] = Some(self.now);
-            self.record.delayed[tried.replica].extend((status >= 429).then_some(self.now));
+        }
+        if status == 204 {
+            self.record
+                .on_acknowledged(tried.replica, self.replicas[tried.replica].proxied.points(tried));
         }
         self.replicas[tried.replica].proxied.on_status(
             tried,
@@ -367,12 +451,20 @@ impl<'p> World<'p> {
     }
 
     fn poll(&mut self) {
-        while self.ledger.has_due(Millis(self.now)) {
+        while self.ledger.has_due() {
             if let Some(batch) = self.ledger.poll_batch(Millis(self.now)) {
                 self.send(batch, None);
             }
         }
         self.release();
+        let is_due = |(request, _, status, since): &(RequestId, Try, Option<u16>, u64)| {
+            status.is_some_and(|it| {
+                it >= 500 || !self.bodies.contains_key(request) || self.now >= since + PACED_MAX.0
+            })
+        };
+        let due = Vec::from_iter(self.paced.extract_if(.., |it| is_due(it)));
+        due.into_iter()
+            .for_each(|(_, tried, status, _)| self.answer(tried, status.unwrap_or_default()));
     }
 
     fn points_of(&self, batch: &Batch) -> (usize, Vec<Point>) {
@@ -383,14 +475,18 @@ impl<'p> World<'p> {
     fn send(&mut self, batch: Batch, tried: Option<Try>) {
         let (replica, points) = self.points_of(&batch);
         self.record.on_sent(replica, &points, self.now);
-        self.agenda.plan(self.now + self.dice.delay(), Happens::Reaches(batch, tried));
+        if is_traced() {
+            let points = Vec::from_iter(points.iter().map(|it| (it.series, it.time)));
+            println!("{}: sends {:?} of {replica}: {points:?}", self.now, batch.request);
+        }
+        let [there, back] = Reply::delays(tried.and_then(|it| it.luck), &mut self.dice);
+        self.agenda.plan(self.now + there, Happens::Reaches(batch, tried, back));
     }
 
-    fn on_reached(&mut self, batch: Batch, tried: Option<Try>) {
+    fn on_reached(&mut self, batch: Batch, tried: Option<Try>, back: u64) {
         let (replica, points) = self.points_of(&batch);
         let reply = Reply::to(replica, &points, self.plan, self.now, &mut self.dice);
         self.record.on_reached(replica, &points, reply, self.plan, self.now);
-        let delay = if reply.fault == Some(Fault::Mute) { TIMEOUT } else { self.dice.delay() };
-        self.agenda.plan(self.now + delay, Happens::Answered(batch, tried, reply));
+        self.agenda.plan(reply.answered(self.now, back), Happens::Answered(batch, tried, reply));
     }
 }

@@ -47,7 +47,7 @@ fn mirror() -> LedgerDriver {
     let mut ledger = LedgerDriver::new(group.clone(), Arc::new(context), Arc::default());
     let (request, reading) = request_of(0..SERIES);
     let intake = ledger.on_request((&group, &source), &request, reading, Path::Usual, at(10));
-    assert!(matches!(intake, IntakeOutcome::Taken { outgoing: None, is_held: true }));
+    assert!(matches!(intake, IntakeOutcome::Taken { outgoing: None, is_held: true, .. }));
     source.detach();
     ledger
 }

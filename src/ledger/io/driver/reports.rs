@@ -121,7 +121,7 @@ impl LedgerDriver {
 
     /// Records the samples that were just given up, while their bodies are still available.
     pub(super) fn note_missed(&mut self) {
-        let ListedMisses { late, throttled } = self.ledger.take_missed();
+        let ListedMisses { late, throttled, .. } = self.ledger.take_missed();
         let listed = [
             (late, LossCause::Late, LATE_MESSAGE),
             (throttled, LossCause::Throttled, THROTTLED_MESSAGE),

@@ -150,7 +150,8 @@ impl LedgerDriver {
         let mut transfer = self.build_transfer(lead.to, self.ledger.unsettled(|_| true), known);
         transfer.unsent.extend(self.unread.iter().map(|body| (body.clone(), None)));
         let table = (!transfer.sources.is_empty()).then(|| self.ledger.begin_export());
-        Some(Transfer { lead: Some(lead), table, ..transfer })
+        let requests = self.bodies.keys().copied().collect();
+        Some(Transfer { lead: Some(lead), table, requests, ..transfer })
     }
 
     /// On a follower, starts transferring the held requests that the leader may lack.
@@ -175,7 +176,9 @@ impl LedgerDriver {
         // it has stored since. So transfer them as ordinary held samples.
         let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };
         let due = self.ledger.unsettled(is_due).into_iter().map(as_held).collect();
-        Some(self.build_transfer(leader, due, Vec::new()))
+        // The leader lacks nothing of a request that was never acknowledged.
+        let requests = self.bodies.keys().copied().filter(|it| is_due(*it)).collect();
+        Some(Transfer { requests, ..self.build_transfer(leader, due, Vec::new()) })
     }
 
     fn build_transfer(
@@ -184,7 +187,7 @@ impl LedgerDriver {
         all: Vec<Unsettled>,
         mut sources: Vec<Arc<SourceState>>,
     ) -> Transfer {
-        let (requests, mut unsent) = (all.iter().map(|it| it.request).collect(), VecDeque::new());
+        let (requests, mut unsent) = (Vec::new(), VecDeque::new());
         for Unsettled { request, has_waiting, in_doubt } in all {
             let Some(body) = self.bodies.get(&request) else { continue };
             if !sources.iter().any(|it| it.id == body.source.id) {
@@ -292,6 +295,7 @@ impl LedgerDriver {
         let (id, tracked_since) =
             (self.ledger.last_request(), self.group.marks.inherited_tracked_since.time());
         if let Some(body) = self.bodies.get_mut(&id).filter(|_| id != before) {
+            self.ledger.on_acknowledged_elsewhere(id);
             body.recorded = body.recorded.min(recorded);
             if body.recorded < tracked_since {
                 self.ledger.on_settled_elsewhere(tracked_since, |request| request == id);

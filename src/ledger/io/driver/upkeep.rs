@@ -46,8 +46,7 @@ impl LedgerDriver {
             }
         }
         self.release();
-        let unsent =
-            self.in_flight.iter().copied().chain(self.ledger.oldest_ready_or_deferred()).min();
+        let unsent = self.in_flight.iter().copied().chain(self.ledger.oldest_unsent()).min();
         let has_unread = self.first_unread().is_some();
         let is_done = |last| !has_unread && unsent.is_none_or(|first| first > last);
         let bytes = self.bytes();
@@ -96,6 +95,7 @@ impl LedgerDriver {
         };
         self.ledger.settings = LedgerSettings {
             hold_window: settings.hold_window,
+            gap_wait: settings.gap_wait,
             out_of_order,
             uses_fast_path: true,
         };
@@ -173,7 +173,7 @@ impl LedgerDriver {
         }
         // A reload has turned merging off, and the promoted sources' samples have been sent.
         if self.context.settings.load().merge == MergeMode::Off
-            && self.ledger.oldest_ready_or_deferred().is_none()
+            && self.ledger.oldest_unsent().is_none()
         {
             return self.ledger.on_settled_elsewhere(UnixMillis::MAX, |_| true);
         }

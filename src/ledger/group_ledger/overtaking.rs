@@ -1,0 +1,249 @@
+//! Keeps the promoted source flowing: ends its waits, and lets its samples overtake a standby's.
+//!
+//! The rule decides about a series as if time were free. This file overrules it, so the promoted
+//! source's delay is bounded whatever the rule waits for.
+
+use super::{GroupLedger, Room};
+use crate::base::time::Millis;
+use crate::ledger::reports::flow::Hindrance;
+use crate::ledger::rule::{LedgerRole, Next};
+use crate::ledger::state::held::{HeldSample, State};
+use crate::ledger::state::intervals::{Interval, PackedInterval};
+use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::outage::FAILING_TOLERATED;
+use crate::ledger::state::pacing::PACED_MAX;
+use crate::ledger::state::series::Stored;
+use crate::ledger::state::sources::Slot;
+use crate::wire::remote_write::samples::Kind;
+
+/// In a real outage, millions of samples may wait behind their own source's, and none can be a probe.
+const PROBE_CANDIDATES_MAX: usize = 10_000;
+
+/// Hardly any series is scraped more often.
+const SHORT_INTERVAL_MS: i64 = 5_000;
+
+impl GroupLedger {
+    /// Returns whether a source is promoted, and this node sends its samples.
+    pub(super) fn is_leading_source(&self, source: Slot) -> bool {
+        self.role == LedgerRole::Leads && self.sources.is_promoted(source)
+    }
+
+    /// Returns the best promoted source that has reached `first` in its series, and the time of its
+    /// newest sample there. Its samples may be held from `first` on.
+    pub(super) fn promoted_in_chain(&self, index: SeriesIndex, first: Link) -> Option<(Slot, i64)> {
+        let newest = self.table[index].newest().filter(|it| it.time() >= self.held[first].time);
+        let promoted = newest.filter(|it| self.sources.is_promoted(it.source()));
+        promoted.min_by_key(|it| self.sources[it.source()].rank).map(|it| (it.source(), it.time()))
+    }
+
+    /// Returns the promoted source's next sample, if it goes now, whatever is held before it from
+    /// `first` on.
+    pub(super) fn overtaker(&self, index: SeriesIndex, first: Link, now: Millis) -> Option<Link> {
+        let is_probe = self.probe == Some(index);
+        if !is_probe && (self.outage.is_ongoing() || !self.has_overdue && self.refused == 0) {
+            return None;
+        }
+        let (promoted, _) = self.promoted_in_chain(index, first)?;
+        let refused = self.first_refused(index, first).map(|it| &self.held[it.request]);
+        let is_in_the_way =
+            refused.is_some_and(|it| it.retry.is_refused_alone_for(FAILING_TOLERATED));
+        let is_before_gap = |it: Link| {
+            let sample = (&self.table[index], self.held[it].time);
+            self.waits().gap_ends(sample, &self.sources[promoted], now).is_none()
+        };
+        let is_wanted = is_probe || is_in_the_way || self.has_overdue && is_before_gap(first);
+        (is_wanted && refused.is_none_or(|it| it.source != promoted)).then_some(())?;
+        let link = self.held.chain(first).find(|it| self.held[it.request].source == promoted)?;
+        let is_due =
+            is_probe || is_in_the_way || self.held[link.request].is_overdue && is_before_gap(link);
+        (is_due && self.held[link].state == State::Waiting).then_some(link)
+    }
+
+    /// Returns whether a sample is the promoted source's, and nothing that is stored makes it needless.
+    /// The rule may count on a standby's sample, which the storage can still refuse.
+    pub(super) fn is_due(&self, link: Link, stored: Stored) -> bool {
+        let (sample, index) = (self.held.stamp(link), self.held[link].series);
+        let is_needless = || match stored.newest {
+            None => sample.is_marker(),
+            Some(newest) if stored.is_past(sample) || sample.is_marker() && newest.is_marker() => {
+                true
+            }
+            Some(newest) if newest.source() == sample.source() => false,
+            Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
+        };
+        self.is_leading_source(sample.source())
+            && self.sources.preferred_source(sample.source(), sample.time()) == sample.source()
+            && !self.counters.is_per_replica(index)
+            && !is_needless()
+    }
+
+    /// Returns an interval that is not too long. A young series' first distance may span a gap, and
+    /// the promoted source's samples would then look like second ones in a round.
+    pub(super) fn safe_interval(&self, link: Link) -> Interval {
+        let HeldSample { series, scope, .. } = self.held[link];
+        let entry = &self.table[series];
+        let estimate = self.rule(series, entry.stored()).packed_interval(link);
+        let is_certain = !self.targets.may_interval_be_too_long(scope, entry.estimator);
+        let safe =
+            if is_certain { estimate } else { estimate.min(PackedInterval::of(SHORT_INTERVAL_MS)) };
+        safe.unpack().expect("a certain interval is known")
+    }
+
+    /// Returns the promoted source's sample that goes in spite of the rule's decision: the rule would
+    /// skip it without a replacement, or hold it although its series has no hole.
+    pub(super) fn overruling(&self, (first, stored): (Link, Stored), next: Next) -> Option<Link> {
+        let index = self.held[first].series;
+        let (promoted, _) = self.promoted_in_chain(index, first)?;
+        let rule = self.rule(index, stored);
+        let is_own = |it: &Link| self.held[it.request].source == promoted;
+        let mut chain = self.held.chain(first);
+        match next {
+            Next::Goes(link, _) => chain
+                .take_while(|it| *it != link)
+                .filter(is_own)
+                .find(|it| self.is_due(*it, stored) && !self.is_replaced(*it, link, stored)),
+            Next::Passed { link, .. } => Some(link).filter(|it| self.is_due(*it, stored)),
+            Next::Nothing => chain.find(|it| self.is_due(*it, stored)),
+            Next::Waits { .. } => {
+                let last = stored.newest.filter(|it| it.is_value_of(promoted))?.time();
+                let end = last + rule.interval(first)?.gap;
+                let own = chain.take_while(|it| self.held[*it].time <= end).find(is_own)?;
+                Some(own)
+                    .filter(|it| self.held[*it].kind == Kind::Value && self.held[*it].time > last)
+            }
+        }
+    }
+
+    /// Returns whether the promoted source's sample is needless once `next`, a later one, is stored.
+    fn is_replaced(&self, link: Link, next: Link, stored: Stored) -> bool {
+        let (sample, next) = (self.held.stamp(link), self.held.stamp(next));
+        let is_own = next.source() == sample.source();
+        let interval = self.safe_interval(link);
+        let own_value = stored.newest.filter(|it| it.is_value_of(sample.source()));
+        let distance = next.time() - sample.time();
+        let leaves_no_hole = stored.value_time >= Some(next.time() - interval.gap);
+        match self.held[link].kind {
+            // A series that comes and goes may have a shorter interval than its values show.
+            Kind::StaleMarker => {
+                let step = own_value.filter(|_| is_own).map(|it| sample.time() - it.time());
+                distance <= step.map_or(interval.gap, |it| interval.gap.min(it + it / 2))
+            }
+            _ if next.is_marker() => false,
+            Kind::Down if is_own => own_value.is_none() && leaves_no_hole,
+            Kind::Down | Kind::Value => !is_own && (distance <= interval.half() || leaves_no_hole),
+        }
+    }
+
+    /// Returns when the waits in a series end early, because they hold up the promoted source.
+    pub(super) fn early_end(&self, index: SeriesIndex, first: Link, now: Millis) -> Option<Millis> {
+        let (slot, newest) = self.promoted_in_chain(index, first)?;
+        let (series, promoted) = (&self.table[index], &self.sources[slot]);
+        let lead = newest.min(promoted.position).saturating_sub(self.held[first].time);
+        if self.waits().gap_ends((series, newest), promoted, now).is_some() {
+            return None;
+        } else if self.room >= Room::Short || lead > self.waits().lead_ms_max(series) {
+            return Some(now);
+        } else if self.targets.is_interval_certain(self.held[first].scope, series.estimator)
+            && self.rule(index, series.stored()).packed_interval(first)
+                == series.estimator.interval()
+        {
+            return None;
+        }
+        let own = self.held.chain(first).find(|it| self.held[it.request].source == slot)?;
+        let HeldSample { kind, follows_value, .. } = self.held[own];
+        (kind == Kind::Value && follows_value)
+            .then(|| self.waits().doubtful_deadline(&self.held[own.request]))
+    }
+
+    /// Stops waiting for a standby until it has caught up.
+    pub(super) fn leave_behind(&mut self, source: Slot) {
+        self.sources[source].is_left_behind |= !self.sources.is_promoted(source);
+    }
+
+    /// Chooses a series of the promoted source to find out whether the endpoints take anything.
+    /// `failed` are the series of the batch that has just failed.
+    pub(super) fn choose_probe(&mut self, failed: &[SeriesIndex]) {
+        let own =
+            self.held.iter().map(|(_, it)| it).filter(|it| self.sources.is_promoted(it.source));
+        let mut own = Vec::from_iter(own);
+        own.sort_unstable_by_key(|it| it.id);
+        let waiting = own.iter().flat_map(|it| &it.samples).filter(|it| it.state == State::Waiting);
+        let waiting = waiting.take(PROBE_CANDIDATES_MAX).map(|it| it.series);
+        let waiting = waiting.filter(|it| !self.table[*it].flight.has_refused());
+        let own_first = |index: SeriesIndex| {
+            let first = self.table[index].held.some()?;
+            let (promoted, _) = self.promoted_in_chain(index, first)?;
+            let own = self.held.chain(first).find(|it| self.held[it.request].source == promoted)?;
+            (self.held[own].state == State::Waiting).then_some((index, own.request))
+        };
+        let found = failed.iter().copied().chain(waiting).find_map(own_first);
+        self.probe = found.map(|(index, _)| index);
+        found.into_iter().for_each(|(_, request)| self.held.set_ready(request));
+    }
+
+    /// Advances the clocks of all waits, and queues the promoted sources' requests that may wait no
+    /// longer.
+    pub(super) fn check_deadlines(&mut self, now: Millis) {
+        let passed = now.since(std::mem::replace(&mut self.ticked_at, now));
+        self.outage.on_tick(self.batches_in_flight, now);
+        let mut filling = 0;
+        for source in self.sources.all() {
+            let promoted = self.sources[source].replicas.first().copied().unwrap_or(source);
+            let (own, clock) = (&self.sources[source], self.outage.clock(now));
+            if own.is_left_behind
+                && (self.sources.is_promoted(source)
+                    || self.waits().has_caught_up(own, &self.sources[promoted]))
+            {
+                self.sources[source].is_left_behind = false;
+            }
+            if !self.is_leading_source(source) {
+                self.sources[source].absence.iter_mut().for_each(|it| it.postpone(clock));
+            } else if self.waits().absence_ends(&self.sources[source], now).is_some() {
+                filling += 1;
+            }
+        }
+        // Each of these ends waits that no deadline of a request covers.
+        let is_stopped = self.outage.is_ongoing();
+        let (were_filling, was_stopped) =
+            std::mem::replace(&mut self.at_last_tick, (filling, is_stopped));
+        if filling < were_filling {
+            self.held.set_ready_where(|_| true);
+        }
+        let own =
+            self.held.iter().filter(|(_, it)| it.has_waited && self.is_leading_source(it.source));
+        let own: Vec<RequestIndex> = own.map(|(index, _)| index).collect();
+        self.has_overdue = false;
+        let is_refused = |it: &Slot| {
+            let own = &self.sources[*it];
+            own.flow
+                .current(now)
+                .is_some_and(|(why, _)| why != Hindrance::Gap && why != Hindrance::Refused(own.id))
+        };
+        let mut held_up =
+            Vec::from_iter(self.sources.all().filter(|it| !is_stopped && is_refused(it)));
+        for index in own {
+            let request = &self.held[index];
+            let source = &self.sources[request.source];
+            let is_overdue = self.waits().is_overdue(request, source, now);
+            let is_busy = source.replays > 0 && !self.sources.has_fills_for(request.source);
+            if request.is_paced
+                && now.since(request.arrived) <= PACED_MAX
+                && !is_busy
+                && !is_stopped
+            {
+                held_up.push(request.source);
+            }
+            if is_overdue && (!request.is_overdue || was_stopped && !is_stopped) {
+                for (awaited, _) in request.awaited.clone() {
+                    self.leave_behind(awaited);
+                }
+                self.held.set_ready(index);
+            }
+            self.held[index].is_overdue = is_overdue;
+            self.has_overdue |= is_overdue;
+        }
+        held_up.sort_unstable();
+        held_up.dedup();
+        held_up.into_iter().for_each(|source| self.sources[source].pacing.on_held_up(passed, now));
+    }
+}

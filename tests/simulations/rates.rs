@@ -1,0 +1,126 @@
+//! Duties 2 to 4 as rates: findings in a million rounds, for each world, and their ceilings.
+//!
+//! Nothing is excused here. A rate may not rise unnoticed, and it is zero in the plain world. The
+//! default seeds always give the same rates, so their ceilings are tight: a fiftieth above.
+
+use std::iter::Sum;
+
+use crate::judge::Finding;
+
+const COLUMNS: [&str; 5] = ["missing", "doubled", "out of order", "false markers", "wrong runs"];
+
+/// The first four columns count in a million rounds. The last counts, in a million runs, those that
+/// fail the world's own check, as of what a query sees.
+#[rustfmt::skip]
+const CEILINGS: &[(&str, [u64; 5])] = &[
+    //                           missing  doubled   order  markers    runs
+    ("plain",                  [      0,       0,       0,       0,       0]),
+    ("healthy",                [  1_401,      31,       0,       0,   1_701]),
+    ("failed scrapes",         [  1_395,      40,       0,     110,       0]),
+    ("missed scrapes",         [    871,      82,       5,     184,       0]),
+    ("well promoted",          [    881,      11,       0,       0,   2_040]),
+    ("relabelling",            [  3_032,      10,       6,       7,       0]),
+    ("long cut",               [  3_183,       0,       0,   5_506,       0]),
+    ("series limit",           [ 54_456,       0,       0,       0,       0]),
+    ("own counters",           [ 20_474,       0,     272,     542,   6_801]),
+    ("own counters, mixed",    [ 34_488,     391,      82,   9_120,       0]),
+    ("common counters",        [ 13_951,     474,     273,     993,       0]),
+    ("mixed",                  [ 13_404,     481,     255,   1_485,   1_020]),
+    ("changing",               [ 10_165,     545,     330,     821,       0]),
+    ("hindrances",             [  5_107,     376,     166,     936,       0]),
+    ("cluster",                [  2_616,   3_561,  26_071,       0,       0]),
+    ("cluster, hindrances",    [ 37_104,   3_212,  14_017,       0,       0]),
+    ("cluster, planned stops", [      0,     523,       0,       0,       0]),
+    ("cluster, two deaths",    [ 80_229,   8_603,  12_675,       0,       0]),
+    ("cluster, all killed",    [    319,      72,     107,       0,       0]),
+];
+
+/// Other seeds may have twice the ceiling and this much more, since one long outage can outweigh a
+/// thousand runs.
+const CHANCE: [u64; 5] = [100, 100, 100, 100, 5_000];
+
+/// The findings of some runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tally {
+    pub runs: u64,
+    /// The stored and the missing rounds of all series.
+    pub rounds: u64,
+    counts: [u64; 5],
+}
+
+impl Tally {
+    pub const ONE_RUN: Tally = Tally { runs: 1, rounds: 0, counts: [0; 5] };
+
+    /// Counts the findings of one series. Several replicas' samples of a round are missing once.
+    pub fn add_series(
+        &mut self,
+        stored: usize,
+        findings: &[Finding],
+        interval: impl Fn(i64) -> i64,
+    ) {
+        let mut next_round = i64::MIN;
+        self.rounds += stored as u64;
+        for finding in findings {
+            let column = match finding {
+                Finding::Missing { sample, .. } if sample.time < next_round => continue,
+                Finding::Missing { sample, .. } => {
+                    next_round = sample.time + interval(sample.time) * 9 / 10;
+                    self.rounds += 1;
+                    0
+                }
+                Finding::MissingMarker(_) => 0,
+                Finding::Doubled(..) => 1,
+                Finding::OutOfOrder { .. } => 2,
+                Finding::FalseMarker { .. } => 3,
+            };
+            self.counts[column] += 1;
+        }
+    }
+
+    pub fn add_wrong_run(&mut self) {
+        self.counts[4] = 1;
+    }
+
+    pub fn has_findings(&self) -> bool {
+        self.counts != [0; 5]
+    }
+
+    fn rates(&self) -> [u64; 5] {
+        let all = [self.rounds, self.rounds, self.rounds, self.rounds, self.runs];
+        std::array::from_fn(|it| (self.counts[it] * 1_000_000).div_ceil(all[it].max(1)))
+    }
+
+    /// Returns a column that would break a ceiling which was set by other runs of the same seeds.
+    pub fn rise_over(&self, other: &Tally) -> Option<String> {
+        let column = (0..5).find(|it| self.counts[*it] > other.counts[*it] * 51 / 50 + 2)?;
+        Some(format!("{}: {} for {}", COLUMNS[column], self.counts[column], other.counts[column]))
+    }
+
+    /// Prints a world's row, and asserts its ceilings. Fewer runs than `runs_min` are not judged.
+    pub fn assert_below_ceilings(&self, world: &str, is_default: bool, runs_min: u64) {
+        let (_, usual) = CEILINGS.iter().find(|it| it.0 == world).expect("each world has ceilings");
+        let ceilings: [u64; 5] =
+            std::array::from_fn(
+                |it| if is_default { usual[it] } else { 2 * usual[it] + CHANCE[it] },
+            );
+        let cells = COLUMNS.iter().zip(self.rates()).zip(ceilings);
+        let row = cells
+            .clone()
+            .map(|((name, rate), ceiling)| format!("{name} {rate} (at most {ceiling})"));
+        let Tally { runs, rounds, .. } = self;
+        println!("RATES {world}: {runs} runs, {rounds} rounds: {}", Vec::from_iter(row).join(", "));
+        for ((name, rate), ceiling) in cells {
+            assert!(*runs < runs_min || rate <= ceiling, "{world}: {name} is {rate} in a million");
+        }
+    }
+}
+
+impl Sum for Tally {
+    fn sum<I: Iterator<Item = Tally>>(all: I) -> Tally {
+        all.fold(Tally::default(), |sum, one| Tally {
+            runs: sum.runs + one.runs,
+            rounds: sum.rounds + one.rounds,
+            counts: std::array::from_fn(|it| sum.counts[it] + one.counts[it]),
+        })
+    }
+}
