@@ -2,11 +2,14 @@
 
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use highlander::base::limits::MESSAGE_BYTES_MAX;
 use highlander::base::text::{plain, shortened};
 use highlander::cli::{Cli, Command, Exit};
 use highlander::config::Config;
+use highlander::server::StartWatch;
 use highlander::{ctl, demo, server, verify};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -17,12 +20,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Exit code for faults of the command line or the configuration.
 const USAGE: u8 = 2;
 /// Longest wait for writing the message of a panic.
-const PANIC_MESSAGE_MAX: std::time::Duration = std::time::Duration::from_millis(100);
+const PANIC_MESSAGE_MAX: Duration = Duration::from_millis(100);
+/// Longest wait for counting a panic in `--hold-dir`. Only a disk that hangs takes this long.
+const PANIC_COUNT_MAX: Duration = Duration::from_secs(1);
 /// Exit code after a second signal, which ends the program at once.
 const INTERRUPTED: i32 = 130;
 
 fn main() -> ExitCode {
-    abort_on_panic();
+    let watch = Arc::new(StartWatch::default());
+    abort_on_panic(watch.clone());
     let args: Vec<String> = match std::env::args_os().skip(1).map(|arg| arg.into_string()).collect()
     {
         Ok(args) => args,
@@ -49,15 +55,16 @@ fn main() -> ExitCode {
             Some(script) => print(&script),
             None => fault(&[format!("'{}' is none of bash, fish and zsh", it.shell)]),
         },
-        None => serve(&cli),
+        None => serve(&cli, &watch),
     }
 }
 
-fn serve(cli: &Cli) -> ExitCode {
+fn serve(cli: &Cli, watch: &Arc<StartWatch>) -> ExitCode {
     // First of all, so that no signal is missed or ends the process.
-    let mut signals = match Signals::new([SIGTERM, SIGINT, SIGHUP]) {
-        Ok(signals) => signals,
-        Err(error) => {
+    let signals = (Signals::new([SIGTERM, SIGINT, SIGHUP]), Signals::new([SIGTERM, SIGINT]));
+    let (mut signals, mut early_stops) = match signals {
+        (Ok(signals), Ok(early_stops)) => (signals, early_stops),
+        (Err(error), _) | (_, Err(error)) => {
             print_error(&format!("highlander: can't wait for signals: {error}"));
             return ExitCode::FAILURE;
         }
@@ -68,7 +75,12 @@ fn serve(cli: &Cli) -> ExitCode {
     };
     let flags = cli.clone();
     let read = move |before: &Config| before.read_again(&flags);
-    let running = match server::start_with(config, Box::new(read)) {
+    // This thread is busy while it reads `--hold-dir`, so another one notices a stop signal.
+    let (early_handle, watching) = (early_stops.handle(), watch.clone());
+    std::thread::spawn(move || early_stops.forever().for_each(|_| watching.on_stop_requested()));
+    let started = server::start_with(config, Box::new(read), watch);
+    early_handle.close();
+    let running = match started {
         Ok(running) => running,
         Err(error) => {
             print_error(&format!("highlander: {error}"));
@@ -138,18 +150,22 @@ fn print_error(text: &str) {
 }
 
 /// A core without its thread would answer nobody, so the process ends and can be restarted.
-fn abort_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        let thread = std::thread::current();
+fn abort_on_panic(watch: Arc<StartWatch>) {
+    std::panic::set_hook(Box::new(move |panic| {
+        let (thread, watch) = (std::thread::current(), watch.clone());
         let text = format!("highlander: thread '{}': {panic}", thread.name().unwrap_or("?"));
-        // A pipe that nobody reads may block the message, but must not keep the process alive.
-        let writer = std::thread::Builder::new().spawn(move || print_error(&text));
-        if let Ok(writer) = writer {
-            let start = std::time::Instant::now();
-            while !writer.is_finished() && start.elapsed() < PANIC_MESSAGE_MAX {
-                std::thread::yield_now();
-            }
-        }
+        // A pipe that nobody reads, or a disk that hangs, must not keep the process alive.
+        run_with_timeout(PANIC_MESSAGE_MAX, move || print_error(&text));
+        run_with_timeout(PANIC_COUNT_MAX, move || watch.on_panic());
         std::process::abort();
     }));
+}
+
+/// Runs `work` on a new thread, and waits for it at most for `timeout`.
+fn run_with_timeout(timeout: Duration, work: impl FnOnce() + Send + 'static) {
+    let Ok(worker) = std::thread::Builder::new().spawn(work) else { return };
+    let start = Instant::now();
+    while !worker.is_finished() && start.elapsed() < timeout {
+        std::thread::yield_now();
+    }
 }

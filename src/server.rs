@@ -3,6 +3,7 @@
 mod changes;
 mod cluster_setup;
 mod endpoint_registry;
+mod failed_starts;
 mod listener_access;
 mod loss_file;
 mod queues;
@@ -55,6 +56,8 @@ use crate::wire::remote_write::series::SeriesHasher;
 
 use cluster_setup::{ClusterSetup, cluster_setup};
 use endpoint_registry::{EndpointRegistry, SharedCoreSettings};
+use failed_starts::RecoveryGuard;
+pub use failed_starts::StartWatch;
 use listener_access::SourceAccess;
 pub use reload::ReadConfig;
 use reload::{ReloadState, Reloader};
@@ -82,14 +85,19 @@ pub struct RunningServer {
 
 /// Starts a server that can't reload its configuration. Returns when it takes connections.
 pub fn start(config: Config) -> Result<RunningServer, StartError> {
-    start_with(config, reload::not_reloadable())
+    start_with(config, reload::not_reloadable(), &Arc::default())
 }
 
 /// Starts a server that reloads its configuration with `read`. Returns when it takes connections.
+/// The caller reports panics and stop signals to `watch`.
 ///
 /// One long function, because the order of its steps matters: listeners are bound before anything
 /// runs, and each thread starts after those that it needs.
-pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, StartError> {
+pub fn start_with(
+    config: Config,
+    read: ReadConfig,
+    watch: &Arc<StartWatch>,
+) -> Result<RunningServer, StartError> {
     let log = Log::start(config.log_level, config.log_format).map_err(StartError::Thread)?;
     let bound = config.listen.iter().map(|address| bind(*address));
     let (listeners, addresses): (Vec<_>, Vec<_>) = bound.collect::<Result<_, _>>()?;
@@ -119,7 +127,7 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let groups = groups.with_reserved(reserved_groups(&state, clock));
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
-    let hold_dir = open_hold_dir(&config, &groups, clock, &log)?;
+    let (hold_dir, mut recovery) = open_hold_dir(&config, &groups, watch, clock, &log)?.unzip();
     let (hold_dir, inherited, hold_dir_space) =
         hold_dir.map(|it| (Some(it.dir), it.records, Some(it.space))).unwrap_or_default();
     let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
@@ -136,11 +144,17 @@ pub fn start_with(config: Config, read: ReadConfig) -> Result<RunningServer, Sta
     let losses = &ledgers.context.losses;
     let loss_file = config.hold_dir.as_ref().map(|dir| loss_file::start(dir, losses.clone(), &log));
     let loss_file = loss_file.transpose().map_err(StartError::Thread)?;
+    if let Some(loss) = recovery.as_mut().and_then(|it| it.loss.take()) {
+        losses.add_uncounted(loss);
+    }
     let mut reader = ledgers.context.body_reader(config.decoded_bytes_max);
     for (seat, source, record, time) in inherited {
         let at = Moment { now: clock.now(), unix_now: time };
         inheriting::inherit_at_startup(&ledgers, &mut reader, (&seat, &source), record, at);
     }
+    // A recovered request waits for the promoted source to return, and then for a window at most.
+    let sending_time = config.expiry.expiry_max.after(config.hold_window);
+    recovery.map(|it| it.finish(sending_time)).transpose().map_err(StartError::Thread)?;
     // Start the writer only after the records are applied: until then it is unknown which journal
     // files are still needed.
     let hold_dir = hold_dir.map(|dir| WriterThread::start(dir, clock));
@@ -359,9 +373,10 @@ fn open_state_file(config: &Config) -> Result<Option<StateFile>, StartError> {
 fn open_hold_dir(
     config: &Config,
     groups: &GroupRegistry,
+    watch: &Arc<StartWatch>,
     clock: Clock,
     log: &Log,
-) -> Result<Option<OpenedHoldDir<LockedDir>>, StartError> {
+) -> Result<Option<(OpenedHoldDir<LockedDir>, RecoveryGuard)>, StartError> {
     let Some(path) = &config.hold_dir else { return Ok(None) };
     let settings = HoldDirSettings {
         bytes_max: config.hold_dir_bytes_max as u64,
@@ -371,14 +386,16 @@ fn open_hold_dir(
     let open = || {
         // A folder that exists keeps its mode: others may need it. Its files are private in any case.
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        recovery::open(LockedDir::open(path)?, &settings, groups, clock)
+        let disk = LockedDir::open(path)?;
+        let guard = watch.begin_recovery(path, (config.hold_window, clock.unix_now()), log)?;
+        Ok((recovery::open(disk, &settings, groups, clock)?, guard))
     };
-    let opened = open().map_err(|error| StartError::HoldDir(path.clone(), error))?;
+    let (opened, guard) = open().map_err(|error| StartError::HoldDir(path.clone(), error))?;
     for warning in &opened.warnings {
         log.warn(&format!("--hold-dir {}: {warning}", path.display()));
     }
     log.info(&format!("--hold-dir {}: {} held requests found", path.display(), opened.held));
-    Ok(Some(opened))
+    Ok(Some((opened, guard)))
 }
 
 /// Reserves each group for its previously promoted source, from the state file, for a grace period

@@ -28,6 +28,7 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
         cause => format!("were {}", cause.name()),
     };
     let count = match (loss.samples, loss.requests) {
+        (0, 0) => "an unknown number of samples".to_owned(),
         (samples, 0) => format!("{samples} samples"),
         (0, requests) => format!("{requests} requests"),
         (samples, requests) => format!("{samples} samples and {requests} more requests"),

@@ -290,6 +290,10 @@ pub const HOLD_SLOW_REPORTED_AFTER: Millis = Millis(1_000);
 /// Longest wait of a standby for `--hold-dir`, and of a shutdown. Far below a Prometheus' `remote_timeout` of 30 s.
 pub const HOLD_WRITE_DEADLINE: Millis = Millis(5_000);
 
+/// After this many starts have failed on the files in `--hold-dir`, they are set aside. A single
+/// failure may be chance.
+pub const FAILED_STARTS_MAX: u64 = 2;
+
 /// Bytes of records queued for a slow `--hold-dir`: over five seconds of a pair with 1.5 million
 /// series. Standbys get 503 at half of this. When it is full, the promoted source's requests are
 /// sent without being journaled.

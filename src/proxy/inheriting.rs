@@ -16,6 +16,7 @@ use crate::ledger::io::driver::transfer::TransferInProgress;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::ledger::state::sources::Slot;
 use crate::proxy::source_resolver::source_key;
+use crate::runtime::planted_panic::panic_if_planted;
 use crate::wire::http::credentials::Credentials;
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
@@ -126,6 +127,7 @@ pub fn inherit_at_startup(
     inherited: Inherited,
     at: Moment,
 ) {
+    panic_if_planted("inherit");
     let shared = ledgers.of(seated.0);
     let (inherited, reading) = read(&shared, reader, seated, inherited);
     shared.ledger.lock_blocking().on_inherited(seated.1, &inherited, reading, at);

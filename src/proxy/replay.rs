@@ -19,6 +19,7 @@ use crate::proxy::fan_out::{Boxed, EndpointResult, UNANSWERED, combine_answers, 
 use crate::proxy::journaling::{self, record_sending};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
+use crate::runtime::planted_panic::panic_if_planted;
 use crate::upstream::endpoint::{Endpoint, Recipient, WaitingPlace};
 use crate::upstream::redelivery::{FailedAttempt, Redelivery};
 use crate::wire::http::answer::WriteStatus;
@@ -145,6 +146,7 @@ fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDri
 
 /// Makes one attempt to send a held request to all endpoints.
 async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
+    panic_if_planted("replay");
     // Use the current settings: the request may have been held for a long time.
     let config = core.config();
     let (held, content) = (outgoing.request.clone(), outgoing.content.clone());

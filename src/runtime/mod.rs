@@ -10,6 +10,7 @@ pub mod log;
 pub mod metrics;
 pub mod named_file;
 pub mod pending_replies;
+pub mod planted_panic;
 pub mod process;
 pub mod resolver;
 pub mod waker;

@@ -223,6 +223,11 @@ impl LossList {
         }
     }
 
+    /// Like [`LossList::add`], for a loss of which neither samples nor requests could be counted.
+    pub fn add_uncounted(&self, loss: Loss) {
+        self.entries.update(|list| list.add(loss.clone()));
+    }
+
     /// Saves an endpoint's error message for the loss that a ledger reports if the throttling
     /// lasts.
     pub fn on_throttling(&self, loss: Loss) {

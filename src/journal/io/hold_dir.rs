@@ -418,6 +418,12 @@ pub(super) fn segment_name(number: u64) -> String {
     format!("{number:012x}.hold")
 }
 
+/// Returns whether a file with this name is a segment of the journal.
+pub fn is_segment_name(name: &str) -> bool {
+    let number = name.get(..12).and_then(|it| u64::from_str_radix(it, 16).ok());
+    number.is_some_and(|number| name == segment_name(number))
+}
+
 /// Returns the file name of a retired segment that is kept for reuse.
 pub(super) fn spare_name(number: u64) -> String {
     format!("{number:012x}.hold-spare")

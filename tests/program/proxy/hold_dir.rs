@@ -64,7 +64,7 @@ pub fn assert_standby_takes_over(node: &Proxy, endpoint: &Endpoint, start: i64) 
 }
 
 /// Runs a process that ends with requests held. Returns the time of the first scrape.
-fn hold_and_end(driver: &str, endpoint: &Endpoint, change: impl Fn(&mut Cli)) -> i64 {
+pub fn hold_and_end(driver: &str, endpoint: &Endpoint, change: impl Fn(&mut Cli)) -> i64 {
     let (proxy, start) = (Proxy::with(driver, endpoint.address, change), now_ms() - 10_000);
     let _open = push_with_standby_ahead(&proxy, start);
     proxy.running.stop();

@@ -17,6 +17,7 @@ mod copies;
 mod denied;
 mod election;
 mod encodings;
+mod failed_starts;
 mod fan;
 pub mod handover;
 pub mod hold_dir;

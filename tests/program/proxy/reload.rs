@@ -58,7 +58,8 @@ impl Rig {
         change(&mut cli);
         let config = Config::from_cli(&cli).expect("the test's file is good");
         let read = move |before: &Config| before.read_again(&cli);
-        let running = server::start_with(config, Box::new(read)).expect("a free port");
+        let running =
+            server::start_with(config, Box::new(read), &Arc::default()).expect("a free port");
         let address = running.addresses()[0];
         Rig { folder, proxy: Proxy { running, address } }
     }

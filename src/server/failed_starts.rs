@@ -1,0 +1,206 @@
+//! Counts the starts that fail on the files in `--hold-dir`, and sets the files aside after two.
+//!
+//! A panic ends the process, and the next one reads the same files. Without a count, one record
+//! that triggers a bug would keep the proxy down for good.
+//!
+//! A process that runs out of memory is killed without notice. So a start counts as failed *before*
+//! it reads, and takes that back once the ledgers have the records, or when it is asked to stop.
+//! From then on only a panic counts, until the recovered requests have had time to be sent. Counting
+//! every death in that time was rejected: three `kill -9` in a row would lose acknowledged samples.
+//!
+//! The count is the length of the file `failed-starts`. One system call changes a length, also on a
+//! full disk. Earlier releases ignore that file, and the folder `set-aside`.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::UNIX_EPOCH;
+
+use crate::base::limits::FAILED_STARTS_MAX;
+use crate::base::time::{Millis, UnixMillis};
+use crate::journal::io::hold_dir::is_segment_name;
+use crate::runtime::log::{Log, local_time};
+use crate::upstream::loss_list::{Loss, LossCause};
+
+const COUNT_FILE: &str = "failed-starts";
+const ASIDE_FOLDER: &str = "set-aside";
+
+/// Records in `--hold-dir` whether this process fails on the files of an earlier one.
+#[derive(Debug, Default)]
+pub struct StartWatch(Mutex<WatchState>);
+
+#[derive(Debug, Default)]
+struct WatchState {
+    /// `None` unless a failure of this process could be due to the files.
+    count: Option<CountFile>,
+    is_stop_requested: bool,
+}
+
+/// The open file `failed-starts`.
+#[derive(Debug)]
+struct CountFile {
+    file: File,
+    /// The count that this process has found.
+    failed_before: u64,
+}
+
+/// While this guard lives, any death of the process counts as a failed start. Returning an error
+/// drops the guard, and so does not count.
+pub(super) struct RecoveryGuard {
+    watch: Arc<StartWatch>,
+    /// The loss to list, if the files were set aside.
+    pub loss: Option<Loss>,
+}
+
+impl StartWatch {
+    /// Counts this start as failed, if recovered requests may still be unsent. Waits for the disk.
+    pub fn on_panic(&self) {
+        self.state().count.iter().for_each(CountFile::count_this_start);
+    }
+
+    /// Takes back the count for this start: a supervisor may kill a process that reads on after
+    /// SIGTERM.
+    pub fn on_stop_requested(&self) {
+        let mut state = self.state();
+        state.is_stop_requested = true;
+        state.count.iter().for_each(CountFile::restore);
+    }
+
+    /// Sets the journal files aside if too many starts have failed on them. Otherwise counts this
+    /// start. The caller must have locked `dir`.
+    pub(super) fn begin_recovery(
+        self: &Arc<Self>,
+        dir: &Path,
+        (hold_window, now): (Millis, UnixMillis),
+        log: &Log,
+    ) -> io::Result<RecoveryGuard> {
+        let mut guard = RecoveryGuard { watch: self.clone(), loss: None };
+        let count = match CountFile::open(dir) {
+            Ok(count) => count,
+            // A failing disk must not keep the promoted sources from being served.
+            Err(error) => {
+                let dir = dir.display();
+                log.warn(&format!("--hold-dir {dir}: failed starts can't be counted: {error}"));
+                return Ok(guard);
+            }
+        };
+        let files = journal_files(dir)?;
+        if files.is_empty() {
+            count.set(0);
+        } else if count.failed_before >= FAILED_STARTS_MAX {
+            let loss = loss_of(&files, hold_window, now);
+            set_aside(dir, &files, log).map_err(|error| {
+                io::Error::other(format!("files can't be moved to {ASIDE_FOLDER}: {error}"))
+            })?;
+            count.set(0);
+            log.error(&format!(
+                "--hold-dir {}: {} starts have failed on its files, so they are moved to {} and \
+                 not read. Samples that were held from about {} to {} are lost",
+                dir.display(),
+                count.failed_before,
+                dir.join(ASIDE_FOLDER).display(),
+                local_time(loss.from),
+                local_time(loss.to),
+            ));
+            guard.loss = Some(loss);
+        } else {
+            let mut state = self.state();
+            if !state.is_stop_requested {
+                count.count_this_start();
+            }
+            state.count = Some(count);
+        }
+        Ok(guard)
+    }
+
+    /// Forgets the failed starts: this process has survived the files.
+    fn clear(&self) {
+        self.state().count.take().inspect(|count| count.set(0));
+    }
+
+    fn state(&self) -> MutexGuard<'_, WatchState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RecoveryGuard {
+    /// Ends the reading. A panic still counts for `sending_time`; then the count is cleared.
+    pub fn finish(self, sending_time: Millis) -> io::Result<()> {
+        let watch = self.watch.clone();
+        drop(self);
+        if watch.state().count.is_some() {
+            thread::Builder::new().name("start watch".into()).spawn(move || {
+                thread::sleep(sending_time.into());
+                watch.clear();
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for RecoveryGuard {
+    fn drop(&mut self) {
+        self.watch.state().count.iter().for_each(CountFile::restore);
+    }
+}
+
+impl CountFile {
+    fn open(dir: &Path) -> io::Result<CountFile> {
+        let path = dir.join(COUNT_FILE);
+        let file =
+            OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        Ok(CountFile { failed_before: file.metadata()?.len(), file })
+    }
+
+    fn count_this_start(&self) {
+        self.set(self.failed_before + 1);
+    }
+
+    fn restore(&self) {
+        self.set(self.failed_before);
+    }
+
+    fn set(&self, count: u64) {
+        // The journal's writer reports a disk that fails.
+        let _ = self.file.set_len(count);
+    }
+}
+
+/// Returns the name of each journal file, and the time of its last write.
+fn journal_files(dir: &Path) -> io::Result<Vec<(String, UnixMillis)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if let Some(name) = entry.file_name().to_str().filter(|name| is_segment_name(name)) {
+            let written = entry.metadata()?.modified()?.duration_since(UNIX_EPOCH);
+            files.push((name.to_owned(), UnixMillis(0).after(written.unwrap_or_default().into())));
+        }
+    }
+    Ok(files)
+}
+
+/// Describes the loss by the files' times alone, because parsing them may be what fails.
+fn loss_of(files: &[(String, UnixMillis)], hold_window: Millis, now: UnixMillis) -> Loss {
+    let times = || files.iter().map(|(_, written)| *written);
+    let (oldest, newest) = (times().min().unwrap_or(now), times().max().unwrap_or(now));
+    let message = format!(
+        "the start failed repeatedly on the files in --hold-dir, so they were moved to its folder \
+         {ASIDE_FOLDER}, with any samples that were held"
+    );
+    Loss::new(LossCause::Dropped, message, now).between(oldest.before(hold_window).0, newest.0)
+}
+
+/// Moves the files to the folder `set-aside`. They replace an earlier set, which bounds its size.
+fn set_aside(dir: &Path, files: &[(String, UnixMillis)], log: &Log) -> io::Result<()> {
+    let aside = dir.join(ASIDE_FOLDER);
+    DirBuilder::new().recursive(true).mode(0o700).create(&aside)?;
+    let earlier = journal_files(&aside)?;
+    if !earlier.is_empty() {
+        log.warn(&format!("{}: deleting the files that were set aside earlier", aside.display()));
+    }
+    earlier.iter().try_for_each(|(name, _)| fs::remove_file(aside.join(name)))?;
+    files.iter().try_for_each(|(name, _)| fs::rename(dir.join(name), aside.join(name)))
+}
